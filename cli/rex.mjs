@@ -1,18 +1,16 @@
 #!/usr/bin/env node
 /**
  * The entry of `rex`, in plain JavaScript so that every Node since 20 can read it. A package contains bundles, which
- * run on all of these. A checkout has the sources, which need a newer Node: this file finds one, or says what to
- * install.
+ * run on all of these. A checkout has the sources, for which an older Node needs tsx.
  */
-import { spawn } from "node:child_process";
 import { existsSync, lstatSync, mkdirSync, writeFileSync } from "node:fs";
 import module from "node:module";
-import { constants, homedir, setPriority } from "node:os";
+import { homedir, setPriority } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
 const OLDEST_MAJOR = 20;
-const OLDEST_MAJOR_FOR_SOURCES = 24;
+const FIRST_WITH_TYPESCRIPT = 24;
 const here = dirname(fileURLToPath(import.meta.url));
 const sources = join(here, "main.ts");
 const bundle = join(here, "..", "dist", "cli", "console.cjs");
@@ -23,20 +21,11 @@ if (runningMajor < OLDEST_MAJOR)
   refuse(`rex needs Node ${OLDEST_MAJOR} or newer; this is Node ${process.versions.node}.`);
 else if (!isCheckout && !existsSync(bundle)) {
   refuse(`${bundle} is missing.\nInstall Interrex again; from git, npm must be allowed to run its scripts.`);
-} else if (!isCheckout || runningMajor >= OLDEST_MAJOR_FOR_SOURCES) {
+} else {
   // A short command spends most of its time compiling.
   const cache = ownCache();
   if (cache !== null) module.enableCompileCache?.(cache);
   process.exitCode = await run(process.argv.slice(2));
-} else {
-  const newer = findNode(here);
-  if (newer) runWith(newer);
-  else {
-    refuse(
-      `rex needs Node ${OLDEST_MAJOR_FOR_SOURCES} or newer; this is Node ${process.versions.node}.\n` +
-        `Install the dependencies beside it (npm install), or put a newer node first on the PATH.`,
-    );
-  }
 }
 
 function refuse(message) {
@@ -52,10 +41,19 @@ async function run(words) {
   if (command === "agent" && option === "--config" && words.length === 3) {
     goAhead();
     const { AGENT, isBundleFresh } = await import(join(here, "..", "agent", "bundled.mjs"));
+    // The agent starts programs of its own, which an older Node could not read.
+    if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT) await import(join(here, "..", "agent", "build.mjs"));
     if (isBundleFresh()) {
       const { agentMain } = module.createRequire(AGENT)(AGENT);
       return agentMain({ config, check: false, json: false });
     }
+  }
+  if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !(await readTypeScript())) {
+    refuse(
+      `rex needs Node ${FIRST_WITH_TYPESCRIPT} or newer; this is Node ${process.versions.node}.\n` +
+        `Install the dependencies beside it (npm install), or put a newer node first on the PATH.`,
+    );
+    return 1;
   }
   const { main } = isCheckout ? await import(sources) : module.createRequire(bundle)(bundle);
   return main(words);
@@ -86,25 +84,13 @@ function ownCache() {
   }
 }
 
-/** The binary of the npm package `node` in the nearest node_modules directory upwards; null if there is none. */
-function findNode(folder) {
-  const candidate = join(folder, "node_modules", "node", "bin", "node");
-  if (existsSync(candidate)) return candidate;
-  const parent = dirname(folder);
-  return parent === folder ? null : findNode(parent);
-}
-
-/** Runs this file again with `binary`. Signals are passed on to the child, and its exit status is returned. */
-function runWith(binary) {
-  const child = spawn(binary, [fileURLToPath(import.meta.url), ...process.argv.slice(2)], { stdio: "inherit" });
-  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => child.kill(signal));
-  child.on("error", (error) => {
-    process.stderr.write(
-      `rex could not start ${binary}: ${error.message}\nReinstall the dependencies (npm install).\n`,
-    );
-    process.exitCode = 1;
-  });
-  child.on("exit", (code, signal) => {
-    process.exit(code ?? 128 + (signal ? constants.signals[signal] : 0));
-  });
+/** Lets this process import TypeScript. Returns whether it can. */
+async function readTypeScript() {
+  try {
+    const { register } = await import("tsx/esm/api");
+    register();
+    return true;
+  } catch {
+    return false;
+  }
 }

@@ -1,4 +1,4 @@
-// Runs the test suites with the packaged Node and ends with one plain line of the real counts.
+// Runs the test suites and ends with one plain line of the real counts.
 // Arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`. Without any, everything is run: the tests of
 // real servers, which wait more than they work, and beside them all others, with what those leave of the processors.
 import { spawn } from "node:child_process";
@@ -6,10 +6,15 @@ import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync }
 import { setPriority, tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { nodeForSources } from "../node.mjs";
 import { countsOf, filesOutOfTime } from "./report.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
-const node = join(root, "node_modules", "node", "bin", "node");
+const { node, flags } = nodeForSources();
+if (flags.length > 0) {
+  console.log("vitest needs Node 24: install it from https://nodejs.org, or micromamba, which fetches it");
+  process.exit(1);
+}
 const scratch = mkdtempSync(join(tmpdir(), "interrex-test-"));
 const environment = { ...process.env, PATH: `${dirname(node)}:${process.env.PATH}` };
 

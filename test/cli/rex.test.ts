@@ -706,7 +706,7 @@ describe("scripts", () => {
   });
 });
 
-/** A Node that cannot run the console by itself, where the machine has one. */
+/** A Node that reads no TypeScript by itself, where the machine has one. */
 const oldNode = (process.env["PATH"] ?? "")
   .split(delimiter)
   .map((folder) => join(folder, "node"))
@@ -717,7 +717,7 @@ const oldNode = (process.env["PATH"] ?? "")
   );
 
 describe.skipIf(oldNode === undefined)("under an old Node", () => {
-  it("runs on the newer one beside it, with its status, signals and streams", async () => {
+  it("runs by tsx, with its status, signals and streams", async () => {
     const node = oldNode as string;
     expect(await run(["ls"], { node })).toEqual({ status: 0, out: SCREEN, err: "" });
     expect((await run([], { node, input: "ls\nphysical\n" })).status).toBe(1);

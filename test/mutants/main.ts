@@ -14,7 +14,7 @@ import { FAULTS, QUICK } from "./list.ts";
 import { HEAD, rowOf, sumOf, type By, type Findings } from "./page.ts";
 
 const ROOT = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
-const NODE = join(ROOT, "node_modules", "node", "bin", "node");
+const NODE = process.execPath;
 /** Ignored by git, and below the packages that the tests need. */
 const COPIES = join(ROOT, ".tsbuild", "mutants");
 const COPIED = [

@@ -7,7 +7,6 @@ import { once } from "node:events";
 import {
   chmodSync,
   chownSync,
-  copyFileSync,
   cpSync,
   existsSync,
   mkdirSync,
@@ -19,7 +18,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { delimiter, dirname, join } from "node:path";
+import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
@@ -83,25 +82,18 @@ async function installFromGit(): Promise<string> {
   return install("from-git", `git+file://${repository}`);
 }
 
-/** Puts the newest Node of a major version where every account finds it: the machine's own, or npm's. */
+/** Installs a Node of a major version where every account finds it. */
 async function provideNode(major: number): Promise<void> {
-  const folders = [dirname(process.execPath), ...(process.env["PATH"] ?? "").split(delimiter)];
-  const versions = await Promise.all(folders.map(async (folder) => [join(folder, "node"), await majorOf(folder)]));
-  const [own] = versions.find(([, found]) => found === major) ?? [];
-  const directory = join(scratch, `node-${major}`);
-  mkdirSync(directory);
-  if (own === undefined) await run("npm", ["install", "--prefer-offline", `node@${major}`], { cwd: directory });
-  copyFileSync(String(own ?? join(directory, "node_modules", "node", "bin", "node")), nodeOf(major));
+  const words = ["create", "--yes", "--quiet", "--prefix", nodeIn(major), "--channel", "conda-forge"];
+  await run("micromamba", [...words, `nodejs=${major}`], { cwd: scratch });
 }
 
-async function majorOf(folder: string): Promise<number | null> {
-  if (!existsSync(join(folder, "node"))) return null;
-  const version = await run(join(folder, "node"), ["--version"], { cwd: scratch, timeout: COMMAND_MS });
-  return Number.parseInt(version.slice(1), 10);
+function nodeIn(major: number): string {
+  return join(scratch, `node-${major}`);
 }
 
 function nodeOf(major: number): string {
-  return join(scratch, `node-${major}`, "node");
+  return join(nodeIn(major), "bin", "node");
 }
 
 let packed: string;

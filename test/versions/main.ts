@@ -22,7 +22,7 @@ import {
 } from "./outcome.ts";
 
 const ROOT = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
-const NODE = join(ROOT, "node_modules", "node", "bin", "node");
+const NODE = process.execPath;
 /** Ignored by git. */
 const CACHE = join(ROOT, ".tsbuild", "postgres");
 const FILES = [
