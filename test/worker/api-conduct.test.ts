@@ -126,6 +126,22 @@ describe("an Idempotency-Key", () => {
     await refusedWith(await ask("/v1/dataservices", { body: CREATE }), "dataservice-exists");
   });
 
+  it("whose answer cannot be stored changes nothing about that answer", async () => {
+    await createService();
+    await runInDurableObject(stub(), (_, { storage }) =>
+      storage.sql.exec(
+        "CREATE TRIGGER full BEFORE INSERT ON answered_requests BEGIN SELECT RAISE(ABORT, 'disk is full'); END",
+      ),
+    );
+    const logged = vi.spyOn(console, "error").mockImplementation(() => {});
+    const response = await ask(`${ALPHA}/tokens`, { body: viewer, headers });
+    expect(response.status).toBe(201);
+    const { token } = await response.json<TokenCreated>();
+    expect((await ask(ALPHA, { token })).status).toBe(200);
+    expect(logged.mock.calls.join()).toContain("disk is full");
+    logged.mockRestore();
+  });
+
   it("does not keep a refusal: the same request may succeed later", async () => {
     await createService();
     const body = { command: "failover" };

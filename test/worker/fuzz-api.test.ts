@@ -1,6 +1,6 @@
 /** Requests that nobody would send, by whoever holds which token: answered in the documented shape, and without a trace when refused. */
 import { env } from "cloudflare:workers";
-import { expect } from "vitest";
+import { afterEach, beforeEach, expect, vi } from "vitest";
 import { ERRORS, type Problem } from "#shared/protocol/errors.ts";
 import { mutated, runsOf } from "../fuzz/mutate.ts";
 import { it } from "./fixtures.ts";
@@ -10,6 +10,12 @@ import { fc } from "../fuzz/property.ts";
 const RUNS = runsOf(120, (env as unknown as Record<string, string | undefined>)["FUZZ_RUNS"]);
 
 const ALPHA = "/v1/dataservices/alpha";
+
+// Some of these requests create webhooks, for addresses that nobody has chosen.
+beforeEach(() => {
+  vi.spyOn(globalThis, "fetch").mockRejectedValue(new Error("nothing is sent here"));
+});
+afterEach(() => vi.restoreAllMocks());
 
 async function tokenOf(kind: "operator" | "viewer"): Promise<string> {
   const response = await ask(`${ALPHA}/tokens`, { body: { kind } });

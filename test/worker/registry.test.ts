@@ -4,6 +4,7 @@ import { describe, expect } from "vitest";
 import { zDataservices, type Dataservices, type TokenCreated } from "#shared/protocol/api.ts";
 import { it } from "./fixtures.ts";
 import {
+  ADMIN,
   ask,
   CREATE,
   createService,
@@ -72,6 +73,51 @@ describe("the list of dataservices", () => {
     const { deleted } = await listed();
     expect(deleted).toHaveLength(100);
     expect(deleted[0]).toMatchObject({ deletedWallMs: 103 });
+  });
+});
+
+describe("a dataservice that is created while another of its name is deleted is listed,", () => {
+  type Registry = ReturnType<typeof env.REGISTRY.getByName>;
+
+  /** A request whose Worker does something else before or after it asks the list for a change. */
+  async function asked(request: RequestInit & { path: string }, meanwhile: Partial<Registry>): Promise<Response> {
+    const worker = (await import("../../worker/index.ts")).default;
+    const headers = { Authorization: `Bearer ${ADMIN}`, "Content-Type": "application/json" };
+    const getByName = (): Partial<Registry> => meanwhile;
+    const changed = { ...env, REGISTRY: { getByName } as unknown as typeof env.REGISTRY };
+    return worker.fetch(new Request(`http://coordinator${request.path}`, { ...request, headers }), changed);
+  }
+
+  it("if the name is removed after the creation", async () => {
+    await createService();
+    const list = env.REGISTRY.getByName("registry");
+    const response = await asked(
+      { path: `${ALPHA}?confirm=alpha`, method: "DELETE" },
+      {
+        add: (name) => list.add(name),
+        remove: async (name, deletion) => {
+          await createService();
+          await list.remove(name, deletion);
+        },
+      },
+    );
+    expect(response.status).toBe(200);
+    expect((await ask(ALPHA)).status).toBe(200);
+    expect(await listed()).toMatchObject({ dataservices: [{ name: "alpha" }], deleted: [{ name: "alpha" }] });
+  });
+
+  it("if the name is removed before the creation", async () => {
+    await createService();
+    const list = env.REGISTRY.getByName("registry");
+    const deletions: number[] = [];
+    const add = async (name: string): Promise<void> => {
+      await list.add(name);
+      if (deletions.length === 0) deletions.push((await remove()).status);
+    };
+    const path = "/v1/dataservices";
+    expect((await asked({ path, method: "POST", body: JSON.stringify(CREATE) }, { add })).status).toBe(201);
+    expect(deletions).toEqual([200]);
+    expect((await listed()).dataservices).toMatchObject([{ name: "alpha" }]);
   });
 });
 

@@ -147,5 +147,29 @@ describe("the event log", () => {
     pass(60_000);
     await refusedWith(await attempt(viewer.token), "forbidden");
     expect(await eventsOf("forbidden")).toEqual([told(viewer.id), told(other.id), told(viewer.id)]);
+    // The clock was set back.
+    pass(-3_600_000);
+    await refusedWith(await attempt(viewer.token), "forbidden");
+    expect(await eventsOf("forbidden")).toHaveLength(4);
   });
+});
+
+// Spec: HOSTS-2
+it("a token of a dataservice whose name has dots opens it, and is not repeated by a refusal", async () => {
+  const path = "/v1/dataservices/shop.example.com";
+  const members = [{ name: "db1.example.com" }, { name: "db1" }];
+  const created = await ask("/v1/dataservices", {
+    body: { name: "shop.example.com", members, primary: "db1.example.com", routers: [] },
+  });
+  expect(created.status).toBe(201);
+  const made = await ask(`${path}/tokens`, { body: { kind: "operator" } });
+  const { token } = zTokenCreated.parse(await made.json());
+  expect(await (await ask(path, { token })).json()).toMatchObject({
+    dataservice: "shop.example.com",
+    datasources: [{ member: "db1.example.com" }, { member: "db1" }],
+  });
+  const refused = await ask(`${path}/policy`, { method: "PUT", token, body: { policy: token } });
+  const detail = await refusedWith(refused, "invalid-request");
+  expect(detail).toContain("rex_operator_...");
+  expect(detail).not.toContain("example.com");
 });

@@ -2,7 +2,7 @@ import { evictDurableObject, runDurableObjectAlarm } from "cloudflare:test";
 import { expect } from "vitest";
 import { it } from "./fixtures.ts";
 import { createService, eventsOf, pass, stub } from "./service.ts";
-import { deliveries, received, subscribe } from "./subscriber.ts";
+import { alarm, causeEvent, deliveries, isTried, received, setTries, subscribe, until } from "./subscriber.ts";
 
 // Spec: HOOK-2
 it("a webhook that fails gets no event of a start that only its own retries have caused", async () => {
@@ -20,4 +20,22 @@ it("a webhook that fails gets no event of a start that only its own retries have
   expect(pending.map(({ type }) => type)).toEqual(["webhook-created", "coordinator-started"]);
   expect(pending[0]!.tries).toBeGreaterThanOrEqual(4);
   expect(await eventsOf("coordinator-started")).toHaveLength(2);
+});
+
+// Spec: HOOK-2
+it("a webhook whose next try is an hour away wakes the object for that, and not before", async () => {
+  await createService();
+  const webhook = await subscribe({ answers: [500], events: ["token-created"] });
+  await causeEvent("one");
+  await until(isTried(1), webhook);
+  await setTries(webhook, 20);
+  pass(2_400);
+  await runDurableObjectAlarm(stub());
+  const [waiting] = (await until(isTried(21), webhook)).pending;
+  expect(waiting!.nextTryWallMs! - Date.now()).toBeGreaterThan(2_000_000);
+  expect(await alarm()).toBe(waiting!.nextTryWallMs);
+  // Whatever else wakes it leaves the alarm there.
+  pass(1_000);
+  await runDurableObjectAlarm(stub());
+  expect(await alarm()).toBe(waiting!.nextTryWallMs);
 });

@@ -59,7 +59,7 @@ describe("a webhook", () => {
     expect(letter!.headers).toMatchObject({
       "content-type": "application/json",
       "user-agent": expect.stringMatching(/^interrex-webhooks\/\d+\.\d+\.\d+$/),
-      "webhook-id": expect.stringMatching(`^msg_${webhook.id}_\\d+$`),
+      "webhook-id": expect.stringMatching(`^msg_${webhook.id}_\\d+_\\d+$`),
     });
     expect(() =>
       new Webhook(`whsec_${btoa("another secret, not this one")}`).verify(letter!.body, letter!.headers),

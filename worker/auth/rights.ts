@@ -73,7 +73,8 @@ export class Rights {
   #record({ id, kind, host }: StoredToken, right: Right): void {
     const wallMs = this.#options.wallMs();
     const recordedMs = this.#recordedMs.get(id);
-    if (recordedMs !== undefined && wallMs - recordedMs < FORBIDDEN_EVERY_MS) return;
+    // The difference is negative after the clock was set back.
+    if (recordedMs !== undefined && Math.abs(wallMs - recordedMs) < FORBIDDEN_EVERY_MS) return;
     this.#recordedMs.set(id, wallMs);
     this.#options.record({ kind: "forbidden", token: id, tokenKind: kind, host, right }, wallMs);
   }

@@ -3,8 +3,8 @@
  *
  * The alarm is a backstop: every poll advances the state machine's time, so no operation depends on it. Setting it
  * costs a write. A dataservice at rest has nothing to do before the next poll, so it has no alarm, unless deliveries to
- * webhooks are pending. An alarm that is too early stays set. When it fires, the object sets the next one if it needs
- * one.
+ * webhooks are pending. An alarm that is too early stays set until it fires, or until a delivery has ended. Then it is set
+ * for what is due next.
  */
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
@@ -16,6 +16,8 @@ const BACKSTOP_MS = 60_000;
 const LATENESS_MS = 60_000;
 /** How much too late an alarm may be set. A recomputed deadline differs by the time that the poll took. */
 const SLACK_MS = 1_000;
+/** How much too early an alarm may stay set. */
+const EARLY_MS = 10_000;
 /** The alarm's name among the stored timers. */
 const TIMER = "tick";
 
@@ -42,7 +44,16 @@ export class Alarm {
     this.#set(wallMs + BACKSTOP_MS);
   }
 
-  clear(): void {
+  /**
+   * Postpones an alarm that would wake the object in vain, until `dueMs`; null clears it. One that is only a little too
+   * early stays set: setting the next costs as much as waking.
+   */
+  postpone(dueMs: number | null): void {
+    if (dueMs === null) this.#clear();
+    else if (this.#setMs !== null && this.#setMs < dueMs - EARLY_MS) this.#set(dueMs);
+  }
+
+  #clear(): void {
     if (this.#setMs === null) return;
     this.#setMs = null;
     this.#store.clearTimer(TIMER);
@@ -60,21 +71,18 @@ export class Alarm {
  * The wall time by which the object must be awake: for the state machine, or for the delivery that is due at
  * `deliveryMs` (null: none is pending). Null if it has nothing to do before the next request. Spec: POLL-7
  */
-export function dueAt(
-  state: ClusterState,
-  { wallMs, deliveryMs }: { wallMs: number; deliveryMs: number | null },
-): number | null {
-  const deadlineMs = deadlineOf(state, wallMs);
+export function dueAt(state: ClusterState, { deliveryMs }: { deliveryMs: number | null }): number | null {
+  const deadlineMs = deadlineOf(state);
   if (deadlineMs === null || deliveryMs === null) return deadlineMs ?? deliveryMs;
   return Math.min(deadlineMs, deliveryMs);
 }
 
-function deadlineOf(state: ClusterState, wallMs: number): number | null {
+function deadlineOf(state: ClusterState): number | null {
   const deadline = nextDeadline(state);
   if (deadline === null) return null;
   const { phase, plan } = state.durable;
   const isAtRest = phase.kind === "reigning" && phase.opened && plan === null;
-  return isAtRest ? null : Math.ceil(wallMs + deadline - state.live.at);
+  return isAtRest ? null : Math.ceil(state.live.wallMs + deadline - state.live.at);
 }
 
 /** Whether an alarm that is set for `setMs` (null: none) must be set again in order to fire by `dueMs`. */

@@ -156,8 +156,9 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const answer = change.apply(this, args);
     if (!answer.ok) return answer;
     const kept = { value: answer.value, wallMs: this.#clock.last.wallMs };
-    const done = this.#dataservice?.write(() => this.#answered.add(by, request, kept));
-    return done?.ok === false ? done : answer;
+    // The change is made, also if its answer cannot be stored. The log then says why.
+    this.#dataservice?.write(() => this.#answered.add(by, request, kept));
+    return answer;
   }
 
   /** Answers an agent's poll. */
@@ -364,6 +365,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const closed = found.value.close();
     if (!closed.ok) return closed;
     this.#dataservice = null;
+    this.#samples.clear();
     this.#streams.end();
     await this.ctx.storage.deleteAlarm();
     await this.ctx.storage.deleteAll();

@@ -45,7 +45,7 @@ export class Dataservice {
       allowInsecure: allowInsecureWebhooks,
       wallMs: () => clock.read().wallMs,
       record: (write) => {
-        if (this.write(write).ok) this.#clearUselessAlarm();
+        if (this.write(write).ok) this.#alarm.postpone(this.#dueMs());
       },
       disable: (webhook, why) => disableWebhook(store, webhook, { why, wallMs: clock.read().wallMs }),
     });
@@ -110,7 +110,7 @@ export class Dataservice {
     this.#alarm.setBackstop(time.wallMs);
     const done = this.step({ kind: "tick", ...time });
     this.startDue();
-    if (done.ok) this.#clearUselessAlarm();
+    if (done.ok) this.#alarm.postpone(this.#dueMs());
   }
 
   /**
@@ -141,13 +141,8 @@ export class Dataservice {
     return done;
   }
 
-  /** Clears an alarm that nothing needs, because it would wake the object in vain. */
-  #clearUselessAlarm(): void {
-    if (this.#dueMs() === null) this.#alarm.clear();
-  }
-
   #dueMs(): number | null {
-    return dueAt(this.#state, { wallMs: this.#clock.last.wallMs, deliveryMs: this.#deliverer.dueMs() });
+    return dueAt(this.#state, { deliveryMs: this.#deliverer.dueMs() });
   }
 
   /** Spec: ID-8 */

@@ -2,7 +2,8 @@
  * The Durable Object that lists the dataservices, because a Worker cannot list its objects. Nothing depends on it.
  *
  * A name is added before its dataservice is created, and removed after that is deleted. So every dataservice is listed.
- * After a failure in between, a listed dataservice may not exist; deleting it again removes the name.
+ * After a failure in between, a listed dataservice may not exist; deleting it again removes the name. A creation and a
+ * deletion can overlap, so both add the name once more afterwards if the dataservice exists.
  */
 import { DurableObject } from "cloudflare:workers";
 import type { Dataservices } from "#shared/protocol/api.ts";

@@ -14,11 +14,16 @@ export class Samples {
 
   /** To be called often: takes a sample when one is due. */
   observe(wallMs: number, status: () => Status): void {
-    const last = this.#taken.at(-1);
+    const sinceMs = wallMs - (this.#taken.at(-1)?.wallMs ?? -Infinity);
+    if (Math.abs(sinceMs) < EVERY_MS) return;
     // A clock that was set back starts a new series.
-    if (last && wallMs < last.wallMs) this.#taken = [];
-    else if (last && wallMs - last.wallMs < EVERY_MS) return;
+    if (sinceMs < 0) this.#taken = [];
     this.#taken = [...this.#taken.slice(1 - MOST_SAMPLES), sampleOf(status())];
+  }
+
+  /** To be called when the dataservice is deleted. */
+  clear(): void {
+    this.#taken = [];
   }
 
   /** Oldest first. */

@@ -5,12 +5,13 @@
  * delivery that fails delays no other webhook. Only this incarnation of the object knows what it is sending. The next one
  * finds that delivery pending, and sends it again.
  */
-import { backoffMs, send, TRY_MS, type Failed } from "./delivery.ts";
+import { backoffMs, type Failed, LONGEST_ASKED_MS, send, TRY_MS } from "./delivery.ts";
 import type { NextDelivery, Outbox } from "./outbox.ts";
 
 const MOST_AT_ONCE = 4;
 /** After this time a try has ended, or the incarnation that made it has. */
 const BACKSTOP_MS = TRY_MS + 5_000;
+const CLOCK_STEP_MS = 1_000;
 
 export interface DelivererOptions {
   outbox: Outbox;
@@ -28,6 +29,8 @@ export class Deliverer {
   readonly #running = new Map<string, AbortController>();
   /** When to look into the outbox again, wall time; null while nothing is pending. */
   #lookAtMs: number | null = null;
+  /** The newest wall time that was seen. */
+  #latestMs = 0;
 
   constructor(options: DelivererOptions) {
     this.#options = options;
@@ -37,6 +40,7 @@ export class Deliverer {
   deliverDue(): void {
     const { outbox } = this.#options;
     const nowMs = this.#options.wallMs();
+    this.#followClock(nowMs);
     const isTime = this.#lookAtMs !== null && nowMs >= this.#lookAtMs;
     if (!outbox.takeChange() && !isTime) return;
     const deliveries = outbox.nextDeliveries(nowMs);
@@ -45,6 +49,17 @@ export class Deliverer {
       if (mayStart && delivery.nextTryWallMs <= nowMs) void this.#try(delivery);
     }
     this.#lookAtMs = deliveries.length === 0 ? null : Math.min(...deliveries.map((next) => lookAtMs(next, nowMs)));
+  }
+
+  /** A clock that was set back would let deliveries wait for as long as that. */
+  #followClock(nowMs: number): void {
+    const isFirst = this.#latestMs === 0;
+    if (isFirst || nowMs < this.#latestMs - CLOCK_STEP_MS) {
+      this.#options.outbox.bringForward(isFirst ? nowMs + LONGEST_ASKED_MS : nowMs, nowMs);
+      this.#lookAtMs = nowMs;
+      this.#latestMs = nowMs;
+    }
+    this.#latestMs = Math.max(this.#latestMs, nowMs);
   }
 
   /** When the object must be awake for a delivery at the latest, wall time; null while nothing is pending. */
@@ -63,7 +78,9 @@ export class Deliverer {
     const { allowInsecure, wallMs, record } = this.#options;
     const controller = new AbortController();
     this.#running.set(delivery.webhook, controller);
-    const message = { ...delivery, id: `msg_${delivery.webhook}_${delivery.n}` };
+    // After a restore of the storage the numbers repeat. Receivers would take new events for ones that they know.
+    const id = `msg_${delivery.webhook}_${delivery.n}_${delivery.createdWallMs}`;
+    const message = { ...delivery, id };
     const failed = await send(message, { wallMs: wallMs(), allowInsecure, signal: controller.signal });
     this.#running.delete(delivery.webhook);
     if (controller.signal.aborted) {

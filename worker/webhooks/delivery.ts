@@ -9,7 +9,7 @@ export const TRY_MS = 15_000;
 /** After this many failures, in about three days, a delivery is given up: it is dead. */
 export const MAX_TRIES = 83;
 /** The longest wait that a receiver can ask for. */
-const LONGEST_ASKED_MS = 86_400_000;
+export const LONGEST_ASKED_MS = 86_400_000;
 const FIRST_BACKOFF_MS = 2_000;
 const LONGEST_BACKOFF_MS = 3_600_000;
 /** Waits are up to this fraction shorter or longer, so that deliveries that fail together do not retry together. */

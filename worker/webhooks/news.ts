@@ -76,8 +76,8 @@ const NOTES: Notes = {
       : null,
   "recovery-completed": ({ member }, s) => `${member} is back in ${s}.`,
   "switch-completed": ({ member }, s) => `The primary of ${s} was moved to ${member}.`,
-  "possible-loss": ({ member, bytes }, s) =>
-    `${member} lacks ${bytes} bytes of the log of the last primary of ${s}: writes may be lost.`,
+  "possible-loss": ({ member, bytes, unit = "bytes" }, s) =>
+    `${member} lacks ${bytes} ${unit} of the log of the last primary of ${s}: writes may be lost.`,
   "sync-degraded": ({ available, k }, s) =>
     `Only ${available} instead of ${k} replicas acknowledge the commits of ${s}.`,
   "coordinator-behind-members": (_, s) => `The coordinator's storage is older than what the members of ${s} know.`,

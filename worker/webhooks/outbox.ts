@@ -38,6 +38,7 @@ export interface NextDelivery {
   secret: string;
   body: string;
   tries: number;
+  createdWallMs: number;
   nextTryWallMs: number;
 }
 
@@ -102,7 +103,8 @@ export class Outbox {
   nextDeliveries(wallMs: number): NextDelivery[] {
     return this.#sql
       .exec<Record<string, SqlStorageValue> & NextDelivery>(
-        `SELECT d.n, d.webhook, w.url, w.template, w.secret, d.body, d.tries, d.next_try_wall_ms AS nextTryWallMs
+        `SELECT d.n, d.webhook, w.url, w.template, w.secret, d.body, d.tries, d.next_try_wall_ms AS nextTryWallMs,
+           d.created_wall_ms AS createdWallMs
            FROM webhooks w JOIN deliveries d ON d.n =
              (SELECT n FROM deliveries WHERE webhook = w.id AND state = 'pending' AND n <= coalesce(
                 (SELECT n FROM deliveries WHERE webhook = w.id AND state = 'pending'
@@ -113,6 +115,15 @@ export class Outbox {
         wallMs,
       )
       .toArray();
+  }
+
+  /** Makes the pending deliveries due that would wait until after `beyondMs`. */
+  bringForward(beyondMs: number, wallMs: number): void {
+    const late = "state = 'pending' AND next_try_wall_ms > ?";
+    const { count } = this.#sql
+      .exec<{ count: number }>(`SELECT count(*) AS count FROM deliveries WHERE ${late}`, beyondMs)
+      .one();
+    if (count > 0) this.#write(`UPDATE deliveries SET next_try_wall_ms = ? WHERE ${late}`, wallMs, beyondMs);
   }
 
   markDelivered({ n, webhook, tries }: NextDelivery, wallMs: number): void {

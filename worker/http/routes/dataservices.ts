@@ -2,7 +2,9 @@
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { zCreate, zCreated, zDataservices, zStatus, type Create } from "#shared/protocol/api.ts";
 import { zName } from "#shared/protocol/wire.ts";
+import type { Context } from "hono";
 import { refuseCreation } from "../../object/creation.ts";
+import type { Deletion } from "../../object/registry.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange, registry } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
@@ -64,6 +66,8 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
     if (refusal) throw new Refusal(refusal.code, refusal.detail);
     await registry(c).add(create.name);
     const created = valueOf(await makeChange(c, coordinator(c, create.name, create.location), "create", create));
+    // The deletion of an earlier one may have removed the name meanwhile. Only this answer holds the tokens: it is not lost.
+    await registry(c).add(create.name).catch(logUnlisted);
     return c.json(created, 201);
   });
 
@@ -83,9 +87,20 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
       throw new Refusal("confirmation-missing", detail);
     }
     const answer = await coordinator(c, s).remove(c.var.caller, force === "true");
-    if (answer.ok) await registry(c).remove(s, answer.value);
+    if (answer.ok) await unlist(c, s, answer.value);
     // Its creation or an earlier deletion was interrupted: the name is listed, but the dataservice does not exist.
-    else if (answer.code === "unknown-dataservice" && c.var.caller.kind === "admin") await registry(c).remove(s, null);
+    else if (answer.code === "unknown-dataservice" && c.var.caller.kind === "admin") await unlist(c, s, null);
     return c.json(valueOf(answer), 200);
   });
+}
+
+/** Removes a name from the list, unless somebody has created another dataservice of that name meanwhile. */
+async function unlist(c: Context<App>, name: string, deletion: Deletion | null): Promise<void> {
+  await registry(c).remove(name, deletion);
+  const found = await coordinator(c, name).hosts(c.var.caller);
+  if (found.ok) await registry(c).add(name);
+}
+
+function logUnlisted(error: unknown): void {
+  console.error(JSON.stringify({ message: "a new dataservice may not be listed", error: String(error) }));
 }
