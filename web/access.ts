@@ -11,7 +11,7 @@ export interface Access {
 
 /** What the text of a token says about itself. Whether it is valid, only the coordinator knows. */
 export function accessOf(token: string): Access {
-  const [, kind, dataservice] = /^rex_(operator|viewer|agent)_([a-z0-9-]+)_/.exec(token) ?? [];
+  const [, kind, dataservice] = /^rex_(operator|viewer|agent)_([a-z0-9.-]+)_/.exec(token) ?? [];
   if (kind === undefined || dataservice === undefined) return { token, kind: "administrator", dataservice: null };
   return { token, kind: kind as Access["kind"], dataservice };
 }

@@ -115,8 +115,10 @@ export class Live {
 
   #samplesWith(sample: Sample): Sample[] {
     const { samples } = this.#picture;
-    const last = samples.at(-1);
-    return last && sample.wallMs - last.wallMs < SAMPLE_EVERY_MS ? samples : lately([...samples, sample]);
+    const sinceMs = sample.wallMs - (samples.at(-1)?.wallMs ?? -Infinity);
+    if (Math.abs(sinceMs) < SAMPLE_EVERY_MS) return samples;
+    // The coordinator's clock was set back: what was measured before has later times.
+    return sinceMs < 0 ? [sample] : lately([...samples, sample]);
   }
 
   /** What was measured before the page was opened, or while nobody looked at it. */

@@ -17,14 +17,16 @@ export interface Succession {
   /** Null while it is under way, and when it has failed. */
   to: string | null;
   beganWallMs: number;
-  /** Since when clients could not write. */
-  closedWallMs: number | null;
+  /** Since when clients could not write, in milliseconds since the first step. */
+  closedAtMs: number | null;
   /** How long nobody could write, as the coordinator saw it; null where that has not ended. */
   withoutPrimaryMs: number | null;
   /** The old primary was silent: it may have served clients for a part of that time. */
   isAtMost: boolean;
   state: "running" | "completed" | "failed";
   steps: Step[];
+  /** The newest event that belongs to it: milliseconds since the first step, and wall time. */
+  last: { atMs: number; wallMs: number };
 }
 
 /** All that the events tell of, the newest first. `events` are in order. */
@@ -64,17 +66,19 @@ function begun(events: readonly EventLine[], kind: Succession["kind"], from: str
   const [{ id, wallMs } = { id: 0, wallMs: 0 }] = events;
   /** If a silent primary was heard last before the first event, it began then. */
   const silence = events.map(lastHeard).find((heard) => heard !== null && heard.wallMs < wallMs) ?? null;
+  const beganWallMs = silence?.wallMs ?? wallMs;
   const succession: Succession = {
     id,
     kind,
     from,
     to: null,
-    beganWallMs: silence?.wallMs ?? wallMs,
-    closedWallMs: silence?.wallMs ?? null,
+    beganWallMs,
+    closedAtMs: silence ? 0 : null,
     withoutPrimaryMs: null,
     isAtMost: silence !== null,
     state: "running",
     steps: [],
+    last: { atMs: 0, wallMs: beganWallMs },
   };
   if (silence) {
     succession.steps.push({ atMs: 0, text: `${silence.member} is heard for the last time`, writes: "unknown" });
@@ -92,17 +96,20 @@ function lastHeard({ kind, data, wallMs }: EventLine): { member: string; wallMs:
 
 function goOn(succession: Succession, event: EventLine): void {
   const { kind, data, wallMs } = event;
+  // If the clock was set back in between, nobody knows how much time has passed.
+  const atMs = succession.last.atMs + Math.max(0, wallMs - succession.last.wallMs);
+  succession.last = { atMs, wallMs };
   const text = succession.kind === "switch" && UNSAID_IN_SWITCH.has(kind) ? null : textOf(event);
-  if (CLOSING.has(kind)) succession.closedWallMs ??= wallMs;
+  if (CLOSING.has(kind)) succession.closedAtMs ??= atMs;
   if (kind === "reign-ended") succession.from = word(data["member"]);
   if (kind === "primary-opened") {
     succession.to = word(data["member"]);
-    succession.withoutPrimaryMs = wallMs - (succession.closedWallMs ?? succession.beganWallMs);
+    succession.withoutPrimaryMs = atMs - (succession.closedAtMs ?? 0);
   }
   succession.state = ENDS[kind] ?? succession.state;
-  const isClosed = succession.closedWallMs !== null && succession.to === null && kind !== "switch-rolled-back";
+  const isClosed = succession.closedAtMs !== null && succession.to === null && kind !== "switch-rolled-back";
   const writes = isClosed ? "impossible" : "possible";
-  if (text !== null) succession.steps.push({ atMs: wallMs - succession.beganWallMs, text, writes });
+  if (text !== null) succession.steps.push({ atMs, text, writes });
 }
 
 /** From the first of these on, clients cannot write. */
@@ -175,9 +182,9 @@ function textOf({ kind, data }: EventLine): string | null {
     case "tail-fetching":
       return `${member} fetches the end of the log from ${word(data["from"])}`;
     case "tail-salvaged":
-      return `${member} has the end of the log: ${word(data["bytes"])} bytes`;
+      return `${member} has the end of the log: ${amount(data)}`;
     case "tail-lost":
-      return `${member} goes on without ${word(data["bytes"])} bytes of the log`;
+      return `${member} goes on without ${amount(data)} of the log`;
     case "candidate-chosen":
       return `${member} is chosen`;
     case "epoch-minted":
@@ -195,6 +202,11 @@ function textOf({ kind, data }: EventLine): string | null {
     default:
       return null;
   }
+}
+
+/** How much of the log: PostgreSQL counts it in bytes, other servers in transactions. */
+function amount({ bytes, unit = "bytes" }: EventLine["data"]): string {
+  return `${word(bytes)} ${word(unit)}`;
 }
 
 function word(value: unknown): string {

@@ -11,19 +11,21 @@ const event = (id: number): EventLine => ({ id, wallMs: id, kind: "policy-change
 let log: EventLine[] = [];
 let asked: string[] = [];
 let refusal: Response | null = null;
+/** How much its clock is ahead of the page's. */
+let aheadMs = 0;
 
 function answer(url: string): Response {
   asked.push(url);
   if (refusal) return refusal.clone();
   if (url.includes("/events/stream")) return new Response("retry: 1000\n\n");
   if (url.endsWith("/samples")) return Response.json({ samples: [] });
-  if (!url.includes("/events")) return Response.json(RECOVERED);
+  if (!url.includes("/events")) return Response.json({ ...RECOVERED, wallMs: Date.now() + aheadMs });
   const after = Number(new URL(url, "http://coordinator").searchParams.get("after"));
   return Response.json({ events: log.filter(({ id }) => id > after), last: log.at(-1)?.id ?? 0 });
 }
 
 beforeEach(() => {
-  [log, asked, refusal] = [[event(1), event(2)], [], null];
+  [log, asked, refusal, aheadMs] = [[event(1), event(2)], [], null, 0];
   vi.useFakeTimers();
   vi.stubGlobal("fetch", async (url: string) => answer(url));
 });
@@ -81,4 +83,22 @@ it("keeps what it shows while the coordinator cannot answer, and gives up a toke
   const before = asked.length;
   await vi.advanceTimersByTimeAsync(60_000);
   expect(asked.length).toBe(before);
+});
+
+it("measures on when the coordinator's clock was set back, by a little or by an hour", async () => {
+  const { live, shown } = open();
+  await vi.advanceTimersByTimeAsync(20_000);
+  const before = shown().samples;
+  expect(before.length).toBeGreaterThanOrEqual(3);
+  aheadMs = -1_000;
+  await vi.advanceTimersByTimeAsync(10_000);
+  expect(shown().samples.slice(0, before.length)).toEqual(before);
+  expect(shown().samples.length).toBeGreaterThan(before.length);
+  aheadMs = -3_600_000;
+  await vi.advanceTimersByTimeAsync(20_000);
+  live.stop();
+  const times = shown().samples.map(({ wallMs }) => wallMs);
+  expect(times.length).toBeGreaterThanOrEqual(3);
+  expect(times).toEqual(times.toSorted((a, b) => a - b));
+  expect(times.at(-1)).toBeLessThanOrEqual(Date.now() + aheadMs);
 });

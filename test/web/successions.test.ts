@@ -104,6 +104,30 @@ describe("a succession", () => {
     });
   });
 
+  it("counts what MariaDB's log lacks in transactions", () => {
+    const [failover] = successionsOf([
+      told(1, 1_000, "failover-started", { deposed: "db1", cause: "server-died" }),
+      told(2, 1_010, "tail-salvaged", { member: "db2", from: "db1", bytes: 3, unit: "transactions" }),
+      told(3, 1_020, "tail-lost", { member: "db2", from: "db1", bytes: 2, unit: "transactions", code: "not-in-time" }),
+    ]);
+    expect(failover?.steps.slice(1).map(({ text }) => text)).toEqual([
+      "db2 has the end of the log: 3 transactions",
+      "db2 goes on without 2 transactions of the log",
+    ]);
+  });
+
+  it("during which the clock was set back takes no negative time", () => {
+    const [failover] = successionsOf([
+      told(1, 9_000_000, "reign-ended", { member: "db1", proof: "released", silentMs: 0 }),
+      told(2, 9_000_000, "failover-started", { deposed: "db1", cause: "server-died" }),
+      told(3, 9_000_100, "candidate-chosen", { member: "db2" }),
+      told(4, 5_400_150, "epoch-minted", { member: "db2", epoch: 2 }),
+      told(5, 5_400_350, "primary-opened", { member: "db2" }),
+    ]);
+    expect(failover).toMatchObject({ beganWallMs: 9_000_000, withoutPrimaryMs: 300 });
+    expect(failover?.steps.map(({ atMs }) => atMs)).toEqual([0, 0, 100, 100, 300]);
+  });
+
   it("can be undone, and another can be under way", () => {
     expect(histories[4]?.map(({ state, to }) => [state, to])).toEqual([
       ["running", null],

@@ -1,6 +1,7 @@
 /** How old the replicas' data is, and how fast the primary's log grows: in the last hour. */
 import { useEffect, useRef, useState } from "hono/jsx/dom";
 import uPlot from "uplot";
+import type { LogUnit } from "#shared/domain/position.ts";
 import type { Sample } from "#shared/protocol/api.ts";
 import { bytes, clock, duration } from "../format.ts";
 import { logGrowth, successionTimes } from "../series.ts";
@@ -21,7 +22,14 @@ interface Line {
   values: (number | null)[];
 }
 
-export function Charts({ samples, members }: { samples: Sample[]; members: string[] }) {
+interface ChartsProps {
+  samples: Sample[];
+  members: string[];
+  /** What the log's numbers count. */
+  unit: LogUnit;
+}
+
+export function Charts({ samples, members, unit }: ChartsProps) {
   const latencies = members
     .map((name, index) => ({
       name,
@@ -35,13 +43,13 @@ export function Charts({ samples, members }: { samples: Sample[]; members: strin
   return (
     <div class="charts">
       <Chart title="Lag of the replicas" lines={latencies} seconds={seconds} marks={marks} format={duration} />
-      <Chart title="Writes to the log" lines={growth} seconds={seconds} marks={marks} format={speed} />
+      <Chart title="Writes to the log" lines={growth} seconds={seconds} marks={marks} format={speedIn(unit)} />
     </div>
   );
 }
 
-function speed(bytesPerSecond: number): string {
-  return `${bytes(bytesPerSecond)}/s`;
+function speedIn(unit: LogUnit): (perSecond: number) => string {
+  return (perSecond) => (unit === "bytes" ? `${bytes(perSecond)}/s` : `${Math.round(perSecond)} tx/s`);
 }
 
 interface ChartProps {

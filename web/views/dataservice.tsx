@@ -1,5 +1,6 @@
 /** One dataservice: what is going on, and what can be done. */
 import { useEffect, useRef, useState } from "hono/jsx/dom";
+import { unitOf } from "#shared/domain/position.ts";
 import type { Api } from "../api.ts";
 import { EMPTY, Live, type Picture } from "../live.ts";
 import type { Order } from "../orders.ts";
@@ -45,6 +46,7 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
     );
   }
   const members = status.datasources.map(({ member }) => member).toSorted();
+  const engine = status.datasources.find(({ position }) => position !== null)?.position?.engine ?? "postgres";
   return (
     <>
       <Headline picture={picture} status={status} />
@@ -52,7 +54,7 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
       <Topology status={status} ask={ask} />
       {ask ? <Commands status={status} ask={ask} /> : null}
       <Successions events={events} />
-      <Charts samples={samples} members={members} />
+      <Charts samples={samples} members={members} unit={unitOf(engine)} />
       <Events events={events} members={members} loadOlder={hasOlder ? () => void live.current?.loadOlder() : null} />
       {order ? (
         <Confirmation key={order.words} order={order} api={api} service={service} close={() => setOrder(null)} />

@@ -1,22 +1,11 @@
 /** The event log, with filters. */
 import { useMemo, useState } from "hono/jsx/dom";
 import type { EventLine } from "#shared/protocol/api.ts";
-import { particularsOf } from "../../cli/render/events.ts";
+import { matching, TOPICS } from "../event-filter.ts";
 import { exactClock } from "../format.ts";
 
 /** So many lines are shown at first, and more with each request. */
 const LINES = 30;
-
-/** What a visitor can choose to see, by the kinds of events. */
-const TOPICS: Record<string, RegExp> = {
-  Everything: /(?:)/,
-  "The primary":
-    /^(?:failover|switch|candidate|epoch|primary|reign|positions|members-awaited|read-quorum|tail|possible-loss|prior-primary|promise|suspicion)/,
-  "States of members": /^(?:datasource-changed|recovery|role|agent|identity|log|replicator|member-strayed|founded)/,
-  Durability: /^(?:sync|durability)/,
-  "What operators did":
-    /^(?:operator|policy|setting|member-(?:added|changed|removed)|router|token|webhook|dataservice|forbidden)/,
-};
 
 interface EventsProps {
   events: EventLine[];
@@ -30,15 +19,7 @@ export function Events({ events, members, loadOlder }: EventsProps) {
   const [member, setMember] = useState("");
   const [text, setText] = useState("");
   const [lines, setLines] = useState(LINES);
-  const found = useMemo(() => {
-    const wanted = text.trim().toLowerCase();
-    return events
-      .filter(({ kind }) => TOPICS[topic]?.test(kind))
-      .map((event) => ({ event, particulars: particularsOf(event).join(" ") }))
-      .filter(({ event: { kind }, particulars }) => `${kind} ${particulars}`.toLowerCase().includes(wanted))
-      .filter(({ particulars }) => member === "" || isAbout(member, particulars))
-      .toReversed();
-  }, [events, topic, member, text]);
+  const found = useMemo(() => matching(events, { topic, member, text }), [events, topic, member, text]);
   return (
     <section aria-labelledby="events">
       <h2 id="events">Events</h2>
@@ -79,11 +60,6 @@ export function Events({ events, members, loadOlder }: EventsProps) {
       </div>
     </section>
   );
-}
-
-/** A name can be the beginning of another. */
-function isAbout(member: string, particulars: string): boolean {
-  return new RegExp(`(?<![\\w-])${member}(?![\\w-])`).test(particulars);
 }
 
 interface ChoiceProps {

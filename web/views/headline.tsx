@@ -20,7 +20,10 @@ export function Headline({ picture: { trouble, heardWallMs }, status }: { pictur
         {headline}
       </p>
       {isOld ? (
-        <p>What you see is {duration(Date.now() - heardWallMs)} old. A healthy primary goes on writing meanwhile.</p>
+        <p>
+          What you see is {duration(Math.max(0, Date.now() - heardWallMs))} old. A healthy primary goes on writing
+          meanwhile.
+        </p>
       ) : (
         <dl class="facts">
           {factsOf(status).map(([name, value]) => (

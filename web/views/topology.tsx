@@ -1,6 +1,6 @@
 /** The way of the data: connectors lead to the primary, and the other members replicate from it. */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
-import { duration } from "../format.ts";
+import { figuresOf } from "../figures.ts";
 import { memberOrders, type Order } from "../orders.ts";
 import { reasonOf } from "../reasons.ts";
 
@@ -97,28 +97,6 @@ function roleOf({ member, role, replicator }: DatasourceStatus, { primary }: Sta
   return replicator.state === "online" && replicator.upstream !== null
     ? `Replica of ${replicator.upstream}`
     : "Replica of nobody";
-}
-
-function figuresOf(datasource: DatasourceStatus, status: Status): [string, string][] {
-  const { member, role, latencyMs, position, connections, dataserver, manager, sinceWallMs } = datasource;
-  const { lease, wallMs = Date.now() } = status;
-  const figures: [string, string][] = [
-    ["Sessions", `${connections.active} open`],
-    ["Unchanged for", duration(Math.max(0, wallMs - sinceWallMs))],
-    ["PostgreSQL", dataserver.state === "online" ? dataserver.version : SERVER_WORDS[dataserver.state]],
-    ["Log position", position?.lsn ?? "unknown"],
-  ];
-  if (manager.state === "stopped") figures.unshift(["Agent", "not heard"]);
-  if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : duration(latencyMs)]);
-  if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);
-  return figures;
-}
-
-const SERVER_WORDS = { stopped: "stopped", unknown: "does not answer" };
-
-function leaseText({ leftMs }: NonNullable<Status["lease"]>): string {
-  if (leftMs === null) return "has no end";
-  return leftMs === 0 ? "over" : `${(leftMs / 1_000).toFixed(1)} s left`;
 }
 
 function counted(count: number, noun: string): string {
