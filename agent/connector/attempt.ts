@@ -1,10 +1,16 @@
 /** One connection attempt, up to the server's first answer. Until then another server can be tried instead. */
-import { connect, type LookupFunction, type Socket } from "node:net";
+import type { LookupFunction, Socket } from "node:net";
 import type { Upstream } from "#shared/domain/messages.ts";
+import { KeptBufferSocket } from "./kept-buffer.ts";
 import type { WireProtocol } from "./protocol/wire-protocol.ts";
 
 /** TCP keepalive: detects a peer that vanished from an idle connection. */
 export const KEEP_ALIVE_MS = 30_000;
+/**
+ * The same where a living server answers at once: before its first answer, and when the client has ended the session. If its
+ * lease firewall was closed in that moment, the server's end of the connection is gone without a word.
+ */
+export const KEEP_ALIVE_SOON_MS = 1_000;
 
 export interface AttemptOptions {
   target: Upstream;
@@ -34,15 +40,12 @@ export class Attempt {
   constructor(options: AttemptOptions) {
     this.#options = options;
     const { host, port } = options.target;
-    this.#socket = connect({
-      host,
-      port,
-      lookup: options.lookup,
-      allowHalfOpen: true,
+    this.#socket = new KeptBufferSocket({
       noDelay: true,
       keepAlive: true,
-      keepAliveInitialDelay: KEEP_ALIVE_MS,
+      keepAliveInitialDelay: KEEP_ALIVE_SOON_MS,
     });
+    this.#socket.connect({ host, port, lookup: options.lookup });
     this.#dialTimer = setTimeout(
       () => this.#fail(`no connection within ${options.dialTimeoutMs} ms`),
       options.dialTimeoutMs,
@@ -70,6 +73,7 @@ export class Attempt {
     this.#end();
     this.#socket.pause();
     this.#socket.off("error", this.#onError);
+    this.#socket.setKeepAlive(true, KEEP_ALIVE_MS);
     return { server: this.#socket, answer: this.#answer };
   }
 
@@ -121,8 +125,12 @@ export class Attempt {
   }
 }
 
-/** Resets a server's socket, so that bytes still buffered for the server are not delivered. Spec: DOOR-3 */
+/**
+ * Resets a server's socket, so that bytes still buffered for the server are not delivered. Without any it is closed as usual: PostgreSQL
+ * logs each reset, and load balancers that check a connector's port only connect and close.
+ * Spec: DOOR-3
+ */
 export function resetServer(server: Socket): void {
-  if (server.connecting) server.destroy();
+  if (server.connecting || server.bytesWritten === 0) server.destroy();
   else if (!server.destroyed) server.resetAndDestroy();
 }

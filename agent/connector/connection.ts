@@ -2,13 +2,14 @@
  * One client from accept to close.
  *
  * `held` waits for a server. `opening` has dialled a server that has not answered yet. `session` belongs to one server
- * for good. `refusing` tells the client why it cannot be served. Until the server's first byte has been passed on, the
- * client's bytes are kept and another server can be tried. After that the session depends on its course: it pauses
- * without a proof, and is cut when the course is superseded.
+ * for good. `cancelling` takes a request to cancel a statement to the servers. `refusing` tells the client why it cannot
+ * be served. Until the server's first byte has been passed on, the client's bytes are kept and another server can be
+ * tried. After that the session depends on its course: it pauses without a proof, and is cut when the course is
+ * superseded.
  */
 import type { LookupFunction, Socket } from "node:net";
 import type { MemberName } from "#shared/domain/names.ts";
-import { Attempt, resetServer } from "./attempt.ts";
+import { Attempt, type AttemptOptions, KEEP_ALIVE_SOON_MS, resetServer } from "./attempt.ts";
 import { Flow } from "./flow.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import { readOnlyStartup } from "./read-only-startup.ts";
@@ -22,22 +23,32 @@ export type SendProxy = boolean | number;
 /** What a connection asks of the listener that accepted it, and reports to it. */
 export interface ConnectionContext {
   protocol: WireProtocol;
+  now: () => number;
   holdTimeoutMs: number;
   dialTimeoutMs: number;
   lookup: LookupFunction | undefined;
   sendProxy: SendProxy;
   /** Where to dial now, without the members in `tried`; null when there is nothing to dial. */
   nextCourse: (tried: ReadonlySet<MemberName>) => Course | null;
+  /** The servers where a session of this port may be open now. */
+  reachable: () => Course[];
   /** Whether bytes may pass on this course at this moment. */
   covers: (course: Course) => boolean;
   isSuperseded: (course: Course) => boolean;
   refusal: () => Refusal;
   /** A server could not be reached, or ended a session that its client had not ended. */
   failed: (member: MemberName, why: string) => void;
+  /** A server ended a session in good order that had just begun: it has refused the login, or was killed at that moment. */
+  endedEarly: () => void;
   openingBegan: (member: MemberName) => void;
   openingEnded: (member: MemberName) => void;
-  /** A client that dialled has its session, waits again or is gone: the next waiting client may dial. */
-  turnEnded: () => void;
+  /** How much longer this client may wait, after its hold time, because others are let in before it. */
+  turnWaitMs: (connection: Connection) => number;
+  /**
+   * A client that dialled has its session, waits again or is gone: the next waiting clients may dial. `answerMs` is how long the server
+   * took to answer it, and null if that did not.
+   */
+  turnEnded: (answerMs: number | null) => void;
   sessionBegan: (member: MemberName) => void;
   sessionEnded: (member: MemberName) => void;
   refused: () => void;
@@ -51,12 +62,16 @@ type Phase =
   /** `retry` is null while there is no server to dial: then only the next route starts an attempt. */
   | { kind: "held"; retry: NodeJS.Timeout | null }
   /** The first `sent` early bytes have gone to the server, changed by `edit`. */
-  | { kind: "opening"; course: Course; attempt: Attempt; sent: number; edit: Edit }
-  | { kind: "session"; course: Course; server: Socket; up: Flow; down: Flow }
+  | { kind: "opening"; course: Course; attempt: Attempt; sent: number; edit: Edit; sinceMs: number }
+  | { kind: "session"; course: Course; server: Socket; up: Flow; down: Flow; sinceMs: number }
+  /** For each server that has not dealt with the request yet, what ends the wait for it. */
+  | { kind: "cancelling"; waits: Map<Course, () => void> }
   | { kind: "refusing" }
   | { kind: "closed" };
 
 const RETRY_MS = 100;
+/** How long a login may take from the server's first answer on. */
+const LOGIN_MS = 1_000;
 /** More than any startup packet. A client that sends more before it is answered is not read until then. */
 const EARLY_BYTES = 65_536;
 
@@ -65,7 +80,7 @@ export class Connection {
   readonly #context: ConnectionContext;
   /** For servers that expect the PROXY protocol; null for others. */
   readonly #proxyHeader: Buffer | null;
-  readonly #holdTimer: NodeJS.Timeout;
+  #holdTimer: NodeJS.Timeout;
   #phase: Phase = { kind: "held", retry: null };
   #early: Buffer = Buffer.alloc(0);
   #isHoldOver = false;
@@ -122,6 +137,9 @@ export class Connection {
         phase.up.advance();
         phase.down.advance();
         return;
+      case "cancelling":
+        for (const [course, end] of phase.waits) if (this.#context.isSuperseded(course)) end();
+        return;
       case "refusing":
       case "closed":
     }
@@ -145,6 +163,7 @@ export class Connection {
   }
 
   #dial(): void {
+    if (this.#cancel()) return;
     this.#leavePhase();
     this.#tried.clear();
     const course = this.#context.nextCourse(this.#tried);
@@ -157,20 +176,53 @@ export class Connection {
   }
 
   #open(course: Course): void {
-    const { sendProxy } = this.#context;
-    const attempt = new Attempt({
-      target: typeof sendProxy === "number" ? { ...course.target, port: sendProxy } : course.target,
-      proxyHeader: this.#proxyHeader,
-      dialTimeoutMs: this.#context.dialTimeoutMs,
-      lookup: this.#context.lookup,
-      protocol: this.#context.protocol,
+    const attempt = this.#attempt(course, {
       onConnected: () => this.#feed(),
       onAnswer: () => this.#feed(),
       onFailed: (why) => this.#attemptFailed(course.target.member, why),
     });
     const edit = course.isFallback ? readOnlyStartup() : asItIs;
-    this.#phase = { kind: "opening", course, attempt, sent: 0, edit };
+    this.#phase = { kind: "opening", course, attempt, sent: 0, edit, sinceMs: this.#context.now() };
     this.#context.openingBegan(course.target.member);
+  }
+
+  #attempt({ target }: Course, events: Pick<AttemptOptions, "onConnected" | "onAnswer" | "onFailed">): Attempt {
+    const { sendProxy, dialTimeoutMs, lookup, protocol } = this.#context;
+    return new Attempt({
+      target: typeof sendProxy === "number" ? { ...target, port: sendProxy } : target,
+      proxyHeader: this.#proxyHeader,
+      dialTimeoutMs,
+      lookup,
+      protocol,
+      ...events,
+    });
+  }
+
+  /**
+   * Takes the client's request to cancel a statement to every server that may have the session. Only the right one knows its key, and
+   * the others ignore it. Returns false if the client asks for something else, or if no server can be reached now.
+   * Spec: DOOR-4
+   */
+  #cancel(): boolean {
+    if (!this.#context.protocol.isCancel(this.#early)) return false;
+    const courses = this.#context.reachable();
+    if (courses.length === 0) return false;
+    this.#leavePhase();
+    this.#stopReadingEarly();
+    const waits = new Map<Course, () => void>();
+    this.#phase = { kind: "cancelling", waits };
+    for (const course of courses) {
+      // A server closes the connection when it has cancelled. Drivers wait for that, so that the request cannot hit their next statement.
+      const end = (): void => {
+        attempt.abandon();
+        waits.delete(course);
+        if (waits.size === 0) this.#client.destroySoon();
+      };
+      const ask = (): void => (this.#context.covers(course) ? attempt.write(this.#early) : end());
+      const attempt = this.#attempt(course, { onConnected: ask, onAnswer: end, onFailed: end });
+      waits.set(course, end);
+    }
+    return true;
   }
 
   /** Tries another server at once. Only when all have failed does the client wait a moment. */
@@ -185,12 +237,13 @@ export class Connection {
       return;
     }
     this.#phase = { kind: "held", retry: setTimeout(() => this.#dial(), RETRY_MS) };
-    this.#context.turnEnded();
+    this.#context.turnEnded(null);
     if (this.#isHoldOver) this.#refuse();
   }
 
   /** Advances an opening as far as the proof, the client's bytes and the server's answer allow. Spec: DOOR-4 */
   #feed(): void {
+    if (this.#cancel()) return;
     const phase = this.#phase;
     if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.course)) return;
     const resendable = this.#context.protocol.resendable(this.#early);
@@ -204,7 +257,7 @@ export class Connection {
   }
 
   /** Spec: DOOR-2 */
-  #beginSession({ course, attempt, sent, edit }: Extract<Phase, { kind: "opening" }>): void {
+  #beginSession({ course, attempt, sent, edit, sinceMs: dialledMs }: Extract<Phase, { kind: "opening" }>): void {
     clearTimeout(this.#holdTimer);
     this.#stopReadingEarly();
     const client = this.#client;
@@ -215,25 +268,39 @@ export class Connection {
     const up = new Flow({ source: client, destination: server, first, edit, mayForward });
     const down = new Flow({ source: server, destination: client, first: answer, mayForward });
     this.#early = Buffer.alloc(0);
-    const session = { kind: "session", course, server, up, down } as const;
+    const sinceMs = this.#context.now();
+    const session = { kind: "session", course, server, up, down, sinceMs } as const;
     this.#phase = session;
-    server.once("end", () => this.#serverEnded(session, "closed by the server"));
+    client.once("end", () => server.setKeepAlive(true, KEEP_ALIVE_SOON_MS));
+    server.once("end", () => this.#serverEnded(session));
     server.once("close", (hadError) => this.#serverClosed(session, hadError));
     this.#context.openingEnded(course.target.member);
     this.#context.sessionBegan(course.target.member);
-    this.#context.turnEnded();
+    this.#context.turnEnded(sinceMs - dialledMs);
     up.advance();
     down.advance();
   }
 
+  /**
+   * The server has closed in good order. The kernel does that for a killed server, too. After a refused login the server is well, but the
+   * connector cannot read the refusal behind TLS. So it goes by the session's age. If a server is killed during a login, everybody else
+   * notices at once: older sessions, and whoever connects next.
+   */
+  #serverEnded(session: Extract<Phase, { kind: "session" }>): void {
+    if (!this.#isUnasked(session)) return;
+    if (this.#context.now() - session.sinceMs < LOGIN_MS) this.#context.endedEarly();
+    else this.#context.failed(session.course.target.member, "closed by the server");
+  }
+
   /** If the server ends a session after it has sent data, and the client did not end it, the server may have failed. */
-  #serverEnded({ course, down }: Extract<Phase, { kind: "session" }>, why: string): void {
-    const wasAsked = this.#client.readableEnded || this.#client.destroyed;
-    if (!wasAsked && down.hasForwarded) this.#context.failed(course.target.member, why);
+  #isUnasked({ down }: Extract<Phase, { kind: "session" }>): boolean {
+    return !this.#client.readableEnded && !this.#client.destroyed && down.hasForwarded;
   }
 
   #serverClosed(session: Extract<Phase, { kind: "session" }>, hadError: boolean): void {
-    if (hadError) this.#serverEnded(session, "reset by the server");
+    // What a client still sends to a server that has closed is answered with a reset, which says nothing new.
+    const wasReset = hadError && !session.server.readableEnded;
+    if (wasReset && this.#isUnasked(session)) this.#context.failed(session.course.target.member, "reset by the server");
     if (hadError || !session.server.readableEnded) this.#client.destroy();
     this.#closeIfDone();
   }
@@ -278,8 +345,14 @@ export class Connection {
    * Spec: DOOR-5
    */
   readonly #holdOver = (): void => {
+    const moreMs = this.#context.turnWaitMs(this);
+    if (moreMs > 0) {
+      this.#holdTimer = setTimeout(this.#holdOver, moreMs);
+      return;
+    }
     this.#isHoldOver = true;
     const phase = this.#phase;
+    if (phase.kind === "cancelling") for (const end of phase.waits.values()) end();
     if (phase.kind === "held") this.#refuse();
     if (phase.kind === "opening" && !(phase.attempt.isConnected && this.#context.covers(phase.course))) this.#refuse();
   };
@@ -296,10 +369,11 @@ export class Connection {
 
   #leavePhase(): void {
     if (this.#phase.kind === "held" && this.#phase.retry) clearTimeout(this.#phase.retry);
+    if (this.#phase.kind === "cancelling") for (const end of this.#phase.waits.values()) end();
     if (this.#phase.kind !== "opening") return;
     this.#phase.attempt.abandon();
     this.#context.openingEnded(this.#phase.course.target.member);
-    this.#context.turnEnded();
+    this.#context.turnEnded(null);
   }
 }
 

@@ -88,17 +88,14 @@ export class Connector {
   }
 
   /**
-   * Listens on both ports or on none. If an address is not available, rejects with the system's error, which names the
-   * port. `readOnlyPort` is null without a listener for readers.
+   * Listens on each port. If one is not available, rejects with the system's error, which names the port. The other one
+   * serves, and another call tries the missing one again. `readOnlyPort` is null without a listener for readers.
    */
   async start(): Promise<{ port: number; readOnlyPort: number | null }> {
-    const port = await this.#readWrite.start();
-    try {
-      return { port, readOnlyPort: this.#readOnly ? await this.#readOnly.start() : null };
-    } catch (error) {
-      await this.#readWrite.close();
-      throw error;
-    }
+    const starting = this.#listeners().map((listener) => listener.start());
+    await Promise.allSettled(starting);
+    const [port = 0, readOnlyPort = null] = await Promise.all(starting);
+    return { port, readOnlyPort };
   }
 
   /**

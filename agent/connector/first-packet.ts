@@ -8,7 +8,7 @@
  */
 
 export type FirstPacket =
-  /** Too short to tell. */
+  /** Too short to tell, or only the beginning of a cancel request. */
   | { kind: "incomplete" }
   /** `length` is in bytes, including the length word. The packet may not have arrived completely. */
   | { kind: "startup" | "ssl-request" | "gss-request"; length: number }
@@ -37,7 +37,7 @@ export function readFirstPacket(bytes: Buffer): FirstPacket {
   const code = bytes.readUInt32BE(4);
   if (code === SSL_REQUEST) return { kind: "ssl-request", length };
   if (code === GSS_REQUEST) return { kind: "gss-request", length };
-  if (code === CANCEL_REQUEST) return { kind: "cancel" };
+  if (code === CANCEL_REQUEST) return { kind: bytes.length < length ? "incomplete" : "cancel" };
   return code >>> 16 === 3 ? { kind: "startup", length } : { kind: "other" };
 }
 

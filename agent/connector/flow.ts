@@ -5,6 +5,9 @@
  * So if the kernel has not taken a whole chunk, reading stops until it has.
  */
 import type { Socket } from "node:net";
+import { readChunks } from "./kept-buffer.ts";
+
+const NOTHING = Buffer.alloc(0);
 
 export interface FlowOptions {
   source: Socket;
@@ -32,7 +35,7 @@ export class Flow {
     this.#mayForward = mayForward;
     this.#waiting = first.length > 0 ? first : null;
     this.#sourceEnded = source.readableEnded;
-    source.on("data", (chunk: Buffer) => {
+    readChunks(source, (chunk) => {
       this.#waiting = edit ? edit(chunk) : chunk;
       this.advance();
     });
@@ -67,14 +70,14 @@ export class Flow {
     if (!this.#mayForward()) return false;
     this.#waiting = null;
     this.#hasForwarded = true;
-    this.#destination.write(chunk, this.#flushed);
+    this.#destination.write(chunk);
     this.#isFlushing = this.#destination.writableLength > 0;
+    // The kernel takes most chunks at once. Node would report each of them in a turn of its own.
+    if (this.#isFlushing) this.#destination.write(NOTHING, this.#flushed);
     return !this.#isFlushing;
   }
 
   readonly #flushed = (): void => {
-    // An earlier chunk that went out at once may report here while a later one is still being written.
-    if (!this.#isFlushing || this.#destination.writableLength > 0) return;
     this.#isFlushing = false;
     this.advance();
   };

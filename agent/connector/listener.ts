@@ -3,11 +3,14 @@
  *
  * `rules` decide what a route means; a `Connection` handles one client.
  */
+import { once } from "node:events";
 import { createServer, type AddressInfo, type LookupFunction, type Server, type Socket } from "node:net";
 import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { KEEP_ALIVE_MS } from "./attempt.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
+import { withKeptBuffer } from "./kept-buffer.ts";
+import { LetInPace } from "./let-in-pace.ts";
 import type { WireProtocol } from "./protocol/wire-protocol.ts";
 import { receiveProxyHeader } from "./proxied-client.ts";
 import type { Refusal } from "./refusal.ts";
@@ -53,12 +56,16 @@ export interface Served {
   active: number;
 }
 
-/**
- * How many waiting clients are let in at a time when a server is available again. A server that has just opened answers
- * a few clients at once, but a whole crowd only late.
- */
+/** How many waiting clients are let in at first when a server is available again. `LetInPace` says how many follow. */
 const LET_IN_AT_A_TIME = 6;
+/**
+ * How many clients may connect while the connector is busy, as when it cuts all sessions of a dead primary and their pools come back at
+ * once. The kernel lowers this to its own limit, `net.core.somaxconn`. It drops those who find no room, and they try again after a second.
+ */
+const BACKLOG = 65_535;
 const REFUSALS_SPACING_MS = 10_000;
+/** Polls after sessions that their server ended early: the first comes at once, the next ones after ever longer pauses. */
+const EARLY_ENDS_SPACING_MS = { first: 100, longest: 10_000 };
 /** A switch waits for so long at most until the last connections before the hold have their server's first answer. */
 const LAST_OPENINGS_MS = 1_000;
 
@@ -73,6 +80,7 @@ export class Listener<State, AnyRoute extends Route> {
   readonly #served = new Map<MemberName, Served>();
   /** Clients that waited when the route changed and have not been let in yet, in the order of their arrival. */
   #waiting = new Set<Connection>();
+  #pace: LetInPace;
   #route: State;
   #isEnabled = true;
   #drained: ReadonlySet<MemberName> = new Set();
@@ -89,14 +97,22 @@ export class Listener<State, AnyRoute extends Route> {
   readonly #missingHeaders = new SpacedSignal(REFUSALS_SPACING_MS, () =>
     this.#warn({}, "a client without a PROXY header was refused: accept_proxy expects load balancers that send one"),
   );
+  readonly #earlyEnds: SpacedSignal;
   #stayedAwayTimer: NodeJS.Timeout | null = null;
 
   constructor(options: ListenerOptions<State, AnyRoute>) {
     this.#options = options;
     this.#route = options.rules.unheard;
+    this.#pace = new LetInPace(options.now());
+    const { first, longest } = EARLY_ENDS_SPACING_MS;
+    this.#earlyEnds = new SpacedSignal(first, options.onTrouble, longest);
     this.#context = this.#makeContext();
-    const listening = { allowHalfOpen: true, noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
-    this.#server = createServer(listening, (client) => this.#accept(client));
+    const keepAlive = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
+    const listening = { allowHalfOpen: true, noDelay: true, pauseOnConnect: true, ...keepAlive };
+    this.#server = createServer(listening, (client) => this.#accept(withKeptBuffer(client)));
+    this.#server.on("error", (error) => {
+      if (this.#isListening) this.#warn({ error: error.message }, "the connector could not accept");
+    });
   }
 
   /** Connections accepted since the start, open ones, and the sessions of each member. */
@@ -128,17 +144,18 @@ export class Listener<State, AnyRoute extends Route> {
     tell();
   }
 
-  /** Listens and resolves with the port. Rejects with the system's error when the address is not available. */
-  start(): Promise<number> {
-    return new Promise((resolve, reject) => {
-      this.#server.once("error", reject);
-      this.#server.listen(this.#options.listenPort, this.#options.listenHost, () => {
-        this.#server.off("error", reject);
-        this.#server.on("error", (error) => this.#warn({ error: error.message }, "the connector could not accept"));
-        this.#isListening = true;
-        resolve((this.#server.address() as AddressInfo).port);
-      });
-    });
+  /**
+   * Listens, unless it does so already, and resolves with the port. Rejects with the system's error when the address is
+   * not available; it can then be called again.
+   */
+  async start(): Promise<number> {
+    const { listenPort: port, listenHost: host } = this.#options;
+    if (!this.#isListening) {
+      this.#server.listen({ port, host, backlog: BACKLOG });
+      await once(this.#server, "listening");
+      this.#isListening = true;
+    }
+    return (this.#server.address() as AddressInfo).port;
   }
 
   /** Takes a route. Every session that it supersedes is cut before this returns. */
@@ -151,10 +168,11 @@ export class Listener<State, AnyRoute extends Route> {
     else this.#heldSinceMs = Math.min(this.#heldSinceMs, this.#options.now());
     if (change === "changed") {
       this.#lastFailure = "";
+      this.#earlyEnds.close();
       log.info({ service, route, connections: this.#connections.size }, "the route changed");
     }
     this.#watchProof();
-    if (change === "changed") this.#waiting = this.#held();
+    if (change === "changed") this.#queueHeld();
     for (const connection of this.#connections) {
       if (!this.#waiting.has(connection)) connection.routeArrived(change);
     }
@@ -173,7 +191,7 @@ export class Listener<State, AnyRoute extends Route> {
     const isSame = members.size === this.#drained.size && [...members].every((member) => this.#drained.has(member));
     if (isSame) return;
     this.#drained = members;
-    this.#waiting = this.#held();
+    this.#queueHeld();
     this.#letIn(LET_IN_AT_A_TIME);
   }
 
@@ -181,9 +199,16 @@ export class Listener<State, AnyRoute extends Route> {
     for (const connection of this.#connections) if (connection.phase === "session") connection.destroy();
   }
 
-  /** The clients that wait for a server. */
-  #held(): Set<Connection> {
-    return new Set([...this.#connections].filter(({ phase }) => phase === "held"));
+  /** All clients that wait for a server wait for their turn from now on. */
+  #queueHeld(): void {
+    this.#waiting = new Set([...this.#connections].filter(({ phase }) => phase === "held"));
+    this.#pace = new LetInPace(this.#options.now());
+  }
+
+  /** How much longer a client may wait because others are let in before it; 0 if it waits for a server. Spec: DOOR-5 */
+  #turnWaitMs(connection: Connection): number {
+    if (!this.#waiting.has(connection) || this.#courses().length === 0) return 0;
+    return Math.max(0, this.#pace.latestMs + this.#options.holdTimeoutMs - this.#options.now());
   }
 
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */
@@ -193,6 +218,7 @@ export class Listener<State, AnyRoute extends Route> {
     this.#isListening = false;
     this.#refusals.close();
     this.#missingHeaders.close();
+    this.#earlyEnds.close();
     const isClosed = new Promise<void>((resolve) => {
       this.#server.close(() => resolve());
     });
@@ -251,6 +277,7 @@ export class Listener<State, AnyRoute extends Route> {
     const { protocol, now, dialTimeoutMs, holdTimeoutMs, lookup, sendProxy, rules, refusals } = this.#options;
     return {
       protocol,
+      now,
       sendProxy,
       holdTimeoutMs,
       dialTimeoutMs,
@@ -259,14 +286,19 @@ export class Listener<State, AnyRoute extends Route> {
         const untried = this.#courses().filter(({ target }) => !tried.has(target.member));
         return this.#spread.take(untried, now());
       },
+      reachable: () => rules.reachable(this.#route, now()),
       covers: (course) => rules.covers(this.#route, course, now()),
       isSuperseded: (course) => rules.isSuperseded(this.#route, course),
       refusal: () => (this.#isEnabled ? refusals.unavailable : refusals.offline),
       failed: (member, why) => this.#failed(member, why),
+      endedEarly: () => {
+        if (this.#isListening) this.#earlyEnds.raise();
+      },
       openingBegan: (member) => this.#spread.began(member),
       openingEnded: (member) => this.#spread.ended(member),
-      turnEnded: () => {
-        this.#letIn(1);
+      turnWaitMs: (connection) => this.#turnWaitMs(connection),
+      turnEnded: (answerMs) => {
+        this.#letIn(answerMs === null ? 1 : this.#pace.answered(answerMs, now()));
         // The connection leaves its phase only after this call.
         queueMicrotask(() => this.#tellHeld());
       },

@@ -9,7 +9,7 @@
 import type { Route } from "#shared/domain/messages.ts";
 import { READ_ONLY, type ReadOnlyState } from "./read-only-proof.ts";
 import { READ_WRITE, type RouteState } from "./route-proof.ts";
-import type { RouteRules } from "./route-rules.ts";
+import type { Course, RouteRules } from "./route-rules.ts";
 
 export interface FallbackState {
   replicas: ReadOnlyState;
@@ -29,7 +29,11 @@ export const READ_ONLY_OR_PRIMARY: RouteRules<FallbackState, Route> = {
   },
   dialable: ({ replicas, primary }, nowMs) => [
     ...READ_ONLY.dialable(replicas, nowMs),
-    ...READ_WRITE.dialable(primary, nowMs).map(({ epoch, target }) => ({ epoch, target, isFallback: true })),
+    ...READ_WRITE.dialable(primary, nowMs).map(asFallback),
+  ],
+  reachable: ({ replicas, primary }, nowMs) => [
+    ...READ_ONLY.reachable(replicas, nowMs),
+    ...READ_WRITE.reachable(primary, nowMs).map(asFallback),
   ],
   covers: ({ replicas, primary }, course, nowMs) =>
     course.isFallback ? READ_WRITE.covers(primary, course, nowMs) : READ_ONLY.covers(replicas, course, nowMs),
@@ -37,3 +41,7 @@ export const READ_ONLY_OR_PRIMARY: RouteRules<FallbackState, Route> = {
     course.isFallback ? READ_WRITE.isSuperseded(primary, course) : READ_ONLY.isSuperseded(replicas, course),
   proofEndsMs: ({ replicas, primary }) => [...READ_ONLY.proofEndsMs(replicas), ...READ_WRITE.proofEndsMs(primary)],
 };
+
+function asFallback({ epoch, target }: Course): Course {
+  return { epoch, target, isFallback: true };
+}

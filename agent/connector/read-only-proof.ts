@@ -41,6 +41,10 @@ function isNamed({ targets }: ReadOnlyState, target: Upstream): boolean {
   return targets.some((named) => sameTarget(named, target));
 }
 
+function listed({ epoch, targets, validUntilMs }: ReadOnlyState, nowMs: number): Course[] {
+  return nowMs < validUntilMs ? targets.map((target) => ({ epoch, target })) : [];
+}
+
 /**
  * The rules of the listener for readers. A session is bound to its replica, not to the epoch in which it began: it goes
  * on when another member is promoted.
@@ -48,8 +52,8 @@ function isNamed({ targets }: ReadOnlyState, target: Upstream): boolean {
 export const READ_ONLY: RouteRules<ReadOnlyState, ReadOnlyRoute> = {
   unheard: { epoch: 0, sentMs: Number.NEGATIVE_INFINITY, targets: [], validUntilMs: Number.NEGATIVE_INFINITY },
   accept: acceptReadOnlyRoute,
-  dialable: ({ epoch, targets, validUntilMs }, nowMs): Course[] =>
-    nowMs < validUntilMs ? targets.map((target) => ({ epoch, target })) : [],
+  dialable: listed,
+  reachable: listed,
   covers: (state, { target }, nowMs) => nowMs < state.validUntilMs && isNamed(state, target),
   isSuperseded: (state, { target }) => !isNamed(state, target),
   proofEndsMs: ({ targets, validUntilMs }) => (targets.length > 0 ? [validUntilMs] : []),

@@ -85,6 +85,7 @@ export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
     const proof = dialable(state, nowMs);
     return proof ? [proof] : [];
   },
+  reachable: ({ proof }, nowMs) => (proof && nowMs < proof.validUntilMs ? [proof] : []),
   covers,
   isSuperseded,
   proofEndsMs: ({ proof }) => (proof ? [proof.validUntilMs] : []),

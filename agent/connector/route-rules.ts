@@ -24,6 +24,8 @@ export interface RouteRules<State, AnyRoute extends Route> {
   accept: (state: State, route: AnyRoute, sentMs: number) => { state: State; change: RouteChange };
   /** Where a new connection may be dialled at `nowMs`; none when it has to wait. */
   dialable: (state: State, nowMs: number) => Course[];
+  /** Where sessions may be open at `nowMs`, also while new connections have to wait. */
+  reachable: (state: State, nowMs: number) => Course[];
   /** Whether bytes may pass on `course` at `nowMs`. */
   covers: (state: State, course: Course, nowMs: number) => boolean;
   /** Whether `course` is over for good. */

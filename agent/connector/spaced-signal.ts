@@ -1,11 +1,18 @@
-/** Passes signals on at once, but at most one in `spacingMs`. A signal that comes earlier is delayed until then. */
+/**
+ * Passes signals on at once, but at most one in `spacingMs`. A signal that comes earlier is delayed until then. The spacing doubles with
+ * each signal that is passed on, up to `longestMs`.
+ */
 export class SpacedSignal {
-  readonly #spacingMs: number;
+  readonly #shortestMs: number;
+  readonly #longestMs: number;
   readonly #signal: () => void;
+  #spacingMs: number;
   #timer: NodeJS.Timeout | null = null;
   #isOwed = false;
 
-  constructor(spacingMs: number, signal: () => void) {
+  constructor(spacingMs: number, signal: () => void, longestMs = spacingMs) {
+    this.#shortestMs = spacingMs;
+    this.#longestMs = longestMs;
     this.#spacingMs = spacingMs;
     this.#signal = signal;
   }
@@ -16,14 +23,16 @@ export class SpacedSignal {
       return;
     }
     this.#timer = setTimeout(this.#spaced, this.#spacingMs);
+    this.#spacingMs = Math.min(2 * this.#spacingMs, this.#longestMs);
     this.#signal();
   }
 
-  /** No signal is passed on after this. */
+  /** Forgets what came before: nothing is passed on until the next signal, and that at once. */
   close(): void {
     if (this.#timer) clearTimeout(this.#timer);
     this.#timer = null;
     this.#isOwed = false;
+    this.#spacingMs = this.#shortestMs;
   }
 
   readonly #spaced = (): void => {

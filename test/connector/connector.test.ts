@@ -64,6 +64,15 @@ describe("forwarding", () => {
     expect(await (await stage.client(port)).heard(8)).toBe("greeting");
   });
 
+  test("takes a crowd that connects while it is busy", async () => {
+    const { port } = await stage.connector();
+    // One turn of the event loop: the connector accepts nobody meanwhile. A client that finds the queue full tries again after a second.
+    const crowd = Array.from({ length: 700 }, () => stage.client(port));
+    await stage.settled();
+    const isConnected = await Promise.race([Promise.all(crowd).then(() => true), stage.settled().then(() => false)]);
+    expect(isConnected).toBe(true);
+  });
+
   test("stops reading a client whose server does not read, and loses nothing", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
@@ -352,7 +361,7 @@ describe("holding", () => {
     client.say(cancel);
     await inTime(client.ended, "the server's close at the client");
     await settled();
-    expect(server.accepted.map((peer) => peer.count)).toEqual([16]);
+    expect(server.accepted.map((peer) => peer.count).filter((count) => count > 0)).toEqual([16]);
     expect(stage.troubles).toBe(0);
   });
 
@@ -380,6 +389,24 @@ describe("holding", () => {
     await settled();
     expect(server.accepted.length).toBe(1);
     expect(connector.report().active).toBe(0);
+  });
+
+  test.each([
+    ["has sent nothing is closed", "", ""],
+    ["has sent something is reset", "startup", "ECONNRESET"],
+  ])("the server of a client that gives up and %s", async (_name, said, error) => {
+    const { server, port: serverPort } = await stage.server();
+    const { connector, port } = await stage.connector();
+    connector.setRoute(route(1, serverPort), 1_000);
+    const client = await stage.client(port);
+    const backend = await server.next();
+    client.say(startup().subarray(0, said.length));
+    await backend.heard(said.length);
+    client.socket.end();
+    await inTime(client.closed, "the connector's close");
+    await stage.settled();
+    backend.socket.end();
+    expect(await inTime(backend.closed, "the end of the attempt")).toEqual({ error });
   });
 
   test("forgets a client that gives up", async () => {

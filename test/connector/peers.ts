@@ -120,7 +120,7 @@ export class Stage {
   }
 
   async connector(options: Partial<ConnectorOptions> = {}): Promise<{ connector: Connector; port: number }> {
-    const connector = this.#connector(options);
+    const connector = this.unopened(options);
     return { connector, port: (await connector.start()).port };
   }
 
@@ -128,12 +128,12 @@ export class Stage {
   async readOnlyConnector(
     options: Partial<ConnectorOptions> = {},
   ): Promise<{ connector: Connector; port: number; readWritePort: number }> {
-    const connector = this.#connector({ readOnlyPort: 0, ...options });
+    const connector = this.unopened({ readOnlyPort: 0, ...options });
     const { port: readWritePort, readOnlyPort } = await connector.start();
     return { connector, port: readOnlyPort ?? Number.NaN, readWritePort };
   }
 
-  #connector(options: Partial<ConnectorOptions>): Connector {
+  unopened(options: Partial<ConnectorOptions>): Connector {
     const note = (_fields: object, message: string): void => void this.logged.push(message);
     const connector = new Connector({
       dataservice: "alpha",

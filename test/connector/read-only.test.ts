@@ -83,7 +83,7 @@ describe("the load of a replica", () => {
       const client = await stage.client(port);
       const backend = await two.server.next();
       client.socket.destroy();
-      await inTime(backend.closed, "the end of the attempt");
+      await inTime(backend.ended, "the end of the attempt");
     }
     connector.setRoute(readers(1, { db2: two.port, db3: three.port }), 1_000);
     await stage.client(port);
@@ -336,13 +336,15 @@ describe("both doors", () => {
     expect(connector.report()).toMatchObject({ state: "offline", active: 0 });
   });
 
-  test("listen together or not at all", async () => {
+  test("a port that is taken keeps the other one from nothing, and is opened once it is free", async () => {
     const taken = await stage.server();
     const free = await stage.server();
     await free.server.close();
-    const ports = { listenPort: free.port, readOnlyPort: taken.port };
-    await expect(stage.readOnlyConnector(ports)).rejects.toMatchObject({ code: "EADDRINUSE", port: taken.port });
-    await expect(stage.connector({ listenPort: free.port })).resolves.toMatchObject({ port: free.port });
+    const connector = stage.unopened({ listenPort: free.port, readOnlyPort: taken.port });
+    await expect(connector.start()).rejects.toMatchObject({ code: "EADDRINUSE", port: taken.port });
+    expect(connector.report()).toMatchObject({ state: "on-hold" });
+    await taken.server.close();
+    expect(await connector.start()).toEqual({ port: free.port, readOnlyPort: taken.port });
   });
 
   test("a list of replicas means nothing to a connector without a door for readers", async () => {

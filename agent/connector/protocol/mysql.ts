@@ -18,6 +18,8 @@ const CLOSING_MS = 5_000;
 
 export const MYSQL_PROTOCOL: WireProtocol = {
   resendable: () => 0,
+  // `KILL QUERY` is a statement like any other.
+  isCancel: () => false,
   readFirstAnswer,
   refuse,
 };

@@ -6,6 +6,7 @@ import type { WireProtocol } from "./wire-protocol.ts";
 
 export const POSTGRES_PROTOCOL: WireProtocol = {
   resendable: (early) => resendableBytes(readFirstPacket(early), early.length),
+  isCancel: (early) => readFirstPacket(early).kind === "cancel",
   readFirstAnswer,
   refuse,
 };

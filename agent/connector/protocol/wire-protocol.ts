@@ -10,6 +10,8 @@ export interface WireProtocol {
    * Spec: DOOR-4
    */
   resendable: (early: Buffer) => number | "never";
+  /** Whether a client's first bytes are a whole request to cancel a statement of another connection. */
+  isCancel: (early: Buffer) => boolean;
   /** Tells whether a server's first bytes are an answer or only say "not now". */
   readFirstAnswer: (bytes: Buffer) => FirstAnswer;
   /** Refuses `client`, which has sent `early` so far, and closes it. Owns the socket from now on. */

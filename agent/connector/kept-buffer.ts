@@ -1,0 +1,49 @@
+/**
+ * Sockets that read into one buffer, which they keep. Others allocate 64 KiB for each chunk and leave them to the garbage collector,
+ * which takes as long as passing the chunk on.
+ */
+import { Socket, type SocketConstructorOpts } from "node:net";
+
+/** Only the part that chunks have reached takes memory. */
+const BUFFER_BYTES = 65_536;
+
+/** Allows half-open connections. */
+export class KeptBufferSocket extends Socket {
+  /**
+   * Gets each chunk instead of the listeners for `data`. The next chunk overwrites it, so whoever still needs it afterwards must pause
+   * the socket.
+   */
+  onChunk: (chunk: Buffer) => void = (chunk) => void this.emit("data", Buffer.from(chunk));
+
+  constructor(options: SocketConstructorOpts = {}) {
+    const buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES);
+    const reader = { read: (_length: number): void => {} };
+    const callback = (length: number): boolean => {
+      reader.read(length);
+      return true;
+    };
+    super({ ...options, allowHalfOpen: true, onread: { buffer, callback } });
+    reader.read = (length) => this.onChunk(buffer.subarray(0, length));
+  }
+}
+
+/**
+ * Moves an accepted connection to such a socket, which Node offers only for connections that it opens. `accepted` must have been paused
+ * by its server. It stays until the connection is closed, because the server counts it. Where a later Node keeps the connection
+ * elsewhere, `accepted` itself is returned, and read as usual.
+ */
+export function withKeptBuffer(accepted: Socket): Socket {
+  const inside = accepted as unknown as { _handle?: NonNullable<SocketConstructorOpts["handle"]> | null };
+  const handle = inside._handle;
+  if (!handle) return accepted.resume();
+  inside._handle = null;
+  const socket = new KeptBufferSocket({ handle });
+  socket.once("close", () => accepted.destroy());
+  return socket;
+}
+
+/** Passes each chunk of a paused socket to `onChunk`, which must pause the socket if it needs the chunk any longer. */
+export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): void {
+  if (source instanceof KeptBufferSocket) source.onChunk = onChunk;
+  else source.on("data", onChunk);
+}
