@@ -117,7 +117,23 @@ const TABLES: Record<string, z.ZodObject | undefined> = {
   monitoring: zMonitoring,
 };
 
-export type ServerConfig = z.infer<typeof zServer> & { user: string; keep_directory: string };
+export type ServerConfig = z.infer<typeof zServer> & {
+  user: string;
+  keep_directory: string;
+  /** The agent's own. */
+  state_directory?: string;
+};
+
+/** The paths in `[server]`. */
+export const SERVER_PATHS = [
+  "data_directory",
+  "keep_directory",
+  "bin_directory",
+  "socket_directory",
+  "log_file",
+  "config_file",
+  "password_file",
+] as const;
 
 /** The keys of `[server]` that only PostgreSQL has. */
 const POSTGRES_ONLY = ["database", "member_slots", "foreign_slots"] as const;
@@ -206,23 +222,22 @@ interface Place {
 
 /** The server's section with absolute paths. */
 function placeServer(server: z.infer<typeof zServer>, { path, base, state_directory }: Place): ServerConfig {
-  const data_directory = within(base, server.data_directory);
-  const keep_directory = within(base, server.keep_directory ?? join(state_directory, "diverged"));
+  const named = SERVER_PATHS.flatMap((key) => {
+    const value = server[key];
+    return value === undefined ? [] : [[key, within(base, value)] as const];
+  });
+  const placed = { ...server, ...(Object.fromEntries(named) as Partial<typeof server>) };
+  const { data_directory, keep_directory = join(state_directory, "diverged") } = placed;
   if (`${keep_directory}/`.startsWith(`${data_directory}/`)) {
     throw new ConfigError([
       `${path}: server.keep_directory = "${keep_directory}" is in the data directory, which a rebuild replaces: choose one outside`,
     ]);
   }
   return {
-    ...server,
+    ...placed,
     user: server.user ?? (server.engine === "postgres" ? "postgres" : "root"),
-    data_directory,
     keep_directory,
-    bin_directory: within(base, server.bin_directory),
-    socket_directory: within(base, server.socket_directory),
-    log_file: within(base, server.log_file),
-    ...(server.config_file && { config_file: within(base, server.config_file) }),
-    ...(server.password_file && { password_file: within(base, server.password_file) }),
+    state_directory,
   };
 }
 

@@ -21,6 +21,7 @@ import { breakDown } from "./break-down.ts";
 import { checkAgent } from "./check.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./clocks.ts";
 import { ConfigError, readConfig, type AgentConfig } from "./config.ts";
+import { chunkClock } from "./connector/chunk-clock.ts";
 import { Connector } from "./connector/connector.ts";
 import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
@@ -35,6 +36,7 @@ import { askSystem, NameService } from "./name-service.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { findFirewall } from "./firewall/find.ts";
 import { Monitoring } from "./monitoring/monitoring.ts";
+import { openPort, type PortOptions } from "./open-port.ts";
 import { AddressBook } from "./peer/address-book.ts";
 import { PeerChannel, type PeerChannelOptions } from "./peer/channel.ts";
 import { destinationOf } from "./peer/tunnel.ts";
@@ -53,6 +55,8 @@ const GUARDIAN_PATIENCE_MS = 2_000;
 /** Closing usually takes no time. */
 const CLOSE_PATIENCE_MS = 500;
 const FLUSH_PATIENCE_MS = 500;
+
+type Waiting = Pick<PortOptions, "mayWait" | "ending"> & { log: Logger };
 
 /** Exit statuses: 0 ended by a signal, 1 cannot start, 70 a broken invariant (after fencing). */
 export async function agentMain(argv: { config: string; check: boolean; json: boolean }): Promise<number> {
@@ -80,18 +84,19 @@ async function runAgent(config: AgentConfig): Promise<number> {
 async function runLogged(config: AgentConfig, log: Logger): Promise<number> {
   makeStateDirectory(config.state_directory);
   if (!(await lockDirectories(config, log))) return 0;
-  const file = new StateFile(config.state_directory);
+  const onKeepFailure = tellOfChange((message) => log.error(message));
+  const file = new StateFile(config.state_directory, onKeepFailure);
   for (const warning of config.warnings) log.warn(warning);
   if (!isAhead) log.info("this account may not put the agent before other processes: CAP_SYS_NICE would let it");
   const durable = countStart(file, config);
   const engine = config.server ? await makeEngine(config.server, config.host, log) : null;
-  const firewall = config.server ? await findFirewall(config, config.server, log) : null;
+  const firewall = config.server ? await findFirewall(config, config.server, { lease: durable.lease, log }) : null;
   const view = engine ? await engine.observe() : UNSEEN;
   if (engine && durable.founded) await startReadOnlyNext(engine, view, log);
   const live = { ...liveFor(config, engine, view), leaseFirewall: firewall?.asFound ?? NO_LEASE_FIREWALL };
   const first = begin(durable, live, readClocks());
   if (first.state.durable !== durable) file.write(first.state.durable, first.fsync);
-  return serve({ config, log, file, engine, firewall: firewall?.port ?? null, first });
+  return serve({ config, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
 }
 
 function makeStateDirectory(path: string): void {
@@ -187,18 +192,22 @@ async function serve(parts: {
   config: AgentConfig;
   log: Logger;
   file: StateFile;
+  onKeepFailure: (error: StateFileError) => void;
   engine: Engine | null;
   firewall: FirewallPort | null;
   first: ReturnType<typeof begin>;
 }): Promise<number> {
-  const { config, log, file, engine, firewall, first } = parts;
+  const { config, log, file, onKeepFailure, engine, firewall, first } = parts;
   const names = nameService(log);
   const { lookup } = names;
   const client = new CoordinatorClient({ ...config, timeoutMs: config.poll_timeout_ms, lookup });
   let shell: AgentShell | null = null;
   const pollSoon = () => shell?.pollSoon();
-  const connector = await startConnector(config, log, { pollSoon, lookup });
-  const peers = await openPeerChannel(config, log, {
+  const ending = new AbortController();
+  // Before the founding nobody depends on this agent, and its operator should see the error at once.
+  const waiting = { mayWait: config.server !== undefined && first.state.durable.founded, ending: ending.signal, log };
+  const connector = await startConnector(config, waiting, { pollSoon, lookup });
+  const peers = await openPeerChannel(config, waiting, {
     lookup,
     onNudge: () => shell?.pollForPeer(),
     handlers: {
@@ -228,9 +237,11 @@ async function serve(parts: {
     {
       engine,
       firewall,
-      peers,
+      get peers() {
+        return peers.channel;
+      },
       guard: (state) => guardian?.tell(state),
-      poll: (poll, isAlone) => client.poll(poll, isAlone || client.isDetoured ? peers?.detours() : []),
+      poll: (poll, isAlone) => client.poll(poll, isAlone || client.isDetoured ? peers.channel?.detours() : []),
       keep: (durable, fsync) => file.write(durable, fsync),
       connectorReport,
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
@@ -240,10 +251,10 @@ async function serve(parts: {
         tell(outcome);
         monitoring?.recordPoll(outcome);
         // What the reply asks for comes first.
-        if (!hasPolled) setImmediate(staySmall);
+        if (!hasPolled) setImmediate(() => staySmall({ hasConnector: connector !== null, hasServer: engine !== null }));
         hasPolled = true;
       },
-      onKeepFailure: tellOfChange((message) => log.error(message)),
+      onKeepFailure,
       onBroken: (error) => {
         const { founded: isFounded } = (shell?.state ?? first.state).durable;
         void breakDown({ error, engine, isFounded, fenceMs: config.fence_ms, log }).then(() => end(70));
@@ -254,17 +265,22 @@ async function serve(parts: {
   void monitoring?.open(shell);
   for (const signal of ENDING) process.once(signal, () => end(0));
   log.info(
-    { startCount: first.state.durable.startCount, connector: connector?.ports ?? null, peer: peers?.endpoint },
+    {
+      startCount: first.state.durable.startCount,
+      connector: connector?.ports ?? null,
+      peer: peers.channel?.endpoint,
+    },
     "agent started",
   );
   const status = await ended;
+  ending.abort();
   shell.stop();
   monitoring?.close();
   guardian?.stop();
   client.close();
   names.close();
   // The lease runs on for the next start, so an open connection delays the end no longer than this.
-  const closing = Promise.all([peers?.close(), connector?.close(), engine?.close()]);
+  const closing = Promise.all([peers.channel?.close(), connector?.close(), engine?.close(), file.flush()]);
   await Promise.race([closing, pause(CLOSE_PATIENCE_MS)]);
   log.info({ status }, "agent ended");
   return status;
@@ -279,34 +295,40 @@ function nameService(log: Logger): NameService {
 
 async function startConnector(
   config: AgentConfig,
-  log: Logger,
+  waiting: Waiting,
   { pollSoon, lookup }: { pollSoon: () => void; lookup: LookupFunction },
 ) {
-  if (!config.connector) return null;
+  const options = config.connector;
+  if (!options) return null;
   const connector = new Connector({
     dataservice: config.dataservice,
-    listenHost: config.connector.host,
-    listenPort: config.connector.port,
-    readOnlyPort: config.connector.read_only_port,
-    readOnlyFallback: config.connector.read_only_fallback,
-    holdTimeoutMs: config.connector.hold_timeout_ms,
-    acceptProxy: config.connector.accept_proxy,
-    sendProxy: config.connector.send_proxy,
+    listenHost: options.host,
+    listenPort: options.port,
+    readOnlyPort: options.read_only_port,
+    readOnlyFallback: options.read_only_fallback,
+    holdTimeoutMs: options.hold_timeout_ms,
+    acceptProxy: options.accept_proxy,
+    sendProxy: options.send_proxy,
     dialTimeoutMs: DIAL_TIMEOUT_MS,
-    protocol: config.connector.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
+    protocol: options.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
     lookup,
-    now: bootNowMs,
+    now: chunkClock(bootNowMs),
     onTrouble: pollSoon,
     onHeld: pollSoon,
-    log,
+    log: waiting.log,
   });
-  try {
-    return Object.assign(connector, { ports: await connector.start() });
-  } catch (error) {
-    const { code, port } = error as NodeJS.ErrnoException & { port?: number };
-    const key = port === config.connector.read_only_port ? "read_only_port" : "port";
-    throw new ConfigError([`connector.${key} = ${config.connector[key]}: cannot listen (${code}): choose a free port`]);
-  }
+  const started = Object.assign(connector, { ports: null as Awaited<ReturnType<Connector["start"]>> | null });
+  await openPort({
+    ...waiting,
+    open: async () => {
+      started.ports = await connector.start();
+    },
+    complaintOf: ({ code, port }) => {
+      const key = port === options.read_only_port ? "read_only_port" : "port";
+      return `connector.${key} = ${options[key]}: cannot listen (${code}): choose a free port`;
+    },
+  });
+  return started;
 }
 
 /** A guardian should run before a server is opened. Without one the agent logs that, and keeps trying. */
@@ -330,26 +352,30 @@ async function tailOf(engine: Engine, state: MemberState, wanted: TailRequest): 
   return engine.readTail({ timeline: until.timeline, from, bytes, offset });
 }
 
-/** If no address was configured and none is available, the agent goes on without a peer channel. */
+/** The channel is null until the agent can listen for peers. */
 async function openPeerChannel(
   config: AgentConfig,
-  log: Logger,
+  { mayWait, ending, log }: Waiting,
   heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup">,
-): Promise<PeerChannel | null> {
+): Promise<{ channel: PeerChannel | null }> {
   const host = config.peer?.host ?? config.server?.host ?? "127.0.0.1";
   const port = config.peer?.port ?? 0;
   const onFailure = (peer: string, error: Error) => log.debug({ peer, error: error.message }, "peer not reached");
-  try {
-    const coordinator = destinationOf(config.coordinator);
-    const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
-    return await PeerChannel.open({ self: config.host, host, port, onFailure, coordinator, book, ...heard });
-  } catch (error) {
-    const { code } = error as NodeJS.ErrnoException;
-    const complaint = `peer.host = "${host}", peer.port = ${port}: cannot listen (${code}): choose a free port of this host`;
-    if (config.peer) throw new ConfigError([complaint]);
-    log.warn({ complaint }, "no peer channel");
-    return null;
-  }
+  const coordinator = destinationOf(config.coordinator);
+  const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
+  const peers: { channel: PeerChannel | null } = { channel: null };
+  await openPort({
+    open: async () => {
+      const options = { self: config.host, host, port, onFailure, coordinator, book, ...heard };
+      peers.channel = await PeerChannel.open(options);
+    },
+    complaintOf: ({ code }) =>
+      `peer.host = "${host}", peer.port = ${port}: cannot listen (${code}): choose a free port of this host`,
+    mayWait: mayWait || !config.peer,
+    ending,
+    log,
+  });
+  return peers;
 }
 
 /** Reports a failure once, however often it is repeated. */

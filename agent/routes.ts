@@ -10,7 +10,7 @@ import type { ReadOnlyRoute, ReadWriteRoute } from "./connector/route-rules.ts";
 import type { PeerPort } from "./peer/port.ts";
 
 interface RoutePorts {
-  peers: PeerPort | null;
+  readonly peers: PeerPort | null;
   connectorReport: () => ConnectorReport | null;
   /** `sentBootMs` is when the poll or question was sent, by the clock that includes sleep. */
   onRoutes: (routes: Route[], sentBootMs: number) => void;

@@ -21,12 +21,12 @@ const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this h
 /** What this host gives the shell. `engine` is null on a host that has only a connector. */
 export interface HostPorts {
   engine: Engine | null;
-  /** The server's lease firewall; null if there can be none. */
+  /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
   /** `isAlone`: the coordinator has not answered for a while, so the poll also goes through peers. */
   poll: (poll: Poll, isAlone: boolean) => Promise<PollOutcome>;
-  /** The agents on other hosts; null without a peer channel. */
-  peers: PeerPort | null;
+  /** The agents on other hosts; null while there is no peer channel. */
+  readonly peers: PeerPort | null;
   /** Reports the member's state to the guardian, after it was stored and before anything depends on it. */
   guard: (state: MemberState) => void;
   /** Writes the durable state; throws a StateFileError when it could not. */
@@ -44,7 +44,7 @@ export interface HostPorts {
 
 /** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
 export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
-  const { engine, firewall, peers, connectorReport } = ports;
+  const { engine, firewall, connectorReport } = ports;
   const shell: AgentShell = new AgentShell(
     {
       machine: { step, nextDeadlineMs },
@@ -66,11 +66,11 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         }).then(then),
       cancelCopy: () => engine?.cancelCopy(),
       setFirewall: (rule, then) => void (firewall?.set(rule) ?? Promise.resolve(NO_FIREWALL)).then(then),
-      aboutHost: () => ({ connector: connectorReport(), peer: peers?.endpoint ?? null }),
+      aboutHost: () => ({ connector: connectorReport(), peer: ports.peers?.endpoint ?? null }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),
       letsClientsThrough: () => routes.letsClientsThrough,
-      nudge: (hosts) => peers?.nudge(hosts),
-      askPromises: (of, request, onPromise) => peers?.askPromises(of, request, onPromise),
+      nudge: (hosts) => ports.peers?.nudge(hosts),
+      askPromises: (of, request, onPromise) => ports.peers?.askPromises(of, request, onPromise),
       onReason: ports.onReason,
       onBroken: ports.onBroken,
     },
@@ -89,7 +89,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     // Before the routes, so that no client is let in whom an operator keeps out.
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS);
     routes.hear(reply.routes, poll.clocks);
-    peers?.learn(reply);
+    ports.peers?.learn(reply);
     then(reply);
     // Before the founding a server belongs to its owner.
     if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);

@@ -1,15 +1,33 @@
-/** Keeps the agent small, to leave the host's memory to the database. */
+/** Keeps the agent small, to leave the host's memory to the database, and its garbage out of a failover's way. */
 import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { keepCompiled } from "./compile-cache.ts";
 
-/** Few of an agent's objects live long: more room for new ones would only be filled. And none of its code is hot. */
-const FLAGS = ["--semi-space-growth-factor=1", "--optimize-for-size", "--no-turbofan"];
+const FLAGS = [
+  // Few of an agent's objects live long: more room for new ones would only be filled.
+  "--semi-space-growth-factor=1",
+  // What only a failover needs must not be compiled again for it.
+  "--no-flush-bytecode",
+  "--expose-gc",
+];
+/** Without a connector none of its code is hot. */
+const WITHOUT_CONNECTOR = "--no-turbofan";
+/**
+ * How often all garbage is collected beside a server, in 15 ms. Left to itself, V8 waits until the memory for it runs out. That happens
+ * when much is done at once: in a failover, where it costs 50 ms of the processor.
+ */
+const COLLECT_EVERY_MS = 60_000;
 
 /**
  * Keeps the process small from now on. To be called after the start, which it would slow down. Compiled code is only
  * found again under the flags under which it was stored, so it is stored first.
  */
-export function staySmall(): void {
+export function staySmall({ hasConnector, hasServer }: { hasConnector: boolean; hasServer: boolean }): void {
   keepCompiled();
-  for (const flag of FLAGS) setFlagsFromString(flag);
+  for (const flag of hasConnector ? FLAGS : [...FLAGS, WITHOUT_CONNECTOR]) setFlagsFromString(flag);
+  // The flag gives the function only to contexts that are made after it.
+  const collect = runInNewContext("gc") as () => void;
+  collect();
+  // Alone, a connector has no failover to prepare for, and its sessions would wait for the collection.
+  if (hasServer) setInterval(collect, COLLECT_EVERY_MS).unref();
 }

@@ -3,9 +3,12 @@
  * be lost with the kernel (the running lease, the bare version), so that an extension of the lease costs no fsync and
  * can never damage the other file.
  */
-import { fsyncSync, readFileSync } from "node:fs";
+import { randomBytes } from "node:crypto";
+import { constants, existsSync, fsyncSync, readFileSync, rmSync } from "node:fs";
+import { open } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
+import { isExtension } from "#shared/core/member/lease.ts";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { furtherPosition, type Position } from "#shared/domain/position.ts";
 import { readJson } from "./json-text.ts";
@@ -13,6 +16,9 @@ import { replaceWhole, syncDirectory } from "./whole-file.ts";
 import { zClocks, zName, zPosition, zReleaseCause, zUpstream } from "#shared/protocol/wire.ts";
 
 const zCount = z.int().min(0);
+/** Each has room for a replaced file, until the old one's blocks are free again. */
+const RESERVE_BYTES = 8_192;
+const RESERVES = 8;
 /** 1: the first release. 2: adds what the server wrote outside a reign. */
 const FORMAT = 2;
 const zState = z.strictObject({
@@ -81,11 +87,22 @@ export class StateFile {
   readonly #directory: string;
   readonly #stateJson: string;
   readonly #leaseJson: string;
+  /** They take up room that is given to the state, one at a time, when the disk is full. */
+  readonly #reserves: string[];
+  readonly #onLateFailure: (error: StateFileError) => void;
+  /** What was written last, or is being written in the background. */
+  #newest: MemberDurable | null = null;
+  /** What is still to be written to `lease.json` in the background. */
+  #extension: string | null = null;
+  #background: Promise<void> | null = null;
 
-  constructor(directory: string) {
+  /** `onLateFailure` is told when an extension could not be written. */
+  constructor(directory: string, onLateFailure: (error: StateFileError) => void = () => {}) {
+    this.#onLateFailure = onLateFailure;
     this.#directory = directory;
     this.#stateJson = join(directory, "state.json");
     this.#leaseJson = join(directory, "lease.json");
+    this.#reserves = Array.from({ length: RESERVES }, (_, index) => join(directory, `reserve.${index}`));
   }
 
   /** What was stored; null when nothing was yet. A damaged state is refused, never guessed at. Spec: ID-3 */
@@ -113,29 +130,102 @@ export class StateFile {
     };
   }
 
-  /** Stores `durable`; with `fsync` it is on disk when this returns. Throws a StateFileError when that fails. */
+  /**
+   * Stores `durable`; with `fsync` it is on disk when this returns. Throws a StateFileError when that fails. An
+   * extension of the lease is written in the background: a disk that stands still must not stop the agent.
+   * Spec: ID-5
+   */
   write(durable: MemberDurable, fsync: boolean): void {
     const { lease, opened, wroteOutsideReign, ...state } = durable;
     const { version, mac, incarnation, furthest: mark } = state;
-    // Without anything new to store, the file stays readable for an agent of the first release.
-    const format = wroteOutsideReign ? { format: FORMAT, wroteOutsideReign } : { format: 1 };
-    if (fsync) this.#replace(this.#stateJson, { ...format, ...state }, true);
-    this.#replace(this.#leaseJson, { format: 1, version, mac, opened, lease, incarnation, furthest: mark }, false);
+    const leaseText = textOf({ format: 1, version, mac, opened, lease, incarnation, furthest: mark });
+    if (!fsync && this.#newest !== null && isExtension(this.#newest, durable)) {
+      this.#extension = leaseText;
+      this.#background ??= this.#extend();
+    } else {
+      // Without anything new to store, the file stays readable for an agent of the first release.
+      const format = wroteOutsideReign ? { format: FORMAT, wroteOutsideReign } : { format: 1 };
+      if (fsync) this.#replace(this.#stateJson, textOf({ ...format, ...state }), true);
+      this.#replace(this.#leaseJson, leaseText, false);
+      this.#extension = null;
+      if (fsync) this.#keepReserves();
+    }
+    this.#newest = durable;
   }
 
-  #replace(path: string, content: unknown, fsync: boolean): void {
+  /** Settles when nothing is written in the background any more. */
+  async flush(): Promise<void> {
+    await this.#background;
+  }
+
+  /**
+   * Overwrites `lease.json` in place, which takes no room on a full disk. If the file is replaced meanwhile, that goes to
+   * the old one.
+   */
+  async #extend(): Promise<void> {
+    while (this.#extension !== null) {
+      const text = this.#extension;
+      try {
+        const file = await open(this.#leaseJson, constants.O_RDWR | constants.O_CREAT, 0o600);
+        try {
+          const { size } = await file.stat();
+          // One write, so that a killed agent leaves no part of it. Spaces cover the end of a longer text.
+          if (this.#extension === text) await file.write(text.padEnd(size), 0);
+        } finally {
+          await file.close();
+        }
+      } catch (error) {
+        this.#onLateFailure(failureOf(this.#leaseJson, error));
+      }
+      if (this.#extension === text) this.#extension = null;
+    }
+    this.#background = null;
+  }
+
+  #replace(path: string, content: string, fsync: boolean): void {
     const finish = (file: number) => {
       if (fsync) fsyncSync(file);
     };
+    const replace = (): void => {
+      try {
+        replaceWhole(path, { temporary: `${path}.new`, content, finish });
+      } catch (error) {
+        const reserve = this.#reserves.findLast(existsSync);
+        if ((error as NodeJS.ErrnoException).code !== "ENOSPC" || reserve === undefined) throw error;
+        rmSync(reserve);
+        replace();
+      }
+    };
     try {
-      replaceWhole(path, { temporary: `${path}.new`, content: `${JSON.stringify(content)}\n`, finish });
+      replace();
       if (fsync) syncDirectory(this.#directory);
     } catch (error) {
-      const { code } = error as NodeJS.ErrnoException;
-      const remedy = code === "ENOSPC" ? "free some space on its disk" : "make its directory writable for the agent";
-      throw new StateFileError(`state file ${path} cannot be written (${code ?? String(error)}): ${remedy}`);
+      throw failureOf(path, error);
     }
   }
+
+  /** Without them, an agent that restarts on a full disk could not count its start, and would cost a healthy primary. */
+  #keepReserves(): void {
+    try {
+      for (const path of this.#reserves.filter((each) => !existsSync(each))) {
+        // A file system may compress anything else.
+        const content = randomBytes(RESERVE_BYTES / 2).toString("hex");
+        replaceWhole(path, { temporary: `${path}.new`, content });
+      }
+    } catch {
+      // The disk is full: the next write tries again.
+    }
+  }
+}
+
+function textOf(content: object): string {
+  return `${JSON.stringify(content)}\n`;
+}
+
+function failureOf(path: string, error: unknown): StateFileError {
+  const { code } = error as NodeJS.ErrnoException;
+  const remedy = code === "ENOSPC" ? "free some space on its disk" : "make its directory writable for the agent";
+  return new StateFileError(`state file ${path} cannot be written (${code ?? String(error)}): ${remedy}`);
 }
 
 /** The position stored without fsync is the newer one, unless it belongs to an earlier data directory. */

@@ -27,7 +27,7 @@ const MEANINGS: Record<Key, string> = {
   salvageMs: "how long a successor may fetch what only the dead primary's disk holds; 0: it does not",
   failsafeReturnMs: "how long a primary that lost its lease is waited for",
   failoverMs: "the whole of one failover",
-  promoteMs: "the longest promotion",
+  promoteMs: "the longest promotion, once what was received is applied",
   drainMs: "in a switch: how long sessions inside a transaction may go on",
   catchUpMs: "in a switch: how long the target may take to be near, while clients write",
   flushMs: "in a switch: how long the target may take to have everything, while nobody can write",

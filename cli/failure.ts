@@ -124,7 +124,7 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "catch-up-timed-out": `${BACK_AS_BEFORE}; switch again when less is written`,
   "target-lost": `${BACK_AS_BEFORE}; see \`rex ls\` for the target, or name another`,
   "primary-lost": "see `rex ls`: its failure is handled as the policy says",
-  "prepare-failed": `${BACK_AS_BEFORE}; the log of its agent says why it could not write a checkpoint`,
+  "prepare-failed": `${BACK_AS_BEFORE}; \`events\` and the log of its agent say why no checkpoint was written in time`,
   "hold-timed-out": `${BACK_AS_BEFORE}; see \`rex ls\` for connectors that do not answer`,
   "drain-failed": `${BACK_AS_BEFORE}; end the sessions that are still open in a transaction, and switch again`,
   "flush-timed-out": `${BACK_AS_BEFORE}; the target applies too slowly: switch again when less is written`,

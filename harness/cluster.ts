@@ -41,6 +41,8 @@ export interface CreateOptions {
 }
 
 export interface StartOptions {
+  /** How many members the dataservice has; all of the pristine ones when left out. */
+  count?: number;
   startServers?: StartServers | undefined;
   create?: CreateOptions;
   kernelDoor?: KernelDoor | undefined;
@@ -94,6 +96,7 @@ export class RealCluster {
     directory: string,
     pristine: Pristine,
     {
+      count = MEMBERS.length,
       startServers = startReadOnly,
       create = {},
       kernelDoor,
@@ -106,13 +109,13 @@ export class RealCluster {
   ): Promise<RealCluster> {
     const { database, binDirectory, account } = pristine;
     makeDirectory(directory);
-    const members = await cloneMembers(directory, pristine);
+    const members = await cloneMembers(directory, { ...pristine, members: pristine.members.slice(0, count) });
     const [coordinator, [connectorPort = 0, readOnlyPort = 0]] = await Promise.all([
       RealCoordinator.start(join(directory, "coordinator")),
       fixedPorts(2),
       startServers(members, pristine),
     ]);
-    const tokens = await createDataservice(coordinator, create);
+    const tokens = await createDataservice(coordinator, members, create);
     const connector = {
       port: connectorPort,
       readOnlyPort,
@@ -273,11 +276,15 @@ export class RealCluster {
   }
 }
 
-async function createDataservice(coordinator: RealCoordinator, create: CreateOptions): Promise<Map<string, string>> {
+async function createDataservice(
+  coordinator: RealCoordinator,
+  members: readonly RealMember[],
+  create: CreateOptions,
+): Promise<Map<string, string>> {
   const client = clientFor(coordinator.url, coordinator.adminToken, AbortSignal.timeout(CREATE_MS));
   const { tokens } = await client.create({
     name: DATASERVICE,
-    members: MEMBERS.map((name) => ({ name })),
+    members: members.map(({ name }) => ({ name })),
     primary: FIRST_PRIMARY,
     routers: [ROUTER],
     ...create,
@@ -291,8 +298,14 @@ function missingOf(status: Status, except: readonly string[]): string[] {
   if (status.primary === null) return ["there is no primary"];
   const members = status.datasources
     .filter(({ member }) => !except.includes(member))
-    .filter(({ state, replicator }) => state !== "online" || replicator.state !== "online")
-    .map(({ member, state, replicator }) => `${member} is ${state}, its replicator ${replicator.state}`);
+    .filter(({ member, state, replicator }) => {
+      // A replica can still receive from the last primary, which has become one as well.
+      const isRight = member === status.primary || replicator.upstream === status.primary;
+      return state !== "online" || replicator.state !== "online" || !isRight;
+    })
+    .map(
+      ({ member, state, replicator }) => `${member} is ${state}, its replicator ${Object.values(replicator).join(" ")}`,
+    );
   const router = status.routers.find(({ host }) => host === ROUTER)?.state ?? "not heard of";
   const isRouterMissing = router !== "online" && !except.includes(ROUTER);
   return isRouterMissing ? [...members, `the connector of ${ROUTER} is ${router}`] : members;

@@ -57,8 +57,7 @@ export function mariadbDirectory(environment: NodeJS.ProcessEnv = process.env): 
 export async function createMariadbCluster(plan: ClusterPlan): Promise<RealMember[]> {
   const initialiseFirst = (first: RealMember) => initialise(first, plan.account);
   const members = await makeMembers(plan, { logName: "mariadb.log", initialise: initialiseFirst });
-  for (const [index, member] of members.entries())
-    await writeFile(optionFileOf(member), optionFile(member, index + 1), { mode: 0o644 });
+  for (const member of members) await writeFile(optionFileOf(member), optionFile(member), { mode: 0o644 });
   return members;
 }
 
@@ -67,16 +66,14 @@ export function optionFileOf({ dataDirectory }: RealMember): string {
   return join(dirname(dataDirectory), "my.cnf");
 }
 
-/** Settings of a small server. */
-function optionFile({ host, dataDirectory }: RealMember, serverId: number): string {
+/** Settings of a small server. All have the same server_id, as Debian's package leaves it. */
+function optionFile({ host, dataDirectory }: RealMember): string {
   const settings = [
     "[mariadbd]",
-    `server-id = ${serverId}`,
     `bind-address = ${host}`,
     // A server that starts deletes all temporary tables in this directory, also those of others.
     `tmpdir = ${dirname(dataDirectory)}`,
     "log-bin = binlog",
-    "relay-log = relay",
     "log-slave-updates = 1",
     "gtid-strict-mode = 1",
     "binlog-format = ROW",
@@ -228,8 +225,7 @@ export const MARIADB: Database = {
   console: (port) => `mariadb -h 127.0.0.1 -P ${port} -u ${CLIENT}`,
   prepare: () => ({ binDirectory: mariadbDirectory() }),
   create: createMariadbCluster,
-  setApart: (member) =>
-    appendFileSync(optionFileOf(member), `server-id = ${member.port}\ntmpdir = ${dirname(member.dataDirectory)}\n`),
+  setApart: (member) => appendFileSync(optionFileOf(member), `tmpdir = ${dirname(member.dataDirectory)}\n`),
   engineOf: mariadbEngineOf,
   launch: launchMariadb,
   stop: stopMariadb,

@@ -11,6 +11,14 @@ groups:
           summary: "Nobody can write: {{ $labels.dataservice }} has no primary"
           description: A failover takes less than this. `ls` says what keeps it from a successor.
 
+      - alert: InterrexNobodyHeard
+        expr: (sum by (dataservice) (interrex_member_agent_up) == 0) and on (dataservice) interrex_founded == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No agent of {{ $labels.dataservice }} is heard"
+          description: All its hosts are down, or cannot reach the coordinator.
+
       - alert: InterrexCommitsHang
         expr: interrex_problem{code=~"commits-wait|commit-stalled|own-standby-names"} == 1
         for: 30s

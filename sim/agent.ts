@@ -132,7 +132,8 @@ export class Agent {
       view: server.view(),
       nextPollMs: scenario.settings.pollMs,
     });
-    const able = { isAble: true, isRequired: false, asked: null, askedId: 0, stands: null };
+    const stands = this.#host.leaseFirewall.mayStand ? null : NO_LEASE_FIREWALL.stands;
+    const able = { ...NO_LEASE_FIREWALL, isAble: true, asked: null, stands };
     const live = { ...fresh, leaseFirewall: scenario.hasLeaseFirewall ? able : NO_LEASE_FIREWALL };
     world.note(name, `agent starts (${disk.written.startCount})`);
     const durable = disk.written;

@@ -8,7 +8,7 @@ import type { MemberStep, Task } from "#shared/core/member/state.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { type Durability, isSetByOperator } from "#shared/domain/datasource.ts";
 import type { Command, Poll, Reply } from "#shared/domain/messages.ts";
-import { hasReached, type Position } from "#shared/domain/position.ts";
+import { hasReached, isPageBorder, lsnDistance, type Position } from "#shared/domain/position.ts";
 import type { Host } from "./host.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Server, Write } from "./server.ts";
@@ -19,6 +19,7 @@ export interface Violation {
     | "tail"
     | "policy"
     | "switch"
+    | "elected"
     | "older"
     | "healthy"
     | "power"
@@ -212,7 +213,9 @@ export class Checkers {
     // With synchronous durability a second server may be open if it cannot complete any write.
     if (writers.length > 1 && this.#mayOnlyOneBeAlone && !this.#areOneCopied(writers))
       this.fail("G1", `${[...this.#accepting].join(" and ")} accept writes`);
-    if (host.isManaged) this.#judgeWriter(host);
+    // A server that no agent has ever opened is its owner's until its first fence has ended.
+    const isFirstFence = host.disk.synced.attempted === 0 && host.agent?.state?.phase.kind === "fencing";
+    if (host.isManaged && !isFirstFence) this.#judgeWriter(host);
     this.#judgeAfterTheDark(host);
     // A primary that stood still meanwhile continues in its old epoch, where it cannot complete any write.
     if (host.disk.synced.attempted >= this.#lastAcknowledged.epoch) this.#judgeHoldings(host);
@@ -380,7 +383,7 @@ export class Checkers {
     }
   }
 
-  /** The target of a switch has everything that the stopped primary ever acknowledged. Spec: POLICY-3, SWITCH-4 */
+  /** The target of a switch opens with everything that the stopped primary ever acknowledged. Spec: POLICY-3, SWITCH-4 */
   #judgeSuccession(before: DurableState, reason: LogEvent): void {
     const { plan } = before;
     if (reason.kind === "tail-salvaged") this.#judgeSalvage(reason);
@@ -389,11 +392,25 @@ export class Checkers {
       this.fail("older", `${reason.member} is said to have lost ${reason.has.lsn} to ${reason.had.lsn} and has not`);
     if (reason.kind === "reign-ended" && reason.proof === "asserted") this.#asserted.add(reason.member);
     if (reason.kind === "epoch-minted") this.#judgeWhole(before, reason.member);
-    if (reason.kind !== "epoch-minted" || plan?.kind !== "switch" || plan.step.kind !== "stopping") return;
+    if (reason.kind === "primary-opened") this.#judgeElected(before, reason);
+    if (reason.kind !== "primary-opened" || plan?.kind !== "switch" || plan.step.kind !== "stopping") return;
     const [old, successor] = [this.#servers.get(plan.primary), this.#servers.get(plan.target)];
     if (reason.member !== plan.target || !old || !successor) return;
     if (!old.isPrefixOf(successor))
       this.fail("switch", `${plan.target} succeeds ${plan.primary} and lacks what it wrote`);
+  }
+
+  /** A member opens with all that it was elected with. Spec: OPEN-11 */
+  #judgeElected({ reigns }: DurableState, { epoch, member }: Extract<LogEvent, { kind: "primary-opened" }>): void {
+    const fork = reigns.find((reign) => reign.epoch === epoch)?.fork;
+    if (!fork || isPageBorder(fork)) return;
+    const kept = (server: Server): boolean => {
+      const { history } = server.position;
+      const end = history.find(({ timeline }) => timeline === fork.timeline);
+      return end === undefined || lsnDistance(end.endLsn, fork.lsn) >= 0n;
+    };
+    if (!this.#imagesOf(member).some(kept))
+      this.fail("elected", `${member} opens without log that it was elected with, up to ${fork.lsn}`);
   }
 
   /** A member reported to have the tail has all that the dead primary ever acknowledged. Spec: CHOOSE-10 */

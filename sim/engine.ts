@@ -353,9 +353,12 @@ export class Engine {
     const opensMs = random.between(20, isSlow ? 12_000 : 400);
     let isOpen = false;
     if (life !== null && (!fails || random.chance(0.5))) {
-      this.#later(running, opensMs, () => {
+      const open = (): void => {
+        // What was received is applied first, however long that takes.
+        if (server.isApplying) return this.#later(running, 50, open);
         isOpen = server.promote(life, reservedTimeline);
-      });
+      };
+      this.#later(running, opensMs, open);
     }
     const failure: Outcome = { ok: false, code: "promotion-failed", detail: "" };
     return { takesMs: opensMs + random.between(1, 60), outcome: () => (isOpen && !fails ? { ok: true } : failure) };

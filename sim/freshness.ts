@@ -12,8 +12,11 @@ import type { Host } from "./host.ts";
 import type { World } from "./world.ts";
 
 const LOOK_EVERY_MS = 1_000;
-/** Allows for some polls, a late timer, and clocks that are as wrong as the guarantees allow. */
-const SLACK_MS = 5_000;
+/**
+ * Allows for polls of the primary and of the replica that each come 3 s late, a late timer, and clocks that are as wrong as the
+ * guarantees allow.
+ */
+const SLACK_MS = 8_000;
 
 interface FreshnessPorts {
   world: World;
@@ -29,6 +32,8 @@ export class Freshness {
   #of = "";
   /** Since when each replica has been ONLINE without a break, with its agent heard. */
   #since = new Map<string, number>();
+  /** Where each replica's log ended at the last look. */
+  #ends = new Map<string, number>();
   /** When nobody could last tell what a replica lacked. */
   #untoldAtMs = new Map<string, number>();
 
@@ -71,7 +76,10 @@ export class Freshness {
   #judge(state: ClusterState, { name, server }: Host): void {
     const { world, checkers } = this.#ports;
     const isClaimed = state.durable.members[name]?.state === "online" && isHeard(state, name);
-    if (!isClaimed) return void this.#since.delete(name);
+    // With a restart MariaDB drops what it has received and not applied. It gets time to receive that again.
+    const hasDropped = server.log.end < (this.#ends.get(name) ?? 0);
+    this.#ends.set(name, server.log.end);
+    if (!isClaimed || hasDropped) return void this.#since.delete(name);
     const since = this.#since.get(name) ?? world.nowMs;
     this.#since.set(name, since);
     const slackMs = SLACK_MS + slowestPollMs(state);

@@ -5,6 +5,7 @@ import { Agent, type AgentPorts } from "./agent.ts";
 import { HostClock } from "./clock.ts";
 import { Disk } from "./disk.ts";
 import { SimulatedFirewall } from "./lease-firewall.ts";
+import type { Random } from "./random.ts";
 import type { Server } from "./server.ts";
 
 /** How long a guardian waits for a living agent to fence. With its own kill it stays within the fence bound. */
@@ -30,6 +31,8 @@ export class Host {
   /** Whether memory was copied too. A server that was open there is then open here, under the same lease. */
   isLiveImage = false;
   readonly #ports: AgentPorts;
+  /** Whether an agent dies before the last extension of its lease is written. */
+  readonly #losses: Random;
 
   constructor(ports: AgentPorts, server: Server) {
     this.#ports = ports;
@@ -40,6 +43,7 @@ export class Host {
     const clockwork = clocks === "opposed" ? opposed : clocks;
     this.clock = new HostClock(ports.world, ports.random.fork(`clock of ${server.name}`), clockwork);
     this.leaseFirewall = new SimulatedFirewall(ports.world, this.clock, () => server.lookAgain());
+    this.#losses = ports.random.fork(`lost extensions of ${server.name}`);
     this.disk = new Disk(freshDurable({ dataservice: "alpha", host: server.name }, `incarnation-of-${server.name}`));
   }
 
@@ -102,6 +106,10 @@ export class Host {
   crashAgent(downMs: number, slowMs = 0): void {
     this.#ports.world.note(this.name, "agent dies");
     this.agent?.kill();
+    if (this.#losses.chance(0.5)) {
+      this.disk.loseExtension();
+      this.guard();
+    }
     this.isPaused = false;
     this.#ports.world.after(downMs, () => this.startAgent(slowMs));
   }
@@ -186,11 +194,12 @@ export class Host {
     return this.#ports.scenario.isUntimely || this.#outlasts(forMs);
   }
 
-  /** Whether no lease ends while the agent is away for so long. */
+  /** Whether no lease ends while the agent is away for so long, even if its last extension is lost. */
   keepsLeaseFor(forMs: number): boolean {
     // The lease firewall closes at a whole second, which is before the lease ends.
     const earlierMs = this.leaseFirewall.shutsBySelf ? 1_000 : 0;
-    return !this.#canWrite || !this.isManaged || this.#outlasts(forMs + earlierMs);
+    const { lease } = this.disk.beforeExtension;
+    return !this.#canWrite || !this.isManaged || this.#outlasts(forMs + earlierMs, lease);
   }
 
   get #canWrite(): boolean {
@@ -198,8 +207,8 @@ export class Host {
     return (process.kind === "running" && !process.inRecovery) || this.agent?.engine.isPromoting === true;
   }
 
-  #outlasts(forMs: number): boolean {
-    return this.#leaseLeftMs() > forMs * 1.04 + SPARE_MS;
+  #outlasts(forMs: number, lease = this.disk.written.lease): boolean {
+    return this.#leaseLeftMs(lease) > forMs * 1.04 + SPARE_MS;
   }
 
   /** The guardian reads the lease from the disk, and reads it again when it ends. */
@@ -229,8 +238,7 @@ export class Host {
     return this.isOn && attempted > released && this.server.life !== null && this.#leaseLeftMs() <= 0;
   }
 
-  #leaseLeftMs(): number {
-    const { lease } = this.disk.written;
+  #leaseLeftMs(lease = this.disk.written.lease): number {
     return lease ? remainingMs(lease, this.clock.bootId, this.clock.read()) : 0;
   }
 

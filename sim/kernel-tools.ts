@@ -17,6 +17,8 @@ interface Work {
 
 const OVERTAKEN: Outcome = { ok: false, code: "overtaken", detail: "" };
 const REFUSED: Outcome = { ok: false, code: "nft-refused", detail: "" };
+/** The transaction may have been carried out. */
+const LATE: Outcome = { ok: false, code: "nft-late", detail: "" };
 
 export class KernelTools {
   readonly #ports: { world: World; random: Random; scenario: Scenario };
@@ -50,11 +52,14 @@ export class KernelTools {
     leaseFirewall.claim(this);
     const fails = transaction === null || (world.chaos && random.chance(scenario.taskFailureP));
     const isDeed = !fails || random.chance(0.5);
+    const failure = isDeed || random.chance(0.5) ? LATE : REFUSED;
+    if (work.rule.kind !== "none") leaseFirewall.mayStand = true;
     const { bootId } = clock;
     const carryOut = (): void => {
       if (isDeed && transaction && clock.bootId === bootId) leaseFirewall.commit(transaction, this);
       this.#agent.act(() => {
-        work.ended(fails ? REFUSED : { ok: true });
+        if (!fails && work.rule.kind === "none") leaseFirewall.mayStand = false;
+        work.ended(fails ? failure : { ok: true });
         if (this.#agent.isAlive) this.#begin();
       });
     };

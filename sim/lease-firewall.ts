@@ -22,6 +22,8 @@ export class SimulatedFirewall {
   readonly #onShut: () => void;
   #table: Table = { kind: "none" };
   #owner: unknown = null;
+  /** What the disk tells the next agent: rules were asked for, and are not known to be gone. */
+  mayStand = false;
 
   constructor(world: World, clock: HostClock, onShut: () => void) {
     this.#world = world;
@@ -78,6 +80,7 @@ export class SimulatedFirewall {
   /** The rules are lost with the kernel. */
   lose(): void {
     this.#table = { kind: "none" };
+    this.mayStand = false;
   }
 
   #watch(table: Table): void {

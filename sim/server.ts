@@ -20,6 +20,7 @@ const RECONNECT_MS = 200;
 /** A receiver that hears nothing for this long ends its stream. */
 const RECEIVER_TIMEOUT_MS = 2_500;
 const KEEPALIVE_MS = 500;
+const LONGEST_READ_MS = 5_000;
 
 /** A client's write. `isGuarded`: replicas had to acknowledge it before its client got success. */
 export interface Write {
@@ -110,6 +111,8 @@ export class Server {
   #heldReplay: HeldReplay | null = null;
   #lastView: ServerView | null = null;
   #isConnecting = false;
+  /** Until then the agent reads MariaDB's log to find how an orderly stop has ended. */
+  #isReadAtMs = 0;
 
   constructor(
     ports: ServerPorts,
@@ -183,6 +186,11 @@ export class Server {
     return this.#heldReplay ? Math.min(this.#heldReplay.from, this.log.end) : this.log.end;
   }
 
+  /** Whether it takes long to apply what it has received, and goes on with it. */
+  get isApplying(): boolean {
+    return this.#heldReplay?.isPaused === false && this.applied < this.log.end;
+  }
+
   /** Whether its log contains a write that this or another server has acknowledged. */
   holds({ lsn, branch }: Write): boolean {
     return lsn <= this.log.end && logs.branchAt(this.log, lsn) === branch;
@@ -232,7 +240,8 @@ export class Server {
       return this.#lastView;
     }
     const isDown = this.process.kind === "stopped";
-    const endOfStopped = isDown && this.shutdownLsn !== null ? logs.lsnText(this.shutdownLsn) : null;
+    const isRead = this.#ports.world.nowMs >= this.#isReadAtMs;
+    const endOfStopped = isDown && isRead && this.shutdownLsn !== null ? logs.lsnText(this.shutdownLsn) : null;
     const hasTail = isDown && this.shutdownLsn === null && this.#ports.readsTails && !this.isEmpty;
     const state = isDown ? "stopped" : this.process.kind === "starting" ? "starting" : "unresponsive";
     return {
@@ -292,6 +301,8 @@ export class Server {
     this.kill();
     // MariaDB writes no last record: whoever has the last transaction has all.
     this.shutdownLsn = wasPrimary ? end - Number(this.#isMariadb) : null;
+    const { random, world } = this.#ports;
+    if (this.#isMariadb && random.chance(0.3)) this.#isReadAtMs = world.nowMs + random.whole(0, LONGEST_READ_MS);
   }
 
   /** Replaces the data directory by an older copy, while the server is down. */

@@ -83,8 +83,8 @@ export interface Engine {
   /** Calls `listener` on every hint, until `close`. */
   onHint(listener: (hint: EngineHint) => void): void;
   /**
-   * Starts a stopped server read-only; ok when it accepts connections in recovery. Also ok for a running read-only
-   * server.
+   * Starts a stopped server read-only; ok when it accepts connections in recovery, or can be promoted without (see
+   * OPEN-12). Also ok for a running read-only server.
    */
   start(deadlineMs: number): Promise<EngineOutcome>;
   /** Takes over a server that runs as primary, and makes its next start read-only. No session notices. */

@@ -54,6 +54,7 @@ function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<
   mustSeeProcesses(server.data_directory);
   return {
     ...placeOf(server),
+    stateDirectory: server.state_directory,
     listenHost: server.host,
     port: server.port,
     user: server.user,

@@ -1,62 +1,87 @@
 /** Finds out whether this host can have a lease firewall, and in which firewall state the agent starts. */
 import { readlinkSync, statSync } from "node:fs";
 import type { Logger } from "pino";
-import type { FirewallState } from "#shared/core/member/state.ts";
-import { readClocks } from "../clocks.ts";
+import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
+import { readBootId, readClocks } from "../clocks.ts";
 import { ConfigError, type AgentConfig, type ServerConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { socketDirectoriesOf } from "../engine/make.ts";
 import { processSeen } from "../engine/host/processes.ts";
 import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
+import { hasNeighbour } from "./neighbours.ts";
+import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
 
 interface FoundFirewall {
   port: FirewallPort;
-  /** The firewall state at the agent's start. What an earlier agent may have left is unknown. */
+  /** The firewall state at the agent's start. Whether rules that an earlier agent has left still stand is unknown. */
   asFound: FirewallState;
 }
 
 /**
- * The firewall of a server; null if the kernel takes no such rules. Throws a ConfigError if a firewall is required and
+ * The firewall of a server, whose last agent has stored `lease`. Throws a ConfigError if a firewall is required and
  * impossible.
- * Spec: KERNEL-5
+ * Spec: KERNEL-3, KERNEL-5
  */
 export async function findFirewall(
   config: AgentConfig,
   server: ServerConfig,
-  log: Logger,
-): Promise<FoundFirewall | null> {
+  { lease, log }: { lease: HeldLease | null; log: Logger },
+): Promise<FoundFirewall> {
   const firewall = firewallOf(config, server);
-  const { why, canWork } = await judge(firewall, server);
+  const { why, canWork } = await judge(firewall, config, server);
   const isRequired = server.kernel_door === "require";
   if (why !== null && isRequired) throw new ConfigError([`server.kernel_door = "require": ${why}`]);
   if (why !== null && server.kernel_door === "auto") log.warn({ why }, "no lease firewall: going on without");
-  if (!canWork) return null;
   const isAble = why === null && server.kernel_door !== "off";
-  return { port: firewall, asFound: { isAble, isRequired, asked: null, askedId: 0, stands: null } };
+  // Agents of the first release have kept no record.
+  const isOfLease = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
+  if (recordOf(config, server).mayStand ?? isOfLease) {
+    if (!canWork) log.error({ table: tableOf(config, server) }, LEFT_BEHIND);
+    return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isAble, isRequired, asked: null, stands: null } };
+  }
+  // Where the kernel takes rules, it is told to remove any that no record mentions.
+  const asked = canWork ? null : NO_LEASE_FIREWALL.asked;
+  return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isAble, isRequired, asked } };
 }
+
+const LEFT_BEHIND =
+  "nft does not work, and the rules of an earlier agent may close the server's port: the server is not opened before they are removed";
 
 /** A line of `--check`. */
 export async function checkFirewall(config: AgentConfig, server: ServerConfig): Promise<EngineCheck> {
   const name = "lease firewall";
   const firewall = firewallOf(config, server);
-  const table = `table inet ${firewallTable({ ...config, port: server.port })}`;
+  const table = `table inet ${tableOf(config, server)}`;
   if (server.kernel_door === "off") return { name, ok: true, detail: `switched off by server.kernel_door` };
-  const { why } = await judge(firewall, server);
+  const { why } = await judge(firewall, config, server);
   if (why === null) return { name, ok: true, detail: `${table} closes the server's port when the lease ends` };
   const without = "going on without, a failover from a silent host waits for the fence, fence_ms";
   return { name, ok: server.kernel_door === "auto", detail: `none, ${without}: ${why}` };
 }
 
 function firewallOf(config: AgentConfig, server: ServerConfig): LeaseFirewall {
-  return new LeaseFirewall({ table: firewallTable({ ...config, port: server.port }), port: server.port }, readClocks);
+  const target = { table: tableOf(config, server), port: server.port };
+  return new LeaseFirewall(target, readClocks, recordOf(config, server));
+}
+
+function recordOf(config: AgentConfig, server: ServerConfig): FirewallRecord {
+  return new FirewallRecord(config.state_directory, tableOf(config, server));
+}
+
+function tableOf(config: AgentConfig, { port }: ServerConfig): string {
+  return firewallTable({ ...config, port });
 }
 
 /** `why`: the reason not to count on a firewall, or null; `canWork`: whether there can be one at all. Spec: KERNEL-5 */
-async function judge(firewall: LeaseFirewall, server: ServerConfig): Promise<{ why: string | null; canWork: boolean }> {
+async function judge(
+  firewall: LeaseFirewall,
+  config: AgentConfig,
+  server: ServerConfig,
+): Promise<{ why: string | null; canWork: boolean }> {
   const outcome = await firewall.probe();
-  if (outcome.ok) return { why: whySocketOpen(server) ?? whyElsewhere(server), canWork: true };
-  return { why: whyRefused(outcome), canWork: false };
+  if (!outcome.ok) return { why: whyRefused(outcome), canWork: false };
+  return { why: whySocketOpen(server) ?? whyElsewhere(server) ?? whyShared(config, server), canWork: true };
 }
 
 function whyRefused({ code, detail }: { code: string; detail: string }): string {
@@ -88,6 +113,15 @@ function whyOpen(directory: string, { data_directory, socket_directory }: Server
   } catch (error) {
     return `${directory} cannot be read (${(error as NodeJS.ErrnoException).code}): create it with mode 700`;
   }
+}
+
+/** The rules close the port at every address of the host. Whoever requires a firewall accepts that. */
+function whyShared({ connector }: AgentConfig, { port, data_directory, kernel_door }: ServerConfig): string | null {
+  if (kernel_door === "require") return null;
+  const isConnectors = connector?.port === port || connector?.read_only_port === port;
+  if (!isConnectors && !hasNeighbour(port, data_directory)) return null;
+  const who = isConnectors ? "the connector of this host listens" : "another program listens";
+  return `${who} on port ${port} at another address, and would lose its clients too: give the server a port of its own`;
 }
 
 /** Rules in another network namespace than the server's do not reach its port. */

@@ -11,6 +11,7 @@ import type { Clocks } from "#shared/domain/clocks.ts";
 import type { EngineOutcome } from "../engine/engine.ts";
 import { nft } from "./nft.ts";
 import { orphansOf } from "./orphans.ts";
+import type { FirewallRecord } from "./record.ts";
 import {
   claimScript,
   TABLE_PREFIX,
@@ -40,6 +41,7 @@ export interface FirewallPort {
 export class LeaseFirewall implements FirewallPort {
   readonly #target: FirewallTarget;
   readonly #now: () => Clocks;
+  readonly #record: FirewallRecord | null;
   /** This process's name in its claims. */
   readonly #agent = `agent_${randomBytes(8).toString("hex")}`;
   #hasClaimed = false;
@@ -48,9 +50,10 @@ export class LeaseFirewall implements FirewallPort {
   #requests = 0;
   #tail: Promise<unknown> = Promise.resolve();
 
-  constructor(target: FirewallTarget, now: () => Clocks) {
+  constructor(target: FirewallTarget, now: () => Clocks, record: FirewallRecord | null = null) {
     this.#target = target;
     this.#now = now;
+    this.#record = record;
   }
 
   /** Whether the kernel would take such a table; changes nothing. */
@@ -138,7 +141,12 @@ export class LeaseFirewall implements FirewallPort {
 
   async #tryMake(passage: Passage | null): Promise<EngineOutcome> {
     if (passage === null) return LEASE_OVER;
-    return nft(makeScript(this.#target, this.#agent, passage), { deadlineMs: DEADLINE_MS });
+    const isRecorded = this.#record === null || this.#record.mayStand === true;
+    if (!isRecorded) this.#record?.keep();
+    const made = await nft(makeScript(this.#target, this.#agent, passage), { deadlineMs: DEADLINE_MS });
+    // Only a late transaction may have been carried out all the same.
+    if (!isRecorded && !made.ok && made.code !== "nft-late") this.#record?.clear();
+    return made;
   }
 
   /**
@@ -154,7 +162,9 @@ export class LeaseFirewall implements FirewallPort {
       if (isOvertaken()) return OVERTAKEN;
       await pause(ORPHANS_LOOK_MS);
     }
-    return nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });
+    const removed = await nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });
+    if (removed.ok) this.#record?.clear();
+    return removed;
   }
 
   /** Whether traffic certainly passes now. Then the firewall holds nothing back that its removal could let out. */

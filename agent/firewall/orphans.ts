@@ -8,7 +8,12 @@ const TIME_WAIT = "06";
  * Spec: KERNEL-2
  */
 export function orphansOf(port: number): number {
-  return ["/proc/self/net/tcp", "/proc/self/net/tcp6"].reduce((sum, file) => sum + countIn(readTable(file), port), 0);
+  return readTcpTables().reduce((sum, text) => sum + countIn(text, port), 0);
+}
+
+/** The kernel's tables of all TCP sockets in this network namespace. */
+export function readTcpTables(): string[] {
+  return ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(readTable);
 }
 
 /** Counts such sockets in the text of one of the kernel's tables. */

@@ -16,7 +16,7 @@ import { listenAsGuardian } from "./socket.ts";
 
 /** How often the clocks are read while a lease runs: a timer's own clock stands still while the machine sleeps. */
 const LOOK_EVERY_MS = 250;
-/** Grace after the guardian's own start: its agent may know of extensions that a full disk refused. */
+/** Grace after the guardian's own start: its agent may know of extensions that are not on disk. */
 const START_PATIENCE_MS = 500;
 const RETRY_KILL_MS = 20;
 const HOUSEKEEPING_MS = 5_000;
@@ -43,6 +43,7 @@ export class Guardian {
   #timer: NodeJS.Timeout | null = null;
   #isAtTheEnd = false;
   #isKilling = false;
+  #lastError: string | null = null;
   /** Why the last kill failed. */
   #trouble: string | null = null;
   /** The epoch whose server this guardian has killed. A server that is started after that starts read-only. */
@@ -68,9 +69,28 @@ export class Guardian {
     this.look();
   }
 
-  /** Reads the clocks and acts on them, whatever has woken the guardian. Spec: FENCE-5, GUARD-1, GUARD-3 */
+  /**
+   * Reads the clocks and acts on them, whatever has woken the guardian. Never throws, and whatever error a look ends
+   * with, another one follows: nothing else watches the deadline.
+   */
   look(): void {
     if (this.#timer) clearTimeout(this.#timer);
+    try {
+      this.#act();
+    } catch (error) {
+      this.stumble(error);
+    }
+  }
+
+  /** Logs an error, and looks again a little later. */
+  stumble(error: unknown): void {
+    if (String(error) !== this.#lastError) this.#options.log("stumbled", { error: String(error) });
+    this.#lastError = String(error);
+    this.#lookIn(LOOK_EVERY_MS);
+  }
+
+  /** Spec: FENCE-5, GUARD-1, GUARD-3 */
+  #act(): void {
     if (this.#isKilling) return;
     const verdict = this.#verdict();
     switch (verdict.kind) {
@@ -113,6 +133,7 @@ export class Guardian {
   }
 
   #lookIn(ms: number): void {
+    if (this.#timer) clearTimeout(this.#timer);
     this.#timer = setTimeout(() => this.look(), Math.max(1, Math.ceil(ms)));
   }
 

@@ -3,7 +3,7 @@
  * replaced at once. Every connection begins with a complete report, so earlier reports do not matter.
  */
 import { spawn, type ChildProcess } from "node:child_process";
-import { closeSync, openSync } from "node:fs";
+import { closeSync, openSync, readFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -20,6 +20,8 @@ const NODE_FLAGS = ["--max-old-space-size=16", "--max-semi-space-size=1", "--dis
 /** The pause before a guardian that does not come up is started again. It doubles each time, up to the longest. */
 const FIRST_RETRY_MS = 50;
 const LONGEST_RETRY_MS = 5_000;
+/** A guardian speaks first, and at once. One that stands still says nothing. */
+const HELLO_MS = 2_000;
 
 export interface GuardianLinkOptions {
   stateDirectory: string;
@@ -35,6 +37,8 @@ export class GuardianLink {
   #socket: Socket | null = null;
   /** Whether the guardian has said hello on the connection. */
   #isMet = false;
+  #helloTimer: NodeJS.Timeout | null = null;
+  #isSilent = false;
   #reported: { state: Pick<MemberState, "durable" | "phase">; line: string } | null = null;
   #said = "";
   #retryMs = FIRST_RETRY_MS;
@@ -98,6 +102,10 @@ export class GuardianLink {
   #converse(socket: Socket): void {
     const reader = new LineReader();
     this.#socket = socket;
+    this.#helloTimer = setTimeout(() => {
+      this.#isSilent = true;
+      socket.destroy();
+    }, HELLO_MS);
     socket.setEncoding("utf8");
     socket.on("error", () => socket.destroy());
     socket.on("drain", () => this.#say());
@@ -115,6 +123,7 @@ export class GuardianLink {
   #hear(line: Line): void {
     switch (line.kind) {
       case "hello":
+        this.#stopWaiting();
         this.#isMet = true;
         this.#said = "";
         this.#retryMs = FIRST_RETRY_MS;
@@ -132,15 +141,34 @@ export class GuardianLink {
     }
   }
 
+  #stopWaiting(): void {
+    if (this.#helloTimer) clearTimeout(this.#helloTimer);
+    this.#helloTimer = null;
+  }
+
   #lose(): void {
     const wasMet = this.#isMet;
+    const isSilent = this.#isSilent;
+    this.#stopWaiting();
     this.#socket = null;
     this.#isMet = false;
+    this.#isSilent = false;
     if (this.#stopped) return;
+    // It still holds the directory's lock, so no other one could take its place.
+    if (isSilent)
+      return this.#retry(`process ${this.#pidOnDisk()} does not answer: kill it, and another one is started`);
     if (wasMet) this.#options.log.warn("guardian lost");
     // A guardian that has yielded has a successor, which listens already or will in a moment.
     if (wasMet) this.#connect();
     else this.#start();
+  }
+
+  #pidOnDisk(): string {
+    try {
+      return readFileSync(join(this.#options.stateDirectory, "guardian.pid"), "utf8").trim();
+    } catch {
+      return "of the guardian";
+    }
   }
 
   /** Starts a guardian. Its first output, or its end, decides what follows. Spec: GUARD-4 */

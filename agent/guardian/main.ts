@@ -40,11 +40,7 @@ async function guard(known: AgentReport): Promise<void> {
   attempt("pid-file", () => writeFileSync(join(stateDirectory, "guardian.pid"), `${process.pid}\n`, { mode: 0o600 }));
   const guardian = new Guardian({ stateDirectory, report: known, log, onEnd: () => process.exit(0) });
   await guardian.start();
-  // Whatever error a look ends with, the next one must follow: nothing else watches the deadline.
-  process.on("uncaughtException", (error) => {
-    log("stumbled", { error: String(error) });
-    guardian.look();
-  });
+  process.on("uncaughtException", (error) => guardian.stumble(error));
   log("started", { version: GUARDIAN_VERSION });
   writeSync(STDOUT, "ready\n");
   // The next guardian then starts without compiling. A guardian usually ends by a kill, which could not store this.

@@ -64,19 +64,31 @@ export function ownAddresses(interfaces = networkInterfaces()): string[] {
   return reachable(interfaces).map(({ address }) => address);
 }
 
-/** The network of an address, as `pg_hba.conf` writes it; the address alone if no interface of this host has it. */
-export function networkOf(address: string, interfaces = networkInterfaces()): string {
+/**
+ * The network of this host's address, as `pg_hba.conf` writes it; null if no interface shows which other hosts are in
+ * it.
+ */
+export function networkOf(address: string, interfaces = networkInterfaces()): string | null {
   const found = Object.values(interfaces)
     .flatMap((each) => each ?? [])
     .find((each) => each.address === address);
-  // A rule takes a host name as it is.
-  if (isIP(address) === 0) return address;
-  if (!found?.cidr || found.family !== "IPv4") return `${address}/${isIP(address) === 4 ? 32 : 128}`;
-  const bits = Number(found.cidr.split("/")[1]);
-  const mask = bits === 0 ? 0 : (0xffffffff << (32 - bits)) >>> 0;
-  const number = address.split(".").reduce((sum, part) => sum * 256 + Number(part), 0);
-  const network = (number & mask) >>> 0;
-  return `${[24, 16, 8, 0].map((shift) => (network >>> shift) & 255).join(".")}/${bits}`;
+  const bits = Number(found?.cidr?.split("/")[1]);
+  // Clouds give hosts a network of their own.
+  if (!found || !(bits < (found.family === "IPv4" ? 32 : 128))) return null;
+  if (found.family === "IPv4") return `${masked(address.split("."), { bits, width: 8 }).join(".")}/${bits}`;
+  const [head = [], tail = []] = address.split("::").map((part) => part.split(":").filter(Boolean));
+  const zeros = Array.from({ length: 8 - head.length - tail.length }, () => "0");
+  const groups = [...head, ...zeros, ...tail].map((group) => String(Number.parseInt(group, 16)));
+  const network = masked(groups, { bits, width: 16 });
+  return `${shortened(network.map((group) => group.toString(16).padStart(4, "0")))}/${bits}`;
+}
+
+/** The parts of an address, `width` bits each, with only the first `bits` of them left. */
+function masked(parts: string[], { bits, width }: { bits: number; width: number }): number[] {
+  return parts.map((part, index) => {
+    const zeros = Math.min(width, Math.max(0, width * (index + 1) - bits));
+    return (Number(part) >> zeros) << zeros;
+  });
 }
 
 /** Networks of containers and virtual machines on this host: other hosts cannot reach them. */

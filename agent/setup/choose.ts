@@ -17,11 +17,13 @@ export function chooseServer(
 ): LocalServer | null {
   const { cluster, dataDirectory = configured } = words;
   if (words.isWithoutServer === true) return null;
-  if (cluster !== undefined) return named(servers, cluster.replace(/^([\d.]+)-/, "$1/"), `--cluster ${cluster}`);
+  if (cluster !== undefined) {
+    const name = cluster.replace(/^([\d.]+)-/, "$1/");
+    return servers.find((server) => server.name === name) ?? refuse(servers, `--cluster ${cluster}`);
+  }
   if (dataDirectory !== null) {
-    const directory = dataDirectory.replace(/(?<=.)\/+$/, "");
-    const isKnown = servers.some((server) => server.dataDirectory === directory);
-    return (isKnown ? null : serverAt(host, directory, words.engine)) ?? named(servers, directory, dataDirectory);
+    const at = { directory: dataDirectory, engine: words.engine };
+    return serverAt(host, servers, at) ?? refuse(servers, dataDirectory);
   }
   // A server that an upgrade left behind is usually down.
   const running = servers.filter(({ mainProcess }) => mainProcess !== null);
@@ -36,9 +38,7 @@ export function chooseServer(
   ]);
 }
 
-function named(servers: LocalServer[], name: string, typed: string): LocalServer {
-  const found = servers.find((server) => server.name === name || server.dataDirectory === name);
-  if (found) return found;
+function refuse(servers: LocalServer[], typed: string): never {
   throw new SetupError([`${typed}: there is no such database server on this host`, ...servers.map(choice)]);
 }
 

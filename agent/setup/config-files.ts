@@ -3,9 +3,10 @@ import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { parse as parseToml } from "smol-toml";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
+import { SERVER_PATHS } from "../config.ts";
 import { beforeFile } from "./before.ts";
 import { SetupError, textOf, unitIs, writeFile, type Change } from "./changes.ts";
-import { differences, renderConfig, valuesOf, type ConfigValues } from "./config-text.ts";
+import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer, SetupEngine } from "./server.ts";
 import { softwareOf } from "./software.ts";
@@ -16,16 +17,23 @@ export function readConfigured(host: Host): ConfigValues | null {
   const text = textOf(path);
   if (text === null) return null;
   try {
-    const values = valuesOf(parseToml(text));
-    const { state_directory: state } = values.top;
-    // The agent reads this path relative to the file.
-    if (typeof state === "string") values.top["state_directory"] = resolve(host.configuration, state);
-    return values;
+    const { top, tables } = valuesOf(parseToml(text));
+    const { server } = tables;
+    return {
+      top: { ...top, ...placed(host, top, ["state_directory"]) },
+      tables: { ...tables, ...(server && { server: { ...server, ...placed(host, server, SERVER_PATHS) } }) },
+    };
   } catch (error) {
     throw new SetupError([
       `${path} is there and cannot be understood (${String(error).split("\n")[0]}): mend it, or move it away`,
     ]);
   }
+}
+
+/** Those of `keys` that are there. The agent reads paths relative to its file, and setup writes that anew elsewhere. */
+function placed(host: Host, table: Table, keys: readonly string[]): Table {
+  const named = keys.filter((key) => typeof table[key] === "string");
+  return Object.fromEntries(named.map((key) => [key, resolve(host.configuration, String(table[key]))]));
 }
 
 /** The engine of the configured server; undefined without one. */

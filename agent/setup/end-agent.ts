@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { listFirewalls, removeFirewall } from "../firewall/lease-firewall.ts";
+import { FirewallRecord } from "../firewall/record.ts";
 import { claimTable } from "../firewall/ruleset.ts";
 import { isAlive, signal, titleOf } from "../engine/host/processes.ts";
 import { agentPid } from "./agent-process.ts";
@@ -53,12 +54,13 @@ async function end(pid: number, who: string): Promise<void> {
 }
 
 /** Removes the lease firewall, which would close the server's port when the lease ends. */
-export async function openPort(table: string): Promise<Change[]> {
+export async function openPort(table: string, stateDirectory: string): Promise<Change[]> {
   const firewalls = await listFirewalls();
   if (!firewalls.includes(table) && !firewalls.includes(claimTable(table))) return [];
   const apply = async (): Promise<void> => {
     const outcome = await removeFirewall(table);
     if (!outcome.ok) throw new SetupError([`nft does not remove table inet ${table}: ${outcome.detail}`]);
+    new FirewallRecord(stateDirectory, table).clear();
   };
   return [{ what: `remove the kernel's rules for the server's port (table inet ${table})`, details: [], apply }];
 }

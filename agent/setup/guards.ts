@@ -7,13 +7,14 @@ import { StateFile } from "../state-file.ts";
 import { agentPid } from "./agent-process.ts";
 import { SetupError } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
-import { agentFile, type Host } from "./host.ts";
+import { agentFile, identityOf, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 
 /** A host has one agent, which controls one server. */
 export function mustBeSame(host: Host, configured: ConfigValues | null, found: FoundServer | null): void {
   const before = configured?.tables["server"]?.["data_directory"];
-  if (before === undefined || before === found?.server.dataDirectory) return;
+  if (before === undefined) return;
+  if (found && identityOf(host, String(before)) === identityOf(host, found.server.dataDirectory)) return;
   throw new SetupError([
     `this host's agent has the server of ${before}, not ${found ? `that of ${found.server.dataDirectory}` : "none"}: \`rex agent remove\` first (${agentFile(host)})`,
   ]);

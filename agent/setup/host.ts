@@ -1,7 +1,7 @@
 /** The host as setup and removal see it: where files lie, and how programs are run. Tests provide their own. */
 import { execFile } from "node:child_process";
-import { existsSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, statSync } from "node:fs";
+import { join, resolve } from "node:path";
 import { agentChecks } from "../check.ts";
 import { readConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
@@ -16,14 +16,14 @@ export interface Host {
   state: string;
   /** The directory for an administrator's units. */
   units: string;
-  /** The directories for packages' units. */
+  /** The directories of all other units, in the order in which systemd looks into them. */
   packagedUnits: readonly string[];
   /** What a unit starts: this Node and this `rex`, by their absolute paths. */
   node: string;
   rex: string;
   isRoot: boolean;
   hasSystemd: boolean;
-  /** How long setup waits for an agent that it has started. */
+  /** How long setup waits for an agent or a coordinator that it has started. */
   patienceMs: number;
   run: (program: string, args: readonly string[]) => Promise<Ended>;
   /** What the agent's checks find in a configuration file. Throws a ConfigError if it cannot be used. */
@@ -47,12 +47,12 @@ export function thisHost(rex: string): Host {
     configuration: "/etc/interrex",
     state: "/var/lib/interrex",
     units: "/etc/systemd/system",
-    packagedUnits: ["/usr/lib/systemd/system", "/lib/systemd/system"],
+    packagedUnits: ["/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"],
     node: process.execPath,
     rex,
     isRoot: process.getuid?.() === 0,
     hasSystemd: existsSync("/run/systemd/system"),
-    patienceMs: 10_000,
+    patienceMs: 30_000,
     run: runProgram,
     check: (file) => agentChecks(readConfig(file)),
     write: (text) => void process.stdout.write(text),
@@ -61,13 +61,13 @@ export function thisHost(rex: string): Host {
 }
 
 export function runProgram(program: string, args: readonly string[]): Promise<Ended> {
-  return new Promise((resolve) => {
+  return new Promise((end) => {
     // The output of programs is parsed here, so it must always be in one language.
     const env = { ...process.env, LC_ALL: "C" };
     execFile(program, [...args], { timeout: COMMAND_TIMEOUT_MS, env }, (error, stdout, stderr) => {
       const code = error?.code;
       const status = error === null ? 0 : typeof code === "number" ? code : null;
-      resolve({ status, stdout, stderr: stderr || (status === null ? String(error?.message) : "") });
+      end({ status, stdout, stderr: stderr || (status === null ? String(error?.message) : "") });
     });
   });
 }
@@ -75,6 +75,17 @@ export function runProgram(program: string, args: readonly string[]): Promise<En
 /** Where to read a path that the host's packages define. */
 export function on(host: Pick<Host, "root">, path: string): string {
   return host.root === "" ? path : join(host.root, path);
+}
+
+/** The same for every path that leads to a directory, also through links. */
+export function identityOf(host: Pick<Host, "root">, directory: string): string {
+  const path = resolve(on(host, directory));
+  try {
+    const { dev, ino } = statSync(path);
+    return `${dev}:${ino}`;
+  } catch {
+    return path;
+  }
 }
 
 export const agentFile = (host: Host): string => join(host.configuration, "agent.toml");

@@ -38,7 +38,9 @@ async function carryOut(host: Host, how: How, look: () => Promise<Plan>): Promis
       throw new SetupError(["this looks at processes and files that only root may see: type it as root"]);
     const plan = await look();
     if (!how.json) host.write(renderFound(plan));
+    if (how.apply) plan.mayBegin?.();
     if (how.apply) await apply(host, plan.changes, { done, json: how.json });
+    if (how.apply) await plan.finish?.();
     host.write(how.json ? renderJson(plan, done) : renderRest(plan, how));
     return 0;
   } catch (error) {

@@ -14,7 +14,7 @@ import type { FoundServer } from "./server.ts";
 import type { Plan } from "./setup.ts";
 import { findServers, serverAt, softwareOf } from "./software.ts";
 import { giveStartBack } from "./starter.ts";
-import { unitOf } from "./unit-files.ts";
+import { unitOf } from "../engine/host/service-unit.ts";
 import * as units from "./units.ts";
 
 /**
@@ -38,7 +38,7 @@ export async function planRemoval(host: Host): Promise<Plan> {
     ...(await stopUnits(host, [units.SHUTDOWN_UNIT, units.AGENT_UNIT])),
     ...endAgent(stateDirectory),
     ...endGuardian(stateDirectory),
-    ...(found ? await openPort(tableOf(configured, found)) : []),
+    ...(found ? await openPort(tableOf(configured, found), stateDirectory) : []),
     ...(found ? await softwareOf(found.server).giveBack(host, found, { before, isFounded }) : []),
     ...unitFiles(host),
     ...[tokenFile(host), beforeFile(host), agentFile(host)].flatMap(deleteFile),
@@ -49,10 +49,8 @@ export async function planRemoval(host: Host): Promise<Plan> {
 async function findServer(host: Host, configured: ConfigValues): Promise<FoundServer | null> {
   const dataDirectory = configured.tables["server"]?.["data_directory"];
   if (dataDirectory === undefined) return null;
-  const servers = await findServers(host);
-  const server =
-    servers.find((each) => each.dataDirectory === dataDirectory) ??
-    serverAt(host, String(dataDirectory), engineIn(configured));
+  const at = { directory: String(dataDirectory), engine: engineIn(configured) };
+  const server = serverAt(host, await findServers(host), at);
   if (server === null) return null;
   const starter = ownStarter(host, server.starter);
   return { server: { ...server, starter }, facts: await softwareOf(server).facts(host, server) };

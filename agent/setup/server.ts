@@ -97,6 +97,8 @@ export interface Software {
   values: (found: FoundServer) => Table;
   /** Throws a SetupError that names what a person must change first. `checks`: what the agent's own checks found. */
   mustBeFit: (host: Host, found: FoundServer, checks: readonly EngineCheck[]) => void;
+  /** Throws a SetupError if somebody else manages the server: what would be done can be shown all the same. */
+  mustBeAlone?: (found: FoundServer, checks: readonly EngineCheck[]) => void;
   /** What is still missing before every host can be a replica of every other. `table`: the section `[server]`. */
   tasks: (found: FoundServer, table: Table, checks: readonly EngineCheck[]) => Task[];
   /** The settings that Interrex changes, as they are before it does; null if it has changed them already. */

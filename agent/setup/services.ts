@@ -8,7 +8,7 @@ import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import { softwareOf } from "./software.ts";
-import { unitOf } from "./unit-files.ts";
+import { unitOf } from "../engine/host/service-unit.ts";
 import * as units from "./units.ts";
 
 export interface Services {

@@ -12,10 +12,12 @@ import type { Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import { services } from "./services.ts";
 import { findServers, softwareOf } from "./software.ts";
-import { startOf } from "./takeover.ts";
-import { unitOf } from "./unit-files.ts";
+import { startOf, takeOverAfterFounding } from "./takeover.ts";
+import { unitOf } from "../engine/host/service-unit.ts";
 import { chooseValues } from "./values.ts";
 import type { SetupWords } from "./words.ts";
+import { isManagersUnit } from "../engine/postgres/check/managers.ts";
+import { isOwnUnit } from "./unit-files.ts";
 
 export interface Plan {
   /** What was found, one sentence each. */
@@ -24,6 +26,10 @@ export interface Plan {
   changes: Change[];
   /** What is left to a person. */
   tasks: Task[];
+  /** Called before the changes. Throws a SetupError if they must not be made yet. */
+  mayBegin?: () => void;
+  /** Done after the changes, also when there are none. */
+  finish?: () => Promise<void>;
 }
 
 /** Looks at the host and changes nothing. Throws a SetupError if a person must decide first. Spec: FOUND-9 */
@@ -50,6 +56,10 @@ export async function planSetup(host: Host, words: SetupWords): Promise<Plan> {
     found: found === null ? [NO_SERVER] : sentences(found, values, addresses),
     changes: [...files, ...preparations, ...service.changes, ...start.changes],
     tasks: [...service.tasks, ...needs, ...tasksOf(checks), ...start.tasks, ...trustTasks([host.node, host.rex])],
+    mayBegin: () => {
+      if (found && !isFounded) software?.mustBeAlone?.(found, checks);
+    },
+    finish: () => takeOverAfterFounding(host, values, isFounded),
   };
 }
 
@@ -74,7 +84,9 @@ function sentences({ server, facts }: FoundServer, { tables }: ConfigValues, add
   const from = addresses.find(({ address }) => address === host)?.from;
   const user = facts.replicationUser;
   const unit = starter.kind === "nobody" ? null : starter.unit;
-  const isInUnit = mainProcess !== null && unit !== null && unitOf(mainProcess) === unit;
+  const around = mainProcess === null ? null : unitOf(mainProcess);
+  const isInUnit = unit !== null && around === unit;
+  const isOthers = unit === null && around !== null && !isOwnUnit(around) && !isManagersUnit(around);
   return [
     `${softwareOf(server).title} ${name} ${role}. Its data: ${dataDirectory}.${facts.configFile ? ` Its configuration: ${facts.configFile}.` : ""}`,
     `It runs as ${facts.account.name}, and ${unit === null ? "no service unit starts it" : `${unit} starts it`}.`,
@@ -83,6 +95,11 @@ function sentences({ server, facts }: FoundServer, { tables }: ConfigValues, add
     ...(user ? [`Replicas log in as ${user.name} (${user.from}).`] : []),
     ...(isInUnit
       ? [`It still runs in ${unit}, so an upgrade of its package can stop it. The agent then starts it again.`]
+      : []),
+    ...(isOthers
+      ? [
+          `It runs in ${around}, whose main process is another program. If that starts the server, have it stop doing so.`,
+        ]
       : []),
   ];
 }

@@ -1,13 +1,15 @@
 /** Finds the database servers of this host: those that a package knows, and those that run without one. */
-import { readdirSync, readlinkSync, statSync } from "node:fs";
-import { basename, dirname } from "node:path";
+import { readdirSync, readlinkSync } from "node:fs";
+import { basename, dirname, resolve } from "node:path";
+import { isManagersUnit } from "../engine/postgres/check/managers.ts";
 import { parentOf } from "../engine/host/processes.ts";
+import { unitOf } from "../engine/host/service-unit.ts";
 import { SetupError } from "./changes.ts";
-import { on, type Host } from "./host.ts";
+import { identityOf, type Host } from "./host.ts";
 import { MARIADB } from "./mariadb/software.ts";
 import { POSTGRES } from "./postgres/software.ts";
-import type { LocalServer, SetupEngine, Software, Starter } from "./server.ts";
-import { isOwnUnit, unitOf } from "./unit-files.ts";
+import type { LocalServer, SetupEngine, Software } from "./server.ts";
+import { isOwnUnit } from "./unit-files.ts";
 
 const ALL: Record<SetupEngine, Software> = { postgres: POSTGRES, mariadb: MARIADB };
 
@@ -18,24 +20,34 @@ export function softwareOf({ engine }: Pick<LocalServer, "engine">): Software {
 /** All servers of this host, each once. */
 export async function findServers(host: Host): Promise<LocalServer[]> {
   const packaged = (await Promise.all(Object.values(ALL).map((software) => software.packaged(host)))).flat();
-  const others = host.root === "" ? runningServers() : [];
-  const known = new Set(packaged.map(({ dataDirectory }) => identityOf(on(host, dataDirectory))));
+  const others = host.root === "" ? await Promise.all(runningServers().map((server) => withStarter(host, server))) : [];
+  const known = new Set(packaged.map(({ dataDirectory }) => identityOf(host, dataDirectory)));
   return [
     ...packaged.map((server) => runningNow(host, server)),
-    ...others.filter(({ dataDirectory }) => !known.has(identityOf(dataDirectory))),
+    ...others.filter(({ dataDirectory }) => !known.has(identityOf(host, dataDirectory))),
   ];
 }
 
 /**
- * The server of a data directory that is down and belongs to no package, or an empty place for one; null if there is
- * none. `engine`: what a person has said of it.
+ * The server of a data directory: one of `servers`, else one that belongs to no package, or an empty place for one.
+ * Null if there is none. `engine`: what a person has said of it.
  */
-export function serverAt(host: Host, dataDirectory: string, engine: SetupEngine | undefined): LocalServer | null {
+export function serverAt(
+  host: Host,
+  servers: LocalServer[],
+  { directory, engine }: { directory: string; engine: SetupEngine | undefined },
+): LocalServer | null {
+  const wanted = identityOf(host, directory);
+  const known = servers.find(({ dataDirectory }) => identityOf(host, dataDirectory) === wanted);
+  return known ?? unknownServerAt(host, resolve(directory), engine);
+}
+
+function unknownServerAt(host: Host, dataDirectory: string, engine: SetupEngine | undefined): LocalServer | null {
   const asked = engine === undefined ? Object.values(ALL) : [ALL[engine]];
   const found = asked.flatMap((software) => software.at(host, dataDirectory) ?? []);
   // An empty directory is a place for whatever is installed.
   const [only = found[0] ?? null, ...more] = found.filter(({ binDirectory }) => binDirectory !== null);
-  if (more.length === 0) return only;
+  if (more.length === 0) return only && runningNow(host, only);
   throw new SetupError([`${dataDirectory} is empty: say what it is for with --engine postgres or --engine mariadb`]);
 }
 
@@ -54,15 +66,27 @@ function runningServers(): LocalServer[] {
       if (engine === null || engineOf(parentOf(pid) ?? 0) !== null) return [];
       const dataDirectory = readlinkSync(`/proc/${pid}/cwd`);
       if (ALL[engine].mainProcess(dataDirectory) !== pid) return [];
-      const unit = unitOf(pid);
-      const starter: Starter = unit === null || isOwnUnit(unit) ? { kind: "nobody" } : { kind: "unit", unit };
       const binDirectory = programDirectory(pid);
+      const starter = { kind: "nobody" } as const;
       return [{ engine, name: dataDirectory, dataDirectory, mainProcess: pid, starter, binDirectory, logFile: null }];
     } catch {
       // The process ended meanwhile, or this account may not examine it.
       return [];
     }
   });
+}
+
+/**
+ * Adds the service that starts a running server. One whose main process is another program, such as supervisord, starts
+ * others too, and must not be masked.
+ */
+async function withStarter(host: Host, server: LocalServer): Promise<LocalServer> {
+  const { mainProcess } = server;
+  const unit = mainProcess === null ? null : unitOf(mainProcess);
+  if (unit === null || isOwnUnit(unit) || isManagersUnit(unit)) return server;
+  const { stdout } = await host.run("systemctl", ["show", "--property=MainPID", "--value", unit]);
+  const isOthers = ![0, mainProcess].includes(Number(stdout));
+  return isOthers ? server : { ...server, starter: { kind: "unit", unit } };
 }
 
 /** Which server's program a process runs; null for any other program. */
@@ -78,13 +102,4 @@ function engineOf(pid: number): SetupEngine | null {
 /** An upgrade of the package replaces the running program's file, but in the same directory. */
 function programDirectory(pid: number): string {
   return dirname(readlinkSync(`/proc/${pid}/exe`));
-}
-
-function identityOf(directory: string): string {
-  try {
-    const { dev, ino } = statSync(directory);
-    return `${dev}:${ino}`;
-  } catch {
-    return directory;
-  }
 }

@@ -7,6 +7,9 @@ import type { FoundServer, Starter } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { disableStart, enableStart, startWord } from "./start-conf.ts";
 
+/** Where systemd also looks for an administrator's units, before it looks for those of packages. */
+const OWN_UNITS = "/usr/local/lib/systemd/system";
+
 /** Only the next start changes: whatever runs is not affected. */
 export async function takeStart(host: Host, found: FoundServer): Promise<Change[]> {
   const { server } = found;
@@ -30,17 +33,13 @@ export async function takeStart(host: Host, found: FoundServer): Promise<Change[
 
 async function maskUnit(host: Host, unit: string, details: string[]): Promise<Change[]> {
   if (!host.hasSystemd || (await unitIs(host, "is-enabled", unit)) === "masked") return [];
+  mustBeMaskable(join(host.units, unit));
   return [
     {
       what: `leave the server's start to the agent: mask ${unit}`,
       details,
       apply: async () => {
         await systemctl(host, "disable", unit);
-        if (isFile(join(host.units, unit))) {
-          throw new SetupError([
-            `${unit} cannot be masked: move its file from ${host.units} to /usr/lib/systemd/system, then type this again`,
-          ]);
-        }
         await systemctl(host, "mask", unit);
       },
     },
@@ -48,8 +47,15 @@ async function maskUnit(host: Host, unit: string, details: string[]): Promise<Ch
 }
 
 /** A mask is a link in place of an administrator's file, and systemd does not overwrite such a file. */
-function isFile(path: string): boolean {
-  return lstatSync(path, { throwIfNoEntry: false })?.isFile() === true;
+function mustBeMaskable(path: string): void {
+  if (lstatSync(path, { throwIfNoEntry: false })?.isFile() !== true) return;
+  throw new SetupError([
+    `once the dataservice is founded only the agent may start the server, and systemd cannot mask its unit while ${path} is there`,
+    "nothing was changed. Move the file to where it still comes before the package's, then type this again:",
+    `  mkdir -p ${OWN_UNITS}`,
+    `  mv ${path} ${OWN_UNITS}/`,
+    "  systemctl daemon-reload",
+  ]);
 }
 
 /** `wasEnabled`: whether the unit started the server with the host. */
@@ -64,12 +70,14 @@ export async function giveStartBack(host: Host, starter: Starter, wasEnabled: bo
     }
     case "unit": {
       const { unit } = starter;
-      if (!host.hasSystemd || (await unitIs(host, "is-enabled", unit)) !== "masked") return [];
+      const now = host.hasSystemd ? await unitIs(host, "is-enabled", unit) : "";
+      // A unit is disabled before it is masked, and setup may have been interrupted in between.
+      if (now !== "masked" && !(now === "disabled" && wasEnabled)) return [];
+      const words = [...(now === "masked" ? ["unmask"] : []), ...(wasEnabled ? ["enable"] : [])];
       const apply = async (): Promise<void> => {
-        await systemctl(host, "unmask", unit);
-        if (wasEnabled) await systemctl(host, "enable", unit);
+        for (const word of words) await systemctl(host, word, unit);
       };
-      return [{ what: `give the server's start back to ${unit}: unmask it`, details: [], apply }];
+      return [{ what: `give the server's start back to ${unit}: ${words.join(" and ")} it`, details: [], apply }];
     }
     case "nobody":
       return [];

@@ -3,6 +3,7 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { systemctl, textOf, unitIs, type Change, type Task } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
+import { readState } from "./guards.ts";
 import type { Host } from "./host.ts";
 import { unitFacts, unitFile, type Services } from "./services.ts";
 import type { FoundServer, Starter } from "./server.ts";
@@ -59,6 +60,16 @@ export async function startOf(
     },
   };
   return { changes: [...files, ...(isActive && files.length === 0 ? [] : [wait])], tasks };
+}
+
+/**
+ * The path unit only sees a founding while it waits: not before it is enabled, nor while its service runs this command.
+ * `wasFounded`: whether the dataservice was founded when this command looked.
+ */
+export async function takeOverAfterFounding(host: Host, values: ConfigValues, wasFounded: boolean): Promise<void> {
+  if (wasFounded || !host.hasSystemd || textOf(join(host.units, units.TAKEOVER_UNIT)) === null) return;
+  // This also ends a service that is running this command, and starts it anew.
+  if (readState(values)?.founded === true) await systemctl(host, "restart", "--no-block", units.TAKEOVER_UNIT);
 }
 
 function startFirst(starter: Starter, dataservice: string): Task {

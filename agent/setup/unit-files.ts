@@ -28,15 +28,6 @@ function directories(host: Host): string[] {
   return [host.units, ...host.packagedUnits.map((directory) => on(host, directory))];
 }
 
-/** The service in whose control group a process runs; null without one. */
-export function unitOf(pid: number): string | null {
-  try {
-    return /\/([^/\n]+\.service)(?:\/|$)/m.exec(readFileSync(`/proc/${pid}/cgroup`, "utf8"))?.[1] ?? null;
-  } catch {
-    return null;
-  }
-}
-
 export function isOwnUnit(unit: string): boolean {
   return unit.startsWith("interrex-");
 }

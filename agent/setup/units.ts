@@ -134,9 +134,13 @@ export function takeoverUnit(host: Host): string {
   ]);
 }
 
+const FIRST_OPEN_PORT = 1_024;
+
 /** systemd creates an account for it, and a directory that belongs to that account. */
 export function coordinatorUnit(host: Host, { port, host: address }: { port: number; host: string }): string {
   const words = ["coordinator", "--data", COORDINATOR_STATE, "--port", String(port), "--host", address];
+  // Only with this may an account other than root listen there.
+  const rights = port < FIRST_OPEN_PORT ? "CAP_NET_BIND_SERVICE" : "";
   return text([
     "# Written by `rex coordinator setup`.",
     ...HEAD.slice(1),
@@ -158,7 +162,8 @@ export function coordinatorUnit(host: Host, { port, host: address }: { port: num
     "PrivateDevices=yes",
     "ProtectKernelTunables=yes",
     "ProtectControlGroups=yes",
-    "CapabilityBoundingSet=",
+    `CapabilityBoundingSet=${rights}`,
+    `AmbientCapabilities=${rights}`,
     "",
     "[Install]",
     "WantedBy=multi-user.target",

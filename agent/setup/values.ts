@@ -98,7 +98,7 @@ function serverTable(host: Host, found: FoundServer, address: string, rebuild = 
 }
 
 /** Keys whose values only the server determines; everything else in the file is the operator's choice. */
-const THE_SERVERS_OWN = new Set(["data_directory", "config_file", "bin_directory", "port"]);
+const THE_SERVERS_OWN = new Set(["config_file", "bin_directory", "port"]);
 
 function keptOf(before: Table | undefined, found: Table): Table {
   const entries = Object.entries(before ?? {});
@@ -137,7 +137,7 @@ function firstFree(port: number, taken: Set<number>): number {
   return taken.has(port) ? firstFree(port + 1, taken) : port;
 }
 
-/** An agent that cannot listen does not start. A port that it listens on already is its own. */
+/** An agent that cannot listen does not start before its dataservice is founded. A port that it listens on already is its own. */
 function mustBeFree(
   wanted: Table | null,
   { before, taken, what }: { before: Table | undefined; taken: Set<number>; what: string },

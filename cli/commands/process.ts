@@ -1,4 +1,5 @@
 /** The commands that run as processes, loaded on demand: the console must start fast, and work without them. */
+import { existsSync } from "node:fs";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import { deedOf, parseRemove, parseSetup, SETUP_DETAILS, SETUP_OPTIONS, type Deed } from "./agent-setup.ts";
@@ -9,12 +10,17 @@ const AGENT_MODULE = "../../agent/main.ts";
 const SETUP_MODULE = "../../agent/setup/main.ts";
 const COORDINATOR_MODULE = "../coordinator/run.ts";
 const DEFAULT_PORT = 8787;
+const USUAL_CONFIG = "/etc/interrex/agent.toml";
 
 type AgentMain = (argv: { config: string; check: boolean; json: boolean }) => Promise<number>;
 type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Promise<number>;
 type RemoveMain = (how: { apply: boolean; json: boolean }) => Promise<number>;
+interface Address {
+  port: number;
+  host: string;
+}
 type SetupCoordinatorMain = (
-  words: { port: number; host: string },
+  words: { typed: Partial<Address>; usual: Address },
   how: { apply: boolean; json: boolean },
 ) => Promise<number>;
 type CoordinatorMain = (argv: { data: string; port: number; host: string }) => Promise<number>;
@@ -24,17 +30,18 @@ const RUNNING: CommandSpec = {
   ...ORDINARY,
   name: "agent",
   summary: "run this host's agent",
-  example: "rex agent --config /etc/interrex/agent.toml --check",
+  example: "rex agent --check",
   options: [
-    { flags: "--config <file>", summary: "the agent's configuration", isRequired: true },
+    { flags: "--config <file>", summary: `the agent's configuration (with --check ${USUAL_CONFIG} is the default)` },
     { flags: "--check", summary: "look whether the host is fit for it, change nothing" },
   ],
   place: "command-line",
   run: async (call, session) => {
     expectNoOperands(call, RUNNING);
-    const config = required(call, "config", RUNNING);
+    const check = call.options["check"] === true;
+    const config = check ? configOf(call) : required(call, "config", RUNNING);
     const agentMain = await load<AgentMain>(AGENT_MODULE, "agentMain");
-    return agentMain({ config, check: call.options["check"] === true, json: session.json });
+    return agentMain({ config, check, json: session.json });
   },
 };
 
@@ -46,13 +53,21 @@ export const AGENT: CommandSpec = {
   details: SETUP_DETAILS,
   example:
     "rex agent setup --dataservice alpha --host db1 --coordinator https://interrex.example.com --token-file token",
-  options: [...RUNNING.options.map(({ flags, summary }) => ({ flags, summary })), ...SETUP_OPTIONS],
+  options: [...RUNNING.options, ...SETUP_OPTIONS],
   next: (before) => (before.length === 0 ? ["setup", "remove"] : []),
   run: (call, session) => {
     const deed = deedOf(call);
     return deed === null ? RUNNING.run(call, session) : arrange(deed, call, session);
   },
 };
+
+/** The configuration to check: the one that was named, else the one that `rex agent setup` writes. */
+export function configOf(call: Call, usual = USUAL_CONFIG): string {
+  const named = optionText(call, "config");
+  if (named !== undefined) return named;
+  if (existsSync(usual)) return usual;
+  throw usageFailure(`--config is missing, and there is no ${usual}`, usageOf(RUNNING));
+}
 
 async function arrange(deed: Deed, call: Call, session: Session): Promise<number> {
   const how = { apply: call.options["apply"] === true, json: session.json };
@@ -87,22 +102,28 @@ export const COORDINATOR: CommandSpec = {
   run: async (call, session) => {
     const isSetup = call.operands[0] === "setup";
     expectNoOperands({ ...call, operands: call.operands.slice(Number(isSetup)) }, COORDINATOR);
-    const port = parseCount(optionText(call, "port") ?? String(DEFAULT_PORT), "--port");
-    if (port > 65_535) throw failure("usage", `--port is '${port}'`, "give 0 to 65535");
-    const host = optionText(call, "host") ?? "127.0.0.1";
+    const typed = typedAddress(call);
+    const usual = { port: DEFAULT_PORT, host: "127.0.0.1" };
     const isApplied = call.options["apply"] === true;
     if (isSetup) {
-      const wrong = port === 0 ? "--port 0" : optionText(call, "data") === undefined ? null : "--data";
+      const wrong = typed.port === 0 ? "--port 0" : optionText(call, "data") === undefined ? null : "--data";
       if (wrong !== null) throw failure("usage", `setup takes no ${wrong}`, "leave it out");
       const main = await load<SetupCoordinatorMain>(SETUP_MODULE, "setupCoordinatorMain");
-      return main({ port, host }, { apply: isApplied, json: session.json });
+      return main({ typed, usual }, { apply: isApplied, json: session.json });
     }
     if (isApplied) throw failure("usage", "--apply belongs to 'coordinator setup'", "leave it out");
     const data = required(call, "data", COORDINATOR);
     const coordinatorMain = await load<CoordinatorMain>(COORDINATOR_MODULE, "coordinatorMain");
-    return coordinatorMain({ data, port, host });
+    return coordinatorMain({ data, ...usual, ...typed });
   },
 };
+
+function typedAddress(call: Call): Partial<Address> {
+  const [port, host] = [optionText(call, "port"), optionText(call, "host")];
+  const number = port === undefined ? undefined : parseCount(port, "--port");
+  if (number !== undefined && number > 65_535) throw failure("usage", `--port is '${number}'`, "give 0 to 65535");
+  return { ...(number !== undefined && { port: number }), ...(host !== undefined && { host }) };
+}
 
 function required(call: Call, option: string, spec: CommandSpec): string {
   const text = optionText(call, option);

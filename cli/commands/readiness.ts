@@ -39,7 +39,7 @@ export const VALIDATE: CommandSpec = {
   summary: "list what would stop or hurt a failover now, each with its remedy",
   details: [
     "The exit status is 0 if nothing would, otherwise 1. A script stops there.",
-    "`rex agent --config FILE --check` on a host looks at its server, disks and network more closely.",
+    "`rex agent --check` on a host looks at its server, disks and network more closely.",
   ],
   example: "validate",
   run: async (call, session) => {

@@ -3,19 +3,30 @@ import { failure, type Failure } from "../failure.ts";
 
 const OWN_TOOLS = "use the database's own tools";
 const SEE_LS = "`ls` shows every component; with --json every field";
-const ONE_SERVICE = "`ls --service NAME` shows one dataservice";
+const ONE_SERVICE =
+  "`ls --service NAME` shows one dataservice, and `set policy maintenance` stops its automatic failovers";
 const OTHER_SERVICE = "start `rex --service NAME`";
+
+const COPY = "`datasource MEMBER provision` copies another member";
 
 const INSTEAD: Record<string, string> = {
   status: "`ls` shows the dataservice",
+  list: "`ls` shows the dataservice",
   topology: "`ls` shows the dataservice",
   history: "`events` and `operations` show what has happened",
   switchover: "`switch` moves the primary",
   promote: "`failover` promotes a replica in place of a FAILED primary, and `switch` moves a healthy one",
-  reinit: "`datasource MEMBER provision` copies another member",
+  standby: `\`switch\` moves the primary, \`failover\` promotes a replica in place of a FAILED one, and ${COPY}`,
+  node: "`validate` says what would stop a failover, and `datasource MEMBER recover` brings a former primary back",
+  reinit: COPY,
+  tprovision: COPY,
   rejoin: "`datasource MEMBER recover` brings a former primary back",
   pause: "`set policy maintenance` stops automatic failovers",
   resume: "`set policy automatic` allows automatic failovers again",
+  "edit-config": "`set NAME VALUE` changes a setting of the dataservice; the server's own are in its files",
+  "show-config": "`settings` shows the dataservice's settings; the server's own are in its files",
+  reload:
+    "type `SELECT pg_reload_conf()` on the server; `systemctl restart interrex-agent` has the agent read its file",
   shun: "say of whom: `datasource MEMBER shun`",
   welcome: "say of whom: `datasource MEMBER welcome`",
   drain: "say of whom: `datasource MEMBER drain` or `router HOST drain`",

@@ -14,6 +14,8 @@ export interface ServeOptions {
  * folders, and are part of every object's id: they must never change. Secrets come from the environment, so that
  * neither this file nor a command line shows them.
  *
+ * Coordinators stay in memory, because each start of one is an event, and forgets when agents were last heard.
+ *
  * The configuration also limits which addresses the coordinator can reach. workerd checks the address that a name
  * resolves to; the Worker sees only the name. Spec: HOOK-3
  */
@@ -43,7 +45,7 @@ const main :Workerd.Worker = (
     (name = "SECRET", fromEnvironment = "REX_SECRET"),
   ],
   durableObjectNamespaces = [
-    (className = "Coordinator", uniqueKey = "interrex-coordinator-v1", enableSql = true),
+    (className = "Coordinator", uniqueKey = "interrex-coordinator-v1", enableSql = true, preventEviction = true),
     (className = "Registry", uniqueKey = "interrex-registry-v1", enableSql = true),
   ],
   durableObjectStorage = (localDisk = "objects"),

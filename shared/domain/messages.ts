@@ -154,7 +154,7 @@ export interface MemberServerReport {
   furthest: Position | null;
   /** How much of the log is applied, as a display number. */
   applied: number | null;
-  /** Display only: how old the newest applied change is; 0 when all that was received is applied. */
+  /** How old the newest applied change is; 0 when all that was received is applied. */
   latencyMs: number | null;
   receiver: Receiver;
   /**

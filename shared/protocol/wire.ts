@@ -182,7 +182,7 @@ export const zPoll = z.strictObject({
       furthest: zPosition.nullable().default(null),
       /** How much of the log is applied, as a display number; null if unknown. */
       applied: z.number().nullable(),
-      /** Display only: how old the newest applied change is; 0 when all that was received is applied. */
+      /** How old the newest applied change is; 0 when all that was received is applied. */
       latencyMs: z.number().nullable(),
       receiver: zReceiver,
       /** The newest nonce when this observation began; missing from agents of an earlier version. */

@@ -75,6 +75,7 @@ describe.each(SAMPLES)("the control file of PostgreSQL $versions", ({ systemId, 
       runsAs: null,
       checkpoint,
       minRecovery: null,
+      isBackup: false,
     });
   });
 

@@ -11,6 +11,7 @@ import { freshDurable, type MemberDurable, type MemberPhase } from "#shared/core
 import { readBootId, readClocks } from "../../agent/clocks.ts";
 import { isAlive } from "../../agent/engine/host/processes.ts";
 import { SILENCE_MS } from "../../agent/guardian/lease-view.ts";
+import { Guardian } from "../../agent/guardian/guardian.ts";
 import { GuardianLink } from "../../agent/guardian/link.ts";
 import { connectGuardian } from "../../agent/guardian/socket.ts";
 import { StateFile } from "../../agent/state-file.ts";
@@ -203,6 +204,23 @@ test("the next agent meets the same guardian; one that is killed is replaced, an
   expect(await deathAfter(durable)).toSatisfy(between(-10, LATENESS_MS));
 });
 
+test("a guardian that stands still is named, and met once it goes on", async () => {
+  (await meet()).stop();
+  const pid = guardianPid()!;
+  process.kill(pid, "SIGSTOP");
+  const named = Promise.withResolvers<string>();
+  const log = pino({ level: "error" }, { write: named.resolve });
+  const link = new GuardianLink({ stateDirectory, dataDirectory, fenceMs: FENCE_MS, onLook: () => {}, log });
+  links.push(link);
+  try {
+    expect(await named.promise).toContain(`process ${pid} does not answer: kill it`);
+  } finally {
+    process.kill(pid, "SIGCONT");
+  }
+  expect(await link.met(DEADLINE_MS)).toBe(true);
+  expect(guardianPid()).toBe(pid);
+});
+
 test("an agent that has lost its state does not end a reign; one that begins to count anew is guarded like any other", async () => {
   const link = await meet();
   const durable = opened({ attempted: 7, lease: { ...opened().lease!, epoch: 7 } });
@@ -282,6 +300,23 @@ test("what is said in no known words ends the conversation, not the guardian", a
     await once(socket, "close", { signal: AbortSignal.timeout(DEADLINE_MS) });
   }
   expect(isAlive(pid!)).toBe(true);
+});
+
+test("a look that fails is followed by another", async () => {
+  const events: string[] = [];
+  const broken = { ...opened({ lease: { ...opened().lease!, base: null as never } }) };
+  const guardian = new Guardian({
+    stateDirectory,
+    report: { dataDirectory, fenceMs: FENCE_MS, held: broken, isFencing: false },
+    log: (event) => events.push(event),
+    onEnd: () => {},
+  });
+  guardian.look();
+  guardian.look();
+  expect(events).toEqual(["stumbled"]);
+  broken.lease = null;
+  await once(server, "exit", { signal: AbortSignal.timeout(DEADLINE_MS) });
+  expect(server.signalCode).toBe("SIGKILL");
 });
 
 test("it ends with its state directory", async () => {

@@ -65,6 +65,14 @@ function startedWith(...words: string[]): string[] {
   return operatorArguments({ dataDirectory: join(directory, "data") });
 }
 
+test("what Patroni passed as well is left to the files that it wrote", () => {
+  const passed = ["--max_connections=100", "--wal_level=replica", "--cluster_name=alpha"];
+  write("data/postgresql.conf", "max_connections = '200'\nwal_level = 'replica'\n");
+  expect(startedWith(...passed)).toHaveLength(6);
+  write("data/patroni.dynamic.json", "{}");
+  expect(startedWith(...passed)).toEqual(["-c", "cluster_name=alpha"]);
+});
+
 test("the next start has what the operator gave the last one", () => {
   expect(operatorArguments({ dataDirectory: join(directory, "data") })).toEqual([]);
   const data = join(directory, "data");

@@ -4,10 +4,19 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import type { Row } from "../../agent/engine/postgres/connection/connection.ts";
+import { ServerConnection, type Row } from "../../agent/engine/postgres/connection/connection.ts";
 import { SlotKeeper, slotOf } from "../../agent/engine/postgres/replication/slots.ts";
 
 const MORE_THAN_ANY_DISK = 1e18;
+/** No question here needs a replication connection, so none is opened. */
+const NOWHERE = {
+  host: "/nowhere",
+  port: 1,
+  user: "postgres",
+  database: "postgres",
+  passwordFile: null,
+  applicationName: "",
+};
 let directory: string;
 
 beforeEach(() => {
@@ -28,7 +37,13 @@ async function roundWith(
   }: { isAlone?: boolean; from?: string | null; unlimited?: boolean; inRecovery?: boolean },
 ) {
   const asked: string[] = [];
-  const row = { in_recovery: inRecovery, is_unlimited: unlimited, copies_slots: false, slots: [slot] };
+  const row = {
+    in_recovery: inRecovery,
+    is_unlimited: unlimited,
+    copies_slots: false,
+    end_lsn: "0/2000000",
+    slots: [slot],
+  };
   let ended: () => void = () => {};
   const end = new Promise<void>((resolve) => {
     ended = resolve;
@@ -36,10 +51,11 @@ async function roundWith(
   const keeper = new SlotKeeper({
     options: { dataDirectory: directory, memberSlots: true, log: pino({ level: "silent" }) },
     withServer: async (work) => {
-      await work(async (sql) => {
+      const ask = async (sql: string) => {
         asked.push(sql);
         return asked.length === 1 ? [row] : [];
-      });
+      };
+      await work({ ask, replication: new ServerConnection(NOWHERE) });
       ended();
     },
   });

@@ -1,6 +1,17 @@
-import { mkdtempSync, readFileSync, rmSync, statSync, unlinkSync, writeFileSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmdirSync,
+  rmSync,
+  statSync,
+  unlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable, type MemberDurable } from "#shared/core/member/state.ts";
 import type { Position } from "#shared/domain/position.ts";
@@ -72,6 +83,68 @@ test("a write without fsync changes only the lease, the version and what was ope
   expect(file.read()).toMatchObject({ attempted: 3, opened: 3 });
 });
 
+/** The same lease, `n` polls later. */
+function extended(n: number): MemberDurable {
+  const base = { monoMs: 1 + n, bootMs: 2 + n, wallMs: 3 + n };
+  return durable({ version: n, attempted: 3, epochSeen: 3, lease: { ...LEASE, base } });
+}
+
+// Spec: ID-5
+test("of several extensions the newest is written, after the call has returned", async () => {
+  const file = new StateFile(directory);
+  file.write(extended(0), true);
+  for (const n of [1, 2, 3]) file.write(extended(n), false);
+  expect(file.read()).toEqual(extended(0));
+  await file.flush();
+  expect(file.read()).toEqual(extended(3));
+  expect(readdirSync(directory).toSorted()).toEqual([
+    "lease.json",
+    ...Array.from({ length: 8 }, (_, index) => `reserve.${index}`),
+    "state.json",
+  ]);
+});
+
+// Spec: ID-5
+test("an extension that is still being written never replaces what came after it", async () => {
+  const file = new StateFile(directory);
+  file.write(extended(0), true);
+  const over = durable({ version: 9, attempted: 3, epochSeen: 3, released: 3, lease: null });
+  for (let turns = 0; turns < 20; turns += 1) {
+    file.write(extended(turns + 1), false);
+    // The write in the background has got further each time.
+    for (let turn = 0; turn < turns; turn += 1) await setImmediate();
+    file.write(over, true);
+    expect(file.read()).toEqual(over);
+    await file.flush();
+    expect(file.read()).toEqual(over);
+    file.write(extended(0), true);
+  }
+});
+
+test("a shorter extension leaves nothing of the longer one", async () => {
+  const file = new StateFile(directory);
+  file.write({ ...extended(0), mac: "m".repeat(100) }, true);
+  file.write(extended(1), false);
+  await file.flush();
+  expect(file.read()).toEqual(extended(1));
+});
+
+test("an extension that cannot be written is reported, and the next one is tried", async () => {
+  const failures: string[] = [];
+  const file = new StateFile(directory, ({ message }) => failures.push(message));
+  file.write(extended(0), true);
+  const path = join(directory, "lease.json");
+  unlinkSync(path);
+  mkdirSync(path);
+  file.write(extended(1), false);
+  await file.flush();
+  expect(failures).toEqual([expect.stringContaining("lease.json cannot be written (EISDIR)")]);
+  rmdirSync(path);
+  file.write(extended(2), false);
+  await file.flush();
+  expect(file.read()).toEqual(extended(2));
+});
+
 // Spec: ID-5
 test("without its lease file no lease is held, and nothing else is lost", () => {
   const file = new StateFile(directory);
@@ -83,11 +156,12 @@ test("without its lease file no lease is held, and nothing else is lost", () => 
 });
 
 // Spec: ID-14
-test("how far the log was seen to reach is the further of two words, of the same data directory", () => {
+test("how far the log was seen to reach is the further of two words, of the same data directory", async () => {
   const at = (lsn: string): Position => ({ engine: "postgres", systemId: "7", timeline: 1, lsn, history: [] });
   const file = new StateFile(directory);
   file.write(durable({ furthest: at("0/3000128") }), true);
   file.write(durable({ furthest: at("0/3000A28") }), false);
+  await file.flush();
   expect(file.read()?.furthest).toEqual(at("0/3000A28"));
   const lease = readFileSync(join(directory, "lease.json"));
   file.write(durable({ furthest: at("0/3000B28") }), true);

@@ -56,5 +56,5 @@ test("a state that does not fit is refused, and leaves the one before and the ro
   const said = sayWithLittleRoom("state-file.ts", `new agent.StateFile(directory).write(durable, true)`);
   expect(said).toContain(`${join(directory, "state.json")} cannot be written (EFBIG)`);
   expect(new StateFile(directory).read()).toEqual(kept);
-  expect(readdirSync(directory).toSorted()).toEqual(["lease.json", "state.json"]);
+  expect(readdirSync(directory).filter((name) => !name.startsWith("reserve."))).toEqual(["lease.json", "state.json"]);
 });

@@ -266,6 +266,16 @@ export function pass(cluster: Cluster, ms: number): void {
   cluster.atMs += ms;
 }
 
+/** Time passes, the coordinator looks once a second, and nobody speaks. */
+export function tickOn(cluster: Cluster, ms: number): ClusterStep[] {
+  const steps: ClusterStep[] = [];
+  for (const endMs = cluster.atMs + ms; cluster.atMs < endMs;) {
+    pass(cluster, Math.min(1_000, endMs - cluster.atMs));
+    steps.push(send(cluster, { kind: "tick" }));
+  }
+  return steps;
+}
+
 /** What an open primary says; `leaseRemainingMs` of 1,000 makes an extension due. */
 export function openPatch(epoch: number): PollPatch {
   return {

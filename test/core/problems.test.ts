@@ -17,7 +17,7 @@ import {
   WAIT_MS,
   type Cluster,
 } from "./builders.ts";
-import { refusalOf } from "./listening.ts";
+import { refusalOf, routeOf } from "./listening.ts";
 import { killServer, live, say } from "./living.ts";
 
 /** Everybody is well, and has been for a while. */
@@ -207,6 +207,11 @@ describe("of a member", () => {
     cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts: Object.fromEntries(hosts) } };
     expect(first(cluster).remedy).toContain('rebuild = "clone" and a clone_command');
     expect(first(cluster).remedy).not.toContain("rewind");
+    const full = { ...NOTHING_SAID, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
+    say(cluster, "db2", { server: { engine: "mariadb", health: full } });
+    live(cluster, 100);
+    const said = problemsOf(cluster.state).find(({ code }) => code === "disk-full");
+    expect(said?.remedy).toContain("PURGE BINARY LOGS");
   });
 
   test("what its agent found is told in words that are known, else in the agent's own", () => {
@@ -225,6 +230,15 @@ describe("of a member", () => {
       { member: "db2", code: "constructor", detail: "db2: of a later version", remedy: "" },
     ]);
   });
+});
+
+// Spec: DOOR-1
+test("while the primary's server is being stopped, connectors let new clients wait", () => {
+  const cluster = healthy();
+  expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db1" } });
+  find(cluster, "db1", { troubles: [{ code: "server-stopping", detail: "the database system is shutting down" }] });
+  expect(routeOf(cluster, "read-write")).toMatchObject({ hold: true });
+  expect(told(cluster)).toEqual(["db1 server-stopping"]);
 });
 
 describe("of an agent that is refused", () => {

@@ -11,7 +11,6 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { launchServer } from "../../harness/server.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
@@ -49,8 +48,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
   async function lose(primary: Node, replicas: Node[]): Promise<void> {
     for (const replica of replicas) await cluster.untilSame(primary, replica);
     archivePieces(primary);
-    cluster.remember(primary);
-    killServer(primary.member.dataDirectory);
+    await cluster.kill(primary);
   }
 
   /** Who sleeps in the server's directory. */

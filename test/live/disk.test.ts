@@ -2,21 +2,17 @@
  * A primary that answers every question while its disk stands still or is full, and one that says nothing at all.
  * Spec: FENCE-2
  */
-import { execFileSync } from "node:child_process";
 import { renameSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
+import { run } from "./disks.ts";
 import { connect, mustSucceed, query, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { server } from "./servers.ts";
 
 /** Longer than any one look takes. */
 const STALL_MS = 2_500;
 const DISK_MIB = 256;
-
-function run(...[program = "", ...words]: string[]): void {
-  execFileSync(program, words, { stdio: ["ignore", "ignore", "pipe"], timeout: STEP_MS });
-}
 
 let stage: Stage;
 let node: Node;

@@ -6,13 +6,12 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { Client } from "pg";
-import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
 import { fenceLimits } from "../../agent/engine/carry-out.ts";
 import { parseControlFile } from "../../agent/engine/postgres/files/control-file.ts";
 import { killServer } from "../../agent/engine/postgres/server/fence.ts";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal, titleOf } from "../../agent/engine/host/processes.ts";
 import { remainsOf, type Remains } from "../../agent/engine/postgres/server/old-processes.ts";
@@ -28,8 +27,10 @@ import {
   type RealMember,
   type SharedMemory,
 } from "../../harness/postgres.ts";
+import { engineOf } from "../../harness/server.ts";
 import { server } from "./servers.ts";
 
+const PROBE_TIMEOUT_MS = 500;
 const STEP_MS = 30_000;
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 1_500 };
 /** Much longer than anything that does not wait for it takes on a busy machine. */
@@ -77,23 +78,7 @@ afterAll(async () => {
 });
 
 function makeNode(member: RealMember): Node {
-  const engine = new PostgresEngine({
-    dataDirectory: member.dataDirectory,
-    binDirectory,
-    socketDirectory: member.socketDirectory,
-    listenHost: member.host,
-    port: member.port,
-    user: "postgres",
-    database: "postgres",
-    replicationUser: "postgres",
-    passwordFile: null,
-    applicationName: member.name,
-    runAs: account,
-    probeTimeoutMs: 500,
-    logFile: member.logFile,
-    log: pino({ level: "silent" }),
-  });
-  return { member, engine };
+  return { member, engine: engineOf(member, { binDirectory, account }, PROBE_TIMEOUT_MS) };
 }
 
 async function open({ engine }: Node): Promise<void> {

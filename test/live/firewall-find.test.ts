@@ -11,6 +11,7 @@ import {
   rmSync,
   writeFileSync,
 } from "node:fs";
+import { createServer, type AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setImmediate as turn } from "node:timers/promises";
@@ -25,14 +26,20 @@ import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts
 const trial = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();
 const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
 const NOBODY = 65_534;
+/** Nothing listens there. */
+const UNUSED_PORT = 1;
 const LOG = pino({ level: "silent" });
 
 // Spec: KERNEL-5
 describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
   let directory: string;
   let server: ChildProcess | null;
+  let port: number;
+  let connector: string[];
 
   beforeEach(() => {
+    port = UNUSED_PORT;
+    connector = [];
     directory = mkdtempSync(join(tmpdir(), "interrex-firewall-"));
     server = null;
     for (const name of ["data", "run"]) mkdirSync(join(directory, name), { mode: 0o700 });
@@ -58,9 +65,10 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
       'data_directory = "data"',
       'bin_directory = "/usr/lib/postgresql/15/bin"',
       'socket_directory = "run"',
-      "port = 5432",
+      `port = ${port}`,
       'log_file = "server.log"',
       `kernel_door = "${kernelDoor}"`,
+      ...connector,
     ];
     writeFileSync(path, lines.join("\n"), { mode: 0o600 });
     const config = readConfig(path);
@@ -72,8 +80,8 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
   async function begun(kernelDoor: "auto" | "off" | "require"): Promise<unknown> {
     const { config, its } = configured(kernelDoor);
     try {
-      const found = await findFirewall(config, its, LOG);
-      return found && { isAble: found.asFound.isAble, isRequired: found.asFound.isRequired };
+      const found = await findFirewall(config, its, { lease: null, log: LOG });
+      return { isAble: found.asFound.isAble, isRequired: found.asFound.isRequired };
     } catch (error) {
       if (error instanceof ConfigError) return error.lines.join();
       throw error;
@@ -90,7 +98,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     expect(await begun("auto")).toEqual({ isAble: true, isRequired: false });
     expect(await begun("require")).toEqual({ isAble: true, isRequired: true });
     expect(await checked("require")).toMatchObject({ ok: true });
-    expect(await listFirewalls()).not.toContain("interrex_alpha_db1_5432");
+    expect(await listFirewalls()).not.toContain(`interrex_alpha_db1_${UNUSED_PORT}`);
   });
 
   test("counts on none that is switched off; one that an earlier agent has left can be removed all the same", async () => {
@@ -141,6 +149,20 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     await running(true);
     expect(await begun("auto")).toEqual({ isAble: false, isRequired: false });
     expect(await begun("require")).toContain("another network namespace");
+  });
+
+  test("does not count on one that would close the port of another program too, unless one is required", async () => {
+    const other = createServer().listen(0, "127.0.0.1");
+    await once(other, "listening");
+    ({ port } = other.address() as AddressInfo);
+    expect(await begun("auto")).toEqual({ isAble: false, isRequired: false });
+    expect(await begun("require")).toEqual({ isAble: true, isRequired: true });
+    other.close();
+    await once(other, "close");
+    expect(await begun("auto")).toEqual({ isAble: true, isRequired: false });
+    connector = ["[connector]", `port = ${port}`];
+    const why = expect.stringContaining("the connector of this host") as string;
+    expect(await checked("auto")).toEqual({ ok: true, detail: why });
   });
 
   test("counts on that of one that runs in its own", async () => {

@@ -1,5 +1,7 @@
 /** The deadline holds without the agent: each test begins where the one before has left the dataservice. */
-import { existsSync, readFileSync } from "node:fs";
+import { once } from "node:events";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { connect, createServer, type AddressInfo, type Server } from "node:net";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, expect } from "vitest";
@@ -73,6 +75,50 @@ test("an agent restarted inside its lease finds its server untouched, and the gu
   expect(host.guardianPid).toBe(guardian);
   expect(await primary()).toEqual({ host, epoch });
 });
+
+test("an agent whose ports are taken keeps its server open all the same, and listens once they are free", async () => {
+  const { host, epoch } = await primary();
+  const postmaster = postmasterOf(host);
+  const taken = await Promise.all([occupy(), occupy()]);
+  const [connector, peer] = taken.map((server) => (server.address() as AddressInfo).port);
+  const before = readFileSync(host.configPath, "utf8");
+  await host.endAgent();
+  writeFileSync(
+    host.configPath,
+    `${before}\n[connector]\nport = ${connector}\n[peer]\nhost = "127.0.0.1"\nport = ${peer}\n`,
+  );
+  await host.startAgent();
+  await pause(LEASE_MS * 1.5);
+  expect(postmasterOf(host)).toBe(postmaster);
+  expect(await primary()).toEqual({ host, epoch });
+  for (const server of taken) server.close();
+  for (const port of [connector, peer]) {
+    await until(`port ${port}`, { deadlineMs: LEASE_MS, everyMs: 50 }, async () =>
+      (await isOpen(port ?? 0)) ? { found: true } : { missing: "nobody listens" },
+    );
+  }
+  await host.endAgent();
+  writeFileSync(host.configPath, before);
+  await host.startAgent();
+});
+
+async function occupy(): Promise<Server> {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  return server;
+}
+
+async function isOpen(port: number): Promise<boolean> {
+  const socket = connect(port, "127.0.0.1");
+  try {
+    await once(socket, "connect");
+    return true;
+  } catch {
+    return false;
+  } finally {
+    socket.destroy();
+  }
+}
 
 // Spec: GUARD-4
 test("a guardian that is killed is replaced at once, and the server goes on", async () => {

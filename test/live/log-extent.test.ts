@@ -5,6 +5,7 @@ import type { Observation } from "../../agent/engine/engine.ts";
 import { segmentFile } from "../../agent/engine/postgres/wal/pages.ts";
 import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { stopServer } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { mustSucceed, query, replicate, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { servers } from "./servers.ts";
 
@@ -54,9 +55,13 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
       await endSegment();
     }
     await untilSeen(replica.engine, "all of it", (look) => endOf(look) % SEGMENT_BYTES === 0);
-    await query(primary.member, "CHECKPOINT");
-    const seen = await primary.engine.observe();
-    expect(lsnBytes(seen.health.logStart ?? "0/0")).toBeGreaterThan(lsnBytes(before.health.logStart ?? "0/0"));
+    // For a moment after its promotion the server keeps all its log, in case the archive lacks some.
+    const seen = await until("the log begins later", { deadlineMs: STEP_MS, everyMs: 100 }, async () => {
+      await query(primary.member, "CHECKPOINT");
+      const found = await primary.engine.observe();
+      const hasMoved = lsnBytes(found.health.logStart ?? "0/0") > lsnBytes(before.health.logStart ?? "0/0");
+      return hasMoved ? { found } : { missing: "it begins where it did" };
+    });
     const [oldest] = await query(
       primary.member,
       "SELECT min(name) AS file FROM pg_ls_waldir() WHERE name ~ '^00000002[0-9A-F]{16}$'",

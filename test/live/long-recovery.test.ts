@@ -1,7 +1,6 @@
 /** A server that reads its log after a crash is waited for as long as it gets on, however long that takes. */
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { serverProcesses, titleOf } from "../../agent/engine/host/processes.ts";
 import { mustBeOk, Replicated, type Node } from "./replicated.ts";
 import { server } from "./servers.ts";
@@ -9,6 +8,8 @@ import { server } from "./servers.ts";
 /** Far less than the recovery takes. */
 const START_MS = 1_500;
 const HELD_MS = 800;
+/** So many files are held. There are more, of which a busy host may show this test only some. */
+const HOLDS = 2;
 const SETTINGS = ["max_wal_size = '4GB'", "checkpoint_timeout = '1h'", "full_page_writes = on"];
 
 let cluster: Replicated;
@@ -24,10 +25,8 @@ afterAll(() => cluster.remove());
 /** Leaves a server with many files of log to be read. */
 async function crash(): Promise<void> {
   await cluster.sql(node, "CHECKPOINT");
-  await cluster.sql(node, "INSERT INTO kept SELECT generate_series(1, 1000000)");
-  cluster.remember(node);
-  killServer(node.member.dataDirectory);
-  await cluster.eventually("its end", () => serverProcesses(node.member.dataDirectory).length === 0);
+  await cluster.sql(node, "INSERT INTO kept SELECT generate_series(1, 2500000)");
+  await cluster.kill(node);
 }
 
 /** Who reads the log, and which file of it. */
@@ -46,7 +45,7 @@ test("a start waits for a server that reads on, and tells of one that stands sti
   const held = new Set<string>();
   while (!ended.signal.aborted) {
     const found = reader();
-    if (found && !held.has(found.title)) {
+    if (found && held.size < HOLDS && !held.has(found.title)) {
       held.add(found.title);
       process.kill(found.pid, "SIGSTOP");
       await pause(HELD_MS);
@@ -55,7 +54,7 @@ test("a start waits for a server that reads on, and tells of one that stands sti
     await pause(2);
   }
   expect(await starting).toEqual({ ok: true });
-  expect(held.size).toBeGreaterThan(1);
+  expect(held.size).toBe(HOLDS);
   expect(performance.now() - beganMs).toBeGreaterThan(START_MS);
 
   mustBeOk(await node.engine.promote(4, 30_000));

@@ -29,7 +29,8 @@ beforeAll(async () => {
       if (!primary) throw new Error("a cluster has at least one member");
       await Promise.all(members.map((member) => MARIADB.launch(member, pristine)));
       await run(primary, "SET GLOBAL read_only = 0");
-      for (const replica of replicas) {
+      for (const [index, replica] of replicas.entries()) {
+        await run(replica, `SET GLOBAL server_id = ${index + 2}`);
         const source = `master_host='127.0.0.1', master_port=${primary.port}, master_user='${REPLICATOR}'`;
         await run(replica, `CHANGE MASTER TO ${source}, master_use_gtid=slave_pos`);
         await run(replica, "START SLAVE");
@@ -133,5 +134,20 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
   });
   expect(await cluster.rex(["datasource", replica, "recover"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
+  await expectNothingLost();
+});
+
+// Spec: CHOOSE-8
+test("it is killed while its replicas still apply a transaction that takes longer than a promotion may", async () => {
+  expect(await cluster.rex(["set", "promote_ms", "1000"])).toMatchObject({ status: 0 });
+  const { epoch, primary } = await cluster.status();
+  const member = cluster.host(primary ?? "").plan.server?.member;
+  if (!member) throw new Error("there is no primary");
+  const rows = `SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`;
+  await run(member, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
+  await run(member, `INSERT INTO ${CLIENT}.large ${rows}`);
+  await cluster.host(member.name).kill();
+  expect(await cluster.untilPrimary({ afterEpoch: epoch })).toMatchObject({ epoch: epoch + 1 });
+  await untilWritten();
   await expectNothingLost();
 });

@@ -2,9 +2,6 @@
  * A MariaDB primary that answers every question while its disk stands still, and one that says nothing at all.
  * Spec: FENCE-2
  */
-import { execFileSync } from "node:child_process";
-import { statSync } from "node:fs";
-import { join } from "node:path";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
@@ -14,6 +11,7 @@ import { AGENT, CLIENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf 
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { until } from "../../harness/until.ts";
+import { moveToDisk, run } from "./disks.ts";
 
 const STEP_MS = 30_000;
 const LOOK = { deadlineMs: STEP_MS, everyMs: 100 };
@@ -36,7 +34,7 @@ beforeAll(async () => {
     RealMember,
   ];
   disk = member.dataDirectory;
-  if (isRoot) moveToDisk(disk);
+  if (isRoot) moveToDisk(disk, { mib: 256 });
   engine = mariadbEngineOf(member, { binDirectory, account });
   await engine.start(STEP_MS);
   await engine.promote(2, STEP_MS);
@@ -52,20 +50,6 @@ afterAll(async () => {
   if (isRoot) run("umount", "--lazy", disk);
   await removeDirectory(directory);
 });
-
-function run(...[program = "", ...words]: string[]): void {
-  execFileSync(program, words, { stdio: ["ignore", "ignore", "pipe"], timeout: STEP_MS });
-}
-
-/** Mounts a file system of its own over the data directory, with the same content. */
-function moveToDisk(data: string): void {
-  const image = join(directory, "disk.img");
-  run("truncate", "-s", "256M", image);
-  run("mkfs.ext4", "-q", "-d", data, image);
-  const { uid, gid } = statSync(data);
-  run("mount", "-o", "loop", image, data);
-  run("chown", `${uid}:${gid}`, data);
-}
 
 async function connect(): Promise<Connection> {
   const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });

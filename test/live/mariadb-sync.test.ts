@@ -2,6 +2,7 @@
  * Synchronous replication of MariaDB: which replicas a commit waits for, and what becomes of those that wait. db1 is the
  * primary, db2 and db3 follow it.
  */
+import { appendFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -13,6 +14,7 @@ import {
   createMariadbCluster,
   mariadbDirectory,
   mariadbEngineOf,
+  optionFileOf,
   REPLICATOR,
 } from "../../harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
@@ -39,6 +41,8 @@ beforeAll(async () => {
   const binDirectory = mariadbDirectory();
   const named = (await fixedPorts(3)).map((port, index) => ({ name: `db${index + 1}`, port }));
   members = await createMariadbCluster({ binDirectory, directory, account, members: named });
+  // Applications want such settings. The agents' own statements must not depend on them.
+  for (const member of members) appendFileSync(optionFileOf(member), "sql-mode = ANSI_QUOTES,NO_BACKSLASH_ESCAPES\n");
   engines = members.map((member) => mariadbEngineOf(member, { binDirectory, account })) as typeof engines;
   for (const engine of engines) await engine.start(STEP_MS);
   await engines[0].promote(2, STEP_MS);

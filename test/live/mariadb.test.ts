@@ -1,6 +1,18 @@
 /** What people do with MariaDB servers, and what becomes of a failover then. db1 is the primary, db2 its replica. */
 import { execFileSync } from "node:child_process";
-import { cpSync, renameSync, rmSync } from "node:fs";
+import {
+  appendFileSync,
+  chmodSync,
+  cpSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
+import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -15,6 +27,7 @@ import {
   launchMariadb,
   mariadbDirectory,
   mariadbEngineOf,
+  optionFileOf,
 } from "../../harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { fixedPorts } from "../../harness/ports.ts";
@@ -161,6 +174,23 @@ test("a reader holds up the DDL that is still to be applied", async () => {
   await comeBack(1);
 });
 
+// Spec: CHOOSE-8
+test("a transaction that was received takes longer to apply than the promotion may take", async () => {
+  await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
+  await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`);
+  await untilReceived(1);
+  expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
+  expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
+  const isLate = (await engineOf(1).observe()).latencyMs !== 0;
+  timeline += 1;
+  expect([isLate, await engineOf(1).promote(timeline, 500)]).toEqual([true, { ok: true }]);
+  expect(await sql(1, `SELECT COUNT(*) AS n FROM ${CLIENT}.large`)).toEqual([{ n: 300_000 }]);
+  await sql(1, `DROP TABLE ${CLIENT}.large`);
+  await comeBack(0);
+  await failOver(1);
+  await comeBack(1);
+});
+
 test("an administrator's event runs on the primary alone, and is named where it does not run", async () => {
   await sql(0, "SET GLOBAL event_scheduler = ON");
   // It is due when the failover is over: a row that only the dead primary has would keep that from coming back.
@@ -173,6 +203,30 @@ test("an administrator's event runs on the primary alone, and is named where it 
   await pause(5_000);
   expect((await positionOf(0)).own).toBeUndefined();
   await sql(1, `DROP EVENT ${CLIENT}.e`);
+});
+
+test("a trigger with another account's rights runs once for each row, whichever server is the primary", async () => {
+  await sql(1, `CREATE TABLE ${CLIENT}.seen (id INT)`);
+  const what = `AFTER INSERT ON ${CLIENT}.kept FOR EACH ROW INSERT INTO ${CLIENT}.seen VALUES (NEW.id)`;
+  await sql(1, `CREATE DEFINER = ${CLIENT}@'%' TRIGGER ${CLIENT}.notes ${what}`);
+  await write(1, 2);
+  await untilReceived(0);
+  await failOver(1);
+  await write(0, 3);
+  await comeBack(1);
+  for (const index of [0, 1]) expect(await sql(index, `SELECT id FROM ${CLIENT}.seen`)).toHaveLength(5);
+  await sql(0, `DROP TRIGGER ${CLIENT}.notes`);
+  await untilReceived(1);
+  await failOver(0);
+  await comeBack(0);
+});
+
+test("a replica whose crash left its file about the upstream empty follows again, and lacks nothing", async () => {
+  expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
+  truncateSync(join(members[0]?.dataDirectory ?? "", "master.info"));
+  await write(1, 3);
+  await comeBack(0);
+  expect(await countOn(0)).toBe(await countOn(1));
 });
 
 test("a replica that is full of readers is promoted", async () => {
@@ -261,6 +315,7 @@ test("a switch ends a long transaction, a global lock, and writers who may write
   await until("writes", async () => acknowledged > 5);
   const backup = await connect(0);
   const locked = backup.query("FLUSH TABLES WITH READ LOCK").catch(() => {});
+  expect(await engineOf(0).prepareStop(STEP_MS)).toEqual({ ok: true });
   const block = await engineOf(0).blockSessions({ drainMs: 300, successor: "db2", deadlineMs: STEP_MS });
   expect(block).toMatchObject({ ok: true });
   expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });
@@ -331,6 +386,56 @@ test("a member that is restored from an older backup of its own receives its own
   expect(await countOn(0)).toBe(await countOn(1));
 });
 
+/** Moves a stopped server's binary log to where Debian's option file proposes it: outside its data directory. */
+function moveLogOut(member: RealMember): string {
+  const outside = join(directory, "log");
+  mkdirSync(outside);
+  const files = readdirSync(member.dataDirectory).filter((name) => name.startsWith("binlog."));
+  for (const name of files) renameSync(join(member.dataDirectory, name), join(outside, name));
+  execFileSync("chown", ["-R", `--reference=${member.socketDirectory}`, outside]);
+  appendFileSync(optionFileOf(member), `log-bin = ${outside}/binlog\n`);
+  return outside;
+}
+
+test("a binary log outside the data directory is kept apart when the server is rebuilt", async () => {
+  expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });
+  const outside = moveLogOut(members[0] as RealMember);
+  await comeBack(0);
+  const before = readdirSync(outside).filter((name) => /\d$/.test(name));
+  const outcome = await engineOf(0).rebuild(engineOf(1).endpoint, { timeline: 1, lsn: "0/0" }, 2 * STEP_MS);
+  expect(outcome).toMatchObject({ ok: true });
+  const kept = readdirSync(join(members[0]?.dataDirectory ?? "", "..", "kept"), { recursive: true }).map(String);
+  for (const name of before) expect(kept).toContainEqual(expect.stringContaining(name));
+  await comeBack(0);
+  expect(await countOn(0)).toBe(await countOn(1));
+});
+
+test("a replica whose relay log lies in a folder of its data directory follows again after a restart", async () => {
+  const member = members[0] as RealMember;
+  const folder = join(member.dataDirectory, "logs");
+  mkdirSync(folder);
+  execFileSync("chown", [`--reference=${member.socketDirectory}`, folder]);
+  appendFileSync(optionFileOf(member), "relay-log = logs/relay\n");
+  for (let restart = 0; restart < 2; restart += 1) {
+    expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });
+    await comeBack(0);
+  }
+  expect(readdirSync(folder)).toContain("relay.index");
+  await write(1, 3);
+  await until("it has them", async () => (await countOn(0)) === (await countOn(1)));
+});
+
+test("a server that does not start says why, also where it has a log of its own", async () => {
+  expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });
+  const options = optionFileOf(members[0] as RealMember);
+  const before = readFileSync(options, "utf8");
+  appendFileSync(options, "log-error = own\ninnodb-data-home-dir = /nowhere\n");
+  const outcome = await engineOf(0).start(STEP_MS);
+  expect(outcome).toMatchObject({ ok: false, code: "exited", detail: expect.stringMatching(/InnoDB.*own\.err/) });
+  writeFileSync(options, before);
+  await comeBack(0);
+});
+
 test("a rebuild that fails leaves the server as it was", async () => {
   const before = await positionOf(0);
   const nobody = { host: "127.0.0.1", port: 1 };
@@ -382,13 +487,44 @@ test("a second GTID domain makes a server's position unknown, and is named", asy
   }
 });
 
+// Spec: SWITCH-4
+test("a primary that cannot begin a new file of its log is named, not switched, and not taken for whole", async () => {
+  const { report } = await engineOf(0).observe();
+  const primary = report.state === "running" && report.writable ? 0 : 1;
+  const logOf = async () => (await sql(primary, "SHOW MASTER STATUS"))[0]?.["File"];
+  const before = await logOf();
+  expect(await engineOf(primary).prepareStop(STEP_MS)).toEqual({ ok: true });
+  expect(await logOf()).toBe(before);
+  const { dataDirectory } = members[primary] as RealMember;
+  chmodSync(dataDirectory, 0o500);
+  await sql(primary, "FLUSH LOCAL BINARY LOGS").catch(() => {});
+  chmodSync(dataDirectory, 0o700);
+  const { position, health } = await engineOf(primary).observe();
+  expect(position).toBeNull();
+  expect(health.troubles).toMatchObject([{ code: "log-stopped" }]);
+  expect(await engineOf(primary).prepareStop(STEP_MS)).toMatchObject({ ok: false, code: "log-stopped" });
+  expect(await engineOf(primary).fence(FENCE)).toEqual({ ok: true });
+  expect(await engineOf(primary).observe()).toMatchObject({ position: null, shutdownLsn: null, isWhole: true });
+  // An agent that has just started knows only the files.
+  const [account, binDirectory] = [await demoAccount(), mariadbDirectory()];
+  const later = mariadbEngineOf(members[primary] as RealMember, { binDirectory, account });
+  expect(await later.observe()).toMatchObject({ shutdownLsn: null, isWhole: true });
+  await later.close();
+  expect(await engineOf(primary).start(STEP_MS)).toEqual({ ok: true });
+  await promote(primary);
+  await follow(1 - primary);
+});
+
 test("the checks pass, and name what is missing", async () => {
   expect((await engineOf(1).check()).filter(({ level }) => level !== "ok")).toEqual([]);
   await sql(1, "SET GLOBAL gtid_domain_id = 7");
   await sql(1, `CREATE TABLE ${CLIENT}.old (id INT) ENGINE=MyISAM`);
+  await sql(1, `CREATE TABLE ${CLIENT}.brief (id INT) ENGINE=MEMORY`);
   await sql(1, "GRANT READ_ONLY ADMIN ON *.* TO app@'%'");
-  const found = (await engineOf(1).check()).filter(({ level }) => level !== "ok").map(({ name }) => name);
-  expect(found).toEqual(["GTID domains", "accounts that write on replicas", "tables without transactions"]);
+  const found = (await engineOf(1).check()).filter(({ level }) => level !== "ok");
+  const names = ["GTID domains", "accounts that write on replicas", "tables without transactions"];
+  expect(found.map(({ name }) => name)).toEqual(names);
+  for (const table of ["old", "brief"]) expect(found.at(-1)?.detail).toContain(`${CLIENT}.${table}`);
   expect(await engineOf(1).fence(FENCE)).toEqual({ ok: true });
   expect((await engineOf(1).check())[0]).toMatchObject({ name: "server", ok: false });
 });

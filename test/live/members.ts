@@ -2,9 +2,11 @@
 import { appendFileSync, chownSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Client, type ClientConfig } from "pg";
+import { pino } from "pino";
 import type { Observation } from "../../agent/engine/engine.ts";
 import { codeOf } from "../../agent/engine/postgres/connection/connection.ts";
-import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import type { PostgresOptions } from "../../agent/engine/postgres/options.ts";
+import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
@@ -65,6 +67,28 @@ export async function setStage(tested: TestedServer, count: number, settings: st
     await removeDirectory(directory);
   };
   return { nodes, account, binDirectory, close };
+}
+
+/** Gives each member an engine with these options, in place of its own. */
+export async function setOptions(stage: Stage, options: Partial<PostgresOptions>): Promise<void> {
+  for (const node of stage.nodes) {
+    await node.engine.close();
+    const { member } = node;
+    node.engine = new PostgresEngine({
+      ...member,
+      listenHost: member.host,
+      applicationName: member.name,
+      binDirectory: stage.binDirectory,
+      runAs: stage.account,
+      user: "postgres",
+      database: "postgres",
+      replicationUser: "postgres",
+      passwordFile: null,
+      probeTimeoutMs: PROBE_TIMEOUT_MS,
+      log: pino({ level: "silent" }),
+      ...options,
+    });
+  }
 }
 
 /** Starts all of them; the first is promoted and the others stream from it. */

@@ -24,6 +24,7 @@ export const hasMariadb = existsSync(PROGRAM) && process.getuid?.() === 0;
 export class PackagedMariadb {
   readonly directory: string;
   readonly port: number;
+  socketName = "mysqld.sock";
 
   /** `settings`: what its operator has added to the package's option files. */
   constructor(directory: string, port: number, settings: readonly string[]) {
@@ -62,7 +63,7 @@ export class PackagedMariadb {
   }
 
   get socket(): string {
-    return join(this.directory, "run", "mysqld.sock");
+    return join(this.directory, "run", this.socketName);
   }
 
   get pid(): number | null {

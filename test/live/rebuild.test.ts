@@ -425,13 +425,15 @@ describe("with pg_rewind and pg_basebackup", () => {
     await expectJoined(engine);
   });
 
-  test("a rewind works where the primary lets its role in with TLS only, and has a time limit for it", async () => {
+  test("a rewind works where the primary lets its role in with TLS only, and sets a time limit and other rights for it", async () => {
     await bringDown("stopped");
     const { reigning } = scene;
     giveCertificate(reigning, account);
     const tls = ["hostssl all replicator 127.0.0.1/32 trust", "hostssl replication replicator 127.0.0.1/32 trust"];
     setLogins(reigning, ["local all all trust", "host all postgres 127.0.0.1/32 trust", ...tls]);
-    await run(reigning, "ALTER ROLE replicator SET statement_timeout = 1", "ALTER SYSTEM SET ssl = on");
+    const settings = ["statement_timeout = 1", "role = pg_monitor"];
+    await run(reigning, ...settings.map((setting) => `ALTER ROLE replicator SET ${setting}`));
+    await run(reigning, "ALTER SYSTEM SET ssl = on");
     await run(reigning, "SELECT pg_reload_conf()");
     const engine = engineOfOld(rewinding());
     expect(await rebuild(engine)).toEqual({ ok: true, detail: expect.stringContaining("pg_rewind") as string });

@@ -7,7 +7,9 @@ import type { EngineOutcome } from "../../agent/engine/engine.ts";
 import { ServerConnection } from "../../agent/engine/postgres/connection/connection.ts";
 import type { Control } from "../../agent/engine/postgres/connection/control.ts";
 import { Deadline } from "../../agent/deadline.ts";
+import { serverProcesses } from "../../agent/engine/host/processes.ts";
 import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
@@ -113,6 +115,14 @@ export class Replicated {
   /** Notes what a server holds that is about to be killed. */
   remember({ member }: Node): void {
     this.#memory.push(sharedMemoryOf(member.dataDirectory));
+  }
+
+  /** SIGKILL to every process of its server; resolves when none is left. */
+  async kill(node: Node): Promise<void> {
+    const { dataDirectory } = node.member;
+    this.remember(node);
+    killServer(dataDirectory);
+    await this.eventually("its end", () => serverProcesses(dataDirectory).length === 0);
   }
 
   async fence(node: Node, limits = FENCE): Promise<EngineOutcome> {

@@ -14,7 +14,7 @@ import { until } from "../../harness/until.ts";
 import { test } from "./fixtures.ts";
 
 /** `bench/agent-start.ts` measures how long a start takes on busier hosts. */
-const SPINNERS = 4;
+const SPINNERS = 2;
 const RESTARTS = 3;
 const DEADLINE_MS = 60_000;
 

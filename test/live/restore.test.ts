@@ -5,7 +5,6 @@
 import { chmodSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { launchServer } from "../../harness/server.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
@@ -52,8 +51,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
 
   async function lose(node: Node, replicas: Node[]): Promise<void> {
     for (const replica of replicas) await cluster.untilSame(node, replica);
-    cluster.remember(node);
-    killServer(node.member.dataDirectory);
+    await cluster.kill(node);
   }
 
   // Spec: SLOT-2

@@ -1,6 +1,6 @@
 /** Three MariaDB servers of Debian's that replicate and serve get their agents and lose them again, and no session notices. */
 import { execFile } from "node:child_process";
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection, type Connection } from "mysql2/promise";
@@ -257,5 +257,22 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       await run("/bin/sh", ["-c", script]);
       expect(server.pid).toBeNull();
     }
+  });
+
+  test("are asked over the socket that they have, and all that they need is named at once", async () => {
+    const site = siteOf("db3");
+    const { server } = site;
+    const wanted = server.socket;
+    rmSync(site.host.state, { recursive: true });
+    // As Red Hat's package has both.
+    server.socketName = "mysql.sock";
+    server.writeOptions("70-other.cnf", [`socket = ${server.socket}`, "skip_log_bin"]);
+    await server.start();
+    const { status, text } = await saying(site, () => setupMain(wordsOf(site), APPLY, site.host));
+    await server.stop();
+    expect(status).toBe(1);
+    expect(text).toContain(`[client]\n      socket = ${wanted}`);
+    expect(text).toContain("log_bin must be on");
+    expect(text).not.toMatch(/ENOENT|let root in/);
   });
 });

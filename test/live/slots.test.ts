@@ -1,8 +1,5 @@
 /** Each member keeps the log that the others need, and no disk is filled for one that is gone. */
-import { pino } from "pino";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
-import type { PostgresOptions } from "../../agent/engine/postgres/options.ts";
 import { stopServer } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import {
@@ -10,6 +7,7 @@ import {
   mustSucceed,
   query,
   replicate,
+  setOptions,
   setStage,
   STEP_MS,
   untilSeen,
@@ -24,33 +22,13 @@ const LOOK = { deadlineMs: STEP_MS, everyMs: 50 };
 const CONSUME_SQL =
   "SELECT FROM pg_logical_slot_get_binary_changes('cdc', NULL, NULL, 'proto_version', '1', 'publication_names', 'changes')";
 
-function engineOn(stage: Stage, { member }: Node, options: Partial<PostgresOptions>): PostgresEngine {
-  return new PostgresEngine({
-    ...member,
-    listenHost: member.host,
-    applicationName: member.name,
-    binDirectory: stage.binDirectory,
-    runAs: stage.account,
-    user: "postgres",
-    database: "postgres",
-    replicationUser: "postgres",
-    passwordFile: null,
-    probeTimeoutMs: 1_000,
-    log: pino({ level: "silent" }),
-    ...options,
-  });
-}
-
 describe.each(servers)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let nodes: [Node, Node, Node];
 
   beforeAll(async () => {
     stage = await setStage(tested, 3, ["wal_keep_size = 0", "min_wal_size = 32MB", "max_wal_size = 32MB"]);
-    for (const node of stage.nodes) {
-      await node.engine.close();
-      node.engine = engineOn(stage, node, { memberSlots: true, foreignSlots: "drop" });
-    }
+    await setOptions(stage, { memberSlots: true, foreignSlots: "drop" });
     nodes = stage.nodes as [Node, Node, Node];
     await replicate(stage);
     await query(nodes[0].member, "CREATE TABLE kept (n int)");
@@ -173,10 +151,7 @@ test.runIf(servers.some(({ major }) => major >= 17))("a logical slot goes on aft
   if (!tested) return;
   const stage = await setStage(tested, 2, ["wal_level = logical", "sync_replication_slots = on"]);
   try {
-    for (const node of stage.nodes) {
-      await node.engine.close();
-      node.engine = engineOn(stage, node, { memberSlots: true });
-    }
+    await setOptions(stage, { memberSlots: true });
     const [first, second] = stage.nodes as [Node, Node];
     await replicate(stage);
     await query(first.member, "CREATE TABLE kept (n int)");

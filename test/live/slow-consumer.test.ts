@@ -1,8 +1,10 @@
 /** A stream between members is given up soon when nobody answers; whoever else reads the log has the operator's own patience. */
+import { execFileSync } from "node:child_process";
 import { writeFileSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { parseSettings, settle } from "../../agent/engine/postgres/files/configuration.ts";
+import { cloneVariables } from "../../agent/engine/postgres/rebuild/clone-command.ts";
 import { serverProcesses, signal, titleOf } from "../../agent/engine/host/processes.ts";
 import { mustBeOk, Replicated, STEP_MS } from "./replicated.ts";
 import { server } from "./servers.ts";
@@ -31,6 +33,16 @@ test("a replica whose receiver hangs loses its stream, though the server's own s
     signal(receiver, "SIGCONT");
   }
   await cluster.untilSame(primary, replica);
+});
+
+test("a copy whose disk stands still for a while has the operator's own patience", async () => {
+  const { options } = cluster.controlOf(cluster.node(1));
+  const upstream = cluster.node(0).engine.endpoint;
+  const order = { upstream, options, target: cluster.directory, parts: [], locations: new Map<string, string>() };
+  const { INTERREX_SOURCE: source = "" } = cloneVariables(order);
+  // As pg_basebackup streams the log.
+  const words = ["-XAt", "-c", "SHOW wal_sender_timeout", "-d", `${source} replication=true`];
+  expect(execFileSync(join(cluster.binDirectory, "psql"), words, { encoding: "utf8" })).toBe("0\n");
 });
 
 test("what an earlier version has set for everybody is taken back once", async () => {

@@ -37,6 +37,24 @@ tests:
               summary: "Nobody can write: alpha has no primary"
               description: A failover takes less than this. `ls` says what keeps it from a successor.
 
+  - name: agents that are all silent are one, and a single one is not
+    interval: 15s
+    input_series:
+      - { series: 'interrex_founded{dataservice="alpha"}', values: 1x20 }
+      - { series: 'interrex_founded{dataservice="beta"}', values: 1x20 }
+      - { series: 'interrex_member_agent_up{dataservice="alpha",member="db1"}', values: 0x20 }
+      - { series: 'interrex_member_agent_up{dataservice="alpha",member="db2"}', values: 0x20 }
+      - { series: 'interrex_member_agent_up{dataservice="beta",member="db1"}', values: 0x20 }
+      - { series: 'interrex_member_agent_up{dataservice="beta",member="db2"}', values: 1x20 }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: InterrexNobodyHeard
+        exp_alerts:
+          - exp_labels: { severity: critical, dataservice: alpha }
+            exp_annotations:
+              summary: No agent of alpha is heard
+              description: All its hosts are down, or cannot reach the coordinator.
+
   - name: members that are out bring the next failure closer to an outage
     interval: 1m
     input_series:

@@ -215,7 +215,10 @@ export const MUTANTS: Record<string, Machines> = {
 
   "a member says that it has a firewall, and there is none": withFirewall((result) => {
     const { leaseFirewall } = result.state.live;
-    const live = { ...result.state.live, leaseFirewall: { ...leaseFirewall, stands: leaseFirewall.asked } };
+    const live = {
+      ...result.state.live,
+      leaseFirewall: { ...leaseFirewall, stands: leaseFirewall.asked, isPresumed: false },
+    };
     const effects = result.effects.filter(({ kind }) => kind !== "firewall");
     return { ...result, effects, state: { ...result.state, live } };
   }),

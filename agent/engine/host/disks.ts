@@ -1,4 +1,4 @@
-import { realpathSync, statfsSync } from "node:fs";
+import { realpathSync, statfsSync, statSync } from "node:fs";
 import type { Trouble } from "#shared/domain/messages.ts";
 import { troubleOf } from "../trouble.ts";
 
@@ -9,10 +9,15 @@ const MIB = 1_024 * 1_024;
 const LOW_BYTES = 2_048 * MIB;
 const LOW_SHARE = 0.05;
 
-/** Reports which of the disks that hold these directories are full, or soon will be. */
-export function diskTroubles(directories: readonly string[]): Trouble[] {
-  const disks = [...new Set(directories)].flatMap((path) => {
+/** Reports which of the disks that hold these directories are full, or soon will be, each by the first on it. */
+export function diskTroubles(directories: readonly (string | undefined)[]): Trouble[] {
+  const seen = new Set<number>();
+  const disks = directories.flatMap((path) => {
+    if (path === undefined) return [];
     try {
+      const { dev } = statSync(path);
+      if (seen.has(dev)) return [];
+      seen.add(dev);
       const { bavail, blocks, bsize } = statfsSync(path);
       const [free, size] = [bavail * bsize, blocks * bsize];
       if (free >= Math.min(LOW_BYTES, size * LOW_SHARE) && free >= FULL_BYTES) return [];

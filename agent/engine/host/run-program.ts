@@ -34,6 +34,8 @@ const PROGRESS = /^\d+\/\d+ kB \(/;
 /** Node cannot wait for longer. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 const OUTPUT_GRACE_MS = 1_000;
+/** A killed program ends at once, unless its disk hangs or it runs as another account. */
+const KILL_GRACE_MS = 5_000;
 
 /** Never rejects. What is left of the program's process group when it ends, or at the deadline, is killed. */
 export function run(program: Run): Promise<ProgramEnd> {
@@ -53,23 +55,34 @@ export function run(program: Run): Promise<ProgramEnd> {
   return new Promise((resolve) => {
     let isLate = false;
     let timer: NodeJS.Timeout | undefined;
+    let killTimer: NodeJS.Timeout | undefined;
     const watch = () => {
       timer = setTimeout(
         () => {
           isLate = program.deadline.isOver;
-          if (isLate) killGroup(child);
+          if (isLate) kill();
           else watch();
         },
         Math.min(program.deadline.remainingMs, LONGEST_TIMER_MS),
       );
     };
-    watch();
-    const end = () => killGroup(child);
-    program.signal?.addEventListener("abort", end, { once: true });
-    child.once("error", (error) => {
+    const kill = () => {
+      killGroup(child);
+      killTimer ??= setTimeout(() => {
+        for (const stream of [child.stdout, child.stderr]) stream?.destroy();
+        child.unref();
+        settle({ ok: false, how: `process ${child.pid} does not end, even by SIGKILL`, output });
+      }, KILL_GRACE_MS);
+    };
+    const settle = (end: ProgramEnd) => {
       clearTimeout(timer);
-      resolve({ ok: false, how: howNotStarted(error), output });
-    });
+      clearTimeout(killTimer);
+      program.signal?.removeEventListener("abort", kill);
+      resolve(end);
+    };
+    watch();
+    program.signal?.addEventListener("abort", kill, { once: true });
+    child.once("error", (error) => settle({ ok: false, how: howNotStarted(error), output }));
     // The program's own end counts. What it has left behind is killed, or is no longer listened to if it has left the
     // group.
     child.once("exit", () => {
@@ -77,10 +90,8 @@ export function run(program: Run): Promise<ProgramEnd> {
       setTimeout(() => [child.stdout, child.stderr].forEach((stream) => stream?.destroy()), OUTPUT_GRACE_MS).unref();
     });
     child.once("close", (status, signal) => {
-      clearTimeout(timer);
-      program.signal?.removeEventListener("abort", end);
       const how = isLate ? "not ended in time" : (signal ?? `exit status ${status}`);
-      resolve({ ok: status === 0 && !isLate, how, output });
+      settle({ ok: status === 0 && !isLate, how, output });
     });
   });
 }
@@ -107,11 +118,13 @@ function howNotStarted(error: unknown): string {
   return `could not be started (${code ?? message})`;
 }
 
+/** Processes that run as another account, as behind `sudo`, are left. */
 function killGroup({ pid }: ChildProcess): void {
   if (pid === undefined) return;
   try {
     process.kill(-pid, "SIGKILL");
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== "ESRCH") throw error;
+    const { code = "" } = error as NodeJS.ErrnoException;
+    if (!["ESRCH", "EPERM"].includes(code)) throw error;
   }
 }

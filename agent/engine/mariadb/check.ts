@@ -8,11 +8,15 @@ import { optionsOf } from "./connection/passwords.ts";
 import { tlsIn } from "./connection/tls.ts";
 import type { MariadbOptions } from "./options.ts";
 import { linesOfReplica } from "./replication/master-words.ts";
-import { readDefaults, startsReadOnly } from "./server/defaults.ts";
+import { relayLogOf } from "./replication/relay-index.ts";
+import { logsNothing, readDefaults, startsReadOnly } from "./server/defaults.ts";
+import { namesRelayLog } from "./server/relay-log-name.ts";
 import { isWithoutTables } from "./server/without-tables.ts";
 import { SERVICE_TABLE_SQL } from "./server/service-table.ts";
 
 const ANSWER_MS = 3_000;
+/** With many tables the server takes long to say what they are like. */
+const TABLES_MS = 30_000;
 const TRIED = /^10\.11\./;
 /** Before these versions a replica could lose what it had acknowledged. */
 const TOO_OLD = /^(?:[0-9]\.|10\.[0-9]\.|10\.10\.)/;
@@ -29,6 +33,8 @@ const SETTINGS: Readonly<Record<string, string>> = {
   sync_binlog: "1",
   innodb_flush_log_at_trx_commit: "1",
   relay_log_recovery: "0",
+  // The agent reads the log of a dead server, and what a replica has received.
+  encrypt_binlog: "0",
 };
 
 /** The rights that the agent uses. */
@@ -49,15 +55,13 @@ export async function checkServer(
   options: MariadbOptions,
   { own, replicator }: { own: ConnectionTarget; replicator: ConnectionTarget },
 ): Promise<EngineCheck[]> {
-  const { applicationName, dataDirectory } = options;
-  if (isWithoutTables(dataDirectory)) {
-    const remedy = `when the agent runs: rex datasource ${applicationName} provision`;
-    return [failing("data directory", `${dataDirectory} is empty, and is filled by a copy of another member`, remedy)];
-  }
+  if (isWithoutTables(options.dataDirectory)) return checkEmpty(options);
   const connection = new ServerConnection(own);
   try {
     const ask = (sql: string) => connection.ask(sql, ANSWER_MS);
     const [version] = await ask("SELECT @@version AS value");
+    const defaults = await readDefaults(options, new Deadline(ANSWER_MS));
+    const [slave] = await ask("SHOW SLAVE STATUS");
     return [
       checkVersion(String(version?.["value"])),
       ...checkSettings(
@@ -67,14 +71,16 @@ export async function checkServer(
             .join()}`,
         ),
       ),
-      await checkStart(options),
+      checkStart(defaults),
+      checkRelayLog(defaults, slave),
       await checkTable(ask),
       ...(await checkIds(ask)),
       await checkRights(ask),
       await checkWriters(ask, options),
-      await checkTables(ask),
+      checkTls(slave, options),
+      await checkPasswords(ask),
       await checkReplicator(replicator),
-      checkTls(await ask("SHOW SLAVE STATUS"), options),
+      await checkTables((sql) => connection.ask(sql, TABLES_MS)),
     ];
   } catch (error) {
     const found = `${options.user} cannot ask the server: ${error instanceof Error ? error.message : String(error)}`;
@@ -85,6 +91,18 @@ export async function checkServer(
 }
 
 type Ask = (sql: string) => Promise<Row[]>;
+
+/** A server that gets its data from another member. */
+async function checkEmpty(options: MariadbOptions): Promise<EngineCheck[]> {
+  const { applicationName, dataDirectory } = options;
+  const remedy = `when the agent runs: rex datasource ${applicationName} provision`;
+  const isEmpty = `${dataDirectory} is empty, and is filled by a copy of another member`;
+  const logs = logsNothing(await readDefaults(options, new Deadline(ANSWER_MS)));
+  return [
+    failing("data directory", isEmpty, remedy),
+    logs === null ? well("log_bin", "on") : failing("log_bin", logs.found, logs.remedy),
+  ];
+}
 
 function checkVersion(version: string): EngineCheck {
   if (!version.includes("MariaDB")) return failing("version", `${version} is not MariaDB`, "use MariaDB 10.11");
@@ -102,9 +120,8 @@ function checkSettings([row = {}]: Row[]): EngineCheck[] {
 }
 
 /** Spec: OPEN-4 */
-async function checkStart(options: MariadbOptions): Promise<EngineCheck> {
+function checkStart(defaults: ReadonlyMap<string, string>): EngineCheck {
   const name = "start by hand";
-  const defaults = await readDefaults(options, new Deadline(ANSWER_MS));
   if (startsReadOnly(defaults)) return well(name, "the server starts read-only");
   const remedy = "write read_only = 1 and skip_slave_start = 1 to an option file that is read after all others";
   return failing(
@@ -112,6 +129,15 @@ async function checkStart(options: MariadbOptions): Promise<EngineCheck> {
     "the server would accept writes, or replicate, when something else than the agent starts it",
     remedy,
   );
+}
+
+/** A start must find what a replica has received. The name of the index alone does not say what its files are called. */
+export function checkRelayLog(defaults: ReadonlyMap<string, string>, slave: Row | undefined): EngineCheck {
+  const name = "relay_log";
+  const used = relayLogOf(slave) || "relay";
+  if (namesRelayLog(defaults) || !defaults.has("relay-log-index")) return well(name, used);
+  const found = "after a restart by the agent this server would not find what it has received";
+  return failing(name, found, `write relay_log = ${used} to the server's option file`);
 }
 
 async function checkTable(ask: Ask): Promise<EngineCheck> {
@@ -176,20 +202,38 @@ async function checkWriters(ask: Ask, { user }: MariadbOptions): Promise<EngineC
   return warning(name, foreign.slice(0, MOST_NAMED).join(", "), remedy);
 }
 
+/** Members that acknowledge commits get accounts of their own, with the password of the common one in the form that the server keeps. */
+async function checkPasswords(ask: Ask): Promise<EngineCheck> {
+  const name = "accounts for synchronous commits";
+  const rows = await ask(
+    `SELECT plugin_name AS name FROM information_schema.plugins
+     WHERE plugin_type = 'PASSWORD VALIDATION' AND plugin_status = 'ACTIVE' AND @@strict_password_validation = 1`,
+  );
+  if (rows.length === 0) return well(name, "can be made");
+  const found = `${rows.map((row) => String(row["name"])).join(", ")} refuses them, and \`set durability sync\` waits for ever`;
+  return warning(name, found, "write strict_password_validation = 0 to the option file, and set it on the server");
+}
+
+/**
+ * MEMORY tables are among them. A replica that has restarted lacks their rows, and logs that under a GTID of its own when
+ * somebody reads such a table. If the agent opened them first without logging that, the next DELETE of a lost row would
+ * still end replication.
+ */
 async function checkTables(ask: Ask): Promise<EngineCheck> {
   const name = "tables without transactions";
   const rows = await ask(
     `SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables
-     WHERE table_type = 'BASE TABLE' AND engine NOT IN ('InnoDB', 'MEMORY')
+     WHERE table_type = 'BASE TABLE' AND engine <> 'InnoDB'
        AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') LIMIT ${MOST_NAMED}`,
   );
   if (rows.length === 0) return well(name, "none");
-  const found = `a crash can leave them different on each member: ${rows.map((row) => String(row["name"])).join(", ")}`;
+  const names = rows.map((row) => String(row["name"]));
+  const found = `after a crash, and MEMORY tables after each restart, they can differ on each member: ${names.join(", ")}`;
   return warning(name, found, "ALTER TABLE ... ENGINE=InnoDB");
 }
 
 /** A primary forgets how it logged in as a replica, so the file must say that. */
-function checkTls([slave]: Row[], { passwordFile, replicationUser }: MariadbOptions): EngineCheck {
+function checkTls(slave: Row | undefined, { passwordFile, replicationUser }: MariadbOptions): EngineCheck {
   const name = "TLS between the servers";
   const lines = linesOfReplica(slave);
   const isWritten = tlsIn(optionsOf(passwordFile, replicationUser)) !== null;

@@ -22,9 +22,11 @@ export interface Dialect {
    * replicas.
    */
   columns: string;
+  /** Answers with no row when the server writes no binary log. Waits for a write to it that is under way. */
+  logStatus: string;
   /** Asks for the `id` of each statement that is committing. */
   committing: string;
-  logReader: () => LogReader;
+  logReader: (member: string) => LogReader;
   /** For the server with this data directory. */
   walk: (dataDirectory: string) => Walk;
   /** The last sequence number before a file of the binary log. */

@@ -15,13 +15,14 @@ export const MARIADB: Dialect = {
   program: MARIADBD,
   columns:
     "@@global.log_bin AND @@global.log_slave_updates AS logs_all, @@global.rpl_semi_sync_master_enabled AS is_sync",
+  logStatus: "SHOW MASTER STATUS",
   committing:
     "SELECT query_id AS id FROM information_schema.processlist WHERE state = 'Commit' AND command IN ('Query', 'Execute')",
-  logReader: () => new MariadbLogReader(),
-  walk: () => async (file, onTransaction) => {
+  logReader: (member) => new MariadbLogReader(member),
+  walk: () => async (file, onTransaction, start) => {
     const each = ({ gtid, from, to }: { gtid: { sequence: number }; from: number; to: number }) =>
       onTransaction({ sequence: gtid.sequence, from, to });
-    const { before, beginsAt } = await walkLog(file, each);
+    const { before, beginsAt } = await walkLog(file, each, start?.at);
     return { before: lastOf(before)?.sequence ?? 0, beginsAt };
   },
   numberBefore: async (file) => lastOf(await readBefore(file))?.sequence ?? 0,

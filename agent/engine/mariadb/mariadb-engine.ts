@@ -19,6 +19,7 @@ import { processSeen, serverProcesses } from "../host/processes.ts";
 import { Refusal } from "../host/refusal.ts";
 import { awaitOldProcess, type FenceLimits, fenceProcess } from "../host/single-process.ts";
 import { type Task, Tasks } from "../host/tasks.ts";
+import { logFiles } from "./binlog/files.ts";
 import { LogTail } from "./binlog/tail.ts";
 import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
 import { optionsOf, passwordOf } from "./connection/passwords.ts";
@@ -44,8 +45,11 @@ const END_LOOK_MS = 5;
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;
 
-/** How long a server may delay its stop by preparing for it. */
-const BEFORE_STOP_MS = 250;
+/**
+ * The share of the time for an orderly stop that its preparation may take. A switch leaves three seconds, and MySQL waits
+ * for two of them if it still has a session.
+ */
+const BEFORE_STOP = 1 / 6;
 
 /** A busy replica may take long to write its tables. */
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
@@ -91,7 +95,9 @@ export class MariadbEngine implements Engine {
     this.#block = new ServerConnection(this.#local());
     this.#probe = new Probe({
       dialect,
+      member: options.applicationName,
       dataDirectory,
+      stateDirectory: options.stateDirectory,
       target: this.#local(),
       timeoutMs: options.probeTimeoutMs,
       onLost: () => void this.#serverLost(),
@@ -181,10 +187,21 @@ export class MariadbEngine implements Engine {
     }
   }
 
-  /** The next stop only writes the log, and leaves the tables to the next start. */
+  /**
+   * The next stop only writes the log, and leaves the tables to the next start. A new file of the log is short, and so
+   * read at once when the server has stopped, even by an agent that has just started. Fails with `log-stopped`.
+   */
   async prepareStop(deadlineMs: number): Promise<EngineOutcome> {
+    const deadline = new Deadline(deadlineMs);
     try {
-      await this.#apart((connection) => connection.ask("SET GLOBAL innodb_fast_shutdown = 2", deadlineMs));
+      const needsNewFile = await this.#probe.needsNewLogFile();
+      await this.#apart(async (connection) => {
+        const ask = (sql: string) => connection.ask(sql, deadline.remainingMs);
+        await ask("SET GLOBAL innodb_fast_shutdown = 2");
+        if (needsNewFile) await ask("FLUSH LOCAL BINARY LOGS");
+        if ((await ask(this.#dialect.logStatus)).length === 0)
+          throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
+      });
       return { ok: true };
     } catch (error) {
       return outcomeOf(error);
@@ -293,8 +310,11 @@ export class MariadbEngine implements Engine {
     const { dataDirectory } = this.#options;
     const { logIndex } = readKept(dataDirectory);
     if (logIndex === null) throw new Error("it is not known where the log of this server lies");
-    const walk = this.#dialect.walk(dataDirectory);
-    if (offset === 0) this.#tail = await LogTail.find(logIndex, Number(lsnBytes(from)), walk);
+    if (offset === 0) {
+      const after = Number(lsnBytes(from));
+      const files = await logFiles(logIndex, dataDirectory);
+      this.#tail = await LogTail.find(files, after, this.#dialect.walk(dataDirectory), this.#probe.placeBefore(after));
+    }
     return (await this.#tail?.read(offset, bytes)) ?? Buffer.alloc(0);
   }
 
@@ -325,12 +345,15 @@ export class MariadbEngine implements Engine {
   async #stop(limits: FenceLimits): Promise<EngineOutcome> {
     const { dataDirectory } = this.#options;
     const { beforeStop } = this.#dialect;
-    // A server that does not answer is stopped all the same.
-    if (beforeStop === null || processSeen(dataDirectory) === null) return fenceProcess(dataDirectory, limits);
+    const { fastMs, deadlineMs } = limits;
+    if (beforeStop === null || fastMs === 0 || processSeen(dataDirectory) === null)
+      return fenceProcess(dataDirectory, limits);
     this.#probe.isStopping = true;
+    const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
     try {
-      await this.#apart((connection) => beforeStop(connection, BEFORE_STOP_MS)).catch(() => {});
-      return await fenceProcess(dataDirectory, limits);
+      // A server that does not answer is stopped all the same.
+      await this.#apart((connection) => beforeStop(connection, fastMs * BEFORE_STOP)).catch(() => {});
+      return await fenceProcess(dataDirectory, { fastMs: orderly.remainingMs, deadlineMs: deadline.remainingMs });
     } finally {
       this.#probe.isStopping = false;
     }

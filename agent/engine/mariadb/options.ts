@@ -5,6 +5,8 @@ import type { RunAs } from "../host/account.ts";
 
 export interface MariadbOptions {
   dataDirectory: string;
+  /** Where the agent keeps its own state: the room on that disk is watched as well. */
+  stateDirectory?: string | undefined;
   /** Where `mariadbd` itself lies. Its wrappers (`mariadbd-safe`) are not used. */
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */

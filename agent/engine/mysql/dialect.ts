@@ -19,11 +19,12 @@ export const MYSQL: Dialect = {
   engine: "mysql",
   program: MYSQLD,
   columns: "@@global.log_bin AND @@global.log_replica_updates AS logs_all, 0 AS is_sync",
+  logStatus: "SHOW BINARY LOG STATUS",
   committing:
     "SELECT id AS id FROM information_schema.processlist WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')",
   logReader: () => new MysqlLogReader(),
-  walk: (dataDirectory) => async (file, onTransaction) => {
-    const { before, beginsAt } = await walkBinlog(file, { purged: purgedOf(dataDirectory), onTransaction });
+  walk: (dataDirectory) => async (file, onTransaction, from) => {
+    const { before, beginsAt } = await walkBinlog(file, { purged: purgedOf(dataDirectory), onTransaction, from });
     return { before: countOf(before), beginsAt };
   },
   numberBefore: async (file, dataDirectory) => countOf(union(await heldBefore(file), purgedOf(dataDirectory))),

@@ -1,16 +1,22 @@
 /** How far the log of a MySQL server reaches. */
-import type { Answers, LogReader, LogView } from "../mariadb/probe/log-reader.ts";
-import { logFiles } from "../mariadb/binlog/files.ts";
+import type { Answers, DeadServer, LogReader, LogView } from "../mariadb/probe/log-reader.ts";
+import { NewestFile } from "../mariadb/binlog/newest-file.ts";
 import { textOf } from "../mariadb/connection/connection.ts";
-import type { Kept } from "../mariadb/server/kept.ts";
 import { countOf, errantOf, type GtidSet, NONE, parseGtidSet, positionOf, type Reign, union } from "./gtid.ts";
 import { walkBinlog } from "./log.ts";
 
 export class MysqlLogReader implements LogReader {
   readonly columns = "@@global.gtid_executed AS executed, @@global.gtid_purged AS purged";
+  readonly newest = new NewestFile<GtidSet>(async (file, since, onTransaction) => {
+    const from = since && { at: since.wholeTo, after: countOf(since.held) };
+    const end = await walkBinlog(file, { purged: this.#purged, from, onTransaction });
+    return { ...end, held: union(since?.held ?? NONE, end.held) };
+  });
   #reign: Reign | null = null;
+  #purged = NONE;
 
   async look({ facts, isReadOnly, replica, systemId, ask }: Answers): Promise<LogView> {
+    this.#purged = parseGtidSet(textOf(facts["purged"]));
     const executed = parseGtidSet(textOf(facts["executed"]));
     const errant = await this.#errant(executed, { systemId, ask });
     const received = isReadOnly && replica ? parseGtidSet(textOf(replica["Retrieved_Gtid_Set"])) : NONE;
@@ -21,11 +27,10 @@ export class MysqlLogReader implements LogReader {
     };
   }
 
-  async readDead({ logIndex, systemId, purged: known }: Kept & { logIndex: string; systemId: string }) {
-    const purged = parseGtidSet(known);
-    const newest = (await logFiles(logIndex)).at(-1);
-    const { held, isClosed } =
-      newest === undefined ? { held: purged, isClosed: false } : await walkBinlog(newest, { purged });
+  async readDead({ logIndex, dataDirectory, systemId, purged }: DeadServer) {
+    this.#purged = parseGtidSet(purged);
+    const log = await this.newest.read(logIndex, dataDirectory);
+    const { held, isClosed } = log ?? { held: this.#purged, isClosed: false };
     const position = positionOf({ systemId, held });
     // The row of a later reign is in the log, and was not read.
     const errant = this.#reign?.timeline === position.timeline ? errantOf(held, this.#reign) : NONE;
@@ -33,6 +38,7 @@ export class MysqlLogReader implements LogReader {
   }
 
   forget(): void {
+    this.newest.forget();
     this.#reign = null;
   }
 

@@ -8,9 +8,9 @@ import {
   HEADER_BYTES,
   IN_USE,
   MAGIC_BYTES,
-  ROTATE,
   STOP,
 } from "../mariadb/binlog/walk.ts";
+import type { Place, Reading } from "../mariadb/binlog/newest-file.ts";
 import type { Numbered } from "../mariadb/binlog/tail.ts";
 import { countOf, type GtidSet, type Interval, NONE, union } from "./gtid.ts";
 
@@ -19,15 +19,11 @@ const GTID = 33;
 const PREVIOUS_GTIDS = 35;
 const TAGGED_GTID = 42;
 
-export interface BinlogFile {
+export interface BinlogFile extends Reading<GtidSet> {
   /** What the files before it hold. */
   before: GtidSet;
-  /** What the log holds with it. */
-  held: GtidSet;
   /** Where the description of the format ends. */
   beginsAt: number;
-  /** Whether the server has closed the file: by a stop in good order, or to go on in the next one. */
-  isClosed: boolean;
 }
 
 interface Walking {
@@ -37,9 +33,14 @@ interface Walking {
    */
   purged?: GtidSet;
   onTransaction?: (one: Numbered) => void;
+  /** Where to begin; by default at the start. */
+  from?: Pick<Place, "at" | "after"> | null;
 }
 
-/** Stops at the first event that is not whole. Throws the system's error, or an Error if it cannot be understood. */
+/**
+ * Stops at the first event that is not whole. The result lacks what lies before `from`. Throws the system's error, or an
+ * Error if it cannot be understood.
+ */
 export async function walkBinlog(path: string, walking: Walking = {}): Promise<BinlogFile> {
   const file = await open(path, "r");
   try {
@@ -63,17 +64,21 @@ export async function heldBefore(path: string): Promise<GtidSet> {
   }
 }
 
-async function walk(events: Events, { purged = NONE, onTransaction = () => {} }: Walking): Promise<BinlogFile> {
+async function walk(
+  events: Events,
+  { purged = NONE, onTransaction = () => {}, from = null }: Walking,
+): Promise<BinlogFile> {
   const first = await events.at(MAGIC_BYTES);
   if (first?.type !== FORMAT_DESCRIPTION) throw new Error("it does not begin as a binary log does");
   events.hasChecksums = describesChecksums(first);
   const beginsAt = MAGIC_BYTES + first.bytes.length;
   let before: GtidSet = purged;
-  let [sequence, isClosed] = [0, false];
+  let [sequence, isClosed] = [from?.after ?? 0, false];
+  let wholeTo = from?.at ?? beginsAt;
   let transaction: (Begin & { from: number; to: number }) | null = null;
   const written = new Map<string, Interval[]>();
-  for (let place = beginsAt; ;) {
-    const event = await events.at(place);
+  for (let place = wholeTo; ;) {
+    const event = events.loaded(place) ?? (await events.at(place));
     if (event === null) break;
     const next = place + event.bytes.length;
     if (event.type === TAGGED_GTID) throw new Error("it has GTIDs with tags, which Interrex does not read");
@@ -83,16 +88,18 @@ async function walk(events: Events, { purged = NONE, onTransaction = () => {} }:
     } else if (event.type === GTID) {
       const begin = beginOf(event);
       transaction = { ...begin, from: place, to: place + begin.length };
-    } else if (event.type === STOP || event.type === ROTATE) isClosed = true;
+    } else if (event.type === STOP) isClosed = true;
     if (transaction !== null && next >= transaction.to) {
       sequence += 1;
       onTransaction({ sequence, from: transaction.from, to: next });
       add(written, transaction);
       transaction = null;
+      wholeTo = next;
     }
     place = next;
   }
-  return { before, held: union(before, written), beginsAt, isClosed: isClosed && (first.flags & IN_USE) === 0 };
+  const held = union(before, written);
+  return { before, held, beginsAt, wholeTo, isClosed: isClosed && (first.flags & IN_USE) === 0 };
 }
 
 /** Most transactions follow the one before them. */

@@ -56,7 +56,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
   try {
     // A lock of a reader's can hold up what is still to be applied.
     await endOlderSessions(control, opener);
-    await RECEIVING.applyReceived(control);
+    await RECEIVING.applyReceived(control, () => control.deadline.beginAgain());
     await mustMay(mayOpen);
     mustNotBeFenced(control);
     await ask(control, "STOP REPLICA");

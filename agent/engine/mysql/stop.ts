@@ -14,12 +14,17 @@ export async function endAllSessions(connection: ServerConnection, ms: number): 
   const deadline = new Deadline(ms);
   const say = (sql: string) => connection.ask(sql, deadline.remainingMs);
   await say("SET GLOBAL offline_mode = ON");
-  await say("SET GLOBAL event_scheduler = OFF");
+  // Refused where the scheduler is disabled.
+  await say("SET GLOBAL event_scheduler = OFF").catch(() => {});
   // Administrators may still be there, and the agent itself.
   const others =
     "SELECT id AS id FROM information_schema.processlist WHERE user <> 'system user' AND id <> CONNECTION_ID()";
-  for (let left = await say(others); left.length > 0; left = await say(others)) {
-    for (const { id } of left) await say(`KILL CONNECTION ${String(id)}`).catch(() => {});
+  const look = async () => (await say(others)).map(({ id }) => String(id));
+  const first = new Set(await look());
+  for (let left = [...first]; left.length > 0; left = await look()) {
+    for (const id of left) await say(`KILL CONNECTION ${id}`).catch(() => {});
+    // Some clients connect again at once, for ever.
+    if (!left.some((id) => first.has(id))) break;
     await pause(LOOK_EVERY_MS);
   }
   connection.discard();

@@ -1,6 +1,6 @@
 /** What `rex agent --check` says about the server. The checks change nothing. */
 import { execFile } from "node:child_process";
-import { existsSync, statSync } from "node:fs";
+import { statSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -13,6 +13,7 @@ import { archiveChecks } from "./check/archive.ts";
 import { askFacts, type ServerFacts } from "./check/facts.ts";
 import { fileChecks } from "./check/files.ts";
 import { loginChecks } from "./check/logins.ts";
+import { checkManagers } from "./check/managers.ts";
 import type { OtherMember, Surroundings } from "./check/others.ts";
 import { rebuildChecks } from "./check/rebuild.ts";
 import { roomChecks } from "./check/room.ts";
@@ -57,7 +58,7 @@ export async function checkServer(
     checkSocketDirectory(options),
     ...start,
     ...password,
-    checkOtherManager(options.dataDirectory),
+    checkManagers(options.dataDirectory),
     ...units,
     ...running,
   ];
@@ -137,17 +138,6 @@ async function checkPasswordFile({ passwordFile, runAs, dataDirectory }: Postgre
   if (useless.length === 0) return [well(name, passwordFile)];
   const found = `${passwordFile}: libpq finds nothing in line ${useless.join(", ")}`;
   return [warning(name, found, "write HOST:PORT:DATABASE:USER:PASSWORD, without a byte-order mark before the first")];
-}
-
-/** Two managers of one server undo each other's decisions. */
-function checkOtherManager(dataDirectory: string): EngineCheck {
-  const name = "no other manager";
-  const trace = ["patroni.dynamic.json", "postgresql.base.conf", "postgresql-auto-failover.conf"].find((file) =>
-    existsSync(join(dataDirectory, file)),
-  );
-  if (trace === undefined) return well(name, "no trace of one in the data directory");
-  const found = `${trace} is in the data directory`;
-  return failing(name, found, "stop and disable the manager that wrote it, then move that file away");
 }
 
 async function checkRunningServer(

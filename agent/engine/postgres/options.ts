@@ -21,6 +21,8 @@ export function nameFor(applicationName: string, purpose: string): string {
 
 export interface PostgresOptions {
   dataDirectory: string;
+  /** Where the agent keeps its own state: the room on that disk is watched as well. */
+  stateDirectory?: string | undefined;
   /** Where `postgres` itself lies. The wrappers (`pg_ctl`) are not used. */
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */

@@ -14,6 +14,8 @@ import type {
   TailRange,
 } from "../engine.ts";
 import { always, UNWATCHED } from "../engine.ts";
+import { holdLog } from "./archive/hold.ts";
+import { archiveReceived } from "./archive/received.ts";
 import { checkServer } from "./check.ts";
 import { configuredConninfo, writeConfiguration } from "./files/configuration.ts";
 import { endpointOfConninfo, keepConninfo, operatorsWords, sourceLogin } from "./connection/conninfo.ts";
@@ -32,9 +34,11 @@ import { provision, type Provisioning } from "./rebuild/provision.ts";
 import { rebuild, rebuildOutcome } from "./rebuild/rebuild.ts";
 import { sessionOptions } from "./connection/session-settings.ts";
 import { awaitOldProcesses } from "./server/old-processes.ts";
-import { SlotKeeper, slotOf } from "./replication/slots.ts";
+import { SlotKeeper, slotOf, type SlotServer } from "./replication/slots.ts";
+import { awaitsSnapshot } from "./server/awaits-snapshot.ts";
 import { restart } from "./server/restart.ts";
 import { startServer } from "./server/start.ts";
+import { writeAhead } from "./server/write-ahead.ts";
 import { Refusal } from "../host/refusal.ts";
 import { Tasks } from "../host/tasks.ts";
 import { untilAnswering, type Control } from "./connection/control.ts";
@@ -43,6 +47,7 @@ import { possibleWriters } from "./server/stopping.ts";
 import { StreamCheck } from "./replication/stream-check.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { applySyncSet } from "./replication/sync.ts";
+import { followUnasked, freezeUnasked, syncUnasked } from "./replication/unasked.ts";
 import { takeTail, type Tail } from "./wal/take-tail.ts";
 import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
 import { askUpstream } from "./replication/upstream-question.ts";
@@ -80,12 +85,15 @@ export class PostgresEngine implements Engine {
   readonly #account: ServerAccount | null;
   /** Also for connections to the upstream, because servers that stream from each other are of one version. */
   readonly #sessionOptions = () => sessionOptions(majorOfCluster(this.#options.dataDirectory));
+  readonly #onExit = () => this.#hint("server-lost");
   /** Connections to this server that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
   readonly #listeners = new Set<(hint: EngineHint) => void>();
   readonly #tasks = new Tasks(outcomeOf);
   /** How many fences and waits for old processes are running. */
   #endings = 0;
+  /** How many fences are running. Meanwhile the server is asked nothing. */
+  #fences = 0;
   /** Until it is over, no standby is restarted for its settings. */
   #roomPause = new Deadline(0);
   /** Ends the copy that a rebuild is making. */
@@ -108,6 +116,7 @@ export class PostgresEngine implements Engine {
     this.#checkpoint = new ServerConnection(this.#local("interrex-checkpoint"));
     this.#probe = new Probe({
       dataDirectory,
+      stateDirectory: options.stateDirectory,
       target: this.#local("interrex-probe"),
       timeoutMs: options.probeTimeoutMs,
       onLost: () => this.#serverLost(),
@@ -136,7 +145,7 @@ export class PostgresEngine implements Engine {
 
   async observe({ mayRestart } = { mayRestart: false }): Promise<Observation> {
     const isFenced = this.#tasks.watchFences();
-    const observation = await this.#probe.observe();
+    const observation = this.#fences > 0 ? this.#probe.glance() : await this.#probe.observe();
     const { report, receiver, health } = observation;
     const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
     if (isPaused && mayRestart && !isFenced()) void this.#makeRoomOnce();
@@ -164,13 +173,9 @@ export class PostgresEngine implements Engine {
   start(deadlineMs: number): Promise<EngineOutcome> {
     return this.#exclusively(deadlineMs, async (control) => {
       mustBeKnown(control.options.dataDirectory);
-      const outcome = await startServer({ ...control, onExit: () => this.#hint("server-lost") });
+      const outcome = await startServer({ ...control, onExit: this.#onExit });
       if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
-      const [row] = await this.#control.askWithin(
-        "SELECT pg_is_in_recovery() AS in_recovery",
-        control.deadline.remainingMs,
-      );
-      if (row?.["in_recovery"] !== true)
+      if (!(await this.#isInRecovery(control)))
         throw new Refusal("writable", "the server runs and accepts writes: fence it first");
       await this.#untilPositioned();
     });
@@ -190,22 +195,38 @@ export class PostgresEngine implements Engine {
       mustBeKnown(control.options.dataDirectory);
       const isPaused = this.#probe.isReplayPaused;
       this.#keepConninfo();
-      await promote(control, { timeline, known, mayOpen, ...(isPaused !== null && { isPaused }) });
+      const hold = () => holdLog(this.#checkpoint);
+      let mayArchive: boolean;
+      try {
+        mayArchive = await promote(control, {
+          timeline,
+          known,
+          mayOpen,
+          holdLog: hold,
+          ...(isPaused !== null && { isPaused }),
+        });
+      } catch (error) {
+        this.#checkpoint.discard();
+        throw error;
+      }
       this.#watchUpstream(null);
-      this.#checkpointSoon();
+      this.#checkpointSoon(mayArchive ? archiveReceived(control) : Promise.resolve());
     });
   }
 
   follow(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
     return this.#exclusively(deadlineMs, async (control) => {
-      await untilAnswering(control);
+      const isUnasked = awaitsSnapshot(control.options.dataDirectory);
+      if (!isUnasked) await untilAnswering(control);
       this.#keepConninfo();
       const { memberSlots, applicationName } = this.#options;
       // The slot usually exists already, so the stream does not wait for the answer.
       const slot =
         memberSlots === true ? makeSlot(new ServerConnection(this.#remote(upstream, "slot")), applicationName) : null;
-      await follow(control, upstream, slot === null ? null : slotOf(applicationName));
-      if ((await slot) === false) await leaveSlot(control);
+      const own = slot === null ? null : slotOf(applicationName);
+      if (isUnasked) await followUnasked(control, upstream, (await slot) === false ? undefined : own);
+      else await follow(control, upstream, own);
+      if (!isUnasked && (await slot) === false) await leaveSlot(control);
       this.#watchUpstream(upstream);
     });
   }
@@ -215,6 +236,7 @@ export class PostgresEngine implements Engine {
       this.#watchUpstream(null);
       const { dataDirectory } = this.#options;
       this.#keepConninfo();
+      if (awaitsSnapshot(dataDirectory)) return freezeUnasked({ ...control, onExit: this.#onExit });
       // A server that is down receives nothing. It must only not begin to when it starts.
       if (possibleWriters(dataDirectory).length === 0) writeConfiguration(dataDirectory, { kind: "frozen" });
       else {
@@ -228,6 +250,7 @@ export class PostgresEngine implements Engine {
   async fence(limits: FenceLimits): Promise<EngineOutcome> {
     this.#callOff();
     this.#endings += 1;
+    this.#fences += 1;
     try {
       const outcome = await fenceServer(this.#options.dataDirectory, limits);
       // If no process was seen and the socket still answers, the server runs in another namespace, where the agent
@@ -240,6 +263,7 @@ export class PostgresEngine implements Engine {
     } catch (error) {
       return outcomeOf(error);
     } finally {
+      this.#fences -= 1;
       this.#endings -= 1;
     }
   }
@@ -277,7 +301,7 @@ export class PostgresEngine implements Engine {
   async prepareStop(deadlineMs: number): Promise<EngineOutcome> {
     const deadline = new Deadline(deadlineMs);
     try {
-      await this.#askApart("interrex-prepare", "CHECKPOINT", deadline.remainingMs);
+      await writeAhead((ms) => this.#askApart("interrex-prepare", "CHECKPOINT", ms), deadline);
       await this.#sessionBlock.prepare(deadline.remainingMs);
       return { ok: true };
     } catch (error) {
@@ -328,8 +352,7 @@ export class PostgresEngine implements Engine {
       this.#keepConninfo();
       const options = { ...control.options, ...sourceLogin(upstream, control.options) };
       const { signal } = ending;
-      const onExit = () => this.#hint("server-lost");
-      detail = await work({ ...control, options, upstream, signal, onExit, ...copying });
+      detail = await work({ ...control, options, upstream, signal, onExit: this.#onExit, ...copying });
     });
     if (outcome.ok) this.#probe.forget();
     return rebuildOutcome(outcome, detail);
@@ -338,7 +361,7 @@ export class PostgresEngine implements Engine {
   restart(deadlineMs: number): Promise<EngineOutcome> {
     return this.#exclusively(deadlineMs, async (control) => {
       mustBeKnown(control.options.dataDirectory);
-      await restart({ ...control, onExit: () => this.#hint("server-lost") });
+      await restart({ ...control, onExit: this.#onExit });
       await this.#untilPositioned();
     });
   }
@@ -355,6 +378,7 @@ export class PostgresEngine implements Engine {
       await before;
       this.#shortConnections.add(connection);
       const { dataDirectory } = this.#options;
+      if (awaitsSnapshot(dataDirectory)) return this.#syncUnasked(set, deadline);
       const ask = (sql: string) => connection.askWithin(sql, deadline.remainingMs);
       await applySyncSet({ dataDirectory, deadline, ask, isSuperseded }, set);
     })();
@@ -408,6 +432,19 @@ export class PostgresEngine implements Engine {
     for (const connection of this.#shortConnections) connection.discard();
   }
 
+  /** Beside no other task, because it may restart the server. */
+  async #syncUnasked(set: SyncSet, { remainingMs }: Deadline): Promise<void> {
+    const work = (control: Control) => syncUnasked({ ...control, onExit: this.#onExit }, set);
+    const outcome = await this.#exclusively(remainingMs, work);
+    if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
+  }
+
+  async #isInRecovery({ options, deadline }: Control): Promise<boolean> {
+    if (awaitsSnapshot(options.dataDirectory)) return true;
+    const [row] = await this.#control.askWithin("SELECT pg_is_in_recovery() AS in_recovery", deadline.remainingMs);
+    return row?.["in_recovery"] === true;
+  }
+
   /**
    * Waits until the server has read its log, if that is short, so that the first report after the start is complete.
    * This connects the probe, too.
@@ -424,7 +461,7 @@ export class PostgresEngine implements Engine {
   async #makeRoomOnce(): Promise<void> {
     if (this.#isClosed || !this.#tasks.isIdle || this.#endings > 0 || !this.#roomPause.isOver) return;
     this.#roomPause = new Deadline(ROOM_EVERY_MS);
-    const work = (control: Control) => makeRoom({ ...control, onExit: () => this.#hint("server-lost") });
+    const work = (control: Control) => makeRoom({ ...control, onExit: this.#onExit });
     const outcome = await this.#exclusively(ROOM_DEADLINE_MS, work);
     if (!outcome.ok) this.#options.log.warn(outcome, "the standby with too low settings was not restarted");
   }
@@ -439,14 +476,20 @@ export class PostgresEngine implements Engine {
   }
 
   /** Has `work` ask about the slots over a connection of its own. */
-  async #withSlots(work: (ask: (sql: string) => Promise<Row[]>) => Promise<void>): Promise<void> {
-    const connection = new ServerConnection(this.#local("interrex-slots"));
-    this.#shortConnections.add(connection);
+  async #withSlots(work: (server: SlotServer) => Promise<void>): Promise<void> {
+    const target = this.#local("interrex-slots");
+    const connection = new ServerConnection(target);
+    // It is opened only when it is asked something.
+    const replication = new ServerConnection({ ...target, replication: "database" });
+    const both = [connection, replication];
+    for (const each of both) this.#shortConnections.add(each);
     try {
-      await work((sql) => connection.askWithin(sql, SLOTS_MS));
+      await work({ ask: (sql) => connection.askWithin(sql, SLOTS_MS), replication });
     } finally {
-      connection.discard();
-      this.#shortConnections.delete(connection);
+      for (const each of both) {
+        each.discard();
+        this.#shortConnections.delete(each);
+      }
     }
   }
 
@@ -514,9 +557,17 @@ export class PostgresEngine implements Engine {
     }
   }
 
-  /** pg_rewind and a quick next start need the checkpoint. It comes later, so that no client has to wait for it. */
-  #checkpointSoon(): void {
-    this.#checkpointTimer = setTimeout(() => this.#checkpointNow(), CHECKPOINT_AFTER_MS);
+  /**
+   * pg_rewind and a quick next start need the checkpoint. It comes later, so that no client has to wait for it, and after
+   * `isKept`: its connection holds the log until then (`archive/hold.ts`).
+   */
+  #checkpointSoon(isKept: Promise<void>): void {
+    const isFenced = this.#tasks.watchFences();
+    const checkpoint = async () => {
+      await isKept;
+      if (!isFenced() && !this.#isClosed) this.#checkpointNow();
+    };
+    this.#checkpointTimer = setTimeout(() => void checkpoint(), CHECKPOINT_AFTER_MS);
   }
 
   #checkpointNow(): void {

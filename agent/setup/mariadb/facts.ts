@@ -1,9 +1,11 @@
 /** What a MariaDB server says of itself or, while it is down, what its option files say. */
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
+import { socketsOf } from "../../engine/host/sockets.ts";
 import { quoted, ServerConnection, textOf, type Row } from "../../engine/mariadb/connection/connection.ts";
 import { optionsOf as optionsOfAccount, passwordOf } from "../../engine/mariadb/connection/passwords.ts";
 import { tlsIn } from "../../engine/mariadb/connection/tls.ts";
+import { socketPathOf } from "../../engine/mariadb/options.ts";
 import { commonAccountOf } from "../../engine/mariadb/replication/acknowledgers.ts";
 import { accountOf, accountOfReplicas } from "../accounts.ts";
 import { passwordsFile, type Host } from "../host.ts";
@@ -15,11 +17,15 @@ const QUESTION_MS = 5_000;
 const USUAL_SOCKET = "/run/mysqld/mysqld.sock";
 
 export async function factsOf(host: Host, server: LocalServer): Promise<ServerFacts> {
-  const inFiles = await factsInFiles(host, server);
+  const options = await optionsOf(host, server);
+  const listening = server.mainProcess === null ? null : socketOf(server.mainProcess);
+  const socket = listening ?? options.get("socket") ?? USUAL_SOCKET;
+  const inFiles = await factsInFiles(host, server, { options, socket });
   if (server.mainProcess === null) return inFiles;
-  const connection = connectionTo(inFiles);
+  const connection = connectionTo(socket, inFiles.passwordFile);
   try {
-    return { ...inFiles, ...(await ask(host, connection, inFiles.passwordFile)) };
+    const asked = await ask(host, connection, inFiles.passwordFile);
+    return { ...inFiles, ...asked, unfit: [...inFiles.unfit, ...asked.unfit] };
   } catch (error) {
     // Whether it accepts writes is unknown, and the worse case counts.
     return { ...inFiles, role: "primary", trouble: error instanceof Error ? error.message : String(error) };
@@ -32,26 +38,26 @@ export async function factsOf(host: Host, server: LocalServer): Promise<ServerFa
 export const ADMINISTRATOR = "root";
 
 /** The caller must close the connection. */
-export function connectionTo({
-  socketDirectory,
-  passwordFile,
-}: Pick<ServerFacts, "socketDirectory" | "passwordFile">): ServerConnection {
+export function connectionTo(socketPath: string, passwordFile: string | null): ServerConnection {
   return new ServerConnection({
-    at: { socketPath: join(socketDirectory, "mysqld.sock") },
+    at: { socketPath },
     user: ADMINISTRATOR,
     password: () => passwordOf(passwordFile, ADMINISTRATOR),
   });
 }
 
-async function factsInFiles(host: Host, server: LocalServer): Promise<ServerFacts> {
+async function factsInFiles(
+  host: Host,
+  server: LocalServer,
+  { options, socket }: { options: Options; socket: string },
+): Promise<ServerFacts> {
   const { dataDirectory } = server;
-  const options = await optionsOf(host, server);
   const passwords = passwordsFile(host);
   return {
     port: Number(options.get("port") ?? 3306),
-    socketDirectory: dirname(options.get("socket") ?? USUAL_SOCKET),
+    socketDirectory: dirname(socket),
     configFile: defaultsFileOf(host, server),
-    pidFiles: pidFilesIn(options, dataDirectory),
+    pidFiles: pidFilesIn(options, { dataDirectory, socket }),
     account: await accountOf(host, dataDirectory),
     role: "down",
     upstream: null,
@@ -60,23 +66,36 @@ async function factsInFiles(host: Host, server: LocalServer): Promise<ServerFact
     passwordFile: existsSync(passwords) ? passwords : null,
     listenAddresses: options.get("bind-address") ?? "*",
     rules: null,
-    unfit: otherSocket(options),
+    unfit: otherSocket(socket),
     trouble: null,
   };
 }
 
 /** That of its operator, and that with which the agent starts it. Debian's package has the same for both. */
-function pidFilesIn(options: Options, dataDirectory: string): string[] {
-  const agents = join(dirname(options.get("socket") ?? USUAL_SOCKET), "mysqld.pid");
+function pidFilesIn(options: Options, { dataDirectory, socket }: { dataDirectory: string; socket: string }): string[] {
+  const agents = join(dirname(socket), "mysqld.pid");
   return [...new Set([resolve(dataDirectory, options.get("pid-file") ?? agents), agents])];
 }
 
 /** The agent looks for the socket under Debian's name. */
-function otherSocket(options: Options): ServerFacts["unfit"] {
-  const socket = options.get("socket") ?? USUAL_SOCKET;
-  if (basename(socket) === "mysqld.sock") return [];
-  const why = `its Unix socket is ${socket}, and the agent needs one called mysqld.sock. In its option file, then restart it`;
-  return [{ why, lines: [`socket = ${join(dirname(socket), "mysqld.sock")}`] }];
+function otherSocket(socket: string): ServerFacts["unfit"] {
+  const wanted = socketPathOf({ socketDirectory: dirname(socket) });
+  if (basename(socket) === basename(wanted)) return [];
+  const why = `Its Unix socket is ${socket}, and the agent needs one called ${basename(wanted)}. Write this to its option files in place of the old name, then restart the server`;
+  return [{ why, lines: ["[mariadbd]", `socket = ${wanted}`, "[client]", `socket = ${wanted}`] }];
+}
+
+/** The Unix socket on which a process listens; null if the kernel shows none. */
+function socketOf(pid: number): string | null {
+  try {
+    const table = readFileSync(`/proc/${pid}/net/unix`, "utf8");
+    const listening = [...table.matchAll(/^\S+ \S+ \S+ 00010000 \S+ \S+ +(\d+) (\/.+)$/gm)];
+    const own = socketsOf(pid);
+    return listening.find(([, inode = ""]) => own.has(inode))?.[2] ?? null;
+  } catch {
+    // The process has ended, or this account may not examine it.
+    return null;
+  }
 }
 
 const FACTS_SQL = `
@@ -104,7 +123,7 @@ async function ask(
   host: Host,
   connection: ServerConnection,
   passwordFile: string | null,
-): Promise<Partial<ServerFacts>> {
+): Promise<Partial<ServerFacts> & Pick<ServerFacts, "unfit">> {
   const facts = await connection.askOne(FACTS_SQL, QUESTION_MS);
   const [slave] = await connection.ask("SHOW SLAVE STATUS", QUESTION_MS);
   const accounts = (await connection.ask(ROLES_SQL, QUESTION_MS)).map(({ name }) => textOf(name).replaceAll("'", ""));

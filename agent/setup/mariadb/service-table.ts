@@ -1,4 +1,5 @@
 /** Makes the table that names the dataservice. Replicas get it from their primary. */
+import { socketPathOf } from "../../engine/mariadb/options.ts";
 import { SERVICE_TABLE_SQL } from "../../engine/mariadb/server/service-table.ts";
 import type { EngineCheck } from "../../engine/engine.ts";
 import type { Change } from "../changes.ts";
@@ -12,7 +13,7 @@ export function makeServiceTable(facts: ServerFacts, checks: readonly EngineChec
   const isMissing = checks.some(({ name, ok }) => name === "interrex.service" && !ok);
   if (facts.role !== "primary" || !isMissing) return [];
   const apply = async (): Promise<void> => {
-    const connection = connectionTo(facts);
+    const connection = connectionTo(socketPathOf(facts), facts.passwordFile);
     try {
       for (const sql of SERVICE_TABLE_SQL) await connection.ask(sql, STATEMENT_MS);
     } finally {

@@ -65,7 +65,16 @@ function asReplica(facts: Row, slave: Row | undefined): Task[] {
 }
 
 /** The agent's checks that a server must pass before it is taken over. The settings among them are named above. */
-const NEEDED = new Set(["version", "GTID domains", "upstreams", "server_id", "rights of the agent"]);
+const NEEDED = new Set([
+  "server",
+  "version",
+  "encrypt_binlog",
+  "GTID domains",
+  "upstreams",
+  "server_id",
+  "relay_log",
+  "rights of the agent",
+]);
 /** The agent only warns of these, because a dataservice that has them must go on. A new one need not begin with them. */
 const NOT_TO_BEGIN_WITH = "tables without transactions";
 
@@ -91,7 +100,7 @@ export function mustBeFit(host: Host, found: FoundServer, checks: readonly Engin
       ? [down(found)]
       : facts.trouble === null
         ? obstacles(host, found, checks)
-        : [locked(host, facts)];
+        : [...facts.unfit, locked(host, facts)];
   if (tasks.length === 0) return;
   throw new SetupError([
     `MariaDB ${server.name} cannot be taken over as it is. Nothing was changed.`,
@@ -114,9 +123,11 @@ function obstacles(host: Host, found: FoundServer, checks: readonly EngineCheck[
   const failed = checks.filter(
     ({ ok, name, level }) => (!ok && NEEDED.has(name)) || (name === NOT_TO_BEGIN_WITH && level !== "ok"),
   );
+  // The server was asked over its own socket. If the agent does not reach it, one of these is the cause.
+  const others = facts.unfit.length > 0 ? failed.filter(({ name }) => name !== "server") : failed;
   return [
     ...facts.unfit,
-    ...failed.map(({ name, detail }) => ({ why: `${name}: ${detail}`, lines: [] })),
+    ...others.map(({ name, detail }) => ({ why: `${name}: ${detail}`, lines: [] })),
     ...login(host, found, checks),
     ...optionFiles(host, facts),
   ];

@@ -1,6 +1,6 @@
 /** Finds the PostgreSQL servers that this host's packages and units know. */
 import { existsSync, readFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { on, type Host } from "../host.ts";
 import type { LocalServer } from "../server.ts";
 import { isEmptyDirectory, namesIn, unitNames, unitText } from "../unit-files.ts";
@@ -20,7 +20,7 @@ export function parseClusters(text: string): LocalServer[] {
       {
         engine: "postgres" as const,
         name: `${version}/${cluster}`,
-        dataDirectory,
+        dataDirectory: resolve(dataDirectory),
         mainProcess: null,
         starter: {
           kind: "debian" as const,
@@ -42,8 +42,9 @@ function unitServers(host: Host): LocalServer[] {
   const units = unitNames(host).filter((name) => /^postgresql(-[\w.]+)?\.service$/.test(name));
   return units.flatMap((unit) => {
     const text = unitText(host, unit);
-    const dataDirectory = /.*^\s*Environment="?PGDATA=([^"\s]+)/ms.exec(text)?.[1]?.replace(/(?<=.)\/$/, "");
-    if (dataDirectory === undefined || !existsSync(on(host, join(dataDirectory, "PG_VERSION")))) return [];
+    const named = /.*^\s*Environment="?PGDATA=([^"\s]+)/ms.exec(text)?.[1];
+    if (named === undefined || !existsSync(on(host, join(named, "PG_VERSION")))) return [];
+    const dataDirectory = resolve(named);
     const server: LocalServer = {
       engine: "postgres",
       name: dataDirectory,

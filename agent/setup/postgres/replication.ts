@@ -1,4 +1,5 @@
 /** What is still missing before every host can be a replica of every other. */
+import { isIPv6 } from "node:net";
 import { join } from "node:path";
 import { isInner, networkOf } from "../address.ts";
 import type { EngineCheck } from "../../engine/engine.ts";
@@ -45,8 +46,10 @@ function rule({ server, facts }: FoundServer, address: string): Task[] {
   const user = facts.replicationUser?.name;
   const isFor = (name: string): boolean => name === "all" || name === user || name.startsWith("+");
   if (isInner(address) || facts.rules === null || facts.rules.roles.some(isFor)) return [];
-  const line = `host replication ${user ?? "replicator"} ${networkOf(address)} scram-sha-256`;
+  const network = networkOf(address);
+  const line = `host replication ${user ?? "replicator"} ${network ?? `ADDRESS/${isIPv6(address) ? 128 : 32}`} scram-sha-256`;
   const reload = `kill -HUP $(head -1 ${join(server.dataDirectory, "postmaster.pid")})`;
-  const why = `No rule lets replicas of other hosts in. Add the first line to ${facts.rules.file}, then type the second`;
+  const each = network === null ? " once for each other host, with that host's address" : "";
+  const why = `No rule lets replicas of other hosts in. Add the first line to ${facts.rules.file}${each}, then type the second`;
   return [{ why, lines: [line, reload] }];
 }

@@ -3,9 +3,11 @@ import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { parseSettings } from "../../engine/postgres/files/configuration.ts";
 import { livingPostmaster } from "../../engine/postgres/host/postmaster.ts";
-import { textOf } from "../changes.ts";
+import { findsManager } from "../../engine/postgres/check/managers.ts";
+import { SetupError, taskLines, textOf } from "../changes.ts";
 import { on } from "../host.ts";
 import type { Software } from "../server.ts";
+import { tasksOf } from "../trial.ts";
 import { factsOf } from "./facts.ts";
 import { packagedServers, serverAt } from "./find.ts";
 import { giveServerBack } from "./give-back.ts";
@@ -28,6 +30,12 @@ export const POSTGRES: Software = {
   values: ({ facts }) => ({ user: facts.account.name }),
   // Its agent sets what the server lacks.
   mustBeFit: () => {},
+  mustBeAlone: ({ server }, checks) => {
+    const manager = checks.find(findsManager);
+    if (manager === undefined) return;
+    const why = `PostgreSQL ${server.name} cannot be taken over as it is. Nothing was changed.`;
+    throw new SetupError([why, ...taskLines(tasksOf([manager]))]);
+  },
   tasks: replicationTasks,
   settingsBefore: (host, dataDirectory) => {
     const settings = parseSettings(textOf(on(host, join(dataDirectory, "postgresql.auto.conf"))) ?? "");

@@ -9,7 +9,7 @@ import { type Epoch, onLineage } from "../../domain/reign.ts";
 import { hasDuplicateAgent } from "./identity/duplicate-agents.ts";
 import { hasLostLog } from "./identity/lost-log.ts";
 import { isAdvancing, lacksRemovedLog, noteReplay, recentMs, standsStill } from "./replication.ts";
-import { heardAt } from "./silence.ts";
+import { heardAt, silentSince } from "./silence.ts";
 import { ownEpochOf } from "./voucher.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
 import { member, setHost, setMember, setState, type StepContext } from "./context.ts";
@@ -54,7 +54,7 @@ export function hasReported({ durable }: Pick<ClusterState, "durable">, name: Me
 
 /** Whether a host's agent has been silent for `silentMs`. */
 export function isSilent(state: ClusterState, name: MemberName): boolean {
-  return state.live.at - heardAt(state, name) >= state.durable.settings.silentMs;
+  return state.live.at - silentSince(state, name) >= state.durable.settings.silentMs;
 }
 
 /** Whether a replica streams from the living primary, belongs to its line, and has lost no log. */

@@ -31,12 +31,13 @@ const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
   mysql: { log: "binlog", mostToWaitFor: 0, canCopyReplica: false, rebuildSetting: 'rebuild = "clone"' },
 };
 
-/** A member that has not reported its server has the same as the others. */
-export function factsOfEngine(
-  { live }: Pick<ClusterState, "live">,
-  member: MemberName,
-): EngineFacts & { title: string } {
-  const polls = [live.hosts[member], ...Object.values(live.hosts)].map((host) => host?.poll);
-  const engine = polls.find((poll) => poll?.server)?.server?.engine ?? "postgres";
+export function factsOfEngine(state: Pick<ClusterState, "live">, member: MemberName): EngineFacts & { title: string } {
+  const engine = engineOf(state, member);
   return { ...ENGINES[engine], title: ENGINE_TITLES[engine] };
+}
+
+/** A member that has not reported its server has the same as the others. */
+export function engineOf({ live }: Pick<ClusterState, "live">, member: MemberName): EngineName {
+  const polls = [live.hosts[member], ...Object.values(live.hosts)].map((host) => host?.poll);
+  return polls.find((poll) => poll?.server)?.server?.engine ?? "postgres";
 }

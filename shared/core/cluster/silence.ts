@@ -12,3 +12,13 @@ export function heardAt({ durable, live }: Pick<ClusterState, "durable" | "live"
   const slowPollMs = durable.identities[host]?.slowPollMs ?? 0;
   return (live.hosts[host]?.handledAt ?? 0) + Math.max(0, slowPollMs - durable.settings.pollMs);
 }
+
+/**
+ * Since when a host has been silent, in `at`. After a time without any event the coordinator itself has stood still, or its
+ * clock was set. Then the silence begins anew of everybody who was not known to be silent.
+ * Spec: STATE-8
+ */
+export function silentSince(state: Pick<ClusterState, "durable" | "live">, host: HostName): number {
+  const isKnown = state.durable.members[host]?.reason.kind === "manager-stopped";
+  return isKnown ? heardAt(state, host) : Math.max(heardAt(state, host), state.live.quietUntil);
+}

@@ -442,6 +442,8 @@ export interface LiveState {
   timelineSeen: number;
   /** When an agent was heard again after none had been for a whole lease; null if that never happened. */
   awayUntil: number | null;
+  /** The end of the last time without any event, though agents should have polled, in `at`. */
+  quietUntil: number;
   /** Agents that are refused, as long as they go on polling. Only `datasource M upgraded` decides by that. */
   refused: Record<HostName, RefusedAgent>;
   /** Recoveries that began without an operator: how many in a row, and when the next may begin. */
@@ -680,6 +682,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
     hosts: {},
     restarts: {},
     awayUntil: null,
+    quietUntil: 0,
     replacedStarts: {},
     timelineSeen: 0,
     refused: {},

@@ -15,6 +15,7 @@ import type { HostName, MemberName } from "../../domain/names.ts";
 import { positionNumber, type Position } from "../../domain/position.ts";
 import { expiryWaitMs } from "../../domain/settings.ts";
 import { livingPrimary } from "./datasources.ts";
+import { engineOf } from "./engines.ts";
 import { type FoundingView, foundingOf } from "./requests/bootstrap-commands.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import { copyLeftMs } from "../../domain/copy-progress.ts";
@@ -23,6 +24,7 @@ import { problemsOf } from "./problems.ts";
 import type { FailedRecovery } from "./problems/recovery.ts";
 import type { ProblemView } from "./problems/view.ts";
 import { dataAgeMs } from "./replication.ts";
+import { heardAt } from "./silence.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
 import { askedFor, syncState } from "./durability/sync-sets.ts";
 
@@ -166,7 +168,8 @@ function coordinatorState({ durable: { restoration } }: ClusterState): Dataservi
   return restoration.kind === "reporting" ? "restoring" : "restored";
 }
 
-function datasourceView(state: ClusterState, record: MemberRecord): DatasourceView {
+function datasourceView(state: ClusterState, stored: MemberRecord): DatasourceView {
+  const record = asSeenNow(state, stored);
   const host = state.live.hosts[record.name];
   const server = host?.poll.server ?? null;
   const isHeard = host !== undefined && !hasManagerStopped(state, record);
@@ -189,10 +192,23 @@ function datasourceView(state: ClusterState, record: MemberRecord): DatasourceVi
     endpoint: record.endpoint,
     manager: { state: isHeard ? "online" : "stopped" },
     replicator,
-    dataserver: { state: dataserver, engine: server?.engine ?? "postgres", version: server?.engineVersion ?? "" },
+    dataserver: { state: dataserver, engine: engineOf(state, record.name), version: server?.engineVersion ?? "" },
     connections: connectionsOf(state, record.name),
     tags: [],
   };
+}
+
+/**
+ * Whoever looks may be the first for hours to ask a coordinator that no agent reaches. Its step judges no silence by that
+ * (STATE-8), and the answer must not call a replica ONLINE that was not heard since.
+ * Spec: STATE-3
+ */
+function asSeenNow(state: ClusterState, record: MemberRecord): MemberRecord {
+  const { policy, phase, settings } = state.durable;
+  const isClaimed =
+    record.role === "replica" && record.state === "online" && policy !== "maintenance" && phase.kind !== "founding";
+  if (!isClaimed || state.live.at - heardAt(state, record.name) < settings.silentMs) return record;
+  return { ...record, state: "failed", reason: { kind: "manager-stopped" } };
 }
 
 function hasManagerStopped(state: ClusterState, record: MemberRecord): boolean {

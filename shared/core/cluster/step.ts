@@ -161,9 +161,15 @@ function rejectDuplicates(work: StepContext, poll: Poll, evidence: ForkEvidence)
   return { kind: "refused", refusal: refusalOfForked(poll.host) };
 }
 
-/** Spec: LEASE-5 */
+/** Spec: LEASE-5, STATE-8 */
 function passTime(work: StepContext, event: ClusterEvent): void {
-  work.live = { ...work.live, at: Math.max(work.live.at, event.at), wallMs: event.wallMs };
+  const { live, durable } = work;
+  const at = Math.max(live.at, event.at);
+  const { pollMs, pollTimeoutMs, silentMs } = durable.settings;
+  const isGap = at - live.at > pollMs + pollTimeoutMs;
+  // Once in a while only: a single survivor that polls slowly must not hide that the others are silent.
+  const quietUntil = isGap && at - live.quietUntil > 2 * silentMs ? at : live.quietUntil;
+  work.live = { ...live, at, wallMs: event.wallMs, quietUntil };
 }
 
 /** Takes in an admitted poll. */

@@ -3,7 +3,7 @@
  * below the highest seen is outdated, and its sender does not know it. What a command changes is on disk first.
  */
 import type { Command, CommandResult } from "../../domain/messages.ts";
-import { mayOpenWith } from "./lease-firewall.ts";
+import { mayOpenWith, needsFirewall } from "./lease-firewall.ts";
 import { remainingMs } from "./lease.ts";
 import { isBound } from "./promises.ts";
 import type { HeldLease, RefusalCode } from "./state.ts";
@@ -117,6 +117,7 @@ function openUnder(
     return refuseOpening(work, command, "no-lease");
   }
   if (!mayOpenWith(work, lease)) return refuseOpening(work, command, "no-door");
+  const mustWait = needsFirewall(work, lease);
   setDurable(work, {
     founded: true,
     attempted: epoch,
@@ -131,8 +132,8 @@ function openUnder(
   const { deadlineMs } = command;
   const task =
     command.kind === "promote"
-      ? ({ kind: "promote", timeline: command.timeline, needsFirewall: lease.hasLeaseDoor, deadlineMs } as const)
-      : ({ kind: "adopt", needsFirewall: lease.hasLeaseDoor, deadlineMs } as const);
+      ? ({ kind: "promote", timeline: command.timeline, needsFirewall: mustWait, deadlineMs } as const)
+      : ({ kind: "adopt", needsFirewall: mustWait, deadlineMs } as const);
   const running = run(work, task, command);
   work.phase = { kind: "opening", epoch, running };
   work.reasons.push({ kind: "opening", epoch });

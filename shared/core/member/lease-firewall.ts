@@ -10,6 +10,8 @@
  * then waits for the end of that lease without the fence bound. So the firewall is removed only when the server is
  * closed. If the kernel refuses an extension, the agent asks again until the firewall closes the port. Then the server
  * is fenced, and opened again without a firewall.
+ *
+ * Rules that could not be removed keep the port closed. So no server is opened beside rules of which nobody knows.
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ServerReport } from "../../domain/messages.ts";
@@ -24,14 +26,37 @@ export const LEAST_LEASE_MS = 3_000;
 export function mayOpenWith({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
   const { isAble, isRequired } = live.leaseFirewall;
   const isLongEnough = lease.ttlMs >= LEAST_LEASE_MS;
-  return lease.hasLeaseDoor ? isAble && isLongEnough : !isRequired;
+  return lease.hasLeaseDoor ? isAble && isLongEnough : !isRequired && !isLeftBehind(live.leaseFirewall);
+}
+
+/** Whether rules may close the port that the kernel has not removed when it was last asked. Spec: KERNEL-3 */
+function isLeftBehind({ asked, askedId, stands }: FirewallState): boolean {
+  return stands?.kind !== "none" && asked === null && askedId > 0;
+}
+
+/** Whether an opening under `lease` waits for the kernel: for its firewall, or for the end of an earlier one. */
+export function needsFirewall({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
+  return lease.hasLeaseDoor || live.leaseFirewall.stands?.kind !== "none";
+}
+
+/**
+ * The firewall that an earlier agent has set before it opened this server. This agent knows of no later end than that
+ * of the stored lease. `opened` is the last epoch whose opening that agent saw succeed.
+ * Spec: KERNEL-3
+ */
+export function presumeFirewall(work: StepContext, { opened }: Pick<MemberState["durable"], "opened">): void {
+  const { phase, durable, live } = work;
+  const { lease } = durable;
+  if (phase.kind !== "open" || opened < phase.epoch || lease === null || live.leaseFirewall.stands !== null) return;
+  setFirewall(work, { stands: ruleUnder(durable, lease), isPresumed: true });
 }
 
 /** Whether a poll reports a firewall. Spec: KERNEL-4 */
 export function declaresFirewall({ phase, durable, live }: MemberState): boolean {
-  const { isAble, stands } = live.leaseFirewall;
+  const { isAble, stands, isPresumed } = live.leaseFirewall;
   if (!isAble) return false;
   if (phase.kind !== "open") return true;
+  if (isPresumed) return false;
   return stands?.kind === "lease" || (stands?.kind === "endless" && durable.policy === "maintenance");
 }
 
@@ -42,7 +67,8 @@ export function firewallLeftMs(
 ): number | null {
   if (phase.kind !== "open" && phase.kind !== "opening") return null;
   const { stands } = live.leaseFirewall;
-  if (stands?.kind !== "lease") return null;
+  // The firewall of an earlier epoch is replaced before the server opens.
+  if (stands?.kind !== "lease" || stands.lease.epoch !== phase.epoch) return null;
   const isEndless = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId: live.bootId, clocks });
   return isEndless ? null : remainingMs(stands.lease, live.bootId, clocks);
 }
@@ -64,26 +90,34 @@ export function recordFirewall(
   work: StepContext,
   { id, outcome }: Extract<MemberEvent, { kind: "firewall-set" }>,
 ): void {
-  const { asked, askedId, stands } = work.live.leaseFirewall;
+  const { asked, askedId, stands, isPresumed } = work.live.leaseFirewall;
   if (id !== askedId || asked === null) return;
-  if (!outcome.ok) return noteFailure(work, outcome);
-  if (stands?.kind !== asked.kind) work.reasons.push({ kind: "lease-door", stands: asked.kind });
-  setFirewall(work, { stands: asked });
+  if (!outcome.ok) return noteFailure(work, asked, outcome);
+  if (isPresumed || stands?.kind !== asked.kind) work.reasons.push({ kind: "lease-door", stands: asked.kind });
+  setFirewall(work, { stands: asked, isPresumed: false });
 }
 
 /** The request is repeated with the next event. */
-function noteFailure(work: StepContext, { code, detail }: { code: string; detail: string }): void {
+function noteFailure(work: StepContext, asked: FirewallRule, { code, detail }: { code: string; detail: string }): void {
   const { phase, durable } = work;
-  const { isAble, isRequired, stands } = work.live.leaseFirewall;
+  const { stands, isPresumed } = work.live.leaseFirewall;
   work.reasons.push({ kind: "lease-door-failed", code, detail });
-  if (phase.kind !== "open") return setFirewall(work, { asked: null, stands: null, isAble: isAble && isRequired });
+  // Where no rules were, there are none now, unless a late transaction was carried out that makes some.
+  const isStillNone = stands?.kind === "none" && (asked.kind === "none" || code !== "nft-late");
+  const failed = { asked: null, stands: isStillNone ? stands : null, isPresumed: false };
+  if (phase.kind !== "open") {
+    giveUpFirewall(work);
+    return setFirewall(work, failed);
+  }
+  const isCountedOn = durable.lease?.hasLeaseDoor === true;
+  // A kernel that refuses may have lost the earlier agent's rules.
+  const isInDoubt = isPresumed && isCountedOn && code === "nft-refused";
   // The present firewall stands until it closes the port. Until then an extension may still succeed.
-  if (stands?.kind === "lease" || stands?.kind === "endless") return setFirewall(work, { asked: null });
+  if (!isInDoubt && (stands?.kind === "lease" || stands?.kind === "endless")) return setFirewall(work, { asked: null });
   giveUpFirewall(work);
-  if (!durable.lease?.hasLeaseDoor) return setFirewall(work, { asked: null, stands: { kind: "none" } });
+  setFirewall(work, failed);
   // The coordinator counts on this firewall, and it is unknown whether it will close.
-  setFirewall(work, { asked: null });
-  fence(work, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
+  if (isCountedOn) fence(work, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
 }
 
 /** The next opening goes without a firewall, unless one is required. */
@@ -104,14 +138,18 @@ function ruleFor({ phase, durable, live }: StepContext): FirewallRule | null {
       return null;
     case "opening":
     case "open": {
-      const { lease, policy } = durable;
+      const { lease } = durable;
       const { isAble, stands } = live.leaseFirewall;
       // An open server keeps a firewall that the coordinator may count on, even if a request for it has failed.
       const isWanted = lease !== null && (isAble || lease.hasLeaseDoor || (stands !== null && stands.kind !== "none"));
       if (!isWanted) return { kind: "none" };
-      return policy === "maintenance" ? { kind: "endless" } : { kind: "lease", lease };
+      return ruleUnder(durable, lease);
     }
   }
+}
+
+function ruleUnder({ policy }: Pick<MemberState["durable"], "policy">, lease: HeldLease): FirewallRule {
+  return policy === "maintenance" ? { kind: "endless" } : { kind: "lease", lease };
 }
 
 /** Whether the server certainly accepts no writes. One that is starting, or does not answer, may. */

@@ -25,3 +25,16 @@ export function covers(
   if (policy === "maintenance") return lease.bootId === now.bootId;
   return remainingMs(lease, now.bootId, now.clocks) > 0;
 }
+
+/**
+ * Whether a write that needs no fsync changes only how long a lease runs, the coordinator's version and how far the log
+ * was seen to reach. Such a write may be lost with the agent's process: the next one then knows an earlier end.
+ * Spec: ID-5
+ */
+export function isExtension(before: MemberDurable, after: MemberDurable): boolean {
+  const { opened, incarnation, lease } = after;
+  if (before.opened !== opened || before.incarnation !== incarnation) return false;
+  if (before.lease === null || lease === null) return before.lease === lease;
+  const { epoch, bootId, hasLeaseDoor } = before.lease;
+  return epoch === lease.epoch && bootId === lease.bootId && hasLeaseDoor === lease.hasLeaseDoor;
+}

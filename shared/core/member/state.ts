@@ -54,8 +54,10 @@ export interface FirewallState {
   /** The rule requested last; null if it must be requested again. */
   asked: FirewallRule | null;
   askedId: number;
-  /** The rule that is known to stand; null if that is unknown. */
+  /** The rule that stands; null if that is unknown: then rules of an earlier one may close the port. */
   stands: FirewallRule | null;
+  /** `stands` was set by an earlier agent, and the kernel has not answered this one yet. */
+  isPresumed: boolean;
 }
 
 /** A promise of this member: not to open in the place of `holder` while time alone has ended its reign. */
@@ -157,7 +159,7 @@ export type Task =
   | { id: number; kind: "freeze" | "prepare" | "reopen"; deadlineMs: number }
   /** `isAlone`: the server receives no log, whatever it received before. */
   | { id: number; kind: "start"; isAlone: boolean; deadlineMs: number }
-  /** With `needsFirewall` the server is touched only when the firewall that was requested last stands. */
+  /** With `needsFirewall` the server is touched only when the kernel has applied the rule that was requested last. */
   | { id: number; kind: "adopt"; needsFirewall: boolean; deadlineMs: number }
   /** The orderly stop has `patienceMs` before it is hurried; then `deadlineMs` for the rest. */
   | { id: number; kind: "fence"; patienceMs: number; deadlineMs: number }
@@ -362,13 +364,14 @@ export const UNSEEN: ServerView = {
   health: NOTHING_SAID,
 };
 
-/** For an agent without a firewall, whose kernel has no rules of one. */
+/** For a host whose kernel has no rules of a firewall, and can have none. */
 export const NO_LEASE_FIREWALL: FirewallState = {
   isAble: false,
   isRequired: false,
   asked: { kind: "none" },
   askedId: 0,
   stands: { kind: "none" },
+  isPresumed: false,
 };
 
 /** The `live` state of a new process: the values that it was given, and nothing heard or done yet. */

@@ -23,7 +23,7 @@ import {
   hearPromise,
   untilAskingMs,
 } from "./promises.ts";
-import { firewallLeftMs, giveUpFirewall, recordFirewall, updateFirewall } from "./lease-firewall.ts";
+import { firewallLeftMs, giveUpFirewall, presumeFirewall, recordFirewall, updateFirewall } from "./lease-firewall.ts";
 import type {
   HeldLease,
   MemberDurable,
@@ -110,6 +110,7 @@ export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks):
   noteSystem(work);
   if (durable.founded) resume(work);
   recordHighestPosition(work);
+  presumeFirewall(work, durable);
   updateFirewall(work);
   work.reasons.unshift({ kind: "started", phase: work.phase.kind });
   pollNow(work);
@@ -143,8 +144,10 @@ function lookAtTheTime(work: StepContext): void {
   if (phase.kind !== "open" && phase.kind !== "opening") return;
   const { bootId } = work.live;
   const isFirewallShut = (firewallLeftMs(work, work.clocks) ?? 1) <= 0;
-  if (isFirewallShut) giveUpFirewall(work);
-  if (isFirewallShut || !covers(work.durable, phase.epoch, { bootId, clocks: work.clocks })) {
+  const isCovered = covers(work.durable, phase.epoch, { bootId, clocks: work.clocks });
+  // The kernel has refused to extend it with the lease.
+  if (isFirewallShut && isCovered) giveUpFirewall(work);
+  if (isFirewallShut || !isCovered) {
     return fence(work, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
   }
   // The coordinator that had the sessions blocked may be gone. The block ends by itself, and clients are let in.
@@ -207,11 +210,20 @@ function observe(work: StepContext, view: ServerView): void {
   const before = work.live.view;
   work.live = { ...work.live, view };
   noteSystem(work);
-  const isOtherReport = JSON.stringify(before.report) !== JSON.stringify(view.report);
-  if (isOtherReport || before.receiver.streaming !== view.receiver.streaming) pollNow(work, isOtherReport);
+  // New clients are to wait elsewhere as soon as somebody stops a primary's server.
+  const isClosing = work.phase.kind === "open" && isBeingStopped(view) && !isBeingStopped(before);
+  const isOtherReport = isClosing || JSON.stringify(before.report) !== JSON.stringify(view.report);
+  const isNews = isOtherReport || before.receiver.streaming !== view.receiver.streaming;
+  // While the agent ends the server, the others wait for nothing but that end, which is reported at once.
+  const isEnding = work.phase.kind === "fencing" && !work.phase.isGentle;
+  if (isNews && !isEnding) pollNow(work, isOtherReport);
   judge(work);
   recordHighestPosition(work);
   bringToSync(work);
+}
+
+function isBeingStopped({ health }: ServerView): boolean {
+  return health.troubles.some(({ code }) => code === "server-stopping");
 }
 
 /** Binds this agent to the first server that it sees. The coordinator refuses any later one. Spec: ID-4 */

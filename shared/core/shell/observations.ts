@@ -7,6 +7,8 @@ export class Observations {
   #isObserving = false;
   /** Callbacks that need an observation which begins after this moment. */
   #waiting: (() => void)[] = [];
+  /** Callbacks for the end of the observation under way. */
+  #joined: (() => void)[] = [];
   #newestMonoMs = Number.NEGATIVE_INFINITY;
 
   constructor(ports: ShellPorts, member: Member) {
@@ -26,6 +28,15 @@ export class Observations {
     if (!this.#isObserving) this.#begin();
   }
 
+  /**
+   * Calls `then` at the end of the observation that is under way, or of a new one. If somebody waits for a new one, `then` goes along: it
+   * can report what they are waiting to tell.
+   */
+  next(then: () => void): void {
+    if (this.#isObserving && this.#waiting.length === 0) this.#joined.push(then);
+    else this.observe(then);
+  }
+
   #begin(): void {
     if (this.#member.isStopped) return;
     this.#isObserving = true;
@@ -37,7 +48,7 @@ export class Observations {
       this.#isObserving = false;
       this.#newestMonoMs = clocks.monoMs;
       this.#member.handle({ kind: "observed", clocks, view, after });
-      for (const then of waiting) then();
+      for (const then of [...waiting, ...this.#joined.splice(0)]) then();
       if (this.#waiting.length > 0 && !this.#isObserving) this.#begin();
     });
   }

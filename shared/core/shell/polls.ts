@@ -79,7 +79,7 @@ export class Polls {
   #afterObservation(then: () => void): void {
     const { freshMs, patienceMs } = this.#occasion.isHinted ? OBSERVATION_FOR_PEER : OBSERVATION;
     if (!this.#ports.hasServer || this.#observations.ageMs < freshMs) return then();
-    this.#waitFor((done) => this.#observations.observe(done), patienceMs, then);
+    this.#waitFor((done) => this.#observations.next(done), patienceMs, then);
   }
 
   /** The first poll of an agent that was started beside an open server must be able to report its firewall. */

@@ -50,9 +50,9 @@ describe("a write that somebody made on a replica", () => {
   });
   test("before the first reign is told by what replication has applied", () => {
     const written = parseGtids("0-1-10,0-3-11");
-    const replicated = { server: 3, upTo: 10 };
+    const replicated = { member: "db2", server: 3, upTo: 10 };
     expect(positionOf({ systemId: "1", written, replicated })).toEqual({ ...at("0-1-10"), own: "0-3-11" });
-    expect(positionOf({ systemId: "1", written, replicated: { server: 2, upTo: 10 } }).own).toBeUndefined();
+    expect(positionOf({ systemId: "1", written, replicated: { ...replicated, server: 2 } }).own).toBeUndefined();
     expect(positionOf({ systemId: "1", written }).own).toBeUndefined();
   });
   test("is part of the reign that follows, which others can still join from before it", () => {
@@ -64,9 +64,10 @@ describe("a write that somebody made on a replica", () => {
 });
 
 test("a replica follows under an id that is its own and no reign's", () => {
-  expect(followerIdOf(1)).not.toBe(followerIdOf(2));
-  expect(followerIdOf(followerIdOf(1))).toBe(followerIdOf(1));
-  expect(reignOf(followerIdOf(1))).toBeNull();
+  const ids = [followerIdOf(1, "db1"), followerIdOf(1, "db2"), followerIdOf(2, "db2")];
+  expect(new Set(ids).size).toBe(3);
+  expect(ids.map((id) => followerIdOf(id, "db3"))).toEqual(ids);
+  expect(ids.map(reignOf)).toEqual([null, null, null]);
 });
 
 test("server ids tell reigns from all others", () => {

@@ -4,7 +4,8 @@ import { findAddresses, networkOf, ownAddresses, parseLinks } from "../../../age
 import { SetupError } from "../../../agent/setup/changes.ts";
 import { chooseServer } from "../../../agent/setup/choose.ts";
 import { parseClusters } from "../../../agent/setup/postgres/find.ts";
-import type { ServerFacts } from "../../../agent/setup/server.ts";
+import { replicationTasks } from "../../../agent/setup/postgres/replication.ts";
+import type { FoundServer, ServerFacts } from "../../../agent/setup/server.ts";
 import { findServers, softwareOf } from "../../../agent/setup/software.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 
@@ -15,7 +16,7 @@ afterEach(() => {
 });
 
 const CLUSTERS = `15  main    5432 online          postgres /var/lib/postgresql/15/main /var/log/postgresql/postgresql-15-main.log
-15  reports 5433 down            postgres /srv/reports                log/postgresql-%Y-%m-%d_%H%M%S.log
+15  reports 5433 down            postgres /srv/reports/               log/postgresql-%Y-%m-%d_%H%M%S.log
 `;
 
 describe("a server of Red Hat's packages that is down", () => {
@@ -82,7 +83,8 @@ describe("the address of a host", () => {
   const OWN = ["10.0.0.11", "192.168.1.1"];
   const INTERFACES = {
     lo: [face("127.0.0.1", 8, true)],
-    eth0: [face("10.0.0.11", 22)],
+    eth0: [face("10.0.0.11", 22), face("2001:db8:1:2ff::11", 55), face("fd00::1", 64)],
+    eth1: [face("10.0.0.12", 32)],
     docker0: [face("172.17.0.1", 16)],
   };
 
@@ -104,13 +106,35 @@ describe("the address of a host", () => {
   });
 
   test("is none of containers, and has a network that a rule can name", () => {
-    expect(ownAddresses(INTERFACES)).toEqual(["10.0.0.11"]);
+    expect(ownAddresses(INTERFACES)).toEqual(["10.0.0.11", "10.0.0.12"]);
     expect(networkOf("10.0.0.11", INTERFACES)).toBe("10.0.0.0/22");
-    expect(networkOf("db1.example.com", INTERFACES)).toBe("db1.example.com");
-    expect(networkOf("10.9.9.9", INTERFACES)).toBe("10.9.9.9/32");
+    expect(networkOf("2001:db8:1:2ff::11", INTERFACES)).toBe("2001:db8:1:200::/55");
+    expect(networkOf("fd00::1", INTERFACES)).toBe("fd00::/64");
+  });
+
+  test.each(["db1.example.com", "10.9.9.9", "10.0.0.12"])("shows no network of other hosts: %s", (address) => {
+    expect(networkOf(address, INTERFACES)).toBeNull();
+  });
+
+  test("without a network has a rule for each other host", () => {
+    const facts = {
+      role: "primary",
+      replicationUser: { name: "streamer", from: "" },
+      listenAddresses: "*",
+      rules: { file: "/etc/pg_hba.conf", roles: [], askPassword: false },
+      trouble: null,
+    };
+    const found = { server: { dataDirectory: "/data" }, facts } as unknown as FoundServer;
+    const [task, ...more] = replicationTasks(found, { host: "db1.example.com" }, []);
+    expect(more).toEqual([]);
+    expect(task?.why).toContain("once for each other host");
+    expect(task?.lines[0]).toBe("host replication streamer ADDRESS/32 scram-sha-256");
   });
 
   function face(address: string, bits: number, internal = false) {
-    return { address, netmask: "", family: "IPv4" as const, mac: "", internal, cidr: `${address}/${bits}` };
+    const more = { address, netmask: "", mac: "", internal, cidr: `${address}/${bits}` };
+    return address.includes(":")
+      ? { ...more, family: "IPv6" as const, scopeid: 0 }
+      : { ...more, family: "IPv4" as const };
   }
 });

@@ -33,7 +33,7 @@ export function fileHost(answers: Record<string, string> = {}, more: Partial<Hos
     configuration: join(root, "etc/interrex"),
     state: join(root, "var/lib/interrex"),
     units: join(root, "etc/systemd/system"),
-    packagedUnits: ["/usr/lib/systemd/system"],
+    packagedUnits: ["/usr/local/lib/systemd/system", "/usr/lib/systemd/system"],
     // Any program that only root can change.
     node: "/bin/sh",
     rex: "/bin/sh",

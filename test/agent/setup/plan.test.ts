@@ -1,12 +1,17 @@
 /** The whole way on a host of Red Hat's: what is done, in which order, and what is said. */
-import { chmodSync, existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { once } from "node:events";
+import { createServer, type Server } from "node:http";
+import type { AddressInfo } from "node:net";
 import { join } from "node:path";
+import { parse } from "smol-toml";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
 import { failing } from "../../../agent/engine/finding.ts";
 import { lockState } from "../../../agent/lock.ts";
 import { removeMain, setupCoordinatorMain, setupMain } from "../../../agent/setup/main.ts";
 import { StateFile } from "../../../agent/state-file.ts";
+import { fixedPorts } from "../../../harness/ports.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 
 const APPLY = { apply: true, json: false };
@@ -89,6 +94,46 @@ describe("a first setup", () => {
     ]);
   });
 
+  test("changes nothing while an administrator's own unit is in the way of a mask", async () => {
+    const unit = "postgresql-15.service";
+    const text = "[Service]\nEnvironment=PGDATA=/var/lib/pgsql/15/data\n";
+    host.put(`etc/systemd/system/${unit}`, text);
+    expect(await setupMain(words(), APPLY, host)).toBe(1);
+    expect(said()).toContain(`mv ${host.units}/${unit} /usr/local/lib/systemd/system/`);
+    expect(existsSync(host.configuration)).toBe(false);
+    expect(commands()).toEqual([]);
+
+    rmSync(join(host.units, unit));
+    host.put(`/usr/local/lib/systemd/system/${unit}`, text);
+    expect(await setupMain(words(), APPLY, host)).toBe(0);
+  });
+
+  test("leaves the start to the agent, too, when the dataservice was founded meanwhile", async () => {
+    const again = "systemctl restart --no-block interrex-takeover.service";
+    const working = host.run;
+    host.run = async (program, args) => {
+      if (args.join(" ") === "start interrex-agent.service") found();
+      return working(program, args);
+    };
+    expect(await setupMain(words(), APPLY, host)).toBe(0);
+    const asked = commands();
+    expect(asked.indexOf(again)).toBeGreaterThan(asked.indexOf("systemctl enable --now interrex-takeover.path"));
+    expect(await setupMain({}, APPLY, host)).toBe(0);
+    expect(commands()).not.toContain(again);
+  });
+
+  test("is refused while another manager has the server", async () => {
+    host.check = async () => [failing("no other manager", "Patroni manages this server, and runs", "end it")];
+    // What will be needed can be seen while the other one still guards the server.
+    expect(await setupMain(words(), { ...APPLY, apply: false }, host)).toBe(0);
+    expect(said()).toMatch(/To be done:[^]*Left to you:[^]*Patroni/);
+    commands();
+    expect(await setupMain(words(), APPLY, host)).toBe(1);
+    expect(said()).toMatch(/cannot be taken over as it is. Nothing was changed.\n.*Patroni.*\n +end it/);
+    expect(existsSync(host.configuration)).toBe(false);
+    expect(commands()).toEqual([]);
+  });
+
   test("names everything at once that only a person knows", async () => {
     expect(await setupMain({ tokenFile: join(host.root, "token") }, APPLY, host)).toBe(1);
     expect(said()).toMatch(/--dataservice.*\n.*--host.*\n.*--coordinator/);
@@ -153,11 +198,10 @@ describe("once the dataservice is founded", () => {
     expect(existsSync(join(host.units, "interrex-takeover.path"))).toBe(false);
   });
 
-  test("an administrator's own unit is not overwritten by a mask", async () => {
-    host.put("etc/systemd/system/postgresql-15.service", "[Service]\nEnvironment=PGDATA=/var/lib/pgsql/15/data\n");
-    expect(await setupMain({}, APPLY, host)).toBe(1);
-    expect(said()).toContain("postgresql-15.service cannot be masked: move its file");
-    expect(commands().join()).not.toContain("mask");
+  test("a removal enables a unit that a setup has disabled, and could not mask any more", async () => {
+    writeFileSync(fileOf("before.json"), JSON.stringify({ unit: "postgresql-15.service", wasEnabled: true }));
+    expect(await removeMain(APPLY, host)).toBe(0);
+    expect(commands()).toContain("systemctl enable postgresql-15.service");
   });
 
   test("other words change the file, and are told by their keys", async () => {
@@ -179,6 +223,29 @@ describe("once the dataservice is founded", () => {
     host.put("/data/15/postmaster.opts", "/usr/pgsql-15/bin/postgres -D /data/15\n");
     expect(await setupMain({ dataDirectory: "/data/15" }, APPLY, host)).toBe(1);
     expect(said()).toContain("`rex agent remove` first");
+  });
+
+  test("its server stays the same, however the file writes its data directory", async () => {
+    const path = fileOf("agent.toml");
+    writeFileSync(path, readFileSync(path, "utf8").replace('/15/data"', '/15/data/"'));
+    expect(await setupMain({}, { ...APPLY, apply: false }, host)).toBe(0);
+    expect(said()).not.toContain("data_directory");
+  });
+
+  test("paths that somebody wrote relative to the file are tried out as the agent reads them", async () => {
+    const path = fileOf("agent.toml");
+    const server = { log_file: "pg.log", password_file: "pgpass", keep_directory: "kept", socket_directory: "run" };
+    const text = readFileSync(path, "utf8").replaceAll(/^(?:log_file|password_file|socket_directory) = .*\n/gm, "");
+    const lines = Object.entries(server).map(([key, value]) => `${key} = "${value}"\n`);
+    writeFileSync(path, text.replace("[server]\n", `[server]\n${lines.join("")}`));
+    let tried = {};
+    host.check = async (file) => {
+      tried = parse(readFileSync(file, "utf8"));
+      return [];
+    };
+    expect(await setupMain({}, { ...APPLY, apply: false }, host)).toBe(0);
+    const placed = Object.entries(server).map(([key, value]) => [key, fileOf(value)]);
+    expect(tried).toMatchObject({ server: Object.fromEntries(placed) });
   });
 
   test("a removal gives the unit back and takes every file away", async () => {
@@ -242,23 +309,67 @@ test("what was interrupted goes on with the next try", async () => {
 });
 
 describe("a coordinator's setup", () => {
-  const WORDS = { port: 8790, host: "127.0.0.1" };
+  const WORDS = { port: 8790, host: "::1" };
+  const USUAL = { port: 1, host: "127.0.0.1" };
+  let coordinator: Server;
+
+  /** Answers from its unit's start on. */
+  beforeEach(async () => {
+    coordinator = createServer((_, response) => response.end("{}"));
+    [WORDS.port = 0] = await fixedPorts(1);
+    const working = host.run;
+    host.run = async (program, args) => {
+      if (args[0] === "restart") await once(coordinator.listen(WORDS.port, WORDS.host), "listening");
+      return working(program, args);
+    };
+  });
+
+  afterEach(() => coordinator.close());
+
+  test("fails when none answers, and says where to look", async () => {
+    coordinator.removeAllListeners("request").on("request", (_, response) => response.destroy());
+    const why = `no coordinator answers at http://[::1]:${WORDS.port}: journalctl --unit interrex-coordinator.service`;
+    expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(1);
+    expect(said()).toContain(why);
+    coordinator.close();
+    host.run = withAnswer(host.run, "systemctl is-enabled interrex-coordinator.service", "enabled\n");
+    host.run = withAnswer(host.run, "systemctl is-active interrex-coordinator.service", "active\n");
+    expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(1);
+    expect(said()).toContain(why);
+  });
+
+  test("does not take another program for it", async () => {
+    await once(coordinator.listen(WORDS.port, WORDS.host), "listening");
+    expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(1);
+    expect(said()).toContain("EADDRINUSE");
+    expect(commands()).toEqual([]);
+  });
 
   test("starts it by a unit, once", async () => {
-    expect(await setupCoordinatorMain(WORDS, APPLY, host)).toBe(0);
+    expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(0);
     expect(commands()).toContain("systemctl enable interrex-coordinator.service");
     host.run = withAnswer(host.run, "systemctl is-enabled interrex-coordinator.service", "enabled\n");
     host.run = withAnswer(host.run, "systemctl is-active interrex-coordinator.service", "active\n");
     said();
-    expect(await setupCoordinatorMain(WORDS, APPLY, host)).toBe(0);
+    // Its agents know where it is: that stays as it is until somebody names another address.
+    expect(await setupCoordinatorMain({ typed: {}, usual: USUAL }, APPLY, host)).toBe(0);
     expect(said()).toContain("Everything is as it should be");
+    const unit = join(host.units, "interrex-coordinator.service");
+    const before = readFileSync(unit, "utf8");
+    const other = createServer();
+    await once(other.listen(0, WORDS.host), "listening");
+    const taken = (other.address() as AddressInfo).port;
+    expect(await setupCoordinatorMain({ typed: { port: taken }, usual: USUAL }, APPLY, host)).toBe(1);
+    expect(said()).toContain("EADDRINUSE");
+    expect(readFileSync(unit, "utf8")).toBe(before);
+    other.close();
   });
 
   test("refuses what its account could not run", async () => {
     mkdirSync(join(host.root, "private"), { mode: 0o700 });
     Object.assign(host, { rex: join(host.root, "private", "rex.mjs") });
     writeFileSync(host.rex, "", { mode: 0o644 });
-    expect(await setupCoordinatorMain(WORDS, APPLY, host)).toBe(1);
+    expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(1);
     expect(said()).toContain(`other accounts cannot read ${join(host.root, "private")}`);
   });
 });

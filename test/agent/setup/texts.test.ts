@@ -86,7 +86,7 @@ describe("the units", () => {
       [units.SHUTDOWN_UNIT]: units.shutdownUnit(server),
       [units.TAKEOVER_PATH]: units.takeoverPath(facts),
       [units.TAKEOVER_UNIT]: units.takeoverUnit(files),
-      [units.COORDINATOR_UNIT]: units.coordinatorUnit(files, { port: 8790, host: "127.0.0.1" }),
+      [units.COORDINATOR_UNIT]: units.coordinatorUnit(files, { port: 443, host: "127.0.0.1" }),
     };
     mkdirSync(files.units, { recursive: true });
     const paths = Object.entries(texts).map(([name, text]) => {

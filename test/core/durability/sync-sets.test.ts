@@ -7,12 +7,14 @@ import { positionNumber } from "#shared/domain/position.ts";
 import { missingAcknowledgers, missingQuorums, isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
 import {
   ask,
+  clocksAt,
   frozenPatch,
   MEMBERS,
   pass,
   poll,
   position,
   releasedPatch,
+  send,
   REPLICAS,
   setDurable,
   type Cluster,
@@ -30,6 +32,35 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { refusalOf } from "../listening.ts";
 
 const ALL = { k: 1, members: REPLICAS, isTaken: true };
+
+// Spec: STATE-8
+describe("a coordinator whose clock was set forward", () => {
+  /** Everybody was heard until just before; only the coordinator's clock moves. `silent`: who has been dead for long. */
+  function setForward(silent: readonly string[] = []) {
+    const cluster = synchronous();
+    for (let turn = 0; turn < 40; turn += 1) {
+      pass(cluster, 1_000);
+      round(cluster, silent);
+    }
+    const clocks = clocksAt(cluster.atMs);
+    pass(cluster, 30_000);
+    return { cluster, clocks, states: () => Object.values(cluster.state.durable.members).map(({ state }) => state) };
+  }
+
+  test("suspects nobody, and fails no replica, also if a page is the first to ask", () => {
+    const { cluster, clocks, states } = setForward();
+    send(cluster, { kind: "tick" });
+    for (const host of ["db2", "db3", "db4"]) talk(cluster, host, { clocks });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: false });
+    expect(states()).toEqual(MEMBERS.map(() => "online"));
+  });
+
+  test("takes no dead member for a living one", () => {
+    const { cluster, clocks, states } = setForward(["db4"]);
+    for (const host of ["db2", "db3"]) talk(cluster, host, { clocks });
+    expect(states()).toEqual(["online", "online", "online", "failed"]);
+  });
+});
 
 // Spec: SYNC-5
 describe("a set", () => {
@@ -376,8 +407,10 @@ describe("what a restored coordinator assumes of a set", () => {
     round(cluster);
     expect(setsOf(cluster)).toEqual([{ k: 1, members: REPLICAS, isTaken: true }]);
     expect(isProtected(cluster.state)).toBe(true);
-    pass(cluster, DEFAULT_SETTINGS.suspicionMs);
-    talk(cluster, "db2");
+    for (let waited = 0; waited < DEFAULT_SETTINGS.suspicionMs; waited += 1_000) {
+      pass(cluster, 1_000);
+      talk(cluster, "db2");
+    }
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: true });
   });
 

@@ -1,6 +1,6 @@
 /** A coordinator whose storage was restored to the past, or lost: what it does until everybody has reported, and after. */
 import { describe, expect, test } from "vitest";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import type { ClusterState, DurableState } from "#shared/core/cluster/state.ts";
 import { foundingState, freshLive } from "#shared/core/cluster/state.ts";
 import { voucherOf } from "#shared/core/cluster/voucher.ts";
 import { DEFAULT_SYNC_POLICY } from "#shared/core/cluster/state.ts";
@@ -97,6 +97,26 @@ describe("a coordinator restored to the past", () => {
     const reign = cluster.state.durable.reigns.at(-1);
     expect(reign).toMatchObject({ epoch: 2, member: "db2", parent: 1, proof: "restated", timeline: 2, opened: true });
     expect(reign?.fork).toMatchObject({ timeline: 1, lsn: "0/3000000" });
+  });
+
+  test("believes the member that opened an epoch, if the copy had given that epoch to another", () => {
+    const now = runningCluster();
+    const { durable } = structuredClone(now.state);
+    const reigns = durable.reigns.map((reign) => ({ ...reign, member: "db3", opened: false }));
+    const phase = { ...durable.phase, primary: "db3", opened: false } as DurableState["phase"];
+    Object.assign(durable.members["db1"] ?? {}, { role: "replica" });
+    const cluster = restored(now, { durable: { ...durable, reigns, phase, version: 1 }, lease: null });
+    poll(cluster, "db1", openPatch(1));
+    expect(cluster.state.durable.reigns).toMatchObject([{ epoch: 1, member: "db1", opened: true }]);
+    expect(cluster.state.lease).toMatchObject({ epoch: 1, member: "db1" });
+  });
+
+  test("gives one of two members a lease that have opened the same epoch in different histories", () => {
+    const cluster = restored(secondReign(), runningCluster().state);
+    poll(cluster, "db2", openPatch(2));
+    const { answer } = poll(cluster, "db3", openPatch(2));
+    expect(answer).toMatchObject({ kind: "reply", reply: { lease: null, commands: [] } });
+    expect(cluster.state.lease).toMatchObject({ epoch: 2, member: "db2" });
   });
 
   test("refuses every request but the one that ends the waiting", () => {

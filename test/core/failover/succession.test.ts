@@ -5,6 +5,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
   answerInquiry,
   ask,
+  begunPatch,
   createdCluster,
   epochOf,
   frozenPatch,
@@ -100,6 +101,51 @@ describe("a fresh incarnation that inherits a search", () => {
     cluster.atMs = 0;
     poll(cluster, "db4", { server: { receiver: { state: "ended", upstream: "db2" } } });
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 3, primary: "db4" });
+  });
+});
+
+// Spec: OPEN-11
+describe("a member that was elected and has not opened", () => {
+  test("is passed over if a crash of its host has cost it received log that another has", () => {
+    const cluster = phases["reigning-opening"]();
+    const before = position("0/3000080", 2, [[1, "0/3000000"]]);
+    const { answer } = poll(cluster, "db3", { ...begunPatch(2), server: { position: before, isWhole: true } });
+    expect(answer).toMatchObject({ reply: { commands: [{ kind: "fence" }] } });
+    poll(cluster, "db3", { released: 3, releaseCause: "commanded", server: { phase: "closed" } });
+    poll(cluster, "db4");
+    expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 4, primary: "db4" });
+  });
+
+  test("is not promoted while its server starts, because nobody knows what it has", () => {
+    const cluster = phases["reigning-opening"]();
+    const { answer } = poll(cluster, "db3", { ...begunPatch(2), server: { report: { state: "starting" } } });
+    expect(answer).toMatchObject({ reply: { commands: [] } });
+    pass(cluster, 1_000);
+    const back = poll(cluster, "db3", { server: { report: IN_RECOVERY } });
+    expect(back.answer).toMatchObject({ reply: { commands: [{ kind: "promote", epoch: 3 }] } });
+  });
+
+  // Spec: OPEN-8
+  test("has time to apply what it has received, and after that its usual time to open", () => {
+    const cluster = phases["reigning-opening"]();
+    const opening = { attempted: 3, ownEpoch: 3, leaseRemainingMs: 1_000 };
+    const applying = {
+      ...opening,
+      server: { phase: "opening", report: IN_RECOVERY, applied: 50_000_000, latencyMs: 5_000 },
+    } as const;
+    const { promoteMs } = DEFAULT_SETTINGS;
+    for (let second = 0; second < 60; second += 1) {
+      pass(cluster, 1_000);
+      poll(cluster, "db3", applying);
+    }
+    expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 3, primary: "db3" });
+    const applied = { ...opening, server: { latencyMs: 0 } };
+    for (let second = 0; second < promoteMs / 1_000; second += 1) {
+      expect(kindOf(cluster.state.durable.phase)).toBe("reigning-opening");
+      pass(cluster, 1_000);
+      poll(cluster, "db3", applied);
+    }
+    expect(kindOf(cluster.state.durable.phase)).toBe("deposing");
   });
 });
 

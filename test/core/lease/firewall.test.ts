@@ -36,7 +36,15 @@ import {
   type Member,
 } from "../member-events.ts";
 
-const ABLE: FirewallState = { isAble: true, isRequired: false, asked: null, askedId: 0, stands: null };
+/** On a host where an earlier agent may have left a firewall. */
+const ABLE: FirewallState = {
+  isAble: true,
+  isRequired: false,
+  asked: null,
+  askedId: 0,
+  stands: null,
+  isPresumed: false,
+};
 const SEEN = { epoch: 3, op: 30 };
 
 /** A read-only member whose kernel takes firewalls. */
@@ -60,8 +68,8 @@ function ruleOf({ effects }: MemberStep): FirewallRule | null {
 }
 
 /** The kernel's answer to the newest rule. */
-function answered(member: Member, ok = true): MemberStep {
-  const outcome = ok ? ({ ok } as const) : ({ ok, code: "nft-refused", detail: "" } as const);
+function answered(member: Member, ok = true, code = "nft-refused"): MemberStep {
+  const outcome = ok ? ({ ok } as const) : ({ ok, code, detail: "" } as const);
   const id = member.state.live.leaseFirewall.askedId;
   return give(member, { kind: "firewall-set", clocks: clocksAt(member.atMs), id, outcome });
 }
@@ -75,6 +83,35 @@ function openMember(): Member {
   give(member, finished(member, true));
   return member;
 }
+
+/** The agent of an open member is started again, and takes over its server and what stands in the kernel. */
+function restartedBeside(member: Member, afterMs: number): Member {
+  const atMs = member.atMs + afterMs;
+  const live_ = { ...liveOf(WRITABLE), leaseFirewall: ABLE };
+  return { state: begin(member.state.durable, live_, clocksAt(atMs)).state, atMs };
+}
+
+/** Fences the server of a member whose time is up, and starts it read-only. */
+function fenced(member: Member): void {
+  expect(member.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
+  give(member, observed(member, IN_RECOVERY));
+  give(member, finished(member, true));
+  give(member, finished(member, true));
+  expect(member.state.phase).toEqual({ kind: "closed", running: null, queued: null });
+}
+
+function ticked(member: Member): MemberStep {
+  return give(member, { kind: "tick", clocks: clocksAt(member.atMs) });
+}
+
+/** Told to open in the next epoch, under a lease that counts on no firewall. */
+function reopened(member: Member): MemberStep {
+  const command = commandOf(member, "promote", { id: `again.${member.state.durable.epochSeen}` });
+  const lease = firewallLease(command.epoch, { hasLeaseDoor: false });
+  return give(member, replyWith(member, { commands: [command], lease }));
+}
+
+const NO_DOOR: unknown = expect.objectContaining({ kind: "command-refused", code: "no-door" });
 
 function says(member: Member): boolean {
   return pollOf(member.state, { seq: 1, clocks: clocksAt(member.atMs), connector: null, peer: null }).hasLeaseDoor;
@@ -157,6 +194,55 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(false);
   });
 
+  test.each(["nft-late", "nft-not-started", "nft-missing"])(
+    "of an open server is asked for again after %s, by an agent that was just started",
+    (code) => {
+      const member = restartedBeside(openMember(), 500);
+      answered(member, false, code);
+      expect(member.state.phase.kind).toBe("open");
+      expect(says(member)).toBe(false);
+      expect(ruleOf(ticked(member))).toEqual({ kind: "lease", lease: member.state.durable.lease });
+      answered(member);
+      expect(says(member)).toBe(true);
+    },
+  );
+
+  test("of an open server is asked for again in MAINTENANCE too, where agents are upgraded", () => {
+    const member = openMember();
+    give(member, underPolicy(member, "maintenance"));
+    answered(member);
+    const next = restartedBeside(member, 500);
+    answered(next, false, "nft-late");
+    expect(next.state.phase.kind).toBe("open");
+    expect(ruleOf(ticked(next))).toEqual({ kind: "endless" });
+    answered(next);
+    expect(says(next)).toBe(true);
+  });
+
+  test("of an open server that nobody could take over ends the reign when it shuts, though the lease runs on", () => {
+    const member = restartedBeside(openMember(), 500);
+    answered(member, false, "nft-missing");
+    member.atMs = 2_000;
+    give(member, replyWith(member, { lease: firewallLease(SEEN.epoch + 1, { hasLeaseDoor: false }) }));
+    answered(member, false, "nft-missing");
+    member.atMs = TTL_MS - 1;
+    ticked(member);
+    expect(member.state.phase.kind).toBe("open");
+    answered(member, false, "nft-missing");
+    member.atMs = TTL_MS;
+    ticked(member);
+    expect(member.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
+  });
+
+  test("of a server whose opening nobody saw succeed is not presumed to stand", () => {
+    const member = openMember();
+    const { durable } = member.state;
+    member.state = { ...member.state, durable: { ...durable, opened: SEEN.epoch } };
+    const next = restartedBeside(member, 500);
+    answered(next, false, "nft-late");
+    expect(next.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
+  });
+
   test("is what the kernel has said of the newest rule: a late word of an earlier one is none", () => {
     const member = openMember();
     const earlier = member.state.live.leaseFirewall.askedId;
@@ -196,6 +282,62 @@ describe("a member's lease firewall", () => {
     give(member, { kind: "tick", clocks: clocksAt(member.atMs) });
     expect(member.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
     expect(says(member)).toBe(false);
+  });
+
+  test("that shuts because the lease is over serves the next one, and does not end it", () => {
+    const member = openMember();
+    member.atMs = TTL_MS;
+    ticked(member);
+    fenced(member);
+    expect(says(member)).toBe(true);
+    const command = commandOf(member, "promote", { id: "again" });
+    give(member, replyWith(member, { commands: [command], lease: firewallLease(command.epoch) }));
+    ticked(member);
+    expect(member.state.phase).toMatchObject({ kind: "opening", epoch: command.epoch });
+  });
+
+  test("that the kernel does not take away keeps the server closed until it does", () => {
+    const member = openMember();
+    member.atMs = TTL_MS;
+    ticked(member);
+    fenced(member);
+    answered(member, false, "nft-missing");
+    expect(reopened(member).reasons).toContainEqual(NO_DOOR);
+    answered(member);
+    const { effects, reasons } = reopened(member);
+    expect(reasons).not.toContainEqual(NO_DOOR);
+    expect(effects).toContainEqual({
+      kind: "run",
+      task: expect.objectContaining({ kind: "promote", needsFirewall: false }),
+    });
+  });
+
+  test("that is still being taken away holds up the next opening", () => {
+    const member = openMember();
+    member.atMs = TTL_MS;
+    ticked(member);
+    fenced(member);
+    expect(reopened(member).effects).toContainEqual({
+      kind: "run",
+      task: expect.objectContaining({ kind: "promote", needsFirewall: true }),
+    });
+  });
+
+  test.each([
+    ["nft-missing", false],
+    ["nft-late", true],
+  ])("that never stood holds up no opening, unless it may stand after all (%s: %s)", (code, mayStand) => {
+    const member = closedMember();
+    answered(member);
+    promoted(member);
+    answered(member, false, code);
+    give(member, finished(member, false, { code: "no-door" }));
+    give(member, observed(member, IN_RECOVERY));
+    give(member, finished(member, true));
+    give(member, finished(member, true));
+    answered(member, false, code);
+    const { reasons } = reopened(member);
+    expect(reasons.some(({ kind }) => kind === "command-refused")).toBe(mayStand);
   });
 
   test("that the kernel refuses opens nothing, and the next poll says that there is none", () => {

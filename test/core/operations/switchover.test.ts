@@ -10,6 +10,7 @@ import { lsnBytes, type Position } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
   ask,
+  begunPatch,
   pass,
   poll,
   position,
@@ -22,7 +23,17 @@ import {
 } from "../builders.ts";
 import { phases } from "../tables/cluster-events.ts";
 import { endOf, givenTo, listen, reasonsOf, refusalOf, routeOf, type Told } from "../listening.ts";
-import { failing, killServer, live, liveUntil, restartCoordinator, say, serverOf, type Misfortune } from "../living.ts";
+import {
+  failing,
+  further,
+  killServer,
+  live,
+  liveUntil,
+  restartCoordinator,
+  say,
+  serverOf,
+  type Misfortune,
+} from "../living.ts";
 import { switchRows, type SwitchRow } from "../tables/plan-events.ts";
 
 const { catchUpMs, drainMs, flushMs } = DEFAULT_SETTINGS;
@@ -350,6 +361,40 @@ describe("a switch whose primary has been stopped", () => {
     expect(restored(undone("switch-stopping", unclean))).toEqual(withPriorPrimary("stop-not-clean"));
   });
 
+  /** The server was stopped in good order, and its agent still reads MariaDB's log to find that out. */
+  const unread: Misfortune = {
+    obey: (host, command) =>
+      command.kind === "fence" && host === "db2"
+        ? {
+            released: 2,
+            releaseCause: "commanded",
+            leaseRemainingMs: null,
+            server: { phase: "closed", engine: "mariadb", report: STOPPED, isWhole: false, door: "open" },
+          }
+        : undefined,
+  };
+
+  test.each([
+    ["its agent", {}],
+    ["an agent that has just started", { position: null }],
+  ])("is waited for while %s still reads how it has ended", (_, known) => {
+    const cluster = switchRows["switch-stopping"]();
+    const told = listen(cluster);
+    const { position: end } = serverOf(cluster, "db2");
+    liveUntil(cluster, () => cluster.state.durable.phase.kind === "collecting", unread);
+    say(cluster, "db2", { server: known });
+    say(cluster, "db3", { server: { position: end && { ...end, lsn: further(end.lsn, 0x80) } } });
+    live(cluster, 2_000, unread);
+    expect(cluster.state.durable.phase.kind).toBe("collecting");
+    say(cluster, "db2", { server: { position: end, isWhole: true, shutdownLsn: end && end.lsn } });
+    liveUntil(cluster, () => !standing(cluster).isBusy);
+    expect([endOf(told, "switch"), standing(cluster).reigns]).toEqual(["succeeded", "db3"]);
+  });
+
+  test("and whose log cannot be read opens it again", () => {
+    expect(restored(undone("switch-stopping", unread))).toEqual(withPriorPrimary("stop-not-clean"));
+  });
+
   test("and whose target lacks its last word opens it again", () => {
     let endStall = () => {};
     const lacking = undone("switch-stopping", {}, (cluster) => {
@@ -367,6 +412,16 @@ describe("a switch whose primary has been stopped", () => {
           : undefined,
     };
     expect(restored(undone("switch-stopping", refusing))).toEqual(withPriorPrimary("target-lost"));
+  });
+
+  // Spec: OPEN-11
+  test("and whose target's host has crashed, with log that it had only received, opens it again", () => {
+    const short = {
+      ...begunPatch(2),
+      server: { position: position("0/3000008", 2, [[1, "0/3000000"]]), isWhole: true },
+    };
+    const crashed = undone("switch-stopping, crowning", {}, (cluster) => void poll(cluster, "db3", short));
+    expect(restored(crashed)).toMatchObject({ reigns: "db2", isBusy: false, ended: "target-lost" });
   });
 
   test("and whose target is never heard of again opens it again, when the target's lease is certainly over", () => {

@@ -324,6 +324,22 @@ describe("a restart", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db1", epoch: 1 });
   });
 
+  test("waits for a replica that has no stream yet, and is refused for one that gets none, or while the primary is silent", () => {
+    const cluster = healthy();
+    say(cluster, "db2", { server: { receiver: { state: "none" } } });
+    const obey = (_: string, command: Command) => atWork(command);
+    live(cluster, 1_000, { obey });
+    const request: OperatorRequest = { kind: "datasource-restart", member: "db2" };
+    const { state } = cluster;
+    expect(codeOf(ask(cluster, request).answer)).toBe("accepted");
+    cluster.state = state;
+    live(cluster, 5_000, { obey, silent: ["db1"] });
+    expect(codeOf(ask(cluster, request).answer)).toBe("wrong-state");
+    cluster.state = state;
+    live(cluster, state.durable.settings.silentMs + 1_000, { obey });
+    expect(codeOf(ask(cluster, request).answer)).toBe("wrong-state");
+  });
+
   // Spec: RESTART-1
   test("of one replica is no failure, and the primary is refused", () => {
     const cluster = healthy();

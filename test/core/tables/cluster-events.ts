@@ -21,6 +21,7 @@ import {
   ROUTER,
   secondReign,
   send,
+  tickOn,
   silencedCluster,
   standOf,
   STOPPED,
@@ -89,8 +90,7 @@ export const phases: Record<PhaseKind, () => Cluster> = {
   vacant: () => {
     const cluster = phases["collecting-natural"]();
     for (const host of ["db3", "db4"]) poll(cluster, host, { server: { report: STOPPED } });
-    pass(cluster, failoverMs);
-    send(cluster, { kind: "tick" });
+    tickOn(cluster, failoverMs);
     pass(cluster, 50);
     return cluster;
   },

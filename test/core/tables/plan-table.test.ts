@@ -130,13 +130,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("reigning-opened switch-preparing", ["route"]),
     "connector-does-not-hold": to("reigning-opened switch-preparing", ["route"], "command-issued"),
     "connector-silent": to("reigning-opened switch-preparing", [], "command-issued"),
-    "switch-takes-long": to(
-      "reigning-opened",
-      "none",
-      "datasource-changed",
-      "switch-rolled-back",
-      "operation-unlocked",
-    ),
+    "switch-takes-long": to("reigning-opened", "none", "switch-rolled-back", "operation-unlocked"),
     "operator-shuns-target": to("reigning-opened switch-preparing", "operation-under-way"),
   },
   "switch-holding": {
@@ -251,13 +245,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
       "operation-unlocked",
     ),
     "connector-silent": to("reigning-opened switch-draining", [], "sessions-purging", "command-issued"),
-    "switch-takes-long": to(
-      "reigning-opened",
-      "none",
-      "datasource-changed",
-      "switch-rolled-back",
-      "operation-unlocked",
-    ),
+    "switch-takes-long": to("reigning-opened", "none", "switch-rolled-back", "operation-unlocked"),
     "operator-shuns-target": to("reigning-opened switch-holding", "operation-under-way"),
   },
   "switch-settling": {
@@ -377,13 +365,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("reigning-opened switch-settling", ["route"]),
     "connector-does-not-hold": to("reigning-opened switch-draining", ["route"], "sessions-purging", "command-issued"),
     "connector-silent": to("reigning-opened switch-draining", [], "sessions-purging", "command-issued"),
-    "switch-takes-long": to(
-      "reigning-opened",
-      "none",
-      "datasource-changed",
-      "switch-rolled-back",
-      "operation-unlocked",
-    ),
+    "switch-takes-long": to("reigning-opened", "none", "switch-rolled-back", "operation-unlocked"),
     "operator-shuns-target": to("reigning-opened switch-settling", "operation-under-way"),
   },
   "switch-draining": {
@@ -493,13 +475,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("reigning-opened switch-draining", ["route"]),
     "connector-does-not-hold": to("reigning-opened switch-draining", ["route"], "command-issued"),
     "connector-silent": to("reigning-opened switch-draining", [], "command-issued"),
-    "switch-takes-long": to(
-      "reigning-opened",
-      "none",
-      "datasource-changed",
-      "switch-rolled-back",
-      "operation-unlocked",
-    ),
+    "switch-takes-long": to("reigning-opened", "none", "switch-rolled-back", "operation-unlocked"),
     "operator-shuns-target": to("reigning-opened switch-draining", "operation-under-way"),
   },
   "switch-flushing": {
@@ -608,7 +584,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("reigning-opened switch-flushing", ["route"]),
     "connector-does-not-hold": to("reigning-opened switch-flushing", ["route"]),
     "connector-silent": to("reigning-opened switch-flushing", []),
-    "switch-takes-long": to("reigning-opened switch-undoing", "none", "datasource-changed", "switch-rolled-back"),
+    "switch-takes-long": to("reigning-opened switch-undoing", "none", "switch-rolled-back"),
     "operator-shuns-target": to("reigning-opened switch-flushing", "operation-under-way"),
   },
   "switch-stopping": {
@@ -723,7 +699,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("deposing switch-stopping", []),
     "connector-does-not-hold": to("deposing switch-stopping", [], "command-issued"),
     "connector-silent": to("deposing switch-stopping", [], "command-issued"),
-    "switch-takes-long": to("deposing switch-stopping", "none", "datasource-changed"),
+    "switch-takes-long": to("deposing switch-stopping", "none"),
     "operator-shuns-target": to("deposing switch-stopping", "operation-under-way"),
   },
   "switch-stopping, handing over": {
@@ -796,7 +772,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("collecting-natural switch-stopping", []),
     "connector-does-not-hold": to("collecting-natural switch-undoing", [], "switch-rolled-back", "command-issued"),
     "connector-silent": to("collecting-natural switch-undoing", ["freeze"], "switch-rolled-back", "command-issued"),
-    "switch-takes-long": to("collecting-natural switch-undoing", "none", "datasource-changed", "switch-rolled-back"),
+    "switch-takes-long": to("collecting-natural switch-undoing", "none", "switch-rolled-back"),
     "operator-shuns-target": to("collecting-natural switch-stopping", "operation-under-way"),
   },
   "switch-stopping, crowning": {
@@ -869,7 +845,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "target-streams": to("reigning-opening switch-stopping", []),
     "target-has-everything": to("reigning-opening switch-stopping", []),
     "target-stream-ended": to("reigning-opening switch-stopping", []),
-    "target-stopped": to("reigning-opening switch-stopping", []),
+    "target-stopped": to("deposing switch-stopping", ["fence"], "primary-fencing", "command-issued"),
     "target-silent": to(
       "collecting-asking switch-undoing",
       [],
@@ -895,7 +871,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("reigning-opening switch-stopping", []),
     "connector-does-not-hold": to("reigning-opening switch-stopping", []),
     "connector-silent": to("reigning-opening switch-stopping", []),
-    "switch-takes-long": to("deposing switch-stopping", "none", "datasource-changed", "primary-fencing"),
+    "switch-takes-long": to("deposing switch-stopping", "none", "primary-fencing"),
     "operator-shuns-target": to("reigning-opening switch-stopping", "operation-under-way"),
   },
   "switch-returning": {
@@ -995,9 +971,9 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "switch-takes-long": to(
       "reigning-opened",
       "none",
-      "datasource-changed",
       "prior-primary-not-back",
       "switch-completed",
+      "datasource-changed",
     ),
     "operator-shuns-target": to("reigning-opened switch-returning", "operation-under-way"),
   },
@@ -1090,7 +1066,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("reigning-opened switch-undoing", []),
     "connector-does-not-hold": to("reigning-opened switch-undoing", ["route"], "command-issued"),
     "connector-silent": to("reigning-opened switch-undoing", [], "command-issued"),
-    "switch-takes-long": to("reigning-opened", "none", "datasource-changed", "operation-unlocked"),
+    "switch-takes-long": to("reigning-opened", "none", "operation-unlocked"),
     "operator-shuns-target": to("reigning-opened switch-undoing", "operation-under-way"),
   },
   "switch-undoing, by a new epoch": {
@@ -1141,7 +1117,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "connector-holds": to("collecting-natural switch-undoing", []),
     "connector-does-not-hold": to("collecting-natural switch-undoing", [], "command-issued"),
     "connector-silent": to("collecting-natural switch-undoing", ["freeze"], "command-issued"),
-    "switch-takes-long": to("vacant", "none", "datasource-changed", "failover-aborted"),
+    "switch-takes-long": to("vacant", "none", "failover-aborted", "datasource-changed"),
     "operator-shuns-target": to("collecting-natural switch-undoing", "operation-under-way"),
   },
 };

@@ -189,11 +189,10 @@ export function describeContract(name: string, lab: Lab): void {
       await write(node(0), 20);
       await untilReceived(replica, node(0));
       expect(await replica.engine.freeze(STEP_MS)).toEqual({ ok: true });
-      const before = await positionOf(replica);
       kill(replica);
       await untilGone(replica);
       expect(await replica.engine.start(STEP_MS)).toEqual({ ok: true });
-      expect(comparePositions(await positionOf(replica), before)).toBe("equal");
+      expect(comparePositions(await positionOf(replica), await positionOf(node(0)))).toBe("equal");
       await follow(replica, node(0));
       expect(await missingOn(replica)).toEqual([]);
     });

@@ -3,6 +3,7 @@
  * back, as the console prints it; its numbers and times stand for any.
  */
 import { readFileSync } from "node:fs";
+import { row } from "../../../cli/render/box.ts";
 
 export interface Page {
   text: string;
@@ -38,22 +39,18 @@ const NUMBERS: readonly [RegExp, string][] = [
   [/token [0-9a-f]{12} /g, "token e3d5700406a1 "],
 ];
 
-/** A screen with the numbers and times of a page; rows keep their width. */
+/** A screen with the numbers and times of a page; rows are wrapped anew. */
 export function normalised(screen: string): string {
   const text = NUMBERS.reduce((rest, [pattern, stand]) => rest.replaceAll(pattern, stand), screen);
   const before = screen.split("\n");
   return text
     .split("\n")
-    .map((line, index) => (isRow(before[index] ?? "") ? padded(line) : line))
+    .flatMap((line, index) => (isRow(before[index] ?? "") ? row(line.slice(1, -1).trimEnd(), ROW_WIDTH) : [line]))
     .join("\n");
 }
 
 function isRow(line: string): boolean {
   return line.length === ROW_WIDTH + 2 && line.startsWith("|") && line.endsWith("|");
-}
-
-function padded(line: string): string {
-  return `|${line.slice(1, -1).trimEnd().padEnd(ROW_WIDTH)}|`;
 }
 
 function lastGroups(text: string, pattern: RegExp): string[] {

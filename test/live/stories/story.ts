@@ -2,7 +2,8 @@
 import { equal } from "node:assert/strict";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
-import { withSession } from "../../../harness/session.ts";
+import { type Database, POSTGRES, withClient } from "../../../harness/database.ts";
+import { MARIADB } from "../../../harness/mariadb.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until, type Look } from "../../../harness/until.ts";
 import { OperatorsConsole, type Typed } from "./console.ts";
@@ -12,11 +13,24 @@ const SOON_MS = 30_000;
 const LOOK_EVERY_MS = 50;
 const SQL_MS = 20_000;
 
-/** Where a primary's log ends, and whether a checkpoint lies in its newest timeline. */
-const OWN_LOG_SQL = `
-  select pg_current_wal_lsn()::text as lsn,
-    to_hex(timeline_id) = ltrim(lower(left(pg_walfile_name(pg_current_wal_lsn()), 8)), '0') as checkpointed
-  from pg_control_checkpoint()`;
+/** Each story is told on both. */
+export const ENGINES = [POSTGRES, MARIADB];
+
+/**
+ * `own`: where a primary's log ends; null until it has written what it writes for itself after its opening. `has`: whether
+ * a replica has applied it up to there.
+ */
+const LEVEL_SQL = {
+  postgres: {
+    own: `select case when to_hex(timeline_id) = ltrim(lower(left(pg_walfile_name(pg_current_wal_lsn()), 8)), '0')
+      then pg_current_wal_lsn()::text end as reached from pg_control_checkpoint()`,
+    has: (end: string) => `select pg_last_wal_replay_lsn() >= '${end}' as has`,
+  },
+  mariadb: {
+    own: "select substring_index(@@gtid_current_pos, '-', -1) as reached",
+    has: (end: string) => `select substring_index(@@gtid_slave_pos, '-', -1) + 0 >= ${end} as has`,
+  },
+};
 
 export class Story {
   readonly cluster: RealCluster;
@@ -27,8 +41,8 @@ export class Story {
     this.cluster = cluster;
   }
 
-  static async open(): Promise<Story> {
-    const stage = await Stage.open(() => {});
+  static async open(database: Database = POSTGRES): Promise<Story> {
+    const stage = await Stage.open(() => {}, database);
     try {
       const cluster = await stage.cluster();
       await cluster.untilOnline();
@@ -77,15 +91,18 @@ export class Story {
     await this.#untilLevel();
   }
 
-  /** The replicas have all that the primary has written for itself since it was opened, its first checkpoint included. */
+  /** The replicas have all that the primary has written for itself since it was opened. */
   async #untilLevel(): Promise<void> {
+    const { engine } = this.cluster.database;
+    if (engine === "mysql") throw new Error("no story is told on MySQL");
+    const sql = LEVEL_SQL[engine];
     await until("level replicas", { deadlineMs: SOON_MS, everyMs: LOOK_EVERY_MS }, async () => {
-      const [own] = await this.sqlOn(FIRST_PRIMARY, OWN_LOG_SQL);
-      if (own?.["checkpointed"] !== true) return { missing: "the first checkpoint" };
+      const [own] = await this.sqlOn(FIRST_PRIMARY, sql.own);
+      if (typeof own?.["reached"] !== "string") return { missing: "the first checkpoint" };
       const others = this.cluster.servers.filter(({ member }) => member !== FIRST_PRIMARY);
-      const has = `select pg_last_wal_replay_lsn() >= '${String(own["lsn"])}' as has`;
+      const has = sql.has(own["reached"]);
       const rows = await Promise.all(others.map(({ member }) => this.sqlOn(member, has)));
-      return rows.every(([row]) => row?.["has"] === true) ? { found: true } : { missing: "a replica is behind" };
+      return rows.every(([row]) => Boolean(row?.["has"])) ? { found: true } : { missing: "a replica is behind" };
     });
   }
 
@@ -146,8 +163,20 @@ export class Story {
     return this.#sqlAt(port, text);
   }
 
+  /** Whether a member's own server refuses to write because it is read-only. */
+  async refusesWrites(member: string): Promise<boolean> {
+    try {
+      await this.sqlOn(member, "insert into story values (-1)");
+      return false;
+    } catch (error) {
+      if (!this.cluster.database.isNotWritable(error)) throw error;
+      return true;
+    }
+  }
+
   async #sqlAt(port: number, text: string): Promise<Record<string, unknown>[]> {
-    return withSession({ port, deadlineMs: SQL_MS }, async (client) => (await client.query(text)).rows);
+    const { database } = this.cluster;
+    return withClient(database, { port, deadlineMs: SQL_MS }, async (client) => (await client.query(text)).rows);
   }
 
   /** The events that were told since `after`. */

@@ -5,6 +5,7 @@
  * has the last sequence number of every server id, is a history of timelines, and the sequence number is the LSN. What
  * was written before the dataservice was founded, under whatever server ids, is timeline 1.
  */
+import { crc32 } from "node:zlib";
 import { lsnOf, type Position } from "#shared/domain/position.ts";
 
 /** `domain-server-sequence`, as MariaDB prints it. */
@@ -26,14 +27,15 @@ export function serverIdOf(timeline: number): number {
 const FIRST_FOLLOWER_ID = FIRST_REIGN_ID + REIGN_IDS;
 
 /**
- * The server id of a replica whose own is `server`. A replica skips what its upstream has under the replica's id, also
- * what it has lost itself since: a former primary that was restored from a backup would silently lack rows. Nobody
- * writes under this id.
+ * The server id of replica `member`, whose own is `server`. A replica skips what its upstream has under the replica's
+ * id, also what it has lost itself since: a former primary that was restored from a backup would silently lack rows.
+ * Nobody writes under this id. No two members share one, because a primary ends the older of two such streams; but their
+ * own ids are often the same, as packages set them.
  */
-export function followerIdOf(server: number): number {
+export function followerIdOf(server: number, member: string): number {
   return server >= FIRST_FOLLOWER_ID && server < FIRST_FOLLOWER_ID + REIGN_IDS
     ? server
-    : FIRST_FOLLOWER_ID + (server % REIGN_IDS);
+    : FIRST_FOLLOWER_ID + (crc32(`${server} ${member}`) % REIGN_IDS);
 }
 
 /** The timeline whose primary writes under a server id; null for any other server. */
@@ -68,7 +70,7 @@ export interface LogState {
   /** What was received beyond that, oldest first. */
   received?: readonly Gtid[];
   /** What replication has applied, if this server follows another: its other writes are its own. */
-  replicated?: { server: number; upTo: number } | null;
+  replicated?: { member: string; server: number; upTo: number } | null;
 }
 
 /** Spec: CHOOSE-4 */
@@ -106,7 +108,7 @@ function ownWrite(written: readonly Gtid[], replicated: LogState["replicated"]):
   const last = lastOf(written);
   if (last === null || reignOf(last.server) !== null) return null;
   const isAfterReign = written.some(({ server }) => reignOf(server) !== null);
-  const isUnreceived =
-    !!replicated && followerIdOf(replicated.server) === followerIdOf(last.server) && last.sequence > replicated.upTo;
-  return isAfterReign || isUnreceived ? last : null;
+  if (isAfterReign || !replicated) return isAfterReign ? last : null;
+  const { member, server, upTo } = replicated;
+  return followerIdOf(server, member) === followerIdOf(last.server, member) && last.sequence > upTo ? last : null;
 }

@@ -3,7 +3,7 @@
  * sequence number.
  */
 import { open } from "node:fs/promises";
-import { logFiles } from "./files.ts";
+import type { Place } from "./newest-file.ts";
 
 /** A whole transaction of a file, and its place there. */
 export interface Numbered {
@@ -12,10 +12,14 @@ export interface Numbered {
   to: number;
 }
 
-/** Walks a file of the log. `before`: the last sequence number before it; `beginsAt`: where its description ends. */
+/**
+ * Walks a file of the log, or its part from a place on. Returns where its description ends and, for the whole file, the
+ * last sequence number before it.
+ */
 export type Walk = (
   file: string,
   onTransaction: (one: Numbered) => void,
+  from: Place | null,
 ) => Promise<{ before: number; beginsAt: number }>;
 
 /** A part of a file. */
@@ -32,21 +36,26 @@ export class LogTail {
     this.#parts = parts;
   }
 
-  /** Finds the transactions behind `after`, in as many files as hold some. Throws when the log cannot be read. */
-  static async find(index: string, after: number, walk: Walk): Promise<LogTail> {
+  /**
+   * Finds the transactions behind `after`, in as many of the log's files as hold some. None of them lies before `known`.
+   * Throws when the log cannot be read.
+   */
+  static async find(files: readonly string[], after: number, walk: Walk, known: Place | null): Promise<LogTail> {
     const parts: Part[] = [];
     let headTo = 0;
-    for (const file of (await logFiles(index)).toReversed()) {
+    for (const file of files.toReversed()) {
       const found: Part[] = [];
-      const { before, beginsAt } = await walk(file, ({ sequence, from, to }) => {
+      const start = known?.file === file ? known : null;
+      const note = ({ sequence, from, to }: Numbered) => {
         if (sequence <= after) return;
         const last = found.at(-1);
         if (last?.to === from) last.to = to;
         else found.push({ file, from, to });
-      });
+      };
+      const { before, beginsAt } = await walk(file, note, start);
       parts.unshift(...found);
       headTo ||= beginsAt;
-      if (before <= after) break;
+      if (start !== null || before <= after) break;
     }
     const [first] = parts;
     return new LogTail(first ? [{ file: first.file, from: 0, to: headTo }, ...parts] : []);

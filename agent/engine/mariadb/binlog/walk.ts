@@ -10,18 +10,20 @@ import type { Gtid } from "./gtid.ts";
 
 export const MAGIC_BYTES = 4;
 export const HEADER_BYTES = 19;
+const FLAGS_AT = 17;
 const CHECKSUM_BYTES = 4;
 const CHUNK_BYTES = 1_048_576;
 
 /** Event types, as in MariaDB's `log_event.h`. */
 const QUERY = 2;
-export const ROTATE = 4;
 export const STOP = 3;
 export const FORMAT_DESCRIPTION = 15;
 const XID = 16;
 const XA_PREPARE = 38;
 const GTID = 162;
 const GTID_LIST = 163;
+const START_ENCRYPTION = 164;
+const QUERY_COMPRESSED = 165;
 
 /** The flag of a GTID event whose transaction has no event of its own at the end. */
 const STANDALONE = 1;
@@ -40,7 +42,7 @@ export interface WalkEnd {
   before: Gtid[];
   /** Where the description of the format ends. */
   beginsAt: number;
-  /** Whether the server has closed the file: by a stop in good order, or to go on in the next one. */
+  /** Whether the server has closed the file by a stop in good order. */
   isClosed: boolean;
   /** Where the last whole transaction ends. */
   wholeTo: number;
@@ -79,6 +81,17 @@ export async function readBefore(path: string): Promise<Gtid[]> {
   }
 }
 
+/** Whether a server writes to this file, or did so when it died. Throws the system's error. */
+export async function isInUse(path: string): Promise<boolean> {
+  const file = await open(path, "r");
+  try {
+    const { buffer } = await file.read({ buffer: Buffer.alloc(HEADER_BYTES), position: MAGIC_BYTES });
+    return (buffer.readUInt16LE(FLAGS_AT) & IN_USE) !== 0;
+  } finally {
+    await file.close();
+  }
+}
+
 async function walk(events: Events, onTransaction: (one: Transaction) => void, from: number): Promise<WalkEnd> {
   const end: WalkEnd = { before: [], beginsAt: 0, isClosed: false, wholeTo: from };
   let group: { gtid: Gtid; from: number; isStandalone: boolean } | null = null;
@@ -88,19 +101,20 @@ async function walk(events: Events, onTransaction: (one: Transaction) => void, f
   end.beginsAt = MAGIC_BYTES + first.bytes.length;
   const wasClosed = (first.flags & IN_USE) === 0;
   for (let place = from; ;) {
-    const event = await events.at(place);
+    const event = events.loaded(place) ?? (await events.at(place));
     if (event === null) break;
     const next = place + event.bytes.length;
     if (event.type === GTID) group = { ...gtidOf(event), from: place };
     // A relay log has its upstream's description too, and that counts for what follows.
     else if (event.type === FORMAT_DESCRIPTION) events.hasChecksums = describesChecksums(event);
     else if (event.type === GTID_LIST) end.before = gtidList(event.bytes);
-    else if (event.type === STOP || event.type === ROTATE) end.isClosed = true;
+    else if (event.type === STOP) end.isClosed = true;
+    else if (event.type === START_ENCRYPTION) throw new Error("the log is encrypted: set encrypt_binlog = OFF");
     else if (group !== null && endsGroup(event, group.isStandalone, events.hasChecksums)) {
       onTransaction({ gtid: group.gtid, from: group.from, to: next });
       group = null;
+      end.wholeTo = next;
     }
-    if (group === null) end.wholeTo = next;
     place = next;
   }
   return { ...end, isClosed: end.isClosed && wasClosed };
@@ -126,28 +140,40 @@ export class Events {
 
   /** The event that begins at `place`; null if the file ends before it does, or if it is damaged. */
   async at(place: number): Promise<Event | null> {
-    const head = await this.#read(place, HEADER_BYTES);
-    if (head === null) return null;
-    const length = head.readUInt32LE(9);
-    if (length < HEADER_BYTES) return null;
-    const bytes = await this.#read(place, length);
+    if (this.#lengthAt(place) === null) await this.#load(place, HEADER_BYTES);
+    const length = this.#lengthAt(place);
+    if (length !== null && this.#part(place, length) === null) await this.#load(place, length);
+    return this.loaded(place);
+  }
+
+  /** The same without a wait, which would take longer than the rest; null also if the event is not in the window. */
+  loaded(place: number): Event | null {
+    const length = this.#lengthAt(place);
+    const bytes = length === null || length < HEADER_BYTES ? null : this.#part(place, length);
     if (bytes === null) return null;
-    const event = { type: head.readUInt8(4), server: head.readUInt32LE(5), flags: head.readUInt16LE(17), bytes };
+    const event = {
+      type: bytes.readUInt8(4),
+      server: bytes.readUInt32LE(5),
+      flags: bytes.readUInt16LE(FLAGS_AT),
+      bytes,
+    };
     return this.hasChecksums && event.type !== FORMAT_DESCRIPTION && !isSound(bytes) ? null : event;
   }
 
-  async #read(place: number, length: number): Promise<Buffer | null> {
-    const isInside = place >= this.#begins && place + length <= this.#begins + this.#window.length;
-    if (!isInside) {
-      const { buffer, bytesRead } = await this.#file.read({
-        buffer: Buffer.allocUnsafe(Math.max(CHUNK_BYTES, length)),
-        position: place,
-      });
-      this.#window = buffer.subarray(0, bytesRead);
-      this.#begins = place;
-    }
+  #lengthAt(place: number): number | null {
+    return this.#part(place, HEADER_BYTES)?.readUInt32LE(9) ?? null;
+  }
+
+  #part(place: number, length: number): Buffer | null {
     const start = place - this.#begins;
-    return start + length <= this.#window.length ? this.#window.subarray(start, start + length) : null;
+    return start >= 0 && start + length <= this.#window.length ? this.#window.subarray(start, start + length) : null;
+  }
+
+  async #load(place: number, length: number): Promise<void> {
+    const buffer = Buffer.allocUnsafe(Math.max(CHUNK_BYTES, length));
+    const { bytesRead } = await this.#file.read({ buffer, position: place });
+    this.#window = buffer.subarray(0, bytesRead);
+    this.#begins = place;
   }
 }
 
@@ -182,6 +208,8 @@ function gtidList(bytes: Buffer): Gtid[] {
 /** A transaction ends with its commit; a statement that stands alone, such as DDL, with itself. */
 function endsGroup(event: Event, isStandalone: boolean, hasChecksums: boolean): boolean {
   if (event.type === XID || event.type === XA_PREPARE) return true;
+  // A commit is too short to be compressed.
+  if (event.type === QUERY_COMPRESSED) return isStandalone;
   if (event.type !== QUERY) return false;
   return isStandalone || /^(?:COMMIT|ROLLBACK)$/i.test(statementOf(event.bytes, hasChecksums));
 }

@@ -23,6 +23,8 @@ export interface ConnectionTarget {
 
 /** ER_CON_COUNT_ERROR */
 export const TOO_MANY_CONNECTIONS = 1_040;
+/** "Could not initialize master info structure" */
+export const UPSTREAM_UNREADABLE = 1_201;
 
 /** A statement counts as hanging if its caller names no shorter time. */
 const PATIENCE_MS = 30_000;
@@ -112,18 +114,20 @@ export class ServerConnection {
       };
       connection.on("error", lost);
       connection.on("end", lost);
-      connection.connect((refusal) => {
-        const error =
-          refusal ?? (tls !== null && "host" in at ? strangerAt(tls, at.host, certificateOf(connection)) : null);
+      const ready = (error: Error | null | undefined) => {
         if (error) {
           connection.destroy();
           return reject(error);
         }
-        if (this.#opening === opening) {
-          this.#connection = connection;
-          this.#id = connection.threadId;
-        }
+        if (this.#opening === opening) this.#connection = connection;
         resolve(connection);
+      };
+      connection.connect((refusal) => {
+        const error =
+          refusal ?? (tls !== null && "host" in at ? strangerAt(tls, at.host, certificateOf(connection)) : null);
+        if (error) return ready(error);
+        if (this.#opening === opening) this.#id = connection.threadId;
+        connection.query(SESSION_SQL, ready);
       });
     });
     opening.catch(() => {
@@ -146,6 +150,9 @@ const FOR_ALL = {
   connectTimeout: 2_000,
 };
 
+/** Other modes change what quotes and backslashes mean, or how the server quotes names. Applications may want them. */
+const SESSION_SQL = "SET SESSION sql_mode = 'TRADITIONAL', sql_quote_show_create = 1";
+
 function query(connection: Connection, sql: string): Promise<Row[]> {
   return new Promise((resolve, reject) => {
     connection.query(sql, (error, rows) => {
@@ -167,7 +174,7 @@ export function isServerRefusal(error: unknown): boolean {
   return errno !== undefined && errno > 0 && sqlState !== undefined;
 }
 
-/** Text in a statement. */
+/** Text in a statement, for sessions with the modes of this file. */
 export function quoted(text: string): string {
   return `'${text.replaceAll("\\", "\\\\").replaceAll("'", "''")}'`;
 }

@@ -2,8 +2,10 @@
 import type { Trouble } from "#shared/domain/messages.ts";
 import { positionNumber, type Position } from "#shared/domain/position.ts";
 import { troubleOf } from "../../trouble.ts";
-import { readDeadLog, receivedAfter, stateOfLog } from "../binlog/files.ts";
+import { receivedAfter, stateOfLog } from "../binlog/files.ts";
 import { type Gtid, lastOf, parseGtids, positionOf, reignOf } from "../binlog/gtid.ts";
+import { NewestFile } from "../binlog/newest-file.ts";
+import { walkLog } from "../binlog/walk.ts";
 import { type Row, textOf } from "../connection/connection.ts";
 import type { Kept } from "../server/kept.ts";
 
@@ -15,6 +17,7 @@ export interface Answers {
   /** The state of its replication; undefined if it has no upstream. */
   replica: Row | undefined;
   systemId: string;
+  dataDirectory: string;
   relayIndex: string | null;
   ask: (sql: string) => Promise<Row[]>;
 }
@@ -27,27 +30,53 @@ export interface LogView {
   troubles: Trouble[];
 }
 
+/** What was kept of a dead server. */
+export type DeadServer = Kept & { dataDirectory: string; logIndex: string; systemId: string };
+
 export interface LogReader {
   /** What it needs to know, as columns of a SELECT. */
   columns: string;
+  /** The newest file of the binary log. */
+  newest: Pick<NewestFile<unknown>, "readAhead" | "isSoonRead" | "placeBefore">;
   look: (answers: Answers) => Promise<LogView>;
   /** `isClosed`: whether the server was stopped in good order. Rejects when the log cannot be read. */
-  readDead: (kept: Kept & { logIndex: string; systemId: string }) => Promise<{ position: Position; isClosed: boolean }>;
+  readDead: (server: DeadServer) => Promise<{ position: Position; isClosed: boolean }>;
   /** To be called when the data directory was replaced. */
   forget: () => void;
 }
 
+const NO_LOG = { held: [], isClosed: false };
+
 export class MariadbLogReader implements LogReader {
   readonly columns =
     "@@global.gtid_binlog_state AS written, @@global.gtid_slave_pos AS replicated, @@global.server_id AS server_id";
+  readonly newest = new NewestFile<Gtid[]>(async (file, since, onTransaction) => {
+    const last = new Map<number, Gtid>();
+    const end = await walkLog(
+      file,
+      ({ gtid, from, to }) => {
+        last.set(gtid.server, gtid);
+        onTransaction({ sequence: gtid.sequence, from, to });
+      },
+      since?.wholeTo,
+    );
+    const before = (since?.held ?? end.before).filter(({ server }) => !last.has(server));
+    return { ...end, held: [...before, ...last.values()] };
+  });
+  readonly #member: string;
   /** What the relay log was found to hold, and the state of its files then. */
   #relay: { state: string; after: number; received: Gtid[] } | null = null;
 
-  async look({ facts, isReadOnly, replica, systemId, relayIndex }: Answers): Promise<LogView> {
+  constructor(member: string) {
+    this.#member = member;
+  }
+
+  async look({ facts, isReadOnly, replica, systemId, dataDirectory, relayIndex }: Answers): Promise<LogView> {
     const written = parseGtids(textOf(facts["written"]));
-    const received = isReadOnly && replica ? await this.#received(replica, { written, relayIndex }) : [];
+    const received = isReadOnly && replica ? await this.#received(replica, { written, dataDirectory, relayIndex }) : [];
     const upTo = lastOf(parseGtids(textOf(facts["replicated"])))?.sequence ?? 0;
-    const replicated = isReadOnly && replica ? { server: Number(facts["server_id"]), upTo } : null;
+    const replicated =
+      isReadOnly && replica ? { member: this.#member, server: Number(facts["server_id"]), upTo } : null;
     // Sequence numbers of several domains cannot be compared: such a server is neither founded nor elected.
     const domains = [...new Set(written.map(({ domain }) => domain))];
     const troubles =
@@ -60,12 +89,13 @@ export class MariadbLogReader implements LogReader {
     };
   }
 
-  async readDead({ logIndex, systemId }: { logIndex: string; systemId: string }) {
-    const { written, isClosed } = await readDeadLog(logIndex);
+  async readDead({ logIndex, dataDirectory, systemId }: DeadServer) {
+    const { held: written, isClosed } = (await this.newest.read(logIndex, dataDirectory)) ?? NO_LOG;
     return { position: positionOf({ systemId, written }), isClosed };
   }
 
   forget(): void {
+    this.newest.forget();
     this.#relay = null;
   }
 
@@ -73,7 +103,10 @@ export class MariadbLogReader implements LogReader {
    * What is received and not applied yet. The server itself knows only the last GTID, and after a restart not even that.
    * If another reign has begun in between, the relay log says where.
    */
-  async #received(replica: Row, at: { written: Gtid[]; relayIndex: string | null }): Promise<Gtid[]> {
+  async #received(
+    replica: Row,
+    at: { written: Gtid[]; dataDirectory: string; relayIndex: string | null },
+  ): Promise<Gtid[]> {
     const reached = lastOf(parseGtids(textOf(replica["Gtid_IO_Pos"])));
     const after = lastOf(at.written)?.sequence ?? 0;
     const isKnown = replica["Using_Gtid"] !== "No" && !isAtRest(replica);
@@ -83,10 +116,10 @@ export class MariadbLogReader implements LogReader {
       at.written.some(({ server }) => server === reached.server);
     if (isKnown && isOfKnownReign) return reached !== null && reached.sequence > after ? [reached] : [];
     if (at.relayIndex === null) return [];
-    const state = await stateOfLog(at.relayIndex).catch(() => "");
+    const state = await stateOfLog(at.relayIndex, at.dataDirectory).catch(() => "");
     if (state === "") return [];
     if (this.#relay?.state !== state || this.#relay.after > after) {
-      const { last } = await receivedAfter(at.relayIndex, after);
+      const { last } = await receivedAfter(at.relayIndex, after, at.dataDirectory);
       this.#relay = { state, after, received: last };
     }
     return this.#relay.received.filter(({ sequence }) => sequence > after);

@@ -1,5 +1,5 @@
 /** Observes a server: by its own answers while it lives, by its files when it is dead. */
-import { dirname } from "node:path";
+import { dirname, resolve } from "node:path";
 import { type LogPoint, MOST_TROUBLES, NOTHING_SAID, type Trouble } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/position.ts";
 import { OutOfTime, within } from "../../../deadline.ts";
@@ -7,7 +7,8 @@ import type { Observation } from "../../engine.ts";
 import { diskTroubles } from "../../host/disks.ts";
 import { serverProcesses } from "../../host/processes.ts";
 import { troubleOf } from "../../trouble.ts";
-import { LogStart, stateOfLog } from "../binlog/files.ts";
+import { isLogClosed, LogStart, stateOfLog } from "../binlog/files.ts";
+import type { Place } from "../binlog/newest-file.ts";
 import { CommitWatch } from "./commit-watch.ts";
 import {
   codeOf,
@@ -19,6 +20,7 @@ import {
   type ConnectionTarget,
 } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
+import { relayIndexOf } from "../replication/relay-index.ts";
 import { replicaStatus } from "../replication/replica-status.ts";
 import { DisabledEvents } from "../server/events.ts";
 import { keep, readKept } from "../server/kept.ts";
@@ -43,7 +45,10 @@ interface Ends {
 
 export interface ProbeOptions {
   dialect: Dialect;
+  /** The member's name. */
+  member: string;
   dataDirectory: string;
+  stateDirectory?: string | undefined;
   target: ConnectionTarget;
   timeoutMs: number;
   /** Called when the server ends the connection. */
@@ -60,6 +65,10 @@ export class Probe {
   readonly #events = new DisabledEvents();
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
+  /** Whether the server was seen to write no log any more: then its files do not say what it has. */
+  #hasLogStopped = false;
+  /** Since when a replica has not reached its upstream. */
+  #unreachableSince: number | null = null;
   /** What the files of the dead server say; null while it lives. */
   #dead: Promise<Ends> | null = null;
   /** How a replica logs in to its upstream; null if it follows nobody. */
@@ -73,8 +82,8 @@ export class Probe {
 
   constructor(options: ProbeOptions) {
     this.#options = options;
-    this.#log = options.dialect.logReader();
-    this.#logStart = new LogStart((file) => options.dialect.numberBefore(file, options.dataDirectory));
+    this.#log = options.dialect.logReader(options.member);
+    this.#logStart = new LogStart(options.dialect.numberBefore);
     this.#connection = new ServerConnection(options.target, options.onLost);
   }
 
@@ -91,7 +100,24 @@ export class Probe {
     this.#last = null;
     this.#systemId = null;
     this.#log.forget();
+    this.#hasLogStopped = false;
     this.#dead = null;
+  }
+
+  /**
+   * Whether the server should begin a new file of its log before it stops, because too much of the newest one is not read
+   * yet. Not on a full disk: a server that cannot begin one writes no log any more.
+   */
+  async needsNewLogFile(): Promise<boolean> {
+    const { dataDirectory } = this.#options;
+    const { logIndex } = readKept(dataDirectory);
+    if (logIndex === null || (await this.#log.newest.isSoonRead(logIndex, dataDirectory))) return false;
+    return !diskTroubles([dirname(logIndex)]).some(({ code }) => code === "disk-full");
+  }
+
+  /** Where in the log to begin to look for the transactions behind a sequence number; null if that is not known. */
+  placeBefore(sequence: number): Place | null {
+    return this.#log.newest.placeBefore(sequence);
   }
 
   close(): void {
@@ -126,7 +152,7 @@ export class Probe {
   }
 
   async #look(): Promise<Observation> {
-    const { dataDirectory, dialect } = this.#options;
+    const { dataDirectory, stateDirectory, dialect } = this.#options;
     if (this.isStopping) throw new Error("the server is being stopped");
     const facts = await this.#connection.askOne(`${FACTS_SQL}, ${dialect.columns}, ${this.#log.columns}`);
     const slave = await replicaStatus((sql) => this.#connection.ask(sql));
@@ -136,11 +162,11 @@ export class Probe {
     if (isReadOnly) this.#events.forget();
     const events = isReadOnly ? [] : await this.#events.look((sql) => this.#connection.ask(sql));
     this.waiting = isReadOnly || Number(facts["is_sync"]) === 0 ? null : await this.#waiting();
-    const relayIndex = textOf(facts["relay_index"]) || null;
-    const logIndex = textOf(facts["log_index"]) || null;
-    const disks = diskTroubles([dataDirectory, ...(logIndex === null ? [] : [dirname(logIndex)])]);
+    const relayIndex = relayIndexOf(facts["relay_index"], slave, dataDirectory);
+    const logIndex = facts["log_index"] ? resolve(dataDirectory, textOf(facts["log_index"])) : null;
+    const disks = diskTroubles([dataDirectory, logIndex === null ? undefined : dirname(logIndex), stateDirectory]);
     // Unknown counts as never removed.
-    const logStart = logIndex === null ? null : await this.#logStart.find(logIndex).catch(() => null);
+    const logStart = logIndex === null ? null : await this.#logStart.find(logIndex, dataDirectory).catch(() => null);
     if (isReadOnly) this.#commits.end();
     const commitWaitMs = isReadOnly ? null : await this.#commitWait(logIndex);
     const systemId = this.#systemId;
@@ -150,14 +176,18 @@ export class Probe {
       isReadOnly,
       replica: slave,
       systemId: systemId ?? "0",
+      dataDirectory,
       relayIndex,
       ask: (sql) => this.#connection.ask(sql),
     });
+    if (logIndex !== null) void this.#log.newest.readAhead(logIndex, dataDirectory);
     const logsAll = Number(facts["logs_all"]) === 1;
-    const position = systemId !== null && logsAll ? log.position : null;
+    this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex));
+    const position = systemId !== null && logsAll && !this.#hasLogStopped ? log.position : null;
+    if (this.#hasLogStopped) missing.push(troubleOf("log-stopped", "it could not begin a new file"));
     if (!logsAll) missing.push(troubleOf("log-incomplete", "log_bin and log_slave_updates are not both on"));
     missing.push(...log.troubles);
-    const troubles = [...missing, ...troublesOf(isReadOnly ? slave : undefined), ...disks, ...events];
+    const troubles = [...missing, ...this.#replicationTroubles(isReadOnly ? slave : undefined), ...disks, ...events];
     return {
       engine: dialect.engine,
       report: { state: "running", inRecovery: isReadOnly, writable: !isReadOnly },
@@ -166,7 +196,7 @@ export class Probe {
       position,
       isWhole: true,
       applied: log.applied,
-      latencyMs: isReadOnly ? latencyOf(slave, log.applied, position) : null,
+      latencyMs: isReadOnly ? latencyOf(slave, log.applied, position) : 0,
       receiver: receiverOf(isReadOnly ? slave : undefined),
       shutdownLsn: null,
       tail: null,
@@ -177,6 +207,13 @@ export class Probe {
         troubles: troubles.slice(0, MOST_TROUBLES.count),
       },
     };
+  }
+
+  /** A server that cannot begin a new file of its log serves on without one until it is restarted. */
+  async #isLogStopped(logIndex: string): Promise<boolean> {
+    // The server's answer could wait for a disk that stands still, and is needed only here.
+    const isClosed = await isLogClosed(logIndex, this.#options.dataDirectory).catch(() => false);
+    return isClosed && (await this.#connection.ask(this.#options.dialect.logStatus)).length === 0;
   }
 
   /** Reads which cluster the server belongs to. That never changes while it runs. */
@@ -191,9 +228,17 @@ export class Probe {
     return this.#systemId === null ? [troubleOf("no-service-table", "there is no row in interrex.service")] : [];
   }
 
+  #replicationTroubles(slave: Row | undefined): Trouble[] {
+    const isUnreachable = slave !== undefined && UNREACHABLE.has(Number(slave["Last_IO_Errno"]));
+    this.#unreachableSince = isUnreachable ? (this.#unreachableSince ?? performance.now()) : null;
+    const isNew = this.#unreachableSince !== null && performance.now() - this.#unreachableSince < UNREACHABLE_MS;
+    const troubles = slave ? troublesOf(slave) : [];
+    return isNew ? troubles.filter(({ code }) => code !== "not-streaming") : troubles;
+  }
+
   async #commitWait(logIndex: string | null): Promise<number | null> {
     const rows = await this.#connection.ask(this.#options.dialect.committing);
-    const log = logIndex === null ? "" : await stateOfLog(logIndex).catch(() => "");
+    const log = logIndex === null ? "" : await stateOfLog(logIndex, this.#options.dataDirectory).catch(() => "");
     return this.#commits.committing(
       rows.map((row) => String(row["id"])),
       log,
@@ -223,6 +268,7 @@ export class Probe {
     this.#commits.end();
     const seen = this.#unseen({ state: "stopped" });
     if (isWithoutTables(this.#options.dataDirectory)) return { ...seen, isEmpty: true };
+    if (this.#hasLogStopped) return { ...seen, isWhole: true };
     this.#dead ??= this.#readDead();
     // A long log is read on, and reported at a later look.
     const ends = await within(this.#dead, this.#options.timeoutMs, "its log").catch(() => null);
@@ -232,10 +278,11 @@ export class Probe {
 
   /** Spec: CHOOSE-10, SWITCH-4 */
   async #readDead(): Promise<Ends> {
-    const kept = readKept(this.#options.dataDirectory);
+    const { dataDirectory } = this.#options;
+    const kept = readKept(dataDirectory);
     const { logIndex, systemId } = kept;
     if (logIndex === null || systemId === null) return { position: null, shutdownLsn: null, tail: null };
-    const { position, isClosed } = await this.#log.readDead({ ...kept, logIndex, systemId });
+    const { position, isClosed } = await this.#log.readDead({ ...kept, dataDirectory, logIndex, systemId });
     const { timeline, lsn } = position;
     // Also after a stop in good order, which does not wait for replicas.
     const tail = { timeline, lsn };
@@ -259,7 +306,7 @@ export class Probe {
       position: last?.position ?? null,
       isWhole: false,
       applied: last?.applied ?? null,
-      latencyMs: null,
+      latencyMs: last?.latencyMs ?? null,
       receiver: { streaming: false, configured: last?.receiver.configured ?? null },
       shutdownLsn: null,
       tail: null,
@@ -290,8 +337,12 @@ function latencyOf(slave: Row | undefined, applied: number, position: Position |
   return seconds === null || seconds === undefined ? null : Math.max(1, Number(seconds) * 1_000);
 }
 
-function troublesOf(slave: Row | undefined): Trouble[] {
-  if (!slave) return [];
+/** The upstream cannot be reached, or has gone. */
+const UNREACHABLE = new Set([2_002, 2_003, 2_013]);
+/** After a change of the primary a replica is told within this time whom to follow. */
+const UNREACHABLE_MS = 3_000;
+
+function troublesOf(slave: Row): Trouble[] {
   const [ioError, sqlError] = [Number(slave["Last_IO_Errno"]), Number(slave["Last_SQL_Errno"])];
   return [
     ...(sqlError > 0 ? [troubleOf("replay-failed", `${sqlError} ${textOf(slave["Last_SQL_Error"])}`)] : []),

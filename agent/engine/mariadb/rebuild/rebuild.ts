@@ -2,12 +2,13 @@
  * Rebuilds a data directory: another server is copied into a fresh directory beside it. The old directory, with its logs, is kept under
  * another name.
  */
-import { chownSync, copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync } from "node:fs";
+import { chownSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
-import { basename, dirname, join, relative } from "node:path";
+import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
+import { Deadline } from "../../../deadline.ts";
 import { lockData } from "../../../lock.ts";
-import { makeDirectory, syncDirectory } from "../../../whole-file.ts";
+import { syncDirectory } from "../../../whole-file.ts";
 import { commandAs } from "../../host/account.ts";
 import { serverProcesses } from "../../host/processes.ts";
 import { mustNotBeFenced, mustMay, Refusal } from "../../host/refusal.ts";
@@ -15,14 +16,14 @@ import type { Copying, EngineOutcome } from "../../engine.ts";
 import { lastWords, run } from "../../host/run-program.ts";
 import { orStuck, STUCK } from "../../host/way-back.ts";
 import type { FenceLimits } from "../../host/single-process.ts";
-import { logFiles } from "../binlog/files.ts";
 import { type Gtid, gtidText, lastOf, parseGtids } from "../binlog/gtid.ts";
 import { type ConnectionTarget, quoted, ServerConnection } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly } from "../control.ts";
 import type { RebuildOptions } from "../options.ts";
-import { readKept } from "../server/kept.ts";
+import { logsNothing, readDefaults } from "../server/defaults.ts";
 import { MARIADBD, type Program, startServer } from "../server/start.ts";
 import { watchGrowth } from "./growth.ts";
+import { LogOutside } from "./log-outside.ts";
 
 export const FAILED = "clone-failed";
 const OWN_CODES = new Set([FAILED, STUCK, "called-off"]);
@@ -98,10 +99,10 @@ export async function rebuild(control: Rebuilding, copier = MARIADB_BACKUP): Pro
     places.copy = directory;
     mustNotBeFenced(control);
     await stop(control);
-    await keepLogOutside(data, join(allowed.keepDirectory, moment));
+    const outside = await LogOutside.keep(data, join(allowed.keepDirectory, moment));
     await mustMay(control.mayReplace);
     await exchange(places);
-    await tryOut(control, places, { program: copier.program, complete });
+    await tryOut(control, places, { program: copier.program, complete, outside });
   } catch (error) {
     if (!(error instanceof Refusal && error.code === STUCK)) await rm(fresh, { recursive: true, force: true });
     if (error instanceof Refusal && OWN_CODES.has(error.code)) throw error;
@@ -148,6 +149,8 @@ const MARIADB_BACKUP: Copier = {
   permission: 'server.rebuild = "clone" and server.clone_command',
   program: MARIADBD,
   copy: async (control, fresh) => {
+    const logs = logsNothing(await readDefaults(control.options, new Deadline(ANSWER_MS)));
+    if (logs !== null) throw new Refusal(FAILED, `${logs.found}: ${logs.remedy}`);
     await askPrimary(control);
     await copyPrimary(control, fresh, control.allowed?.command ?? "");
     const start = await whereItBegins(control, fresh);
@@ -231,15 +234,6 @@ async function stop({ stopServer }: Rebuilding): Promise<void> {
   if (!outcome.ok) throw new Refusal(FAILED, `the server does not end: ${outcome.detail}`);
 }
 
-/** A log in the data directory is kept with that. */
-async function keepLogOutside(data: string, target: string): Promise<void> {
-  const { logIndex } = readKept(data);
-  if (logIndex === null) return;
-  const outside = (await logFiles(logIndex)).filter((file) => relative(data, file).startsWith(".."));
-  if (outside.length > 0) makeDirectory(target);
-  for (const file of outside) copyFileSync(file, join(target, basename(file)));
-}
-
 /** After a crash between the two renames there is no data directory: `undoExchange` then puts the old one back. */
 async function exchange({ data, copy, old }: Places): Promise<void> {
   // Another agent must find the new directory locked, like the old one.
@@ -268,7 +262,7 @@ async function tellStart(control: Rebuilding, start: readonly Gtid[]): Promise<v
 async function tryOut(
   control: Rebuilding,
   places: Places,
-  { program, complete }: Pick<Copier, "program"> & Pick<Copy, "complete">,
+  { program, complete, outside }: Pick<Copier, "program"> & Pick<Copy, "complete"> & { outside: LogOutside | null },
 ): Promise<void> {
   try {
     await startServer(control, program);
@@ -281,6 +275,7 @@ async function tryOut(
       await stop(control);
       await rename(places.data, places.copy);
       await rename(places.old, places.data);
+      await outside?.putBack();
       syncDirectory(dirname(places.data));
     });
     throw error;

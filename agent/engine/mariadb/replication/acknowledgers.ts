@@ -7,6 +7,7 @@
  * Spec: SYNC-1
  */
 import { within } from "../../../deadline.ts";
+import { Refusal } from "../../host/refusal.ts";
 import { codeOf, type ConnectionTarget, quoted, ServerConnection, textOf } from "../connection/connection.ts";
 
 const NO_SUCH_USER = new Set<unknown>([1_133, 1_141, 1_269]);
@@ -69,7 +70,10 @@ export async function admit(accounts: Accounts, members: readonly string[]): Pro
     const model = await definitionOf(accounts, { user: replicationUser, host });
     for (const member of members) {
       const account = { user: acknowledgerOf(replicationUser, member), host };
-      const wanted = model.replace(nameIn(replicationUser), nameIn(account.user));
+      const wanted = model.replace(nameIn(replicationUser), () => nameIn(account.user));
+      // The statement would replace the common account, and take its rights away.
+      if (wanted === model)
+        throw new Refusal("account-not-copied", `${replicationUser}: give replicas an account with a plain name`);
       if ((await definitionOf(accounts, account)) === wanted) continue;
       const creation = wanted.replace(/^CREATE USER/, "CREATE OR REPLACE USER");
       await unlogged(accounts, [creation, `GRANT REPLICATION SLAVE ON *.* TO ${quotedName(account)}`]);

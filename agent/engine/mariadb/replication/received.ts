@@ -4,34 +4,51 @@
  * After a restart the first `START SLAVE` with GTIDs discards the relay log, also the part that is not applied. So that
  * part is applied by its place in the files, without GTIDs.
  */
+import { existsSync } from "node:fs";
 import { basename } from "node:path";
 import { Refusal } from "../../host/refusal.ts";
 import { lastOf, parseGtids } from "../binlog/gtid.ts";
 import { receivedAfter } from "../binlog/files.ts";
-import { quoted, textOf } from "../connection/connection.ts";
+import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../control.ts";
+import { findRelayIndex, relayLogOf } from "./relay-index.ts";
 import { replicaStatus } from "./replica-status.ts";
 import type { Receiving } from "./take-tail.ts";
 
-/** ok when nothing received is left to apply. Fails with `not-applied`, `not-in-time`. */
-export async function applyReceived(control: Control): Promise<void> {
+/**
+ * ok when nothing received is left to apply. `onProgress` is called while the server applies it. Fails with
+ * `not-applied`, `not-in-time`, `relay-log-not-found`.
+ */
+export async function applyReceived(control: Control, onProgress = () => {}): Promise<void> {
   const status = await replicaStatus((sql) => ask(control, sql));
   if (status === undefined) return;
   const applied = await appliedOf(control);
   if (status["Slave_SQL_Running"] === "Yes" && status["Using_Gtid"] !== "No") {
     const end = lastOf(parseGtids(textOf(status["Gtid_IO_Pos"])))?.sequence ?? 0;
-    return untilApplied(control, end);
+    return untilApplied(control, end, onProgress);
   }
-  const index = await relayIndexOf(control);
-  const { last, first } = index === null ? { last: [], first: null } : await receivedAfter(index, applied);
+  const index = await findRelayIndex(control, status);
+  if (index !== null && !existsSync(index)) throw notFound(status);
+  const { dataDirectory } = control.options;
+  const { last, first } =
+    index === null ? { last: [], first: null } : await receivedAfter(index, applied, dataDirectory);
   const end = lastOf(last)?.sequence ?? 0;
   if (first === null) return;
   if (status["Slave_SQL_Running"] !== "Yes") {
     await ask(control, "STOP SLAVE");
-    await applyFrom(control, first.file, first.from);
+    await applyFrom(control, first.file, first.from).catch((error: unknown) => {
+      throw codeOf(error) === UPSTREAM_UNREADABLE ? notFound(status) : error;
+    });
   }
-  await untilApplied(control, end);
+  await untilApplied(control, end, onProgress);
   await ask(control, "STOP SLAVE SQL_THREAD");
+}
+
+/** The server calls its relay log otherwise than before its last start, as no option names it. */
+function notFound(status: Row): Refusal {
+  const name = relayLogOf(status);
+  const remedy = `write relay_log = ${name} to the server's option file, and restart it`;
+  return new Refusal("relay-log-not-found", `the server does not find what it has received, in ${name}.*: ${remedy}`);
 }
 
 /** Applies a relay log from the event that begins at `position`. */
@@ -41,22 +58,18 @@ async function applyFrom(control: Control, file: string, position: number): Prom
   await ask(control, "START SLAVE SQL_THREAD");
 }
 
-async function relayIndexOf(control: Control): Promise<string | null> {
-  const [row] = await ask(control, "SELECT @@global.relay_log_index AS value");
-  return typeof row?.["value"] === "string" && row["value"] !== "" ? row["value"] : null;
-}
-
 async function appliedOf(control: Control): Promise<number> {
   const [row] = await ask(control, "SELECT @@global.gtid_binlog_pos AS value");
   return lastOf(parseGtids(textOf(row?.["value"])))?.sequence ?? 0;
 }
 
 /** Waits until the binary log reaches `end`. Fails with `not-applied` when replication has stopped at an error. */
-async function untilApplied(control: Control, end: number): Promise<void> {
+async function untilApplied(control: Control, end: number, onProgress = () => {}): Promise<void> {
   while ((await appliedOf(control)) < end) {
     const status = await replicaStatus((sql) => ask(control, sql));
     const error = Number(status?.["Last_SQL_Errno"] ?? 0);
     if (error !== 0) throw new Refusal("not-applied", `${error} ${String(status?.["Last_SQL_Error"])}`);
+    if (status?.["Slave_SQL_Running"] === "Yes") onProgress();
     await untilNextLook(control, "what was received to be applied");
   }
 }

@@ -3,7 +3,13 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { mustNotBeFenced, mustMay, Refusal } from "../../host/refusal.ts";
 import { followerIdOf, serverIdOf } from "../binlog/gtid.ts";
 import { optionsOf } from "../connection/passwords.ts";
-import { codeOf, quoted, type ServerConnection, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
+import {
+  codeOf,
+  quoted,
+  type ServerConnection,
+  TOO_MANY_CONNECTIONS,
+  UPSTREAM_UNREADABLE,
+} from "../connection/connection.ts";
 import { tlsIn } from "../connection/tls.ts";
 import { ask, type Control, isReadOnly, mustBeReadOnly, untilNextLook } from "../control.ts";
 import type { Opening } from "../dialect.ts";
@@ -31,7 +37,7 @@ const KILL_PATIENCE_S = 1;
  */
 export async function follow(control: Control, upstream: Endpoint, account: string): Promise<void> {
   await mustBeReadOnly(control, ALREADY_PRIMARY);
-  const { replicationUser, passwordFile, dataDirectory } = control.options;
+  const { replicationUser, passwordFile, dataDirectory, applicationName } = control.options;
   const acknowledges = account !== replicationUser;
   await stopEvents(control);
   await stopReceiving(control);
@@ -39,11 +45,11 @@ export async function follow(control: Control, upstream: Endpoint, account: stri
   keep(dataDirectory, { upstream });
   await ask(control, "STOP SLAVE");
   const [row] = await ask(control, "SELECT @@global.server_id AS value");
-  await ask(control, `SET GLOBAL server_id = ${followerIdOf(Number(row?.["value"]))}`);
+  await ask(control, `SET GLOBAL server_id = ${followerIdOf(Number(row?.["value"]), applicationName)}`);
   // A former primary has written this itself, and not received it.
   await ask(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
   const options = optionsOf(passwordFile, replicationUser);
-  await ask(
+  await changeMaster(
     control,
     `CHANGE MASTER TO master_host=${quoted(upstream.host)}, master_port=${upstream.port},
        master_user=${quoted(account)}, master_password=${quoted(options.get("password") ?? "")},
@@ -54,6 +60,20 @@ export async function follow(control: Control, upstream: Endpoint, account: stri
   await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : USUAL_SYNC}`);
   await ask(control, `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_PATIENCE_S}`);
   await ask(control, "START SLAVE");
+}
+
+/**
+ * A crash can leave the file about the last upstream half written. Then the server knows no upstream, and accepts a new
+ * one only after it has forgotten that file.
+ */
+async function changeMaster(control: Control, sql: string): Promise<void> {
+  try {
+    await ask(control, sql);
+  } catch (error) {
+    if (codeOf(error) !== UPSTREAM_UNREADABLE) throw error;
+    await ask(control, "RESET REPLICA ALL");
+    await ask(control, sql);
+  }
 }
 
 /** Stops receiving, also after a restart. What was received is still applied. Spec: FREEZE-2 */
@@ -86,7 +106,8 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
   try {
     // A lock of a reader's can hold up what is still to be applied.
     await endOlderSessions(control, opener);
-    await applyReceived(control);
+    // That can be one transaction that took minutes. After a restart it would begin anew.
+    await applyReceived(control, () => control.deadline.beginAgain());
     await mustMay(mayOpen);
     mustNotBeFenced(control);
     await ask(control, "STOP SLAVE");

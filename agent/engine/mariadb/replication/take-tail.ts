@@ -10,6 +10,7 @@ import type { TailRange } from "../../engine.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { logFiles } from "../binlog/files.ts";
 import { ask, type Control, mustBeReadOnly } from "../control.ts";
+import { findRelayIndex } from "./relay-index.ts";
 import { replicaStatus } from "./replica-status.ts";
 
 /** How much is requested at a time. */
@@ -21,8 +22,8 @@ const FIRST_EVENT = 4;
 
 /** How a server applies its relay log. */
 export interface Receiving {
-  /** Resolves when nothing that was received is left to apply. */
-  applyReceived: (control: Control) => Promise<void>;
+  /** Resolves when nothing that was received is left to apply. `onProgress` is called while the server applies it. */
+  applyReceived: (control: Control, onProgress?: () => void) => Promise<void>;
   /** Applies a file of the relay log from a position on. */
   applyFrom: (control: Control, file: string, position: number) => Promise<void>;
   /** Waits until the binary log reaches a sequence number. */
@@ -87,8 +88,9 @@ async function fetchAll(
 /** The server begins a new relay log. All of the one before it is applied, so its content is of no more use. */
 async function usedRelayLog(control: Control, { rotate }: Receiving): Promise<string> {
   await ask(control, rotate);
-  const [row] = await ask(control, "SELECT @@global.relay_log_index AS value");
-  const file = (await logFiles(String(row?.["value"]))).at(-2);
+  const replica = await replicaStatus((sql) => ask(control, sql));
+  const index = await findRelayIndex(control, replica);
+  const file = index === null ? undefined : (await logFiles(index, control.options.dataDirectory)).at(-2);
   if (file === undefined) throw new Refusal("tail-not-had", "the replica has no relay log to take it in");
   return file;
 }

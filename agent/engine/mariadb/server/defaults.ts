@@ -35,6 +35,14 @@ export function startsReadOnly(defaults: ReadonlyMap<string, string>): boolean {
   return ["read-only", "skip-slave-start"].every((name) => isOn(defaults.get(name)));
 }
 
+/** Why a server without data could not begin to replicate, and what to write; null if it could. */
+export function logsNothing(defaults: ReadonlyMap<string, string>): { found: string; remedy: string } | null {
+  const isOff = !defaults.has("log-bin") || isOn(defaults.get("skip-log-bin"));
+  if (!isOff && isOn(defaults.get("log-slave-updates"))) return null;
+  const remedy = "write log_bin = binlog and log_slave_updates = 1 to the server's option file";
+  return { found: "the server would not log what it replicates, and could not take over", remedy };
+}
+
 /** Whether the value of an option switches it on. */
 export function isOn(value: string | undefined): boolean {
   return value !== undefined && /^(?:1|on|true|yes)$/i.test(value);

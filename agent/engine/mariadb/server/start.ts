@@ -1,18 +1,21 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
 import { spawn } from "node:child_process";
-import { closeSync, fstatSync, openSync, readSync } from "node:fs";
-import { join } from "node:path";
+import { chownSync, closeSync, fstatSync, mkdirSync, openSync, readSync } from "node:fs";
+import { extname, join, resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import type { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../deadline.ts";
 import { inOrderOfMemory, stepBack } from "../../../priority.ts";
 import { commandAs } from "../../host/account.ts";
 import { serverProcesses } from "../../host/processes.ts";
 import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
 import { isServerRefusal, type ServerConnection } from "../connection/connection.ts";
 import { type MariadbOptions, socketPathOf } from "../options.ts";
+import { readDefaults } from "./defaults.ts";
+import { relayLogArguments } from "./relay-log-name.ts";
 
 const LOOK_EVERY_MS = 10;
 const LOG_TAIL_BYTES = 4_000;
+const DEFAULTS_MS = 2_000;
 const TOLD_LINES = 3;
 
 /**
@@ -72,19 +75,25 @@ export async function startServer(context: StartContext, program = MARIADBD): Pr
   const isGone = () => serverProcesses(options.dataDirectory).length === 0;
   if (!isGone()) return untilAnswering(context, () => (isGone() ? "the server's process ended" : null));
   mustNotBeFenced({ isCalledOff });
+  const named = program === MARIADBD ? await relayLogArguments(options) : [];
   const log = openSync(options.logFile, "a+", 0o600);
   try {
     const beforeBytes = fstatSync(log).size;
-    const child = spawnServer(options, program, log);
-    let end: string | null = null;
+    const child = spawnServer(options, { ...program, args: [...program.args, ...named] }, log);
+    const life: { end: string | null } = { end: null };
     const ended = (how: string) => {
-      end = how;
+      life.end = how;
       context.onExit();
     };
     child.once("exit", (status, signal) => ended(signal ?? `exit status ${status}`));
     child.once("error", (error) => ended(error.message));
     child.unref();
-    await untilAnswering(context, () => (end === null ? null : `${end}: ${lastLines(log, beforeBytes)}`));
+    await untilAnswering(context, () => life.end).catch(async (error: unknown) => {
+      if (life.end === null) throw error;
+      const said = lastLines(log, beforeBytes);
+      const why = said.includes("[ERROR]") ? said : (await lastLinesElsewhere(options)) || said;
+      throw new Refusal("exited", `${life.end}: ${why}`);
+    });
   } finally {
     closeSync(log);
   }
@@ -94,6 +103,7 @@ export async function startServer(context: StartContext, program = MARIADBD): Pr
 /** The server gets a session of its own, because what ends the agent must not end the database. Spec: FENCE-5 */
 function spawnServer(options: MariadbOptions, program: Program, log: number) {
   const { dataDirectory, binDirectory, socketDirectory, port, configFile, runAs } = options;
+  makeSocketDirectory(options);
   const command = commandAs(runAs, {
     path: join(binDirectory, program.name),
     args: [
@@ -117,6 +127,12 @@ function spawnServer(options: MariadbOptions, program: Program, log: number) {
   return child;
 }
 
+/** `/run` is empty after a restart of the host, and what its package does for the server may not happen. */
+function makeSocketDirectory({ socketDirectory, runAs }: MariadbOptions): void {
+  if (mkdirSync(socketDirectory, { recursive: true }) === undefined || runAs === null) return;
+  chownSync(socketDirectory, runAs.uid, runAs.gid);
+}
+
 /** The socket is there once the server has read its own log. */
 async function untilAnswering(
   { connection, deadline, isCalledOff }: StartContext,
@@ -135,6 +151,22 @@ async function untilAnswering(
       if (isServerRefusal(error)) throw error;
     }
     await pause(LOOK_EVERY_MS);
+  }
+}
+
+/** What a server said last that writes its errors to a file of its own; "" if there is none. */
+async function lastLinesElsewhere(options: MariadbOptions): Promise<string> {
+  try {
+    const named = (await readDefaults(options, new Deadline(DEFAULTS_MS))).get("log-error") ?? "";
+    const path = resolve(options.dataDirectory, extname(named) === "" ? `${named}.err` : named);
+    const log = openSync(path, "r");
+    try {
+      return `${lastLines(log, 0)} (${path})`;
+    } finally {
+      closeSync(log);
+    }
+  } catch {
+    return "";
   }
 }
 

@@ -16,6 +16,7 @@ import { lastWords } from "../../host/run-program.ts";
 const RETRY_MS = 10_000;
 const ALL_MS = 600_000;
 const READY = ".ready";
+const DONE = ".done";
 
 type Archiving = Pick<Control, "options" | "isCalledOff">;
 
@@ -68,7 +69,24 @@ function readyFiles(dataDirectory: string): string[] {
   return files.toSorted((a, b) => rank(a) - rank(b) || (a < b ? -1 : 1));
 }
 
-function markDone(dataDirectory: string, file: string): void {
-  const status = join(dataDirectory, "pg_wal", "archive_status", file);
-  if (existsSync(status + READY)) renameSync(status + READY, `${status}.done`);
+/** Whether the file waits for the archiver. */
+export function isReady(dataDirectory: string, file: string): boolean {
+  return existsSync(statusOf(dataDirectory, file) + READY);
+}
+
+export function markDone(dataDirectory: string, file: string): void {
+  const status = statusOf(dataDirectory, file);
+  if (existsSync(status + READY)) renameSync(status + READY, status + DONE);
+}
+
+/** Has the server's own archiver copy a file that counts as archived. False where it does not count as that. */
+export function markReady(dataDirectory: string, file: string): boolean {
+  const status = statusOf(dataDirectory, file);
+  if (!existsSync(status + DONE)) return false;
+  renameSync(status + DONE, status + READY);
+  return true;
+}
+
+function statusOf(dataDirectory: string, file: string): string {
+  return join(dataDirectory, "pg_wal", "archive_status", file);
 }

@@ -1,64 +1,114 @@
 /**
- * Archives what a dead primary did not. A standby takes each segment that it has received for archived, and so does the
- * primary that it becomes. What the dead primary's archiver had not reached would be missing for good if that server
- * never came back.
+ * Has a new primary archive what a dead one did not. A standby takes each segment that it has received for archived, and
+ * so does the primary that it becomes: its next checkpoint would delete what the dead primary's archiver had not reached.
+ * So these segments are marked as ready, and the server keeps them until its own archiver has copied them.
  *
  * An archiver works in the order of the log. So the newest segments are looked up first, and the search ends at the
- * first one that the archive has.
+ * first one that the archive has. A `restore_command` that always fails finds nothing either, and an archiver that cannot
+ * store a file again would stop at it for ever. So where nothing is found, the command must first find what the server
+ * itself has archived by now: the history of its timeline, which is always the first.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { archiveOf } from "./command.ts";
+import { archiveOf, type Archive } from "./command.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../deadline.ts";
-import { newestTimeline, TimelineHistories } from "../wal/history.ts";
+import { historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
 import { fileOf, segmentBytesOf } from "../wal/extent.ts";
-import { lastWords } from "../../host/run-program.ts";
+import { serverProcesses, signal, titleOf } from "../../host/processes.ts";
+import { isReady, markDone, markReady } from "./ready.ts";
 
-const RETRY_MS = 10_000;
-const ALL_MS = 600_000;
+const LOOK_MS = 200;
+const LOOK_AGAIN_MS = 10_000;
+/** The search takes long where the archive hangs, and until its end the server keeps all its log. */
+const SEARCH_MS = 600_000;
 
-/** For a server that was just promoted. Begins in the background; never waits, and never throws. Spec: SLOT-2 */
-export function archiveReceived(control: Pick<Control, "options" | "isCalledOff">): void {
-  archiveMissing(control).catch((error: unknown) =>
-    control.options.log.warn({ error: String(error) }, "it is not known whether the archive has all of the last reign"),
-  );
+type Archiving = Pick<Control, "options" | "isCalledOff">;
+
+/** For a server that was just promoted. Settles when the segments are marked; never throws. Spec: SLOT-2 */
+export async function archiveReceived(archiving: Archiving): Promise<void> {
+  const { log } = archiving.options;
+  const warn = (error: unknown) =>
+    log.warn({ error: String(error) }, "it is not known whether the archive has all of the last reign");
+  try {
+    const archive = await archiveOf(archiving.options);
+    if (!archive?.has) return;
+    const files = await markMissing(archiving, archive.has);
+    if (files.length > 0) log.info({ files }, "the server archives what the last primary had not");
+    unmarkStored(archiving, files, archive.has).catch(warn);
+    if (files.length > 0) wakeArchiver(archiving.options.dataDirectory);
+  } catch (error) {
+    warn(error);
+  }
 }
 
-async function archiveMissing({ options, isCalledOff }: Pick<Control, "options" | "isCalledOff">): Promise<void> {
-  const archive = await archiveOf(options);
-  if (!archive?.has) return;
-  const deadline = new Deadline(ALL_MS);
-  for (const file of receivedSegments(options.dataDirectory)) {
-    if (await archive.has(file)) return;
-    for (let isStored = false; !isStored;) {
-      if (isCalledOff() || deadline.isOver) return;
-      const ended = await archive.store(file);
-      isStored = ended.ok || (await archive.has(file));
-      if (isStored) options.log.info({ file }, "archived what the last primary had not");
-      else {
-        options.log.warn({ file, said: lastWords(ended) }, "archive_command fails for what the last primary has left");
-        await pause(RETRY_MS, undefined, { ref: false });
-      }
+async function markMissing(archiving: Archiving, has: Has): Promise<string[]> {
+  const { dataDirectory } = archiving.options;
+  const missing: string[] = [];
+  const deadline = new Deadline(SEARCH_MS);
+  const mark = () => missing.filter((file) => markReady(dataDirectory, file));
+  for (const { file, isHere } of receivedSegments(dataDirectory)) {
+    if (archiving.isCalledOff()) return [];
+    if (deadline.isOver) throw new Error("restore_command has found nothing in time");
+    if (await has(file)) return mark();
+    if (isHere) missing.push(file);
+  }
+  if (missing.length === 0) return [];
+  const history = historyFile(newestTimeline(dataDirectory));
+  while (isReady(dataDirectory, history)) {
+    if (archiving.isCalledOff()) return [];
+    if (deadline.isOver) throw new Error("the server archives nothing");
+    await pause(LOOK_MS, undefined, { ref: false });
+  }
+  if (await has(history)) return mark();
+  throw new Error("restore_command finds nothing there");
+}
+
+/**
+ * An archive that does not answer seems to lack everything. A command that never overwrites a file would then fail for
+ * ever for what is there, and nothing would be archived after it.
+ */
+async function unmarkStored({ options, isCalledOff }: Archiving, marked: string[], has: Has): Promise<void> {
+  const left = () => marked.filter((file) => isReady(options.dataDirectory, file));
+  while (left().length > 0) {
+    await pause(LOOK_AGAIN_MS, undefined, { ref: false });
+    for (const file of left()) {
+      if (isCalledOff()) return;
+      if (await has(file)) markDone(options.dataDirectory, file);
     }
   }
 }
 
-/** The whole segments before the one in which this reign began, newest first. */
-function receivedSegments(dataDirectory: string): string[] {
+/** By itself it looks for files once a minute, or when the server has filled a segment. */
+function wakeArchiver(dataDirectory: string): void {
+  const archivers = serverProcesses(dataDirectory).filter((pid) => /^postgres: (?:.*: )?archiver\b/.test(titleOf(pid)));
+  for (const pid of archivers) signal(pid, "SIGUSR1");
+}
+
+type Has = NonNullable<Archive["has"]>;
+
+interface Segment {
+  file: string;
+  /** Whether it is still on this disk. */
+  isHere: boolean;
+}
+
+/** The whole segments before the one in which this reign began, newest first, and the first that is gone from here. */
+function receivedSegments(dataDirectory: string): Segment[] {
   const timeline = newestTimeline(dataDirectory);
   const history = new TimelineHistories(dataDirectory).before(timeline);
   const fork = history.at(-1);
   const bytes = segmentBytesOf(dataDirectory, timeline);
   if (!fork || bytes === null) return [];
   const end = { engine: "postgres" as const, systemId: "", timeline, lsn: fork.endLsn, history };
-  const segments: string[] = [];
+  const segments: Segment[] = [];
   for (let number = Math.floor(Number(lsnBytes(fork.endLsn)) / bytes) - 1; number >= 0; number -= 1) {
     const file = fileOf(end, number, bytes);
-    if (!existsSync(join(dataDirectory, "pg_wal", file))) break;
-    segments.push(file);
+    const isHere = existsSync(join(dataDirectory, "pg_wal", file));
+    segments.push({ file, isHere });
+    if (!isHere) break;
   }
   return segments;
 }

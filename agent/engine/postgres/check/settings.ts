@@ -4,6 +4,7 @@ import { failing, warning, well } from "../../finding.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory } from "../files/packaging.ts";
 import type { ServerFacts } from "./facts.ts";
+import { checkManagersLibrary } from "./managers.ts";
 import { setting, settingAtStart } from "./mend.ts";
 import type { Surroundings } from "./others.ts";
 
@@ -36,7 +37,7 @@ export function settingChecks(facts: ServerFacts, options: PostgresOptions, amon
       `${setting("fsync", "on")} An acknowledged write must survive a crash`,
     ),
     checkUnlogged(facts),
-    checkLibraries(settings["shared_preload_libraries"] ?? ""),
+    checkManagersLibrary(settings["shared_preload_libraries"] ?? ""),
     checkRecoveryTarget(facts),
     checkStandbyDelay(facts),
     ...checkStandbyNames(facts, among),
@@ -74,13 +75,6 @@ function checkUnlogged({ unloggedTables }: ServerFacts): EngineCheck {
     `${unloggedTables} in this database, emptied by every failover and every start`,
     "ALTER TABLE ... SET LOGGED, where that would be a loss",
   );
-}
-
-function checkLibraries(libraries: string): EngineCheck {
-  const name = "no other manager's library";
-  const manager = /repmgr|pgautofailover/.exec(libraries)?.[0];
-  if (manager === undefined) return well(name, "none is loaded");
-  return failing(name, manager, "stop that manager and take its library out of shared_preload_libraries");
 }
 
 /** Recovery targets that a restore has left behind. Only the agent's own starts override them. */

@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import type { EngineCheck } from "../../engine.ts";
 import { failing, warning, well } from "../../finding.ts";
+import { unitOf } from "../../host/service-unit.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 
@@ -17,7 +18,7 @@ export async function unitChecks(dataDirectory: string): Promise<EngineCheck[]> 
 }
 
 async function checkRestart(postmaster: number | null): Promise<EngineCheck> {
-  const unit = unitOf(postmaster);
+  const unit = postmaster === null ? null : unitOf(postmaster);
   if (unit === null || postmaster === null) {
     return well(NAME, "the server is not run by a service unit, or is down");
   }
@@ -83,15 +84,5 @@ async function propertiesOf(unit: string): Promise<Record<string, string>> {
     return Object.fromEntries(stdout.split("\n").map((line) => line.split("=", 2) as [string, string]));
   } catch {
     return {};
-  }
-}
-
-/** The service whose control group a process is in; null for a login session, or when it is in none. */
-function unitOf(pid: number | null): string | null {
-  if (pid === null) return null;
-  try {
-    return /\/([^/\n]+\.service)(?:\/|$)/m.exec(readFileSync(`/proc/${pid}/cgroup`, "utf8"))?.[1] ?? null;
-  } catch {
-    return null;
   }
 }

@@ -36,10 +36,17 @@ export interface ConnectionTarget {
 
 export type Row = Record<string, unknown>;
 
+/** What the driver also has, although its types do not say so. It knows the backend's pid from the greeting on. */
+type Driver = Client & {
+  processID?: number | null;
+  connection: { sendCopyFromChunk: (data: Buffer) => void; endCopyFrom: () => void };
+};
+
 interface Open {
-  /** The driver knows the backend's pid from the greeting on, but its types do not say so. */
-  client: Client & { processID?: number | null };
+  client: Driver;
   socket: Socket;
+  /** The names of the prepared questions. */
+  prepared: Map<string, string>;
 }
 
 /** A system or SQL error's code: `ECONNREFUSED`, `57P03`; empty when it has none. */
@@ -108,6 +115,15 @@ export class ServerConnection {
     return (await client.query<Row>(sql)).rows;
   }
 
+  /** Like `ask`, for what is asked again and again: the server plans it only once for each connection. */
+  async askOften(sql: string): Promise<Row[]> {
+    const { client, prepared } = await this.#open();
+    const name = prepared.get(sql) ?? `interrex_${prepared.size + 1}`;
+    if (!prepared.has(sql)) await client.query(`PREPARE ${name} AS ${sql}`);
+    prepared.set(sql, name);
+    return (await client.query<Row>(`EXECUTE ${name}`)).rows;
+  }
+
   /** Asks, and closes the connection when no answer comes within `ms`. */
   async askWithin(sql: string, ms: number): Promise<Row[]> {
     try {
@@ -142,6 +158,23 @@ export class ServerConnection {
     } finally {
       refused.catch(() => {});
       socket.destroy();
+    }
+  }
+
+  /** Requests a stream, gives the server one answer to it, and ends it. By then the server has read the answer. */
+  async answerStream(sql: string, answer: Buffer, ms: number): Promise<void> {
+    const { client } = await within(this.#open(), ms, "the server");
+    const { connection } = client;
+    const give = () => {
+      connection.sendCopyFromChunk(answer);
+      connection.endCopyFrom();
+    };
+    connection.once("replicationStart", give);
+    try {
+      await within(client.query(sql), ms, "the server");
+    } catch (error) {
+      this.discard();
+      throw error;
     }
   }
 
@@ -195,7 +228,7 @@ export class ServerConnection {
       socket.destroy();
       throw new Error("let go of before it was made");
     }
-    const open: Open = { socket, client: new Client(this.#config(socket, way)) };
+    const open: Open = { socket, client: new Client(this.#config(socket, way)) as Driver, prepared: new Map() };
     this.#current = open;
     this.#socket = socket;
     open.client.on("error", () => this.#lost(open));

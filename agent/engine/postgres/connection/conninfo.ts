@@ -25,6 +25,21 @@ export function primaryConninfo(
   upstream: Endpoint,
   identity: StreamIdentity & { slotDatabase?: string | null },
 ): string {
+  const words = wordsFor(upstream, identity);
+  if (identity.slotDatabase && !words.has("dbname")) words.set("dbname", identity.slotDatabase);
+  words.set("options", withSenderPatience(words.get("options") ?? ""));
+  return renderWords(words);
+}
+
+/**
+ * The same for a program that copies `upstream`. Its disk may stand still for longer than a replica may be silent, and
+ * the copy would have to begin anew.
+ */
+export function copyConninfo(upstream: Endpoint, identity: StreamIdentity): string {
+  return renderWords(wordsFor(upstream, identity));
+}
+
+function wordsFor(upstream: Endpoint, identity: StreamIdentity): Words {
   const { dataDirectory } = identity;
   const { user, password, others, ...login } = loginTo(upstream, identity, keptWords(dataDirectory));
   const passwordFile = password === null ? login.passwordFile : keepPassword(dataDirectory, password);
@@ -37,9 +52,7 @@ export function primaryConninfo(
   // Unique among the members, because synchronous replication counts its standbys by this name.
   words.set("application_name", identity.applicationName);
   for (const [key, value] of [...Object.entries(PATIENCE), ...others]) words.set(key, value);
-  if (identity.slotDatabase && !words.has("dbname")) words.set("dbname", identity.slotDatabase);
-  words.set("options", withSenderPatience(others.get("options") ?? ""));
-  return renderWords(words);
+  return words;
 }
 
 /** The same login for a rebuild from `upstream`, for the agent and for programs that take no connection string. */

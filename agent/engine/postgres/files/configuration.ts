@@ -9,7 +9,7 @@
 import { join } from "node:path";
 import { readIfThere, writeDurably } from "../../host/durable-file.ts";
 
-const FILE = "postgresql.auto.conf";
+export const SETTINGS_FILE = "postgresql.auto.conf";
 
 /** The same for every member at all times. Spec: OPEN-5 */
 export const FIXED_SETTINGS: Record<string, string> = {
@@ -138,12 +138,12 @@ function rewrite(dataDirectory: string, change: (before: Setting[]) => Setting[]
   const before = readSettings(dataDirectory);
   const after = change(before);
   if (JSON.stringify(before) === JSON.stringify(after)) return false;
-  writeDurably(join(dataDirectory, FILE), renderSettings(after));
+  writeDurably(join(dataDirectory, SETTINGS_FILE), renderSettings(after));
   return true;
 }
 
 function readSettings(dataDirectory: string): Setting[] {
-  return parseSettings(readIfThere(join(dataDirectory, FILE)) ?? "");
+  return parseSettings(readIfThere(join(dataDirectory, SETTINGS_FILE)) ?? "");
 }
 
 function mapOf(settings: Setting[]): Map<string, string> {

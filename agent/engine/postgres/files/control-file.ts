@@ -17,6 +17,8 @@ export interface ControlFile {
   checkpoint: LogPoint;
   /** How far a standby must replay to be consistent. Its log reaches at least this point. Null for a primary. */
   minRecovery: LogPoint | null;
+  /** Whether the data is a base backup whose end has not been reached yet. */
+  isBackup: boolean;
 }
 
 /** Offset of the checksum by format version: 1300 for servers 13 to 16, 1700 for 17, 1800 for 18. */
@@ -52,6 +54,7 @@ export function parseControlFile(bytes: Buffer): ControlFile | null {
     checkpoint: { timeline: bytes.readUInt32LE(48), lsn: lsnOf(bytes, 32) },
     minRecovery:
       bytes.readBigUInt64LE(136) === 0n ? null : { timeline: bytes.readUInt32LE(144), lsn: lsnOf(bytes, 136) },
+    isBackup: bytes.readBigUInt64LE(152) !== 0n || bytes.readUInt8(168) !== 0,
   };
 }
 

@@ -20,6 +20,11 @@ const TAKES_VALUE = /^-[BcCDdfhkNprStW]/;
 const AGENTS = ["port", "data_directory"];
 const RULES = { hba_file: "pg_hba.conf", ident_file: "pg_ident.conf" };
 
+/** What a package passes to its server where the files do not set it. */
+const PACKAGES = [...Object.keys(RULES), "external_pid_file", "unix_socket_directories"];
+/** Patroni passes settings such as `max_connections` that stand in its `postgresql.conf` too. */
+const LEFT_BY_PATRONI = "patroni.dynamic.json";
+
 type Server = Pick<PostgresOptions, "dataDirectory" | "configFile">;
 type Settings = Map<string, string>;
 
@@ -53,14 +58,15 @@ function operatorSettings({ dataDirectory, configFile }: Server): Started {
   const packaged = packagedCluster(dataDirectory)?.configFile;
   const file = configFile ?? settings.get("config_file") ?? packaged;
   if (file !== undefined && file !== settings.get("config_file")) placeConfiguration(settings, file);
-  if (file !== undefined && file === packaged) leaveToFiles(settings, settingsFiles(file));
+  const files = settingsFiles(file ?? join(dataDirectory, "postgresql.conf"));
+  if (existsSync(join(dataDirectory, LEFT_BY_PATRONI))) leaveToFiles(settings, files, [...settings.keys()]);
+  else if (file !== undefined && file === packaged) leaveToFiles(settings, files, PACKAGES);
   return started;
 }
 
-/** The package passes these to its server where the files do not set them. If the files set them by now, they apply. */
-function leaveToFiles(settings: Settings, files: SettingsFile[]): void {
-  for (const name of [...Object.keys(RULES), "external_pid_file", "unix_socket_directories"])
-    if (settingIn(files, name) !== null) settings.delete(name);
+/** Who started the server passed these as well. If the files set them, they apply: their operator may change them. */
+function leaveToFiles(settings: Settings, files: SettingsFile[], names: string[]): void {
+  for (const name of names) if (settingIn(files, name) !== null) settings.delete(name);
 }
 
 /** The arguments of the last start, without the agent's own. */

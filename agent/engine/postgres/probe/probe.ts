@@ -33,8 +33,9 @@ import { isArchiveShut } from "../archive/restore-command.ts";
 import { diskTroubles } from "../../host/disks.ts";
 import { troubleOf } from "../../trouble.ts";
 import { ServerCertificate } from "./server-certificate.ts";
+import { endAwaitingSnapshot } from "../server/awaits-snapshot.ts";
 import { isWithoutCluster } from "../server/version.ts";
-import { fullTrouble, pauseTrouble, refusalTrouble, standbyNamesTrouble } from "./troubles.ts";
+import { fullTrouble, pauseTrouble, refusalTrouble, stoppingTrouble, standbyNamesTrouble } from "./troubles.ts";
 
 /** How long after a refused replication connection the next one is tried. */
 const ASK_AGAIN_MS = 10_000;
@@ -43,6 +44,7 @@ type Answer = { kind: "answered"; observation: Observation } | { kind: "failed";
 
 export class Probe {
   readonly #dataDirectory: string;
+  readonly #stateDirectory: string | undefined;
   readonly #timeoutMs: number;
   readonly #withReplication: ServerConnection;
   readonly #plain: ServerConnection;
@@ -71,8 +73,15 @@ export class Probe {
   #waiting = { loaded: "", names: "" };
 
   /** `onLost` is called when the server ends the connection. */
-  constructor(options: { dataDirectory: string; target: ConnectionTarget; timeoutMs: number; onLost: () => void }) {
+  constructor(options: {
+    dataDirectory: string;
+    stateDirectory?: string | undefined;
+    target: ConnectionTarget;
+    timeoutMs: number;
+    onLost: () => void;
+  }) {
     this.#dataDirectory = options.dataDirectory;
+    this.#stateDirectory = options.stateDirectory;
     this.#timeoutMs = options.timeoutMs;
     this.#histories = new TimelineHistories(options.dataDirectory);
     this.#deadLog = new DeadLog(options.dataDirectory);
@@ -138,6 +147,12 @@ export class Probe {
     }
   }
 
+  /** What is known without the server. While it is being stopped, each question would cost it a process. */
+  glance({ wasAsked = false } = {}): Observation {
+    const state = lockOf(this.#dataDirectory) === null ? "stopped" : "unresponsive";
+    return this.#unseen({ state }, { wasAsked });
+  }
+
   async #observe(): Promise<Observation> {
     const startMs = performance.now();
     try {
@@ -146,13 +161,14 @@ export class Probe {
       const leftMs = this.#timeoutMs - (performance.now() - startMs);
       this.#pending ??= this.#question();
       const answer = await within(this.#pending, leftMs, "the server");
-      return answer.kind === "answered"
-        ? answer.observation
-        : this.#unseen(reportOf(answer.error, this.#dataDirectory), answer.error);
+      if (answer.kind === "answered") return answer.observation;
+      const report = reportOf(answer.error, this.#dataDirectory);
+      const end = report.state === "starting" ? endAwaitingSnapshot(this.#dataDirectory, this.#deadLog) : null;
+      return end === null ? this.#unseen(report, { error: answer.error }) : this.#awaitingSnapshot(end);
     } catch (error) {
       if (!(error instanceof OutOfTime)) throw error;
       // The socket of a stopped server can be silent for a while, too. The process table tells the two apart.
-      return this.#unseen({ state: lockOf(this.#dataDirectory) === null ? "stopped" : "unresponsive" });
+      return this.glance({ wasAsked: true });
     }
   }
 
@@ -177,7 +193,7 @@ export class Probe {
 
   async #look(): Promise<Observation> {
     const connection = await this.#connected();
-    const [row] = await connection.ask(PROBE_SQL);
+    const [row] = await connection.askOften(PROBE_SQL);
     if (!row) throw new Error("the probe returned no row");
     // Asked after the facts that judge whether the log is complete: an end from before them may be too low.
     const identified = connection === this.#withReplication ? pointOf(await connection.ask("IDENTIFY_SYSTEM")) : null;
@@ -260,14 +276,14 @@ export class Probe {
 
   #healthOf(position: Position | null, seen: (Trouble | null)[]): Omit<ServerHealth, "commitWaitMs"> {
     const troubles = [
-      ...seen.filter((trouble) => trouble !== null),
-      ...diskTroubles([this.#dataDirectory, join(this.#dataDirectory, "pg_wal")]),
+      ...[...seen, stoppingTrouble(this.#dataDirectory)].filter((trouble) => trouble !== null),
+      ...diskTroubles([this.#dataDirectory, join(this.#dataDirectory, "pg_wal"), this.#stateDirectory]),
     ];
     return { troubles, ...this.#extent.of(position) };
   }
 
   /** What is still known of a server that does not answer. */
-  #unseen(report: ServerReport, error?: unknown): Observation {
+  #unseen(report: ServerReport, { error, wasAsked = true }: { error?: unknown; wasAsked?: boolean } = {}): Observation {
     const last = this.#last;
     const seen: Omit<Observation, "health"> = {
       engine: "postgres",
@@ -286,11 +302,23 @@ export class Probe {
     const hasServer = report.state === "unresponsive";
     const login = { ...this.#target, hbaFile: this.#hbaFile };
     const trouble = hasServer && error !== undefined ? refusalTrouble(error, login, this.#dataDirectory) : null;
-    const sign = trouble !== null || isServerRefusal(error) ? "refused" : "silent";
+    const sign = !wasAsked || trouble !== null || isServerRefusal(error) ? "refused" : "silent";
     const commitWaitMs = this.#commits.after(hasServer ? sign : "none");
     const health = { ...this.#healthOf(found.position, [trouble]), commitWaitMs };
     const isEmpty = report.state === "stopped" && isWithoutCluster(this.#dataDirectory);
     return { ...found, health, ...(isEmpty && { isEmpty }) };
+  }
+
+  /** Such a standby can be elected, and can follow, though it answers nobody. Spec: OPEN-12 */
+  #awaitingSnapshot(end: LogPoint): Observation {
+    const systemId = readControlFile(this.#dataDirectory)?.systemId ?? "";
+    const history = new TimelineHistories(this.#dataDirectory).before(end.timeline);
+    const position: Position = { engine: "postgres", systemId, ...end, history };
+    const seen = this.#unseen({ state: "running", inRecovery: true, writable: false });
+    const health = { ...seen.health, ...this.#extent.of(position) };
+    const applied = Number(lsnBytes(end.lsn));
+    this.#last = { ...seen, systemId, position, isWhole: true, applied, latencyMs: null, health };
+    return this.#last;
   }
 
   #stopped(): Partial<Observation> {

@@ -6,6 +6,7 @@ import { troubleOf } from "../../trouble.ts";
 import { codeOf, isServerRefusal, type Row } from "../connection/connection.ts";
 import { configuredSetting } from "../files/configuration.ts";
 import { requiredSettings } from "../files/required-settings.ts";
+import { livingPostmaster } from "../host/postmaster.ts";
 
 const TOO_MANY_CONNECTIONS = "53300";
 
@@ -28,6 +29,16 @@ export function refusalTrouble(error: unknown, login: Login, dataDirectory: stri
   const rules = login.hbaFile ?? hbaFileOf(dataDirectory);
   const socket = `${login.host}/.s.PGSQL.${login.port}`;
   return troubleOf("login-refused", `${words} (role ${login.user} at ${socket}; the rules are in ${rules})`);
+}
+
+/** A server that is being stopped refuses clients, and goes on answering sessions for replication until its last checkpoint. */
+export function stoppingTrouble(dataDirectory: string): Trouble | null {
+  try {
+    const isStopping = livingPostmaster(dataDirectory)?.status === "stopping";
+    return isStopping ? troubleOf("server-stopping", "it writes its last checkpoint") : null;
+  } catch {
+    return null;
+  }
 }
 
 /**

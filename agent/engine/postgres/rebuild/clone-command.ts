@@ -1,6 +1,6 @@
 /** The default command that copies the primary, and the variables that every clone command gets. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { primaryConninfo } from "../connection/conninfo.ts";
+import { copyConninfo } from "../connection/conninfo.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { LOG, type Part } from "./parts.ts";
 
@@ -43,7 +43,7 @@ export function cloneVariables({ upstream, options, target, parts, locations }: 
   return {
     PATH: `${binDirectory}:${process.env["PATH"] ?? ""}`,
     INTERREX_TARGET_DIRECTORY: target,
-    INTERREX_SOURCE: primaryConninfo(upstream, { ...options, applicationName: nameFor(applicationName, "clone") }),
+    INTERREX_SOURCE: copyConninfo(upstream, { ...options, applicationName: nameFor(applicationName, "clone") }),
     INTERREX_SOURCE_HOST: upstream.host,
     INTERREX_SOURCE_PORT: String(upstream.port),
     INTERREX_SOURCE_USER: replicationUser,

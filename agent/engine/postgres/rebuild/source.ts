@@ -2,6 +2,7 @@
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { codeOf, isServerRefusal, ServerConnection, type Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
+import { parseWords, renderWords } from "../connection/conninfo-words.ts";
 import type { Deadline } from "../../../deadline.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
@@ -22,11 +23,15 @@ const SOURCE_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
     ${FUNCTIONS.map((name) => `has_function_privilege('${name}', 'execute')`).join(" AND ")} AS may_read`;
 
-/** The connection string for pg_rewind: that of the stream, with a database. */
+/** The connection string for pg_rewind: that of the stream, with a database and the settings of the agent's sessions. */
 export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): string {
-  const { applicationName, database } = options;
-  const quoted = `'${database.replaceAll(/(['\\])/g, "\\$1")}'`;
-  return `${primaryConninfo(upstream, { ...options, applicationName: nameFor(applicationName, "rewind") })} dbname=${quoted}`;
+  const { applicationName, database, dataDirectory } = options;
+  const words = parseWords(
+    primaryConninfo(upstream, { ...options, applicationName: nameFor(applicationName, "rewind") }),
+  );
+  words.set("dbname", database);
+  words.set("options", [words.get("options"), sessionOptions(majorOfCluster(dataDirectory))].filter(Boolean).join(" "));
+  return renderWords(words);
 }
 
 /**

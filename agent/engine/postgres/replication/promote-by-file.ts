@@ -1,6 +1,6 @@
 /**
- * Promotes a standby that refuses the agent's login, or has no connection free. Its files say what the agent must know,
- * and a file and a signal do what `pg_promote` does (`pg_ctl promote`, since version 12).
+ * Promotes a standby that refuses the agent's login, has no connection free, or awaits a snapshot. Its files say what
+ * the agent must know, and a file and a signal do what `pg_promote` does (`pg_ctl promote`, since version 12).
  */
 import { join } from "node:path";
 import { codeOf, type Row } from "../connection/connection.ts";
@@ -9,6 +9,7 @@ import { Refusal } from "../../host/refusal.ts";
 import { writeDurably } from "../../host/durable-file.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import { signal } from "../../host/processes.ts";
+import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
 
 /** Whether the server has refused the agent's connection, rather than its query. */
 export function isNotLetIn(error: unknown): boolean {
@@ -19,7 +20,7 @@ export function isNotLetIn(error: unknown): boolean {
 /** The columns of the query that a promotion begins with, as far as files tell them. */
 export function standbyFromFiles(dataDirectory: string): Row {
   const file = readControlFile(dataDirectory);
-  const isReady = livingPostmaster(dataDirectory)?.status === "ready";
+  const isReady = livingPostmaster(dataDirectory)?.status === "ready" || awaitsSnapshot(dataDirectory);
   return {
     in_recovery: isReady && file?.runsAs === "standby",
     timeline: Math.max(file?.checkpoint.timeline ?? 0, file?.minRecovery?.timeline ?? 0),
@@ -34,7 +35,10 @@ export function promoteByFile(dataDirectory: string): void {
   signal(postmaster.pid, "SIGUSR1");
 }
 
-/** The server accepts writes shortly before its control file says so. */
+/**
+ * The server accepts writes shortly before its control file says so. One that has admitted nobody before admits clients
+ * shortly after that.
+ */
 export function isOpenByFile(dataDirectory: string): boolean {
-  return readControlFile(dataDirectory)?.runsAs === "primary";
+  return readControlFile(dataDirectory)?.runsAs === "primary" && livingPostmaster(dataDirectory)?.status === "ready";
 }

@@ -3,20 +3,23 @@
  * and advances it to the position which that member is known to have. So whichever member becomes the primary still has
  * the log that the others need.
  *
- * No slot fills the disk for a member that is gone. `max_slot_wal_keep_size` limits it; where that has no limit, a slot
- * that holds back more log than there is free space is dropped. Slots are a convenience: a failure here stops nothing
- * else.
+ * No slot fills the disk for a member that is gone or slow. `max_slot_wal_keep_size` limits it; where that has no limit, a
+ * slot that holds back more log than there is free space is dropped, and first the stream that uses it is ended. Slots
+ * are a convenience: a failure here stops nothing else.
  */
 import { createHash } from "node:crypto";
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import type { LogNeed, Trouble } from "#shared/domain/messages.ts";
-import { lsnBytes } from "#shared/domain/position.ts";
-import { codeOf, type Row } from "../connection/connection.ts";
+import { lsnDistance } from "#shared/domain/position.ts";
+import { Deadline } from "../../../deadline.ts";
+import { codeOf, type Row, type ServerConnection } from "../connection/connection.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import { readIfThere, writeDurably } from "../../host/durable-file.ts";
 import type { PostgresOptions } from "../options.ts";
 import { troubleOf } from "../../trouble.ts";
+import { KeptRows } from "./kept-rows.ts";
 
 const PREFIX = "interrex_";
 const ROUND_EVERY_MS = 10_000;
@@ -25,6 +28,9 @@ const ALONE_MS = 30_000;
 const MIB = 1_048_576;
 /** A slot that holds back less than a segment keeps no log that would not be there anyway. */
 const SEGMENT_BYTES = 16 * MIB;
+const DROP_MS = 2_000;
+const DROP_EVERY_MS = 20;
+const IN_USE = "55006";
 /**
  * Lists the foreign slots that this server had as the primary. A rebuild carries the file over because of its ending.
  */
@@ -55,6 +61,8 @@ interface Slot {
   isLogical: boolean;
   isActive: boolean;
   isLost: boolean;
+  /** Whether it keeps dead rows for the queries of its member. */
+  keepsRows: boolean;
   /** Since PostgreSQL 17: whether it is a copy of the primary's slot, and whether the replicas are to copy it. */
   isSynced: boolean;
   isForFailover: boolean;
@@ -62,11 +70,12 @@ interface Slot {
   heldBytes: number;
 }
 
-interface Round {
-  ask: Ask;
+interface Round extends SlotServer {
   inRecovery: boolean;
-  /** Whether a slot may hold back any amount of log. */
-  isUnlimited: boolean;
+  /** Where this server's log ends. */
+  endLsn: string;
+  /** How much log a member's slot may hold back. Where the operator has set a limit, the server enforces that itself. */
+  mostBytes: number;
   /** Whether the server copies logical slots from its primary while it is a standby. */
   copiesSlots: boolean;
   slots: Slot[];
@@ -75,20 +84,27 @@ interface Round {
 
 type Ask = (sql: string) => Promise<Row[]>;
 
+export interface SlotServer {
+  ask: Ask;
+  /** For replication commands. */
+  replication: ServerConnection;
+}
+
 export interface SlotKeeperOptions {
   options: Pick<PostgresOptions, "dataDirectory" | "memberSlots" | "foreignSlots" | "log">;
-  /** Runs `work` with a connection of its own to the server. */
-  withServer: (work: (ask: Ask) => Promise<void>) => Promise<void>;
+  /** Runs `work` with connections of its own to the server. */
+  withServer: (work: (server: SlotServer) => Promise<void>) => Promise<void>;
 }
 
 const LOOK_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
     current_setting('max_slot_wal_keep_size') = '-1' AS is_unlimited,
     coalesce(current_setting('sync_replication_slots', true), 'off') = 'on' AS copies_slots,
-    (SELECT coalesce(jsonb_agg(to_jsonb(s) || jsonb_build_object('held', pg_wal_lsn_diff(
-        CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
-          ELSE pg_current_wal_lsn() END, restart_lsn))), '[]')
-      FROM pg_replication_slots s WHERE NOT temporary) AS slots`;
+    end_lsn::text,
+    (SELECT coalesce(jsonb_agg(to_jsonb(s) || jsonb_build_object('held', pg_wal_lsn_diff(end_lsn, restart_lsn))), '[]')
+      FROM pg_replication_slots s WHERE NOT temporary) AS slots
+  FROM (SELECT CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
+    ELSE pg_current_wal_lsn() END AS end_lsn) AS log`;
 
 /** Spec: SLOT-1 */
 export class SlotKeeper {
@@ -96,14 +112,16 @@ export class SlotKeeper {
   #needs = "";
   #roundMs = performance.now();
   #isBusy = false;
-  /** Members whose slot was dropped because they were away for too long, with the reason for people. */
+  /** Members whose slot was dropped because they lacked too much log, with the reason for people. */
   readonly #droppedSlots = new Map<string, string>();
   /** The member of each slot that was looked after. */
   readonly #members = new Map<string, string>();
+  readonly #keptRows: KeptRows;
   #troubles: Trouble[] = [];
 
   constructor(context: SlotKeeperOptions) {
     this.#context = context;
+    this.#keptRows = new KeptRows(context.options.log);
   }
 
   get troubles(): Trouble[] {
@@ -114,7 +132,7 @@ export class SlotKeeper {
   keep(needs: readonly LogNeed[]): void {
     const members = needs.map(({ member, from }) => `${member}${from === null ? "" : "+"}`).join();
     if (performance.now() - this.#roundMs < ROUND_EVERY_MS && members === this.#needs) return;
-    if (this.#begin((ask) => this.#round(ask, needs))) this.#needs = members;
+    if (this.#begin((server) => this.#round(server, needs))) this.#needs = members;
   }
 
   /**
@@ -122,11 +140,11 @@ export class SlotKeeper {
    * disk.
    */
   watch(): void {
-    if (performance.now() - this.#roundMs >= ALONE_MS) this.#begin((ask) => this.#watchRoom(ask));
+    if (performance.now() - this.#roundMs >= ALONE_MS) this.#begin((server) => this.#watchRoom(server));
   }
 
   /** One round at a time; false while another one is under way. */
-  #begin(round: (ask: Ask) => Promise<void>): boolean {
+  #begin(round: (server: SlotServer) => Promise<void>): boolean {
     if (this.#isBusy) return false;
     this.#isBusy = true;
     this.#roundMs = performance.now();
@@ -139,11 +157,12 @@ export class SlotKeeper {
     return true;
   }
 
-  async #round(ask: Ask, needs: readonly LogNeed[]): Promise<void> {
+  async #round(server: SlotServer, needs: readonly LogNeed[]): Promise<void> {
     const { dataDirectory, memberSlots } = this.#context.options;
+    const { ask } = server;
     const [row] = await ask(LOOK_SQL);
     if (!row) return;
-    const round = { ...roundOf(row, dataDirectory), ask };
+    const round = { ...roundOf(row, dataDirectory), ...server };
     const wanted = memberSlots === true ? needs : [];
     const names = new Set(wanted.map(({ member }) => slotOf(member)));
     for (const { name, isActive } of round.slots) {
@@ -152,48 +171,63 @@ export class SlotKeeper {
     const own: (Trouble | null)[] = [];
     // A failure for one member is no reason to leave out the next.
     for (const need of wanted) own.push(await this.#keepFor(need, round).catch(() => null));
+    await this.#releaseRows(round);
     const foreign = await this.#keepForeign(round);
     if (memberSlots === true && round.copiesSlots) await this.#awaitReplicas(wanted, round);
     this.#troubles = [...own, ...foreign].filter((trouble) => trouble !== null);
   }
 
-  async #watchRoom(ask: Ask): Promise<void> {
-    const [row] = await ask(LOOK_SQL);
+  async #watchRoom(server: SlotServer): Promise<void> {
+    const [row] = await server.ask(LOOK_SQL);
     if (!row) return;
-    const round = { ...roundOf(row, this.#context.options.dataDirectory), ask };
-    const troubles: (Trouble | null)[] = [];
+    const round = { ...roundOf(row, this.#context.options.dataDirectory), ...server };
+    const added: Trouble[] = [];
     for (const { name } of round.slots.filter((slot) => isMemberSlot(slot.name))) {
       const member = this.#members.get(name) ?? name.slice(PREFIX.length).replaceAll("_", "-");
-      troubles.push(await this.#keepFor({ member, from: null }, round, name));
+      const trouble = await this.#keepFor({ member, from: null }, round, name).catch(() => null);
+      if (trouble && !this.#troubles.some(({ detail }) => detail === trouble.detail)) added.push(trouble);
     }
-    this.#troubles = [...this.#troubles, ...troubles.filter((trouble) => trouble !== null)];
+    this.#troubles = [...this.#troubles, ...added];
+    await this.#releaseRows(round);
   }
 
-  async #keepFor(
-    { member, from }: LogNeed,
-    { ask, slots, isUnlimited, freeBytes }: Round,
-    name = slotOf(member),
-  ): Promise<Trouble | null> {
+  #releaseRows({ slots, inRecovery, replication }: Round): Promise<void> {
+    const own = slots.filter(({ name }) => isMemberSlot(name));
+    return this.#keptRows.release(own, { inRecovery, replication });
+  }
+
+  async #keepFor({ member, from }: LogNeed, round: Round, name = slotOf(member)): Promise<Trouble | null> {
+    const { ask, slots, endLsn, mostBytes } = round;
     this.#members.set(name, member);
     const slot = slots.find((each) => each.name === name);
-    if (from !== null) this.#droppedSlots.delete(member);
-    const whyDropped = this.#droppedSlots.get(member);
-    if (whyDropped !== undefined) return troubleOf("slot-let-go", whyDropped);
-    if (!slot) return this.#create(ask, name);
-    if (slot.isActive) return null;
+    const lackedBytes = from === null ? Number.POSITIVE_INFINITY : Number(lsnDistance(endLsn, from));
+    if (!slot) {
+      // Until the member is near enough again, a new slot would soon have to go, too.
+      const isTooFar = this.#droppedSlots.has(member) && (from === null || lackedBytes > mostBytes);
+      const refusal = isTooFar ? null : await this.#create(ask, name);
+      return refusal ?? this.#letGo(member);
+    }
+    const aheadBytes = from === null ? -1n : lsnDistance(from, slot.restartLsn ?? "0/0");
+    if (slot.isActive || aheadBytes >= 0n) this.#droppedSlots.delete(member);
+    const heldBytes = Math.min(slot.heldBytes, lackedBytes);
     if (slot.isLost) {
       await this.#drop(ask, name);
-      this.#droppedSlots.set(member, `${member} was away for longer than max_slot_wal_keep_size allows`);
-    } else if (from === null && isUnlimited && slot.heldBytes > freeBytes) {
-      await this.#drop(ask, name);
-      const [held, free] = [slot.heldBytes, freeBytes].map(inMib);
+      this.#droppedSlots.set(member, `${member} lacks more of the log than max_slot_wal_keep_size allows`);
+    } else if (heldBytes > mostBytes) {
+      await (slot.isActive ? this.#dropActive(ask, name) : this.#drop(ask, name));
+      const [held, free] = [heldBytes, round.freeBytes].map(inMib);
       this.#droppedSlots.set(
         member,
         `the slot of ${member} held back ${held} MiB of the log, with ${free} MiB free on the disk`,
       );
-    } else if (from !== null && (slot.restartLsn === null || lsnBytes(from) > lsnBytes(slot.restartLsn))) {
+    } else if (aheadBytes > 0n && !slot.isActive) {
       await ask(`SELECT pg_replication_slot_advance('${name}', '${from}')`);
     }
+    return this.#letGo(member);
+  }
+
+  /** The trouble with a member whose slot was dropped, until a slot has all the log that the member lacks. */
+  #letGo(member: string): Trouble | null {
     const reason = this.#droppedSlots.get(member);
     return reason === undefined ? null : troubleOf("slot-let-go", reason);
   }
@@ -240,9 +274,25 @@ export class SlotKeeper {
   async #awaitReplicas(needs: readonly LogNeed[], { ask, inRecovery }: Round): Promise<void> {
     if (inRecovery) return;
     const { dataDirectory } = this.#context.options;
-    const value = needs.flatMap(({ member, from }) => (from === null ? [] : [slotOf(member)])).join(",");
+    const streaming = needs.filter(({ member, from }) => from !== null && !this.#droppedSlots.has(member));
+    const value = streaming.map(({ member }) => slotOf(member)).join(",");
     if ((configuredSetting(dataDirectory, STANDBY_SLOTS) ?? null) === value) return;
     if (writeSetting(dataDirectory, { name: STANDBY_SLOTS, value })) await ask("SELECT pg_reload_conf()");
+  }
+
+  /** Ends the stream that uses the slot, and drops the slot before the replica comes back to it. */
+  async #dropActive(ask: Ask, name: string): Promise<void> {
+    const deadline = new Deadline(DROP_MS);
+    for (;;) {
+      // More than once: a sender first tells its replica that it ends, and hangs at that if the replica reads nothing.
+      await ask(`SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '${name}'`);
+      await pause(DROP_EVERY_MS);
+      try {
+        return await this.#drop(ask, name);
+      } catch (error) {
+        if (codeOf(error) !== IN_USE || deadline.isOver) throw error;
+      }
+    }
   }
 
   async #drop(ask: Ask, name: string): Promise<void> {
@@ -251,23 +301,28 @@ export class SlotKeeper {
   }
 }
 
-function roundOf(row: Row, dataDirectory: string): Omit<Round, "ask"> {
+function roundOf(row: Row, dataDirectory: string): Omit<Round, keyof SlotServer> {
   const { bavail, bsize } = statfsSync(join(dataDirectory, "pg_wal"));
+  const freeBytes = bavail * bsize;
+  const inRecovery = row["in_recovery"] === true;
   return {
-    inRecovery: row["in_recovery"] === true,
-    isUnlimited: row["is_unlimited"] === true,
+    inRecovery,
+    endLsn: String(row["end_lsn"]),
+    mostBytes: row["is_unlimited"] === true ? Math.max(SEGMENT_BYTES, freeBytes) : Number.POSITIVE_INFINITY,
     copiesSlots: row["copies_slots"] === true,
     slots: (row["slots"] as Row[]).map((slot) => ({
       name: String(slot["slot_name"]),
       isLogical: slot["slot_type"] === "logical",
       isActive: slot["active"] === true,
       isLost: slot["wal_status"] === "lost",
-      isSynced: slot["synced"] === true,
+      keepsRows: (slot["xmin"] ?? slot["catalog_xmin"] ?? null) !== null,
+      // A copy becomes the slot itself when its server is promoted, and still has the mark.
+      isSynced: slot["synced"] === true && inRecovery,
       isForFailover: slot["failover"] === true,
       restartLsn: typeof slot["restart_lsn"] === "string" ? slot["restart_lsn"] : null,
       heldBytes: Number(slot["held"] ?? 0),
     })),
-    freeBytes: bavail * bsize,
+    freeBytes,
   };
 }
 

@@ -5,7 +5,6 @@ import type { Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import { syncDirectory } from "../../../whole-file.ts";
 import type { MayOpen } from "../../engine.ts";
-import { archiveReceived } from "../archive/received.ts";
 import { markReceived } from "../archive/marks.ts";
 import { archiveWhatIsLeft, leaveArchiving } from "../archive/ready.ts";
 import { mustNotBeFenced, mustMay, Refusal } from "../../host/refusal.ts";
@@ -14,6 +13,7 @@ import { ensureStandbySignal, hasStandbySignal } from "../files/standby-signal.t
 import { mendFork } from "../wal/timeline-fork.ts";
 import { archiveReservedTimelines, reserveTimelines } from "../wal/history.ts";
 import { isAlive } from "../../host/processes.ts";
+import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
 import { lackingRoom } from "./lacking-room.ts";
 import { isNotLetIn, isOpenByFile, promoteByFile, standbyFromFiles } from "./promote-by-file.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
@@ -43,14 +43,18 @@ export interface Promotion {
    * promoted.
    */
   isPaused?: boolean;
+  /** Called before the promotion of a server that will archive its log. Never rejects. */
+  holdLog?: () => Promise<void>;
 }
 
 /**
  * Opens a standby whose log has reached `known`. Fails with `not-in-recovery`, `not-a-standby`, `replay-paused`,
  * `fork-not-reached`, `restore-command-active`, `promotion-not-triggered`, `not-in-time`, and what `mayOpen` refuses.
+ * Resolves to false if the server certainly archives nothing.
  * Spec: OPEN-6, OPEN-9, CHOOSE-8
  */
-export async function promote(control: Control, { timeline, known, mayOpen, isPaused }: Promotion): Promise<void> {
+export async function promote(control: Control, promotion: Promotion): Promise<boolean> {
+  const { timeline, known, mayOpen, isPaused, holdLog } = promotion;
   const { dataDirectory } = control.options;
   const { standby, isLetIn } = await lookAtStandby(control, isPaused);
   if (standby["in_recovery"] !== true) throw new Refusal("not-in-recovery", "the server is a primary already");
@@ -70,6 +74,7 @@ export async function promote(control: Control, { timeline, known, mayOpen, isPa
     const detail = `its log ends before the fork of timeline ${missed.unreached}, which it knows of: its next start forgets it`;
     throw new Refusal("fork-not-reached", detail);
   }
+  const held = standby["archive_mode"] === "on" ? holdLog?.() : null;
   const changed = writeConfiguration(dataDirectory, { kind: "none" });
   if (isLetIn) await leaveArchive(control, String(standby["restore_command"]), () => untilReadByAll(control));
   else await shutArchive(dataDirectory);
@@ -77,18 +82,18 @@ export async function promote(control: Control, { timeline, known, mayOpen, isPa
   // one.
   reserveTimelines(dataDirectory, { above: Number(standby["timeline"]), below: timeline });
   if (known && standby["archive_mode"] === "on") markReceived(dataDirectory, known);
+  await held;
   await mustMay(mayOpen);
   mustNotBeFenced(control);
   if (isLetIn) await trigger(control);
   else promoteByFile(dataDirectory);
   leaveArchiving(dataDirectory);
   await untilOpen(control, isLetIn);
-  if (standby["archive_mode"] !== "off") {
-    archiveReservedTimelines(dataDirectory);
-    archiveReceived(control);
-  }
+  const mayArchive = standby["archive_mode"] !== "off";
+  if (mayArchive) archiveReservedTimelines(dataDirectory);
   // The file counts at the next start. The running primary does not use the setting that it reloads.
   if (changed) ask(control, "SELECT pg_reload_conf()").catch(() => {});
+  return mayArchive;
 }
 
 /** Asks the server. If it refuses the agent, and `isPaused` is known from before, its files answer. */
@@ -99,8 +104,11 @@ async function lookAtStandby(
   try {
     return { standby: await askOne(control, PROMOTABLE_SQL), isLetIn: true };
   } catch (error) {
-    if (isPaused === undefined || !isNotLetIn(error)) throw error;
-    return { standby: { ...standbyFromFiles(control.options.dataDirectory), paused: isPaused }, isLetIn: false };
+    const { dataDirectory } = control.options;
+    // A standby can be paused only once it admits sessions.
+    const paused = awaitsSnapshot(dataDirectory) ? false : isNotLetIn(error) ? isPaused : undefined;
+    if (paused === undefined) throw error;
+    return { standby: { ...standbyFromFiles(dataDirectory), paused }, isLetIn: false };
   }
 }
 
@@ -116,11 +124,16 @@ async function trigger(control: Control): Promise<void> {
 async function untilOpen(control: Control, isLetIn: boolean): Promise<void> {
   const { dataDirectory } = control.options;
   const conflicts = new ReplayConflicts(control);
+  let replayed: unknown = null;
   for (;;) {
-    const isOpen = isLetIn ? !(await isInRecovery(control)) : isOpenByFile(dataDirectory);
+    const standby = isLetIn ? await askOne(control, REPLAY_SQL) : null;
+    const isOpen = standby ? standby["in_recovery"] === false : isOpenByFile(dataDirectory);
     ensureStandbySignal(dataDirectory);
     if (isOpen) return;
-    if (isLetIn) await conflicts.look();
+    if (standby) await conflicts.look();
+    // A replay may take as long as it goes on. After a restart it would begin anew.
+    if (standby && standby["replayed"] !== replayed) control.deadline.beginAgain();
+    replayed = standby?.["replayed"] ?? null;
     await pauseUntilNextLook(control, "the promotion");
   }
 }
@@ -131,6 +144,8 @@ export async function adopt(control: Control): Promise<void> {
   ensureStandbySignal(control.options.dataDirectory);
   await configure(control, { kind: "none" }, ["restart_after_crash", "off"]);
 }
+
+const REPLAY_SQL = "SELECT pg_is_in_recovery() AS in_recovery, pg_last_wal_replay_lsn()::text AS replayed";
 
 /** The setting exists since PostgreSQL 17. */
 const COPIES_SLOTS_SQL = "SELECT current_setting('sync_replication_slots', true) AS value";

@@ -21,7 +21,7 @@ import { Refusal } from "../../host/refusal.ts";
 import { untilReloaded } from "./steering.ts";
 
 const LOOK_EVERY_MS = 5;
-const NAME = "synchronous_standby_names";
+export const STANDBY_NAMES = "synchronous_standby_names";
 
 export interface SyncContext {
   dataDirectory: string;
@@ -35,10 +35,10 @@ export interface SyncContext {
 /** Fails with `superseded`, `not-in-time`, and what the server refuses. Spec: SYNC-3 */
 export async function applySyncSet(context: SyncContext, set: SyncSet): Promise<void> {
   const { dataDirectory, ask } = context;
-  const before = configuredSetting(dataDirectory, NAME) ?? "";
+  const before = configuredSetting(dataDirectory, STANDBY_NAMES) ?? "";
   const value = renderStandbyNames(set);
   goOn(context);
-  writeSetting(dataDirectory, { name: NAME, value });
+  writeSetting(dataDirectory, { name: STANDBY_NAMES, value });
   await untilShown(context, value);
   for (let round = 0; round < 2; round += 1) await untilReloaded(ask, () => look(context, "the reload"));
   goOn(context);
@@ -70,8 +70,8 @@ function namesIn(value: string): string[] {
 
 async function untilShown(context: SyncContext, value: string): Promise<void> {
   await context.ask("SELECT pg_reload_conf()");
-  const shown = async () => (await context.ask(`SELECT current_setting('${NAME}') AS value`))[0]?.["value"];
-  while ((await shown()) !== value) await look(context, `${NAME} to take effect`);
+  const shown = async () => (await context.ask(`SELECT current_setting('${STANDBY_NAMES}') AS value`))[0]?.["value"];
+  while ((await shown()) !== value) await look(context, `${STANDBY_NAMES} to take effect`);
 }
 
 /** The priority of a walsender is above 0 exactly if commits wait for its standby. */

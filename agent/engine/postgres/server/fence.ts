@@ -8,7 +8,7 @@ import { CannotSeeProcesses, isServerOf, processState, serverProcesses, signal }
 import { postmasterSeen } from "../host/postmaster.ts";
 
 const LOOK_EVERY_MS = 3;
-const LOOK_AT_ALL_EVERY_MS = 30;
+const LOOK_AT_ALL_EVERY_MS = 60;
 /**
  * How long streams to replicas may go on after the server has written its last record. So a replica that hangs delays a
  * fence by no more than this.
@@ -33,7 +33,8 @@ type Stage = "fast" | "immediate" | "kill";
  */
 export async function fenceServer(dataDirectory: string, limits: FenceLimits): Promise<EngineOutcome> {
   const deadline = new Deadline(limits.deadlineMs);
-  let signalled: Stage | null = null;
+  // Before the first scan, because clients are waiting for the end.
+  let signalled = stageAt(0, limits) === "fast" ? stopFast(dataDirectory) : null;
   let emptyScans = 0;
   let pids: number[] = [];
   let streamsUntilMs: number | null = null;
@@ -63,6 +64,14 @@ export async function fenceServer(dataDirectory: string, limits: FenceLimits): P
     }
   } while (!deadline.isOver);
   return { ok: false, code: "processes-left", detail: `still there after ${limits.deadlineMs} ms: ${pids.join(", ")}` };
+}
+
+/** Sends the fast stop to a postmaster that can act on it. */
+function stopFast(dataDirectory: string): Stage | null {
+  const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
+  if (postmaster === null || processState(postmaster) === "T") return null;
+  signal(postmaster, "SIGINT");
+  return "fast";
 }
 
 async function untilPostmasterEnds(dataDirectory: string, patienceMs: number): Promise<void> {
@@ -110,8 +119,8 @@ function press(dataDirectory: string, at: { pids: number[]; stage: Stage; signal
     killAll(others, postmaster);
     return "kill";
   }
-  if (at.stage === "fast") for (const pid of others.filter(servesNoReplica)) signal(pid, "SIGTERM");
   if (at.signalled !== at.stage) signal(postmaster, at.stage === "fast" ? "SIGINT" : "SIGQUIT");
+  if (at.stage === "fast") for (const pid of others.filter(servesNoReplica)) signal(pid, "SIGTERM");
   return at.stage;
 }
 

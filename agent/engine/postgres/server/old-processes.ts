@@ -5,6 +5,7 @@ import type { Deadline } from "../../../deadline.ts";
 import { hasStandbySignal } from "../files/standby-signal.ts";
 import { CannotSeeProcesses, parentOf, signal } from "../../host/processes.ts";
 import { hasTitle, livingPostmaster, type LockFile } from "../host/postmaster.ts";
+import { awaitsSnapshot } from "./awaits-snapshot.ts";
 import { possibleWriters } from "./stopping.ts";
 
 const LOOK_EVERY_MS = 5;
@@ -88,7 +89,7 @@ async function natureOf(
 ): Promise<"read-only" | "writable" | "unknown"> {
   if (status === "stopping") return "unknown";
   if (!hasStandbySignal(dataDirectory)) return "writable";
-  if (status !== "ready") return "unknown";
+  if (status !== "ready") return awaitsSnapshot(dataDirectory) ? "read-only" : "unknown";
   try {
     return (await isInRecovery()) ? "read-only" : "writable";
   } catch {

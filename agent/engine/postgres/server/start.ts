@@ -22,6 +22,7 @@ import { markShut } from "../archive/restore-command.ts";
 import { listeningArguments, makeRunDirectories } from "./socket-directories.ts";
 import { raisedSettings, startArguments } from "./start-settings.ts";
 import { possibleWriters } from "./stopping.ts";
+import { SnapshotWait } from "./awaits-snapshot.ts";
 
 const LOOK_EVERY_MS = 5;
 const RETRY_EVERY_MS = 100;
@@ -42,7 +43,11 @@ export interface StartContext {
 
 const CALLED_OFF: EngineOutcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
-/** ok when the server reports that it is ready. The caller checks whether it is in recovery. Spec: OPEN-7 */
+/**
+ * ok when the server reports that it is ready, or awaits a snapshot (`awaits-snapshot.ts`). The caller checks whether it
+ * is in recovery.
+ * Spec: OPEN-7
+ */
 export async function startServer(context: StartContext): Promise<EngineOutcome> {
   const { options, deadline } = context;
   const postmaster = livingPostmaster(options.dataDirectory);
@@ -164,10 +169,11 @@ function spawnServer(options: PostgresOptions, settings: string[], log: number):
 
 /** Reads the server's lock file, which says when it accepts connections. Attempts to connect would fill its log. */
 async function untilReady(
-  { options: { dataDirectory }, deadline }: StartContext,
+  { options: { dataDirectory, log }, deadline }: StartContext,
   { hasEnded, look }: { hasEnded: () => boolean; look: () => void },
 ): Promise<EngineOutcome> {
   const progress = new RecoveryProgress(dataDirectory);
+  const snapshot = new SnapshotWait(dataDirectory);
   while (!deadline.isOver) {
     look();
     const postmaster = livingPostmaster(dataDirectory);
@@ -175,6 +181,10 @@ async function untilReady(
     if (postmaster?.status === "stopping")
       return { ok: false, code: "stopping", detail: "the server is shutting down" };
     if (hasEnded()) return { ok: false, code: "exited", detail: "the server's process ended" };
+    if (snapshot.hasLasted()) {
+      log.info("the server has read its log, and admits nobody before it is promoted or streams");
+      return { ok: true };
+    }
     progress.look(deadline);
     await pause(LOOK_EVERY_MS);
   }

@@ -22,7 +22,7 @@ import { acknowledgerOf } from "../identity/duplicate-agents.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import { standsStill } from "../replication.ts";
-import { heardAt } from "../silence.ts";
+import { silentSince } from "../silence.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
 import { emit, emitOnce, nextOp, setPhase, type StepContext } from "../context.ts";
@@ -236,7 +236,7 @@ export function suspicionAt(state: ClusterState, phase: Reigning): number | null
 function silentFrom(state: ClusterState, { primary }: Reigning): number {
   const { suspicionMs, ttlMs } = state.durable.settings;
   const leaseMs = Math.max(ttlMs, state.lease?.ttlMs ?? 0);
-  return Math.max(heardAt(state, primary), leaseMs) + suspicionMs;
+  return Math.max(silentSince(state, primary), leaseMs) + suspicionMs;
 }
 
 /**

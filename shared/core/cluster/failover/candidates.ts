@@ -12,6 +12,7 @@ import {
   comparePositions,
   coversPosition,
   positionNumber,
+  recordsEnd,
   unitOf,
 } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
@@ -194,14 +195,23 @@ export function candidatesOf(
   });
 }
 
+/** Whether a replica has received more than it has applied. */
+export function hasToApply({ position, applied, latencyMs }: MemberServerReport): boolean {
+  return position !== null && applied !== null && applied < recordsEnd(position) && latencyMs !== 0;
+}
+
 /** A replica needs more than a moment to apply more than this. */
 const A_MOMENTS_LOG: Record<LogUnit, number> = { bytes: 16 * 1_048_576, transactions: 10_000 };
+/** Nor more than a moment's age: MariaDB applies one long transaction for as long as it took on the primary. */
+const A_MOMENT_MS = 2_000;
 
 /** A promotion cannot finish while replay is paused, however little is left to apply. Spec: CHOOSE-4 */
-function isReplayLate({ position, applied, health }: MemberServerReport): boolean {
+function isReplayLate(server: MemberServerReport): boolean {
+  const { position, applied, latencyMs, health } = server;
   const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
   if (isPaused || position === null || applied === null) return isPaused;
-  return positionNumber(position) - applied > A_MOMENTS_LOG[unitOf(position.engine)];
+  const isOld = hasToApply(server) && (latencyMs ?? 0) > A_MOMENT_MS;
+  return isOld || positionNumber(position) - applied > A_MOMENTS_LOG[unitOf(position.engine)];
 }
 
 export type Choice =

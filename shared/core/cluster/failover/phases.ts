@@ -9,9 +9,10 @@
  */
 import { isStandby } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import type { Position } from "../../../domain/position.ts";
+import { hasReached, isPageBorder, type Position } from "../../../domain/position.ts";
 import { type Reign, exactFork } from "../../../domain/reign.ts";
 import { heldBackMs } from "./budget.ts";
+import { hasToApply } from "./candidates.ts";
 import { collect, inquiryMs, patienceMs } from "./election.ts";
 import { isSilent } from "../datasources.ts";
 import { advanceDurability } from "../durability/change.ts";
@@ -138,10 +139,15 @@ function reign(work: StepContext, phase: PhaseOf<"reigning">): void {
     server.report.writable &&
     host?.poll.attempted === phase.epoch;
   if (isOpen) return opened(work, phase);
+  if (hasFallenBack(work, phase)) return fencePrimary(work, phase, "promotion-failed");
   // The server was restarted read-only before its agent could take it over: it is promoted like any other.
   const isReadOnly = isStandby(server?.report) && server?.phase === "observing";
   if (phase.how === "adopt" && isReadOnly) {
     return promoteInstead(work, phase);
+  }
+  if (isApplying(work, phase)) {
+    work.live = { ...work.live, phaseAt: work.live.at };
+    return;
   }
   if (mayTimeOut && work.live.at - work.live.phaseAt >= work.durable.settings.promoteMs) {
     const { epoch, primary, op } = phase;
@@ -161,6 +167,33 @@ function saysItHolds({ live }: StepContext, { primary, epoch }: PhaseOf<"reignin
   if (host?.handledAt !== live.at || host.poll.server?.phase !== "open") return false;
   const { attempted, released, leaseRemainingMs } = host.poll;
   return attempted === epoch && released < epoch && (leaseRemainingMs ?? 0) > 0;
+}
+
+/**
+ * Whether the elected member's server has stopped before it was promoted, or lacks log that it was elected with. If its
+ * host has crashed, MariaDB and MySQL have dropped what was received and not applied.
+ * Spec: OPEN-11
+ */
+function hasFallenBack({ durable, live }: StepContext, { how, epoch, primary }: PhaseOf<"reigning">): boolean {
+  const poll = live.hosts[primary]?.poll;
+  if (how !== "promote" || !poll?.server || poll.attempted >= epoch) return false;
+  const { report, position, isWhole } = poll.server;
+  if (report.state === "stopped") return true;
+  const fork = durable.reigns.at(-1)?.fork;
+  return isWhole && position !== null && !!fork && !isPageBorder(fork) && !hasReached(position, fork);
+}
+
+/**
+ * Whether the member says at this moment that it still applies what it has received, for `recoverMs` at most. Its time
+ * to open begins after that. If it were stopped, it would have to apply the same again.
+ * Spec: OPEN-8
+ */
+function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<"reigning">): boolean {
+  const host = live.hosts[primary];
+  const server = host?.poll.server;
+  if (host?.handledAt !== live.at || host.poll.attempted !== epoch || server?.phase !== "opening") return false;
+  const sinceMs = live.wallMs - (durable.reigns.at(-1)?.mintedWallMs ?? 0);
+  return hasToApply(server) && isStandby(server.report) && sinceMs < durable.settings.recoverMs;
 }
 
 /** Spec: OPEN-8 */

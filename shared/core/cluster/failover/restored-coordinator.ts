@@ -39,7 +39,7 @@ import {
 /** Takes in a poll's voucher, and rebuilds the reign of a primary whose lease must go on. */
 export function noteVoucher(work: StepContext, poll: Poll, voucher: Voucher | null): void {
   if (voucher && isBeyond(work.durable, voucher)) learn(work, poll, voucher);
-  if (!isRestoring(work) || !isHolder(work, poll)) return;
+  if (!isRestoring(work) || !isHolder(work, poll) || isOpenedByAnother(work, poll)) return;
   // The agent's claim alone is not enough: a voucher or this coordinator's own table must know the epoch.
   if (poll.attempted <= (voucher?.epoch ?? 0) || isOwnReign(work, poll)) rebuildReign(work, poll);
 }
@@ -165,6 +165,14 @@ function believe(work: StepContext, name: MemberName): void {
   raise(work, { ...claim, epoch, mintedWallMs: 0 });
 }
 
+/**
+ * Whether two histories have used the number of this epoch twice, and both opened it. The table names one of the two
+ * members, and only that one gets a lease.
+ */
+function isOpenedByAnother({ durable }: StepContext, { attempted, host }: Poll): boolean {
+  return durable.reigns.some(({ epoch, member: name, opened }) => epoch === attempted && opened && name !== host);
+}
+
 function isOwnReign({ durable }: StepContext, { attempted, host }: Poll): boolean {
   return durable.reigns.some((reign) => reign.epoch === attempted && reign.member === host);
 }
@@ -259,13 +267,18 @@ function fillReigns(work: StepContext, epoch: Epoch): void {
   if (rows.length > 0) work.durable = { ...work.durable, epoch, reigns: [...work.durable.reigns, ...rows] };
 }
 
-/** Marks a reign as opened. If its row was lost, the history of its member's log shows the fork and the parent. */
+/**
+ * Marks a reign as opened. If its row was lost, or is of another history that had given the epoch to another member,
+ * the history of its member's log shows the fork and the parent.
+ */
 function noteOpened(work: StepContext, seen: { epoch: Epoch; member: MemberName; position: Position | null }): void {
-  const { epoch, position } = seen;
+  const { epoch, member: name, position } = seen;
   const before = work.durable.reigns;
   const restated = (reign: Reign): Reign => {
     if (reign.epoch !== epoch) return reign;
-    if (reign.proof !== "restated" || !position) return { ...reign, opened: true };
+    if (reign.proof !== "restated" && reign.member === name) return { ...reign, opened: true };
+    const known = { ...reign, member: name, proof: "restated", opened: true } as const;
+    if (!position) return known;
     const last = position.history.at(-1);
     const fork: Position | null = last
       ? { ...withoutOwn(position), timeline: last.timeline, lsn: last.endLsn, history: position.history.slice(0, -1) }
@@ -273,8 +286,7 @@ function noteOpened(work: StepContext, seen: { epoch: Epoch; member: MemberName;
     const parent = before.findLast(
       (other) => other.epoch < epoch && position.history.some((end) => end.timeline === other.timeline),
     );
-    const { member: name } = seen;
-    return { ...reign, member: name, parent: parent?.epoch ?? 0, fork, timeline: position.timeline, opened: true };
+    return { ...known, parent: parent?.epoch ?? 0, fork, timeline: position.timeline };
   };
   work.durable = { ...work.durable, reigns: before.map(restated) };
 }

@@ -17,7 +17,7 @@ import {
   type Position,
   positionNumber,
 } from "../../../domain/position.ts";
-import type { CommandResult, ConnectorReport } from "../../../domain/messages.ts";
+import type { CommandResult, ConnectorReport, MemberServerReport } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, streamsFrom } from "../datasources.ts";
@@ -29,7 +29,10 @@ import { emit, endPlan, setPhase, setPlan, setState, setStep, type StepContext }
 const SETTLE_MS = 30;
 /** How long the switch waits for the old primary to stream, before it completes without it. */
 const RETURN_MS = 30_000;
-/** How long an orderly stop may take beyond the flush. After that the stop is hurried, and the switch undone. */
+/**
+ * How long an orderly stop may take beyond the flush. After that the stop is hurried, and the switch undone. Finding out
+ * how it has ended may take as long again.
+ */
 export const STOP_PATIENCE_MS = 3_000;
 
 /** Continues a switch as far as the members' reports allow. The reign goes on until the stop. Spec: SWITCH-1 */
@@ -244,22 +247,29 @@ function awaitPrior(work: StepContext, plan: SwitchPlan, waited: number): void {
 
 /**
  * Whether the target has everything that the stopped primary wrote, its last checkpoint included. Only after an orderly
- * stop is it known where that ends.
+ * stop is it known where that ends: `unread` while the agent still reads that in the log.
  * Spec: SWITCH-4
  */
 export function judgeHandover(
   state: ClusterState,
   { primary, target }: SwitchPlan,
-): "complete" | "waiting" | SwitchFailure {
+): "complete" | "waiting" | "unread" | SwitchFailure {
   const stopped = state.live.hosts[primary]?.poll.server;
   const successor = state.live.hosts[target]?.poll.server;
   // A new instance of the coordinator has not heard the old primary yet.
   if (!state.live.hosts[primary]) return "waiting";
-  if (!stopped?.position || stopped.shutdownLsn === null) return "stop-not-clean";
+  if (!stopped) return "stop-not-clean";
+  if (stopped.position === null || stopped.shutdownLsn === null)
+    return isStillRead(stopped) ? "unread" : "stop-not-clean";
   if (!successor?.position) return "waiting";
   const end: Position = { ...stopped.position, lsn: stopped.shutdownLsn };
   const isComplete = comparePositions(successor.position, end) === "covers" && successor.receiver.state !== "streaming";
   return isComplete ? "complete" : "waiting";
+}
+
+/** PostgreSQL's control file says at once how the server has ended. Of the others only the end of the log does. */
+function isStillRead({ engine, report, isWhole }: MemberServerReport): boolean {
+  return engine !== "postgres" && report.state === "stopped" && !isWhole;
 }
 
 /** A member's result for its newest command, if that is of this kind and operation. */

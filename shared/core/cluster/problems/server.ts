@@ -25,11 +25,20 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
     return code !== "not-streaming" || livingPrimary(state) !== null;
   });
   const reported = troubles.map(({ code, detail }): ProblemView => {
-    const words = Object.hasOwn(TROUBLES, code) ? TROUBLES[code]?.(member, detail) : undefined;
+    const words = wordsOf(state, { member, code, detail });
     return { member, code, detail: words?.detail ?? `${member}: ${detail}`, remedy: words?.remedy ?? "" };
   });
   const isStalled = livingPrimary(state) === member && (health.commitWaitMs ?? 0) >= COMMIT_MS;
   return isStalled ? [stalled(state, member), ...reported] : reported;
+}
+
+function wordsOf(
+  state: ClusterState,
+  { member, code, detail }: { member: MemberName; code: string; detail: string },
+): Words | undefined {
+  const { title, log } = factsOfEngine(state, member);
+  const known = log === "binlog" && Object.hasOwn(BINLOG_TROUBLES, code) ? BINLOG_TROUBLES : TROUBLES;
+  return Object.hasOwn(known, code) ? known[code]?.(member, detail, title) : undefined;
 }
 
 function stalled({ durable, live }: ClusterState, member: MemberName): ProblemView {
@@ -44,7 +53,9 @@ function stalled({ durable, live }: ClusterState, member: MemberName): ProblemVi
   };
 }
 
-const TROUBLES: Record<string, (member: MemberName, said: string) => Words> = {
+type Troubles = Record<string, (member: MemberName, said: string, engine: string) => Words>;
+
+const TROUBLES: Troubles = {
   "login-refused": (member, said) => ({
     detail: `The server of ${member} refuses its agent's login: ${said}`,
     remedy:
@@ -54,8 +65,12 @@ const TROUBLES: Record<string, (member: MemberName, said: string) => Words> = {
     detail: `The server of ${member} does not answer its agent's questions: ${said}`,
     remedy: "The agent's role must be a superuser. Clients are served meanwhile.",
   }),
-  "no-connection-free": (member, said) => ({
-    detail: `PostgreSQL on ${member} has no free connection: ${said}`,
+  "server-stopping": (member, said) => ({
+    detail: `The server of ${member} is being stopped: ${said}. New connections wait.`,
+    remedy: "",
+  }),
+  "no-connection-free": (member, said, engine) => ({
+    detail: `${engine} on ${member} has no free connection: ${said}`,
     remedy: "End sessions that nobody needs, or raise max_connections with its next restart.",
   }),
   "replay-paused": (member, said) => ({
@@ -76,6 +91,10 @@ const TROUBLES: Record<string, (member: MemberName, said: string) => Words> = {
     detail: `${member} does not log all that it replicates, and so cannot take over: ${said}`,
     remedy: `Write \`log_bin = binlog\` and \`log_slave_updates = 1\` to the option file of ${member}, and restart its server.`,
   }),
+  "log-stopped": (member, said) => ({
+    detail: `${member} has ceased to write its binary log, and nobody else receives what it writes: ${said}`,
+    remedy: `The log of its server says why. Once that is mended, restart the server in MAINTENANCE, by hand. Then \`datasource MEMBER provision\` for each replica of ${member}: it lacks what was written meanwhile.`,
+  }),
   "several-domains": (member, said) => ({
     detail: `${member} cannot be compared with other members, and so not take over: ${said}`,
     remedy:
@@ -87,14 +106,14 @@ const TROUBLES: Record<string, (member: MemberName, said: string) => Words> = {
   }),
   "no-service-table": (member, said) => ({
     detail: `${member} does not say which dataservice it belongs to: ${said}`,
-    remedy: "Create that table on the primary: docs/MARIADB.md has the statements.",
+    remedy: `Create that table on the primary: \`rex agent --check\` on ${member} prints the statements.`,
   }),
   "not-streaming": (member, said) => ({
     detail: `${member} does not receive the log: ${said}`,
     remedy: "The log of its server says more.",
   }),
   "slot-let-go": (member, said) => ({
-    detail: `${member} has dropped the replication slot of a member that is away: ${said}`,
+    detail: `${member} has dropped the replication slot of a member that is away or far behind: ${said}`,
     remedy: "Once it is back, `recover` lets it follow again, by a rebuild if need be.",
   }),
   "slot-refused": (member, said) => ({
@@ -133,6 +152,24 @@ const TROUBLES: Record<string, (member: MemberName, said: string) => Words> = {
     detail: `A disk of ${member} is full: ${said}`,
     remedy: "Make room there. Never delete files in pg_wal.",
   }),
+};
+
+const PURGE = "Make room there: `PURGE BINARY LOGS` removes old logs. Never delete these files yourself.";
+
+/** What is done otherwise on MariaDB and MySQL. */
+const BINLOG_TROUBLES: Troubles = {
+  "login-refused": (member, said) => ({
+    detail: `The server of ${member} refuses its agent's login: ${said}`,
+    remedy:
+      "If that account has a password, write it to the account's group in the agent's password_file. Clients are served meanwhile.",
+  }),
+  "question-refused": (member, said) => ({
+    detail: `The server of ${member} does not answer its agent's questions: ${said}`,
+    remedy:
+      "`rex agent --check` on its host names the rights that the agent's account lacks. Clients are served meanwhile.",
+  }),
+  "disk-low": (member, said) => ({ detail: `A disk of ${member} is nearly full: ${said}`, remedy: PURGE }),
+  "disk-full": (member, said) => ({ detail: `A disk of ${member} is full: ${said}`, remedy: PURGE }),
 };
 
 /** The problem of a replica that is still ONLINE; null if it is well. The report of its own agent says more. */

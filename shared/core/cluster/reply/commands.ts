@@ -96,7 +96,7 @@ function goalOf(work: StepContext, name: MemberName, server: MemberServerReport)
     case "founding":
       return null;
     case "reigning":
-      return phase.primary === name ? openingGoal(work, phase) : replicaGoal(work, phase, name, server);
+      return phase.primary === name ? openingGoal(work, phase, server) : replicaGoal(work, phase, name, server);
     case "deposing":
       if (phase.primary !== name) return fenceIfWritable(work, name, server);
       return { kind: "fence", patienceMs: phase.cause === "switch" ? STOP_PATIENCE_MS : 0 };
@@ -179,10 +179,13 @@ function upstreamAt(work: StepContext, name: MemberName): Upstream | null {
   return endpoint && { member: name, ...endpoint };
 }
 
-function openingGoal(work: StepContext, phase: PhaseOf<"reigning">): Goal | null {
+function openingGoal(work: StepContext, phase: PhaseOf<"reigning">, { report }: MemberServerReport): Goal | null {
   const place = work.live.hosts[phase.primary]?.poll.place ?? null;
   if (phase.opened || isGrantedElsewhere(work, phase.epoch, place)) return null;
-  return phase.how === "adopt" ? { kind: "adopt" } : { kind: "promote", proof: phase.proof, timeline: phase.timeline };
+  if (phase.how === "adopt") return { kind: "adopt" };
+  // What a server has after a restart is known when it has started (Spec: OPEN-11).
+  if (report.state === "starting") return null;
+  return { kind: "promote", proof: phase.proof, timeline: phase.timeline };
 }
 
 /**

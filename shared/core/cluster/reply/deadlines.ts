@@ -5,7 +5,7 @@ import { recoveryDeadlines } from "../operations/recovery.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 import { phaseDeadline } from "../failover/phases.ts";
 import { switchDeadlines } from "../operations/switchover.ts";
-import { heardAt } from "../silence.ts";
+import { silentSince } from "../silence.ts";
 
 /** The next moment, in `at`, at which time alone can change something; null if there is none. Spec: POLL-7 */
 export function nextDeadlineAt(state: ClusterState): number | null {
@@ -35,13 +35,13 @@ function considerSilences(state: ClusterState, consider: (moment: number) => voi
   if (phase.kind === "reigning" && phase.opened) {
     // A member that falls silent leaves the electorate, in every policy.
     for (const name of electorate.members) {
-      if (name !== phase.primary) consider(heardAt(state, name) + settings.silentMs);
+      if (name !== phase.primary) consider(silentSince(state, name) + settings.silentMs);
     }
   }
   if (durable.phase.kind === "founding" || durable.policy === "maintenance") return;
   for (const record of Object.values(durable.members)) {
     if (record.role !== "replica" || !mayFallSilent(record)) continue;
-    consider(heardAt(state, record.name) + settings.silentMs);
+    consider(silentSince(state, record.name) + settings.silentMs);
   }
 }
 

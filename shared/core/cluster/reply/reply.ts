@@ -11,7 +11,7 @@ import { logNeedsFor } from "./log-needs.ts";
 import { isReadable, ownDatasource } from "./own-datasource.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
-import type { LeaseRecord, ReplyBody } from "../state.ts";
+import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
 import { isHolding } from "../operations/switchover.ts";
 import { isSilent } from "../datasources.ts";
 import { syncFor } from "../durability/sync-sets.ts";
@@ -135,7 +135,8 @@ function endedEpoch(work: StepContext, poll: Poll): number | null {
 function readWriteRoute(work: StepContext): Route | null {
   const { durable } = work;
   const { phase, epoch } = durable;
-  const hold = durable.plan?.kind === "switch" && isHolding(durable.plan.step);
+  const isSwitching = durable.plan?.kind === "switch" && isHolding(durable.plan.step);
+  const hold = isSwitching || isStopping(work, phase);
   const closed: Route = { service: "read-write", epoch, target: null, hold, validMs: 0 };
   const isReigned = phase.kind === "reigning" && phase.opened && work.lease?.epoch === epoch;
   if (!isReigned || !work.lease) return closed;
@@ -147,6 +148,12 @@ function readWriteRoute(work: StepContext): Route | null {
   if (validMs <= 0 && !hold && isHolderOpen(work, phase.primary)) return null;
   if (!endpoint || validMs <= 0) return closed;
   return { service: "read-write", epoch, target: { member: phase.primary, ...endpoint }, hold, validMs };
+}
+
+/** Whether somebody is stopping the primary's server: it refuses new sessions, and clients wait for its successor. */
+function isStopping({ live }: StepContext, phase: Phase): boolean {
+  const troubles = phase.kind === "reigning" ? (live.hosts[phase.primary]?.poll.server?.health.troubles ?? []) : [];
+  return troubles.some(({ code }) => code === "server-stopping");
 }
 
 /** Spec: DOOR-6 */

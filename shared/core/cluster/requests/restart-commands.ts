@@ -83,6 +83,8 @@ function whyNotRestarted(
   if (!poll || !isHeard(work, name)) return { code: "wrong-state", detail: "is not heard: start its agent first" };
   if (isOldAgent(poll)) return { code: "not-supported", detail: `cannot do it: ${AGENT_TOO_OLD}` };
   if (isReplicating(work, name, primary)) return null;
+  // After a change of the primary an ONLINE replica has no stream for a moment. The restart waits for it.
+  if (work.durable.members[name]?.state === "online" && isHeard(work, primary)) return null;
   return { code: "wrong-state", detail: `does not replicate from '${primary}': \`datasource ${name} recover\`` };
 }
 

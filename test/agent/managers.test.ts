@@ -1,0 +1,75 @@
+/** Other managers of a server are a danger while they run, and not by what they leave behind. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { chmodSync, copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import {
+  checkManagers,
+  checkManagersLibrary,
+  findsManager,
+  isManagersUnit,
+} from "../../agent/engine/postgres/check/managers.ts";
+
+let directory: string;
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), "interrex-managers-"));
+});
+afterEach(() => rmSync(directory, { recursive: true }));
+
+/** What `look` finds while a program of this name runs, and after it has ended. */
+async function around<T>(program: string, args: string[], look: () => T): Promise<[during: T, after: T]> {
+  const running = spawn(join(directory, program), args, { stdio: "ignore" });
+  await once(running, "spawn");
+  const during = look();
+  const ended = once(running, "close");
+  running.kill("SIGKILL");
+  await ended;
+  return [during, look()];
+}
+
+test.each([
+  ["patroni", "postgresql.base.conf", "patronictl pause"],
+  ["pg_autoctl", "postgresql-auto-failover.conf", "on the primary's last"],
+])("%s is one as long as it runs", async (program, file, remedy) => {
+  copyFileSync("/bin/sleep", join(directory, program));
+  const look = () => checkManagers(directory);
+  expect((await around(program, ["60"], look)).map(({ ok }) => ok)).toEqual([true, true]);
+  writeFileSync(join(directory, file), "");
+  const [during, after] = await around(program, ["60"], look);
+  expect(findsManager(during)).toBe(true);
+  expect(during.remedy).toContain(remedy);
+  // The server needs the file for its next start.
+  expect(during.remedy).toContain(`Leave ${file} where it is`);
+  expect(findsManager(after)).toBe(false);
+});
+
+test("repmgrd is one for a server that has loaded its library", async () => {
+  copyFileSync("/bin/sleep", join(directory, "repmgrd"));
+  const look = () => ["pg_stat_statements", "pg_stat_statements, repmgr"].map(checkManagersLibrary).map(findsManager);
+  expect(await around("repmgrd", ["60"], look)).toEqual([
+    [false, true],
+    [false, false],
+  ]);
+});
+
+test.each([
+  ["patroni.service", true],
+  ["patroni@15-main.service", true],
+  ["postgresql-15.service", false],
+])("%s starts no server any more when its manager has ended: %s", (unit, isIts) => {
+  expect(isManagersUnit(unit)).toBe(isIts);
+});
+
+test("a program in Python is recognised behind its interpreter", async () => {
+  writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
+  copyFileSync("/bin/sh", join(directory, "python3"));
+  writeFileSync(join(directory, "patroni"), "read line\n");
+  chmodSync(join(directory, "patroni"), 0o755);
+  const running = spawn(join(directory, "python3"), [join(directory, "patroni"), "/etc/patroni/config.yml"]);
+  await once(running, "spawn");
+  expect(findsManager(checkManagers(directory))).toBe(true);
+  running.stdin.end();
+  await once(running, "close");
+});
