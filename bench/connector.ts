@@ -1,117 +1,187 @@
 /**
- * Measures what the connector costs: the median time of a connection and of a round trip, direct and through it, in
- * turns on one machine, and the bytes per second of one stream. Client, connector and echo server share one thread: on
- * hosts of their own the connector costs less of a stream than this shows.
- *
- *     node bench/connector.ts [--rounds 2000]
+ * Compares Interrex's connector with HAProxy and pgbouncer on this machine: see `--help`. All lead to one PostgreSQL server, and
+ * are measured by turns.
  */
-import { connect, createServer, type AddressInfo, type Socket } from "node:net";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { Connector } from "../agent/connector/connector.ts";
+import { findPostgres } from "../harness/binaries.ts";
+import { median } from "../harness/figures.ts";
+import { runToEnd } from "../harness/rex.ts";
+import { Stage } from "../harness/stage.ts";
+import { openWays, WAYS, type Way, type WayName } from "./connector/ways.ts";
 
-const STREAM_BYTES = 512 * 1_048_576;
-
-const { values } = parseArgs({ options: { rounds: { type: "string", default: "2000" } } });
-const rounds = Number(values.rounds);
-if (!Number.isSafeInteger(rounds) || rounds < 1)
-  throw new Error(`--rounds ${values.rounds}: use a whole number above 0`);
-
-function median(samples: number[]): number {
-  return samples.toSorted((a, b) => a - b)[Math.floor(samples.length / 2)] ?? Number.NaN;
+/** What one turn found. Times are in microseconds; a field that the load does not have is left out. */
+interface Sample {
+  /** Transactions, connections or megabytes a second. */
+  perSecond: number;
+  /** From a client's question to its answer. */
+  answerUs?: number;
+  /** Processor time of the proxy for each transaction, connection or megabyte. */
+  processorUs: number;
 }
 
-/** Ms from dialling to the first echoed byte. */
-async function connectionMs(port: number): Promise<number> {
-  const startedMs = performance.now();
-  const socket = connect({ port, host: "127.0.0.1", noDelay: true });
-  await roundTripMs(socket);
-  const tookMs = performance.now() - startedMs;
-  socket.destroy();
-  return tookMs;
+interface Load {
+  /** What `perSecond` counts: one of them, and several. */
+  unit: string;
+  units: string;
+  title: string;
+  run: (port: number) => Promise<Omit<Sample, "processorUs">>;
 }
 
-async function roundTripMs(socket: Socket): Promise<number> {
-  const startedMs = performance.now();
-  const { promise, resolve } = Promise.withResolvers<void>();
-  socket.once("data", () => resolve());
-  socket.write("?");
-  await promise;
-  return performance.now() - startedMs;
-}
+const STREAM_ROWS = 10_000;
+const STREAM_ROW_BYTES = 60_000;
 
-/** MiB per second that come back from the echo. */
-async function streamMibPerS(port: number): Promise<number> {
-  const socket = connect({ port, host: "127.0.0.1", noDelay: true });
-  await roundTripMs(socket);
-  const block = Buffer.alloc(262_144);
-  const { promise, resolve } = Promise.withResolvers<void>();
-  let sent = 0;
-  let heard = 0;
-  const pour = (): void => {
-    let isTaken = true;
-    while (isTaken && sent < STREAM_BYTES) {
-      sent += block.length;
-      isTaken = socket.write(block);
-    }
-  };
-  socket.on("drain", pour);
-  socket.on("data", (chunk: Buffer) => {
-    heard += chunk.length;
-    if (heard >= STREAM_BYTES) resolve();
-  });
-  const startedMs = performance.now();
-  pour();
-  await promise;
-  const tookMs = performance.now() - startedMs;
-  socket.destroy();
-  return STREAM_BYTES / 1_048_576 / (tookMs / 1_000);
-}
-
-const echo = createServer({ noDelay: true }, (socket) => {
-  socket.on("error", () => socket.destroy());
-  socket.pipe(socket);
+const selects = (clients: number): Load => ({
+  unit: "transaction",
+  units: "transactions",
+  title: clients === 1 ? "1 client" : `${clients} clients`,
+  // The time that all clients need to connect is part of it.
+  run: (port) => pgbench(port, ["-c", String(clients), "-T", clients > 8 ? "2" : "1"]),
 });
-await new Promise<void>((resolve) => {
-  echo.listen(0, "127.0.0.1", () => resolve());
-});
-const direct = (echo.address() as AddressInfo).port;
-const connector = new Connector({
-  dataservice: "bench",
-  listenHost: "127.0.0.1",
-  listenPort: 0,
-  dialTimeoutMs: 1_000,
-  now: () => performance.now(),
-  onTrouble: () => {},
-  onHeld: () => {},
-  log: { info: () => {}, warn: () => {} },
-});
-const { port: through } = await connector.start();
-const target = { member: "db1", host: "127.0.0.1", port: direct };
-connector.setRoute({ service: "read-write", epoch: 1, target, hold: false, validMs: 600_000 }, performance.now());
 
-const samples = {
-  connectDirect: [] as number[],
-  connectThrough: [] as number[],
-  tripDirect: [] as number[],
-  tripThrough: [] as number[],
+const LOADS: Readonly<Record<string, Load>> = {
+  "1": selects(1),
+  "8": selects(8),
+  "64": selects(64),
+  connections: {
+    unit: "connection",
+    units: "connections",
+    title: "8 clients, each transaction on a new connection",
+    run: async (port) => ({ perSecond: (await pgbench(port, ["-c", "8", "-T", "1", "-C"])).perSecond }),
+  },
+  bytes: { unit: "MB", units: "MB", title: `one COPY of ${(STREAM_ROWS * STREAM_ROW_BYTES) / 1e6} MB`, run: copyOut },
 };
-for (let round = 0; round < rounds / 4; round += 1) {
-  samples.connectDirect.push(await connectionMs(direct));
-  samples.connectThrough.push(await connectionMs(through));
-}
-const sockets = { direct: connect(direct, "127.0.0.1"), through: connect(through, "127.0.0.1") };
-for (const socket of Object.values(sockets)) await roundTripMs(socket.setNoDelay(true));
-for (let round = 0; round < rounds; round += 1) {
-  samples.tripDirect.push(await roundTripMs(sockets.direct));
-  samples.tripThrough.push(await roundTripMs(sockets.through));
-}
-for (const socket of Object.values(sockets)) socket.destroy();
-const stream = { direct: await streamMibPerS(direct), through: await streamMibPerS(through) };
-await connector.close();
-echo.close();
 
-const line = (name: string, straight: number, routed: number, unit: string): string =>
-  `${name.padEnd(12)} direct ${straight.toFixed(3)} ${unit}   connector ${routed.toFixed(3)} ${unit}   difference ${(routed - straight).toFixed(3)} ${unit}`;
-console.log(line("connection", median(samples.connectDirect), median(samples.connectThrough), "ms"));
-console.log(line("round trip", median(samples.tripDirect), median(samples.tripThrough), "ms"));
-console.log(line("stream", stream.direct, stream.through, "MiB/s"));
+const HELP = `Usage: node run.mjs bench/connector.ts [OPTIONS]
+
+How fast do applications reach their primary: straight, through Interrex's connector, through HAProxy (mode tcp), and
+through pgbouncer (pool_mode = session)? \`pgbench -S\` and one COPY run on each way by turns, on a dataservice of their own.
+Its connector runs in an agent, which has priority over other processes.
+
+  --runs N       measure everything so many times, and print the medians (default 10)
+  --only LIST    of ${Object.keys(LOADS).join(",")}: the numbers are clients
+  --help         this text
+
+  added latency   how much longer an answer takes than on the straight way
+  processor       time that the proxy's process used, all its threads together
+
+Needs Debian's packages postgresql-15, haproxy and pgbouncer.
+`;
+
+async function pgbench(port: number, words: string[]): Promise<{ perSecond: number; answerUs: number }> {
+  const told = await runClient("pgbench", ["-S", "-n", ...words, ...serverAt(port), "postgres"]);
+  const figure = (pattern: RegExp): number => Number(pattern.exec(told)?.[1]);
+  return { perSecond: figure(/^tps = ([\d.]+)/m), answerUs: figure(/^latency average = ([\d.]+) ms/m) * 1_000 };
+}
+
+async function copyOut(port: number): Promise<{ perSecond: number }> {
+  const rows = `select repeat('x', ${STREAM_ROW_BYTES}) from generate_series(1, ${STREAM_ROWS})`;
+  const copy = `copy (${rows}) to stdout (format binary)`;
+  const beganMs = performance.now();
+  await runClient("psql", ["-X", "-o", "/dev/null", "-c", copy, ...serverAt(port), "postgres"]);
+  return { perSecond: (STREAM_ROWS * STREAM_ROW_BYTES) / 1_000 / (performance.now() - beganMs) };
+}
+
+function serverAt(port: number): string[] {
+  return ["-h", "127.0.0.1", "-p", String(port), "-U", "postgres"];
+}
+
+/** Runs a program of PostgreSQL to its end, and returns what it says. */
+async function runClient(program: string, words: string[]): Promise<string> {
+  const { status, stdout, stderr } = await runToEnd(join(findPostgres().binDirectory, program), words);
+  if (status !== 0) throw new Error(`${program} ${words.join(" ")}: exit status ${status}: ${stderr}`);
+  return stdout;
+}
+
+async function measure(load: Load, { port, pid }: Way): Promise<Sample> {
+  const beganUs = pid === null ? 0 : processorUs(pid);
+  const beganMs = performance.now();
+  const found = await load.run(port);
+  const usedUs = pid === null ? 0 : processorUs(pid) - beganUs;
+  const passedS = (performance.now() - beganMs) / 1_000;
+  return { ...found, processorUs: usedUs / (found.perSecond * passedS) };
+}
+
+/** The processor time that all threads of a process have used so far. */
+function processorUs(pid: number): number {
+  const threads = readdirSync(`/proc/${pid}/task`).map((thread) =>
+    Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "ascii").split(" ")[0]),
+  );
+  return threads.reduce((sum, nanoseconds) => sum + nanoseconds, 0) / 1_000;
+}
+
+/** The samples of one load on each way, in the order of the runs. */
+type Samples = Record<WayName, Sample[]>;
+
+const noSamples = (): Samples => ({ straight: [], Interrex: [], HAProxy: [], pgbouncer: [] });
+
+function rowsOf({ unit, units, title }: Load, samples: Samples): string[] {
+  const medians = (of: (sample: Sample) => number) => WAYS.map((way) => median(samples[way].map(of)));
+  const answers = medians(({ answerUs }) => answerUs ?? Number.NaN);
+  const addedMs = answers.map((us) => (us - (answers[0] ?? 0)) / 1_000);
+  return [
+    rowOf(
+      `${title}: ${units} a second`,
+      medians(({ perSecond }) => perSecond),
+      0,
+    ),
+    ...(answers.some(Number.isNaN) ? [] : [rowOf(`${title}: added latency, ms`, [Number.NaN, ...addedMs.slice(1)], 3)]),
+    rowOf(`${title}: processor for each ${unit}, µs`, [Number.NaN, ...medians((each) => each.processorUs).slice(1)], 0),
+  ];
+}
+
+function rowOf(title: string, figures: readonly number[], digits: number): string {
+  const [, interrex = Number.NaN, haproxy = Number.NaN] = figures;
+  const cells = figures.map((figure) => (Number.isNaN(figure) ? "" : figure.toFixed(digits)));
+  return `| ${[title, ...cells, `${((interrex / haproxy) * 100).toFixed(0)} %`].join(" | ")} |`;
+}
+
+function optionsOf(args: string[]): { runs: number; loads: Load[] } | null {
+  const { values } = parseArgs({
+    args,
+    options: {
+      runs: { type: "string", default: "10" },
+      only: { type: "string", default: Object.keys(LOADS).join(",") },
+      help: { type: "boolean", default: false },
+    },
+  });
+  if (values.help) return null;
+  const runs = Number(values.runs);
+  if (!Number.isSafeInteger(runs) || runs < 1) throw new Error(`--runs ${values.runs}: use a whole number above 0`);
+  const loads = values.only.split(",").map((name) => {
+    const load = LOADS[name.trim()];
+    if (!load) throw new Error(`--only: '${name}' is none of ${Object.keys(LOADS).join(", ")}`);
+    return load;
+  });
+  return { runs, loads };
+}
+
+async function compare({ runs, loads }: { runs: number; loads: Load[] }): Promise<void> {
+  const stage = await Stage.open(console.error);
+  const end = (): void => void stage.end().then(() => process.exit(1));
+  for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, end);
+  try {
+    const ways = await openWays(stage);
+    await runClient("pgbench", ["-i", "-q", ...serverAt(ways[0]?.port ?? 0), "postgres"]);
+    const found = loads.map((load) => ({ load, samples: noSamples() }));
+    for (let run = 0; run < runs; run += 1) {
+      // No way always has its turn after the same other.
+      const turns = run % 2 === 0 ? ways : ways.toReversed();
+      for (const { load, samples } of found) {
+        for (const way of turns) samples[way.name].push(await measure(load, way));
+      }
+    }
+    const head = ["", ...WAYS, "Interrex / HAProxy"];
+    const rows = found.flatMap(({ load, samples }) => rowsOf(load, samples));
+    console.log([`| ${head.join(" | ")} |`, `|${"---|".repeat(head.length)}`, ...rows].join("\n"));
+  } finally {
+    await stage.end();
+  }
+}
+
+// What Debian's packages of this version bring, pgbench among it.
+process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
+const options = optionsOf(process.argv.slice(2));
+if (options) await compare(options);
+else process.stdout.write(HELP);

@@ -3,12 +3,13 @@
  * its host crashed or froze, and during a switchover. Every system gets new servers of the same PostgreSQL for each run,
  * and the same client, by turns. Prints a line of JSON for each run, and a table at the end.
  *
- *     node bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--chart FILE.svg]
+ *     node bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE] [--chart FILE.svg]
  *
+ * `--record` keeps each run in a file, and goes on from what is in it.
  * Needs Debian's packages postgresql-15, patroni, etcd-server and postgresql-15-repmgr.
  */
 import { randomInt } from "node:crypto";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
@@ -23,6 +24,7 @@ import { Stage } from "../harness/stage.ts";
 import { clearDirectory } from "../harness/tempdir.ts";
 import { until } from "../harness/until.ts";
 import { type Bar, chartOf } from "./failover/chart.ts";
+import { startBare } from "./failover/bare.ts";
 import { startInterrex } from "./failover/interrex.ts";
 import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
@@ -44,7 +46,10 @@ const SYSTEMS: Record<string, (stage: Stage, plan: Plan) => Promise<System>> = {
   "patroni-fastest": (_, plan) => startPatroni(plan, "fastest"),
   repmgr: (_, plan) => startRepmgr(plan, "default"),
   "repmgr-fastest": (_, plan) => startRepmgr(plan, "fastest"),
+  bare: (_, plan) => startBare(plan),
 };
+/** Nothing looks after a bare server's host. */
+const BARE_SCENARIOS = new Set<Scenario>(["server-killed", "switchover"]);
 
 /** A fault comes at a random moment between two looks of a system. */
 const WARM_UP_MS = { least: 2_000, most: 4_000 };
@@ -52,7 +57,8 @@ const RECOVERY_MS = 180_000;
 const AFTER_MS = 3_000;
 const LOOK_EVERY_MS = 20;
 
-const USAGE = `Usage: node bench/failover.ts [--runs N] [--only SYSTEM,...] [--scenario NAME,...] [--chart FILE.svg]
+const USAGE = `Usage: node bench/failover.ts [--runs N] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE]
+                              [--chart FILE.svg]
 
 Systems:   ${Object.keys(SYSTEMS).join("; ")}
 Scenarios: ${SCENARIOS.join(", ")}
@@ -190,7 +196,17 @@ function barsOf(summaries: readonly Summary[]): Bar[] {
 }
 
 function titleOf(system: string): string {
-  return system.replace("interrex", "Interrex").replace("patroni", "Patroni").replace("-fastest", ", fastest settings");
+  return system
+    .replace("interrex", "Interrex")
+    .replace("patroni", "Patroni")
+    .replace("-fastest", ", fastest settings")
+    .replace("bare", "PostgreSQL alone");
+}
+
+function recorded(file: string): Figures[] {
+  if (!existsSync(file)) return [];
+  const lines = readFileSync(file, "utf8").split("\n").filter(Boolean);
+  return lines.map((line): Figures => JSON.parse(line) as Figures);
 }
 
 function chosen<T extends string>(asked: string | undefined, all: readonly T[]): T[] {
@@ -206,6 +222,7 @@ const { values } = parseArgs({
     runs: { type: "string", default: "10" },
     only: { type: "string" },
     scenario: { type: "string" },
+    record: { type: "string" },
     chart: { type: "string" },
     help: { type: "boolean", default: false },
   },
@@ -221,16 +238,19 @@ const scenarios = chosen(values.scenario, SCENARIOS);
 // All run the version that Debian's packages of Patroni and repmgr are for.
 process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
 const stage = await Stage.open(console.error);
-const figures: Figures[] = [];
+const figures = values.record ? recorded(values.record) : [];
 const end = (): void => void stage.end().then(() => process.exit(1));
 for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, end);
 try {
   for (let run = 0; run < runs; run += 1) {
     for (const scenario of scenarios) {
       for (const name of systems) {
+        if (name === "bare" && !BARE_SCENARIOS.has(scenario)) continue;
+        if (figures.filter((each) => each.system === name && each.scenario === scenario).length > run) continue;
         const result = await measure(stage, name, scenario);
         figures.push(result);
         console.log(JSON.stringify(result));
+        if (values.record) appendFileSync(values.record, `${JSON.stringify(result)}\n`);
       }
     }
   }

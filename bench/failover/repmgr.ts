@@ -2,14 +2,9 @@
 import { appendFileSync, chmodSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { OwnedChild } from "../../harness/child.ts";
-import { fixedPorts } from "../../harness/ports.ts";
-import { MEMBERS } from "../../harness/pristine.ts";
-import { createCluster } from "../../harness/postgres.ts";
-import { engineOf } from "../../harness/server.ts";
 import { asAccount } from "./patroni.ts";
-import { type Plan, runProgram, type System, untilReady } from "./system.ts";
-
-const STEP_MS = 60_000;
+import { makeServers, serversOf, startReplicated } from "./replicated.ts";
+import { type Plan, runProgram, type System } from "./system.ts";
 
 /** `default`: without a word in its configuration; `fastest`: it looks every second, and tries again once. */
 export const REPMGR_TIMES = {
@@ -26,9 +21,7 @@ exec sh -c "$*"
 
 export async function startRepmgr(plan: Plan, times: keyof typeof REPMGR_TIMES): Promise<System> {
   const { directory, binDirectory, account } = plan;
-  const ports = await fixedPorts(MEMBERS.length);
-  const members = MEMBERS.map((name, index) => ({ name, port: ports[index] ?? 0 }));
-  const made = await createCluster({ ...plan, members });
+  const members = await makeServers(plan);
   const programs = join(directory, "programs");
   mkdirSync(programs, { mode: 0o755 });
   writeFileSync(join(programs, "ssh"), SSH);
@@ -44,7 +37,7 @@ export async function startRepmgr(plan: Plan, times: keyof typeof REPMGR_TIMES):
     });
   const daemons: OwnedChild[] = [];
   const system: System = {
-    servers: members.map(({ name, port }) => ({ member: name, port })),
+    servers: serversOf(members),
     homes: (member) => [join(directory, member)],
     switchOver: (_, to) => run(to, "standby", "switchover", "--siblings-follow"),
     end: async () => {
@@ -52,7 +45,7 @@ export async function startRepmgr(plan: Plan, times: keyof typeof REPMGR_TIMES):
     },
   };
 
-  for (const [index, member] of made.entries()) {
+  for (const [index, member] of members.entries()) {
     const lines = [
       `node_id=${index + 1}`,
       `node_name='${member.name}'`,
@@ -68,18 +61,12 @@ export async function startRepmgr(plan: Plan, times: keyof typeof REPMGR_TIMES):
     writeFileSync(configOf(member.name), `${lines.join("\n")}\n`, { mode: 0o644 });
     appendFileSync(join(member.dataDirectory, "postgresql.conf"), "shared_preload_libraries = 'repmgr'\n");
   }
-  const [first, ...others] = made;
+  const [first, ...others] = members;
   if (!first) throw new Error("no members");
-  // Interrex' engine only starts and opens the servers here; it is closed before repmgr begins.
-  const engines = made.map((member) => engineOf(member, { binDirectory, account }));
-  for (const engine of engines) await engine.start(STEP_MS);
-  await engines[0]?.promote(2, STEP_MS);
-  for (const engine of engines.slice(1)) await engine.follow({ host: first.host, port: first.port }, STEP_MS);
-  await untilReady(system);
-  for (const engine of engines) await engine.close();
+  await startReplicated(members, plan);
   await run(first.name, "primary", "register");
   for (const { name } of others) await run(name, "standby", "register", "--wait-sync=20");
-  for (const { name } of made) {
+  for (const { name } of members) {
     daemons.push(
       await OwnedChild.start({
         name: `the repmgrd of ${name}`,

@@ -43,7 +43,7 @@ export function processesOf(system: System, member: string, { serverOnly }: { se
 }
 
 /** Waits for one server that accepts writes and has two replicas that stream from it. Returns its member. */
-export function untilReady({ servers }: System): Promise<string> {
+export function untilReady({ servers }: Pick<System, "servers">): Promise<string> {
   return until("a primary with two replicas", { deadlineMs: READY_MS, everyMs: LOOK_EVERY_MS }, async () => {
     for (const { member, port } of servers) {
       const streams = await streamsOf(port).catch(() => -1);

@@ -1,0 +1,46 @@
+/**
+ * The limit: PostgreSQL alone. A watcher in this process sees at once that the primary's server has ended, and opens a
+ * replica on a connection that it has kept. Nobody decides anything, so nothing protects from a second writer.
+ */
+import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
+import { isAlive, signal } from "../../agent/engine/host/processes.ts";
+import { readLockFile } from "../../agent/engine/postgres/host/postmaster.ts";
+import { openSession } from "../../harness/session.ts";
+import { makeServers, serversOf, startReplicated } from "./replicated.ts";
+import type { Plan, System } from "./system.ts";
+
+const LOOK_EVERY_MS = 1;
+
+export async function startBare(plan: Plan): Promise<System> {
+  const members = await makeServers(plan);
+  await startReplicated(members, plan);
+  const [primary, successor] = members;
+  if (!primary || !successor) throw new Error("no members");
+  const pid = readLockFile(primary.dataDirectory)?.pid ?? 0;
+  const session = openSession(successor.port);
+  await session.client.connect();
+  const over = new AbortController();
+  const opened = promoteAtEnd(pid, () => session.client.query("SELECT pg_promote()"), over.signal);
+  return {
+    servers: serversOf(members),
+    homes: (member) => [join(plan.directory, member)],
+    switchOver: async () => {
+      signal(pid, "SIGINT");
+      await opened;
+    },
+    end: async () => {
+      over.abort();
+      await opened;
+      session.cut("over");
+    },
+  };
+}
+
+async function promoteAtEnd(pid: number, promote: () => Promise<unknown>, over: AbortSignal): Promise<void> {
+  while (isAlive(pid)) {
+    if (over.aborted) return;
+    await pause(LOOK_EVERY_MS);
+  }
+  await promote();
+}
