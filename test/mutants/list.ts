@@ -761,8 +761,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "POLICY-1",
     what: "a search that AUTOMATIC had opened to all goes on in MAINTENANCE",
     file: "shared/core/cluster/failover/causes.ts",
-    search: '"operator-restart": { search: "always", isBudgeted: false, isPlanned: false, isForHolder: true }',
-    replace: '"operator-restart": { search: "always", isBudgeted: false, isPlanned: false, isForHolder: false }',
+    search: '"operator-restart": { ...ORDERLY, isForHolder: true,',
+    replace: '"operator-restart": { ...ORDERLY, isForHolder: false,',
     tests: ["test/core/failover/succession.test.ts"],
   },
   {
@@ -891,7 +891,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "ALONE-3",
     what: "a holder that gave its lease up in good order is not waited for",
     file: COLLECTING,
-    search: 'if (holder !== null && !isHolderReady && phase.cause !== "server-died" && waited < returnMs) return;',
+    search: 'if (holder !== null && !isHolderReady && awaitsHolder !== "while-held-back" && waited < returnMs) return;',
     replace: "",
   },
 

@@ -68,11 +68,12 @@ export function collect(work: StepContext, given: PhaseOf<"collecting">): void {
   const waited = work.live.at - work.live.phaseAt;
   const { failsafeReturnMs, failoverMs } = work.durable.settings;
   const holder = returningHolder(work, phase);
+  const { awaitsHolder } = CONSEQUENCES[phase.cause];
   // A primary that a switch or a power loss has stopped holds every write. It is worth a longer wait.
-  const returnMs = phase.cause === "switch-undone" || isLastAwaited(work, phase) ? failoverMs : failsafeReturnMs;
+  const returnMs = awaitsHolder === "of-switch" || isLastAwaited(work, phase) ? failoverMs : failsafeReturnMs;
   const isHolderReady = holder !== null && ready.includes(holder);
   if (isHeldBack(work, phase, { waited, ready })) return;
-  if (holder !== null && !isHolderReady && phase.cause !== "server-died" && waited < returnMs) return;
+  if (holder !== null && !isHolderReady && awaitsHolder !== "while-held-back" && waited < returnMs) return;
   const complete = ready.length > 0 && ready.length === eligible.length && !isUnheardAwaited(work, phase);
   const mayDecide = complete || (ready.length > 0 && waited >= patienceMs(work, phase));
   const isAwaitingTarget = phase.target !== null && (!ready.includes(phase.target) || awaitCatchUp(work, phase));
@@ -204,14 +205,15 @@ function handOver(work: StepContext, phase: PhaseOf<"collecting">): void {
 /** The last primary, if the election waits for its return: after a lost lease or an undone switch, for example. */
 function returningHolder(work: StepContext, phase: PhaseOf<"collecting">): MemberName | null {
   const { plan } = work.durable;
-  if (phase.cause === "switch-undone" && plan?.kind === "switch") {
+  const { awaitsHolder } = CONSEQUENCES[phase.cause];
+  if (awaitsHolder === "of-switch" && plan?.kind === "switch") {
     return isHeard(work, plan.primary) ? plan.primary : null;
   }
-  if (phase.cause === "operator-restart") return phase.deposed;
+  if (awaitsHolder === "always") return phase.deposed;
   // While a failover is held back, the last primary's server is started again, and may be reopened.
-  if (heldBackMs(work, phase) > 0 && phase.cause === "server-died") return phase.deposed;
+  if (heldBackMs(work, phase) > 0 && awaitsHolder === "while-held-back") return phase.deposed;
   if (isLastAwaited(work, phase)) return phase.deposed;
-  return phase.cause === "lease-lost" && !mayNotReturn(work, phase.deposed) ? phase.deposed : null;
+  return awaitsHolder === "while-failsafe" && !mayNotReturn(work, phase.deposed) ? phase.deposed : null;
 }
 
 /** Whether the budget holds this failover back. Reports that once. Spec: CHOOSE-7 */

@@ -89,7 +89,7 @@ export function endReign(
     salvage: { kind: "none" },
     inquiry: { kind: mustAsk(work, { epoch, primary }, proof) ? "asking" : "clear" },
     // Outside AUTOMATIC only the primary that lost its lease can be opened again.
-    target: cause === "lease-lost" && policy !== "automatic" ? primary : null,
+    target: CONSEQUENCES[cause].operation === "reopening" && policy !== "automatic" ? primary : null,
     byOperator,
     isForced: false,
     mayLose: false,
@@ -144,7 +144,7 @@ function mustAsk(
 
 /** Whether an operator asked for this very failover: then neither the budget nor the loss limit applies. */
 function isOperatorsFailover({ durable: { operation } }: StepContext, cause: FailoverCause): boolean {
-  if (operation?.requestedBy !== "operator" || cause === "server-died" || cause === "agent-silent") return false;
+  if (operation?.requestedBy !== "operator" || CONSEQUENCES[cause].overtakesOperator) return false;
   return operation.kind === "failover" || operation.kind === "datasource-fail";
 }
 
@@ -184,9 +184,10 @@ function causeWithin(work: StepContext, primary: MemberName, cause: FailoverCaus
 function carryOperationOn(work: StepContext, op: number, by: { cause: FailoverCause; byOperator: boolean }): void {
   const { operation, plan } = work.durable;
   const { cause, byOperator } = by;
-  if (plan?.kind === "switch" && (cause === "switch" || cause === "switch-undone")) return;
+  const next = CONSEQUENCES[cause].operation;
+  if (plan?.kind === "switch" && next === "switch") return;
   if (cause === "operator-asserted" && operation?.kind === "failover") return;
   if (plan?.kind === "recover") abandonRecovery(work, plan);
   else if (operation) endOperation(work, cause === "operator-failed" ? "" : "promotion-failed");
-  beginOperation(work, op, cause === "lease-lost" ? "reopening" : "failover", byOperator);
+  beginOperation(work, op, next === "switch" ? "failover" : next, byOperator);
 }

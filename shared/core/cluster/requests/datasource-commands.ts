@@ -2,6 +2,7 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, noPrimary, refused, setAtOnce, withoutEnd } from "../responses.ts";
 import { isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
+import { EXCLUSIONS } from "../failover/causes.ts";
 import { excludeMember } from "../failover/old-primary.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { letBackIn, recoverOne, reopen } from "./recovery-commands.ts";
@@ -45,7 +46,7 @@ function failDatasource(work: StepContext, record: MemberRecord, { tell }: Comma
   }
   if (livingPrimary(work) === name && hasNoExpiry(work) && !isHeard(work, name)) return withoutEnd(work, name);
   tell();
-  return excludeByOperator(work, name, { kind: "datasource-fail", word: "operator-failed" });
+  return excludeByOperator(work, name, { kind: "datasource-fail", cause: "operator-failed" });
 }
 
 /** Spec: POLICY-4, ROUTER-2 */
@@ -69,7 +70,7 @@ function shun(
   tell();
   const untilWallMs = drainMs === undefined || drainMs === null ? null : work.live.wallMs + drainMs;
   setMember(work, name, { drain: drainMs === undefined ? null : { untilWallMs } });
-  return excludeByOperator(work, name, { kind: "datasource-shun", word: "operator-shunned" });
+  return excludeByOperator(work, name, { kind: "datasource-shun", cause: "operator-shunned" });
 }
 
 function takeOffline(work: StepContext, { name, state }: MemberRecord, { force, tell }: CommandOptions): Answer {
@@ -82,23 +83,22 @@ function takeOffline(work: StepContext, { name, state }: MemberRecord, { force, 
   }
   if (livingPrimary(work) === name && !force) return primaryIsLive(work, name, "taking it offline");
   tell();
-  return excludeByOperator(work, name, { kind: "datasource-offline", word: "operator-offline" });
+  return excludeByOperator(work, name, { kind: "datasource-offline", cause: "operator-offline" });
 }
-
-const STATES = { "operator-failed": "failed", "operator-shunned": "shunned", "operator-offline": "offline" } as const;
 
 /** Excludes a datasource for an operator: the living primary by ending its reign, any other at once. Spec: POLICY-4 */
 function excludeByOperator(
   work: StepContext,
   name: MemberName,
-  { kind, word }: { kind: OperationRecord["kind"]; word: Parameters<typeof excludeMember>[2] },
+  { kind, cause }: { kind: OperationRecord["kind"]; cause: keyof typeof EXCLUSIONS },
 ): Answer {
   const { phase } = work.durable;
-  const emitSet = (op: number) => emit(work, { kind: "datasource-set", op, member: name, to: STATES[word] }, op);
+  const emitSet = (op: number) =>
+    emit(work, { kind: "datasource-set", op, member: name, to: EXCLUSIONS[cause].state }, op);
   const isLiving = phase.kind === "reigning" && livingPrimary(work) === name;
   if (!isLiving) {
     return setAtOnce(work, kind, (op) => {
-      excludeMember(work, name, word);
+      excludeMember(work, name, cause);
       emitSet(op);
     });
   }
@@ -106,9 +106,9 @@ function excludeByOperator(
   beginOperation(work, op, kind, true);
   emitSet(op);
   const { epoch } = phase;
-  emit(work, { kind: "primary-fencing", op, epoch, member: name, cause: word }, op);
-  excludeMember(work, name, word);
-  setPhase(work, { kind: "deposing", epoch, primary: name, op, cause: word });
+  emit(work, { kind: "primary-fencing", op, epoch, member: name, cause }, op);
+  excludeMember(work, name, cause);
+  setPhase(work, { kind: "deposing", epoch, primary: name, op, cause });
   return { kind: "accepted", op };
 }
 
