@@ -72,7 +72,7 @@ export function collect(work: StepContext, given: PhaseOf<"collecting">): void {
   // A primary that a switch or a power loss has stopped holds every write. It is worth a longer wait.
   const returnMs = awaitsHolder === "of-switch" || isLastAwaited(work, phase) ? failoverMs : failsafeReturnMs;
   const isHolderReady = holder !== null && ready.includes(holder);
-  if (isHeldBack(work, phase, { waited, ready })) return;
+  if (awaitBudget(work, phase, { waited, ready })) return;
   if (holder !== null && !isHolderReady && awaitsHolder !== "while-held-back" && waited < returnMs) return;
   const complete = ready.length > 0 && ready.length === eligible.length && !isUnheardAwaited(work, phase);
   const mayDecide = complete || (ready.length > 0 && waited >= patienceMs(work, phase));
@@ -216,8 +216,8 @@ function returningHolder(work: StepContext, phase: PhaseOf<"collecting">): Membe
   return awaitsHolder === "while-failsafe" && !mayNotReturn(work, phase.deposed) ? phase.deposed : null;
 }
 
-/** Whether the budget holds this failover back. Reports that once. Spec: CHOOSE-7 */
-function isHeldBack(
+/** Waits while the budget holds this failover back. Reports that once. Spec: CHOOSE-7 */
+function awaitBudget(
   work: StepContext,
   phase: PhaseOf<"collecting">,
   { waited, ready }: { waited: number; ready: readonly MemberName[] },

@@ -16,7 +16,7 @@ import { hasToApply } from "./candidates.ts";
 import { collect, inquiryMs, patienceMs } from "./election.ts";
 import { isSilent } from "../datasources.ts";
 import { advanceDurability } from "../durability/change.ts";
-import { needsPromises, tendElectorate } from "../lease/electorate.ts";
+import { emitEmptyElectorate, needsPromises, tendElectorate } from "../lease/electorate.ts";
 import { endReign, fencePrimary } from "./end-of-reign.ts";
 import { hasReleased, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { retire } from "./former-primary.ts";
@@ -121,6 +121,7 @@ function reign(work: StepContext, phase: PhaseOf<"reigning">): void {
     emitOnce(work, { kind: "lease-without-end", member: phase.primary, epoch: phase.epoch });
   }
   const mayHaveEnded = mayTimeOut && isExpired(work, phase.epoch) && !saysItHolds(work, phase);
+  if (mayHaveEnded) emitEmptyElectorate(work, phase);
   const isTimedOut = mayHaveEnded && needsPromises(work, phase);
   if (isTimedOut && !awaitPromises(work, phase.epoch)) {
     return endReign(work, phase, "expired", causeOfExpiry(work, phase));
@@ -316,6 +317,7 @@ function demote(work: StepContext, phase: PhaseOf<"deposing">): void {
   if (hasReleased(work, phase)) return endReign(work, phase, "released", phase.cause);
   // A promotion always carries its lease. If none was granted in this epoch, no member was told to open in it.
   const wasGranted = work.lease?.epoch === phase.epoch;
+  if (wasGranted && isExpired(work, phase.epoch)) emitEmptyElectorate(work, phase);
   const isTimedOut = !wasGranted || (isExpired(work, phase.epoch) && needsPromises(work, phase));
   // The original and its copy may both live on promises. Members stop promising when they are frozen.
   const mayEnd = hasDuplicateAgent(work, phase.primary) || !awaitPromises(work, phase.epoch);

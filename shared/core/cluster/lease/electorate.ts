@@ -66,13 +66,18 @@ export function isElectable({ durable: { electorate } }: Pick<ClusterState, "dur
 
 /**
  * Whether the primary needs a promise from any other member. If not, it may write on without the coordinator, and time
- * does not end its reign. That is reported once.
+ * does not end its reign.
  */
-export function needsPromises(work: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): boolean {
-  const others = work.durable.electorate.members.filter((name) => name !== primary && isElectable(work, name));
-  if (others.length > 0) return true;
-  emitOnce(work, { kind: "electorate-empty", epoch, member: primary });
-  return false;
+export function needsPromises(state: Pick<ClusterState, "durable">, { primary }: { primary: MemberName }): boolean {
+  return state.durable.electorate.members.some((name) => name !== primary && isElectable(state, name));
+}
+
+/** To be called when a lease has expired. Reports once if that does not end the reign. */
+export function emitEmptyElectorate(
+  work: StepContext,
+  { epoch, primary }: { epoch: number; primary: MemberName },
+): void {
+  if (!needsPromises(work, { primary })) emitOnce(work, { kind: "electorate-empty", epoch, member: primary });
 }
 
 /**
