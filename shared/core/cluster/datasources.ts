@@ -66,6 +66,20 @@ export function streamsFrom(state: ClusterState, name: MemberName, primary: Memb
   return !hasDiverged(state, name) && !hasLostLog(state, name);
 }
 
+export function isOnline({ durable }: Pick<ClusterState, "durable">, name: MemberName): boolean {
+  return durable.members[name]?.state === "online";
+}
+
+/** Whether a replica is ONLINE and streams from the primary: it can be copied. */
+export function isUsableReplica(state: ClusterState, name: MemberName, primary: MemberName): boolean {
+  return isOnline(state, name) && streamsFrom(state, name, primary);
+}
+
+/** Whether a replica is ONLINE and may ever be the primary. Only such a one acknowledges commits, or is switched to. */
+export function isPossibleSuccessor(state: Pick<ClusterState, "durable">, name: MemberName): boolean {
+  return isOnline(state, name) && state.durable.members[name]?.neverPrimary !== true;
+}
+
 /**
  * Whether a replica replicates: it streams, and has all that the primary is known to have or comes nearer. A stream
  * alone proves less: a receiver also streams for a moment before it learns that the log it needs is gone.

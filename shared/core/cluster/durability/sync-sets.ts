@@ -16,7 +16,7 @@
 import type { SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
-import { isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
+import { isHeard, isOnline, isPossibleSuccessor, livingPrimary, streamsFrom } from "../datasources.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { acknowledgerOf } from "../identity/duplicate-agents.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
@@ -256,7 +256,7 @@ export function isRevoked(work: StepContext, phase: Reigning): boolean {
 function canRevoke(work: StepContext, phase: Reigning): boolean {
   return isBeyondReach(work, phase, (name) => {
     const isUp = work.live.hosts[name]?.poll.server?.report.state === "running";
-    return isUp && isHeard(work, name) && isElectable(work, name) && work.durable.members[name]?.state === "online";
+    return isUp && isHeard(work, name) && isElectable(work, name) && isOnline(work, name);
   });
 }
 
@@ -409,8 +409,7 @@ function wantedSet(work: StepContext, primary: MemberName): Wanted | null {
 export function membersFit(work: StepContext, primary: MemberName, before: readonly MemberName[]): MemberName[] {
   return (
     Object.values(work.durable.members)
-      .filter(({ name, role, state }) => role === "replica" && state === "online" && name !== primary)
-      .filter(({ neverPrimary }) => !neverPrimary)
+      .filter(({ name, role }) => role === "replica" && name !== primary && isPossibleSuccessor(work, name))
       // A member of the set stays in it until it has received nothing for `silentMs`. A new one must stream and be
       // electable: a failover could not use the acknowledgements of any other.
       .filter(({ name }) => before.includes(name) || (streamsFrom(work, name, primary) && isElectable(work, name)))

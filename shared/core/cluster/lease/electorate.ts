@@ -8,7 +8,7 @@
  */
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isHeard, isSilent } from "../datasources.ts";
+import { isHeard, isOnline, isSilent } from "../datasources.ts";
 import { restartExpiryWait } from "./lease.ts";
 import { isOfTime } from "./promises.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
@@ -111,7 +111,7 @@ function namesFit(work: StepContext, primary: MemberName): MemberName[] {
   return Object.keys(work.durable.members).filter((name) => {
     if (name === primary) return true;
     if (isListed(work, name)) return !mustGo(work, name);
-    return member(work, name).state === "online" && isHeard(work, name) && !mustGo(work, name);
+    return isOnline(work, name) && isHeard(work, name) && !mustGo(work, name);
   });
 }
 

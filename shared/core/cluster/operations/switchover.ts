@@ -20,7 +20,7 @@ import {
 import type { CommandResult, ConnectorReport, MemberServerReport } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
-import { isHeard, streamsFrom } from "../datasources.ts";
+import { isHeard, isOnline, isPossibleSuccessor, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { emit, endPlan, setPhase, setPlan, setState, setStep, type StepContext } from "../context.ts";
@@ -75,13 +75,17 @@ export function beginSwitchTo(work: StepContext, switching: Pick<SwitchPlan, "op
   setPlan(work, { kind: "switch", ...switching, step: { kind: "preparing" } });
 }
 
+/** Whether a replica can be the target of a switch. */
+export function canSwitchTo(state: ClusterState, name: MemberName, primary: MemberName): boolean {
+  return isPossibleSuccessor(state, name) && streamsFrom(state, name, primary);
+}
+
 /** The one of these replicas that can take over soonest: it has applied most. Null if none can take over. */
 export function bestTarget(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName | null {
   const { members } = state.durable;
   const appliedBy = (name: MemberName): number => state.live.hosts[name]?.poll.server?.applied ?? -1;
   const [best = null] = names
-    .filter((name) => members[name]?.state === "online" && !members[name].neverPrimary)
-    .filter((name) => streamsFrom(state, name, primary))
+    .filter((name) => canSwitchTo(state, name, primary))
     .toSorted((a, b) => appliedBy(b) - appliedBy(a) || (members[b]?.priority ?? 0) - (members[a]?.priority ?? 0));
   return best;
 }
@@ -150,9 +154,8 @@ function awaitUnblocked(
 
 /** Whether the target cannot take over. One that a new instance of the coordinator has not heard yet is not lost. */
 function isTargetLost(work: StepContext, { primary, target }: SwitchPlan): boolean {
-  const record = work.durable.members[target];
   const host = work.live.hosts[target];
-  if (record?.state !== "online") return true;
+  if (!isOnline(work, target)) return true;
   return host !== undefined && (!isHeard(work, target) || !streamsFrom(work, target, primary));
 }
 

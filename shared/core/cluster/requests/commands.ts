@@ -16,12 +16,12 @@ import { candidatesOf, choose, ineligible } from "../failover/candidates.ts";
 import { ineligibleText } from "../failover/ineligible-text.ts";
 import { emitPositions } from "../failover/election.ts";
 import { datasource } from "./datasource-commands.ts";
-import { isHeard, isReignChanging, livingPrimary, streamsFrom } from "../datasources.ts";
+import { isHeard, isReignChanging, livingPrimary } from "../datasources.ts";
 import { interruptDurability, setDurability } from "../durability/change.ts";
 import { endReign } from "../failover/end-of-reign.ts";
 import { beforeFounding } from "./bootstrap-commands.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
-import { beginSwitchTo } from "../operations/switchover.ts";
+import { beginSwitchTo, canSwitchTo } from "../operations/switchover.ts";
 import { cancelOperation } from "./cancel-command.ts";
 import { provision } from "./provision-command.ts";
 import { recoverAll } from "./recovery-commands.ts";
@@ -215,10 +215,7 @@ function beginSwitch(work: StepContext, to: MemberName | null, tell: () => void)
   if (primary === null) return noPrimary(work);
   if (to === primary) return refused("wrong-state", `'${to}@${dataservice}' is the primary already`);
   const names = to === null ? Object.keys(members).filter((name) => name !== primary) : [to];
-  const fit = names.filter((name) => {
-    const record = members[name];
-    return record?.state === "online" && !record.neverPrimary && streamsFrom(work, name, primary);
-  });
+  const fit = names.filter((name) => canSwitchTo(work, name, primary));
   const choice = choose(candidatesOf(work, fit.length > 0 ? mostCaughtUp(work, fit) : [], null));
   if (choice.kind !== "chosen") {
     const detail =

@@ -3,7 +3,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, commonPoint, logBeyond } from "../../../domain/position.ts";
 import { factsOfEngine } from "../engines.ts";
 import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
-import { hasDiverged, isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
+import { hasDiverged, isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
 import { refuseFewer } from "../hosts.ts";
 import { hasDuplicateAgent, refusedAsForked } from "../identity/duplicate-agents.ts";
 import { copyInto } from "../operations/copies.ts";
@@ -72,7 +72,7 @@ function whyNoSource(
   if (from === name) return `'${name}@${dataservice}' cannot be copied from itself: name another member`;
   if (from !== primary && !factsOfEngine(work, primary).canCopyReplica)
     return `'${from}@${dataservice}' is a replica, and with this engine only a copy of the primary is whole: name no member`;
-  if (from === primary || (members[from]?.state === "online" && streamsFrom(work, from, primary))) return null;
+  if (from === primary || isUsableReplica(work, from, primary)) return null;
   return `'${from}@${dataservice}' is no ONLINE replica of '${primary}': name another member, or none`;
 }
 
@@ -82,10 +82,9 @@ function whyNoSource(
  */
 function leastBusy(work: StepContext, name: MemberName, primary: MemberName): MemberName {
   if (!factsOfEngine(work, primary).canCopyReplica) return primary;
-  const replicas = Object.values(work.durable.members)
-    .filter((record) => record.name !== name && record.name !== primary && record.state === "online")
-    .map((record) => record.name)
-    .filter((other) => isHeard(work, other) && streamsFrom(work, other, primary));
+  const replicas = Object.keys(work.durable.members)
+    .filter((other) => other !== name && other !== primary)
+    .filter((other) => isHeard(work, other) && isUsableReplica(work, other, primary));
   const ageOf = (other: MemberName): number => dataAgeMs(work, other) ?? Infinity;
   const [best = primary] = replicas.toSorted(
     (a, b) => sessionsOf(work, a) - sessionsOf(work, b) || Math.sign(ageOf(a) - ageOf(b)) || (a < b ? -1 : 1),
