@@ -11,7 +11,7 @@ import {
   type Phase,
   type Plan,
 } from "#shared/core/cluster/state.ts";
-import { NO_FAILOVERS } from "#shared/core/cluster/failover/failover-times.ts";
+import { NO_FAILOVERS } from "#shared/core/cluster/failover-times.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 

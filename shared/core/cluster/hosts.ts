@@ -8,8 +8,7 @@
 import type { ConnectorOrder } from "../../domain/messages.ts";
 import { isKnownToFirstAgents, type HostName, type MemberName } from "../../domain/names.ts";
 import { emit, member, setIdentity, setMember, type StepContext } from "./context.ts";
-import { livingPrimary } from "./datasources.ts";
-import { membersFit } from "./durability/sync-sets.ts";
+import { refuseFewer } from "./durability/too-few.ts";
 import { forgetWord, hasReleased } from "./identity/duplicate-agents.ts";
 import { giveWay } from "./operations/rejoin.ts";
 import { KNOWS_ORDERS } from "./reply/connector-orders.ts";
@@ -255,22 +254,6 @@ function refuseTaken({ durable: { dataservice, identities } }: StepContext, name
 function unknownMember({ durable: { dataservice, members } }: StepContext, name: MemberName): Answer {
   const known = Object.keys(members).join(", ");
   return refused("unknown-member", `'${name}' is no member of '${dataservice}': its members are ${known}`);
-}
-
-/** Why synchronous commits would wait without `name`; null when enough replicas are left that can acknowledge them. */
-export function refuseFewer(work: StepContext, name: MemberName): Answer | null {
-  const { dataservice, durability, members, syncPolicy } = work.durable;
-  if (durability !== "sync") return null;
-  const primary = livingPrimary(work);
-  const left =
-    primary === null
-      ? Object.values(members).filter((other) => other.name !== name && !other.neverPrimary).length - 1
-      : membersFit(work, primary, []).filter((other) => other !== name).length;
-  if (left >= syncPolicy.k) return null;
-  return refused(
-    "wrong-state",
-    `each commit in '${dataservice}' waits for ${syncPolicy.k} replicas, and without '${name}' there would be ${left}: add or recover another member first, or \`set durability\``,
-  );
 }
 
 function forgetHost(work: StepContext, name: HostName): void {

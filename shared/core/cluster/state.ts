@@ -15,7 +15,7 @@ import type { Settings } from "../../domain/settings.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events.ts";
 import type { HostsEvent } from "./hosts.ts";
-import { type FailoverTimes, NO_FAILOVERS } from "./failover/failover-times.ts";
+import { type FailoverTimes, NO_FAILOVERS } from "./failover-times.ts";
 import type { SettingsEvent } from "./settings.ts";
 
 /** The proofs that can end a reign. */

@@ -12,7 +12,7 @@ import { changeHosts } from "./hosts.ts";
 import { observeDatasources } from "./datasources.ts";
 import { forkEvidence, rivalEvidence, isSameStart, quarantine, returnedAfter } from "./identity/duplicate-agents.ts";
 import { noteFurthest } from "./identity/lost-log.ts";
-import { failoverTimesAfter } from "./failover/failover-times.ts";
+import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
 import { assertClusterInvariants } from "./invariants.ts";

@@ -4,7 +4,7 @@ import { amountOf, commonPoint, logBeyond } from "../../../domain/position.ts";
 import { factsOfEngine } from "../engines.ts";
 import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
 import { hasDiverged, isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
-import { refuseFewer } from "../hosts.ts";
+import { refuseFewer } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsForked } from "../identity/duplicate-agents.ts";
 import { copyInto } from "../operations/copies.ts";
 import { AGENT_TOO_OLD, isOldAgent } from "../operations/old-agents.ts";

@@ -2,8 +2,8 @@
  * How many failovers there were, and how long each of their steps took. Monitoring shows it, and no decision rests on it. It is
  * counted by wall time, because the coordinator may restart in the middle of a failover.
  */
-import type { LogEvent } from "../events.ts";
-import type { ClusterState, LiveState } from "../state.ts";
+import type { LogEvent } from "./events.ts";
+import type { ClusterState, LiveState } from "./state.ts";
 
 /**
  * `ending`: until the old reign was over for certain, from the last poll of the primary's agent, or from the order to stop.
