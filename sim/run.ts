@@ -164,7 +164,7 @@ function calm({ world, network, coordinator, hosts, copies, scenario }: Stage): 
 }
 
 /** For each identity with two agents, an operator has stopped the copy, and tells the coordinator. */
-function settleForks({ coordinator, hosts }: Stage): void {
+function settleDuplicates({ coordinator, hosts }: Stage): void {
   const { identities, phase } = coordinator.stored.durable;
   for (const { name } of hosts) {
     if (!identities[name]?.isForked) continue;
@@ -223,7 +223,7 @@ function heal(stage: Stage): Rest {
   while (world.nowMs < endMs && checkers.violation === null) {
     world.runUntil(world.nowMs + LOOK_EVERY_MS, () => checkers.violation !== null);
     readmitForgetful(stage);
-    settleForks(stage);
+    settleDuplicates(stage);
     // An operator first waits whether it heals by itself.
     const isLate = world.nowMs > endMs - HEALING_MS / 2;
     if (isLate) endReignOfCopy(stage);

@@ -1921,7 +1921,7 @@ export const FAULTS: readonly Fault[] = [
   {
     id: "survivor-of-a-fork-trusted",
     rule: "ID-15",
-    what: "after a settled fork an agent with other state is taken for one that was laid out anew",
+    what: "after a settled duplicate an agent with other state is taken for one that was laid out anew",
     file: STEP,
     search: "return incarnation !== null && incarnation !== poll.incarnation && !isRebuilding(work, poll);",
     replace: "return false;",

@@ -36,7 +36,7 @@ export type FailoverCause =
  * the clocks (`clock`), knew less than before (`state`) or came from another location (`place`), or a start that had
  * been replaced was still polling (`start`).
  */
-export type ForkEvidence = "nonce" | "clock" | "state" | "place" | "start";
+export type DuplicateEvidence = "nonce" | "clock" | "state" | "place" | "start";
 
 /** Why a failover could not finish. */
 export type AbortCode =
@@ -116,7 +116,7 @@ export type LogEvent =
   | { kind: "agent-readmitted"; host: HostName; startCount: number; assumedEpoch: Epoch }
   | { kind: "agent-started"; host: HostName; startCount: number }
   /** Two agents use the identity of this host, and both are refused; an operator has settled it. */
-  | { kind: "identity-forked"; host: HostName; startCount: number; evidence: ForkEvidence }
+  | { kind: "identity-forked"; host: HostName; startCount: number; evidence: DuplicateEvidence }
   | { kind: "identity-settled"; host: HostName }
   /** The log ends at `has`, and once reached `had`: it is an older copy, whose acknowledgements do not count. */
   | { kind: "log-lost"; member: MemberName; had: LogPoint; has: LogPoint }

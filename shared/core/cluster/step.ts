@@ -6,11 +6,17 @@
  */
 import type { Poll } from "../../domain/messages.ts";
 import type { Voucher } from "../../domain/voucher.ts";
-import { isReadmitted, isRebuilding, refusalOfForked, refusePoll } from "./identity/admission.ts";
+import { isReadmitted, isRebuilding, refusalOfDuplicate, refusePoll } from "./identity/admission.ts";
 import { handleRequest } from "./requests/commands.ts";
 import { changeHosts } from "./hosts.ts";
 import { observeDatasources } from "./datasources.ts";
-import { forkEvidence, rivalEvidence, isSameStart, quarantine, returnedAfter } from "./identity/duplicate-agents.ts";
+import {
+  duplicateEvidence,
+  rivalEvidence,
+  isSameStart,
+  quarantine,
+  returnedAfter,
+} from "./identity/duplicate-agents.ts";
 import { noteFurthest } from "./identity/lost-log.ts";
 import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
@@ -23,7 +29,7 @@ import { noteVoucher, restoreFromMembers } from "./failover/restored-coordinator
 import { promisedBefore } from "./lease/promises.ts";
 import { noteRefused } from "./identity/refused-polls.ts";
 import { isRestoring, voucherOf } from "./voucher.ts";
-import type { ForkEvidence } from "./events.ts";
+import type { DuplicateEvidence } from "./events.ts";
 import { changeSettings } from "./settings.ts";
 import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
 import { advance } from "./failover/phases.ts";
@@ -104,7 +110,7 @@ function refusal(state: ClusterState, event: ClusterEvent) {
 function handle(work: StepContext, event: ClusterEvent): ClusterStep["answer"] {
   switch (event.kind) {
     case "poll": {
-      const evidence = forkEvidence(work, event.poll);
+      const evidence = duplicateEvidence(work, event.poll);
       if (evidence !== null) return rejectDuplicates(work, event.poll, evidence);
       recordPoll(work, event.poll, event.voucher ?? null);
       reconcile(work);
@@ -155,10 +161,10 @@ function noteOther(state: ClusterState, event: PollEvent, answer: ClusterStep["a
 }
 
 /** Refuses both agents of one identity from now on. */
-function rejectDuplicates(work: StepContext, poll: Poll, evidence: ForkEvidence): ClusterStep["answer"] {
+function rejectDuplicates(work: StepContext, poll: Poll, evidence: DuplicateEvidence): ClusterStep["answer"] {
   quarantine(work, poll, evidence);
   reconcile(work);
-  return { kind: "refused", refusal: refusalOfForked(poll.host) };
+  return { kind: "refused", refusal: refusalOfDuplicate(poll.host) };
 }
 
 /** Spec: LEASE-5, STATE-8 */

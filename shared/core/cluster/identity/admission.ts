@@ -38,7 +38,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
       detail: `protocol 1: the agent of '${poll.host}' cannot read the name '${unread}': upgrade it`,
     };
   }
-  if (identity.isForked) return refusalOfForked(poll.host);
+  if (identity.isForked) return refusalOfDuplicate(poll.host);
   if (identity.startCount > 0) {
     const isKnown = poll.incarnation === identity.incarnation || isReadmitted(state, poll);
     if (!isKnown && !isRebuilding(state, poll) && !wasAdmittedAfterBackup(state, voucher)) {
@@ -113,7 +113,7 @@ export function isReadmitted({ durable }: ClusterState, poll: Poll): boolean {
   return incarnation !== poll.incarnation && (isWelcomed || (readmitOp > 0 && (isRecovered || isReopened)));
 }
 
-export function refusalOfForked(host: HostName): Refusal {
+export function refusalOfDuplicate(host: HostName): Refusal {
   return {
     code: "forked-identity",
     detail: `two agents have reported as '${host}': shut one of them down, then type \`datasource ${host} recover --force\``,

@@ -13,7 +13,7 @@ import { isSetByOperator } from "../../../domain/datasource.ts";
 import { hasReached } from "../../../domain/position.ts";
 import { type Answer, refused } from "../responses.ts";
 import { isRestoring } from "../voucher.ts";
-import type { ForkEvidence } from "../events.ts";
+import type { DuplicateEvidence } from "../events.ts";
 import type { ClusterState, DurableState, LiveHost, LiveState } from "../state.ts";
 import { type StepContext, emit, identity, member, nextOp, setIdentity, setPhase, setState } from "../context.ts";
 
@@ -36,7 +36,7 @@ export function isElsewhere(known: string | null | undefined, place: string | nu
  * Evidence that an otherwise admitted poll comes from another process than the previous one; null if there is none.
  * Spec: ID-10
  */
-export function forkEvidence({ durable, live }: ClusterState, poll: Poll): ForkEvidence | null {
+export function duplicateEvidence({ durable, live }: ClusterState, poll: Poll): DuplicateEvidence | null {
   const known = live.hosts[poll.host];
   const enrolled = durable.identities[poll.host];
   // A host with only a connector decides nothing.
@@ -68,7 +68,7 @@ function isOutOfTime(known: Poll, poll: Poll): boolean {
  * Evidence that a poll refused as stale comes from another process; null if there is none. A poll that is merely late
  * was sent before the newest one, and from the same location.
  */
-export function rivalEvidence({ durable, live }: ClusterState, poll: Poll): ForkEvidence | null {
+export function rivalEvidence({ durable, live }: ClusterState, poll: Poll): DuplicateEvidence | null {
   const known = live.hosts[poll.host];
   const enrolled = durable.identities[poll.host];
   if (!known || enrolled?.isForked !== false || !Object.hasOwn(durable.members, poll.host)) return null;
@@ -129,7 +129,7 @@ function hasShrunkWhileOpen(before: Poll, now: Poll): boolean {
  * counts. If the member reigns, time ends its reign. In MAINTENANCE an operator must assert the end.
  * Spec: ID-10
  */
-export function quarantine(work: StepContext, poll: Poll, evidence: ForkEvidence): void {
+export function quarantine(work: StepContext, poll: Poll, evidence: DuplicateEvidence): void {
   const { host, startCount } = poll;
   emit(work, { kind: "identity-forked", host, startCount, evidence });
   const { forks, assumedEpoch } = identity(work, host);
@@ -147,7 +147,7 @@ export function quarantine(work: StepContext, poll: Poll, evidence: ForkEvidence
 }
 
 /** Only an operator can say which of the two agents is the member's. */
-export function refusedAsForked({ durable: { dataservice } }: StepContext, name: MemberName): Answer {
+export function refusedAsDuplicate({ durable: { dataservice } }: StepContext, name: MemberName): Answer {
   return refused(
     "needs-force",
     `two agents have reported as '${name}@${dataservice}': shut one of them down, then type \`datasource ${name} recover --force\``,
@@ -196,7 +196,7 @@ function demote(work: StepContext, host: HostName): void {
  * Ends the quarantine when an operator says that one of the agents is gone. The other may be the copy, which does not
  * know what the original has promised. No number tells apart what either wrote by itself in its last reign.
  */
-export function settleFork(work: StepContext, name: MemberName): void {
+export function settleDuplicate(work: StepContext, name: MemberName): void {
   const { isStray, forkedEpoch } = identity(work, name);
   const own = work.durable.reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
   const wasSucceeded = own > 0 && own === forkedEpoch && work.durable.epoch > own;

@@ -2,7 +2,7 @@
 import { isStandby } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused, setAtOnce } from "../responses.ts";
-import { forgetWord, hasDuplicateAgent, refusedAsForked, settleFork } from "../identity/duplicate-agents.ts";
+import { forgetWord, hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
 import { judgeFounding } from "../failover/bootstrap.ts";
 import type { FoundingObstacle } from "../events.ts";
 import type { ClusterState, OperatorRequest, PhaseOf } from "../state.ts";
@@ -23,7 +23,7 @@ export function beforeFounding(
   if (request.kind === "datasource-recover") {
     const { member } = request;
     if (how.force) return forgetAgent(work, member, how);
-    if (hasDuplicateAgent(work, member)) return refusedAsForked(work, member);
+    if (hasDuplicateAgent(work, member)) return refusedAsDuplicate(work, member);
   }
   return refused("not-founded", `dataservice '${dataservice}' is not founded yet: ${foundingOf(work, phase).detail}`);
 }
@@ -60,7 +60,7 @@ function nameFirst(
 function forgetAgent(work: StepContext, name: MemberName, { tell }: CommandOptions): Answer {
   tell();
   return setAtOnce(work, "datasource-recover", () => {
-    if (hasDuplicateAgent(work, name)) settleFork(work, name);
+    if (hasDuplicateAgent(work, name)) settleDuplicate(work, name);
     setState(work, name, "offline", { kind: "none" });
     setIdentity(work, name, { startCount: 0, incarnation: null, place: null, systemId: null });
     forgetWord(work, name);

@@ -5,7 +5,7 @@ import { factsOfEngine } from "../engines.ts";
 import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
 import { hasDiverged, isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
 import { refuseFewer } from "../durability/too-few.ts";
-import { hasDuplicateAgent, refusedAsForked } from "../identity/duplicate-agents.ts";
+import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
 import { copyInto } from "../operations/copies.ts";
 import { AGENT_TOO_OLD, isOldAgent } from "../operations/old-agents.ts";
 import { dataAgeMs } from "../replication.ts";
@@ -24,7 +24,7 @@ export function provision(
   if (name === primary) {
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary: \`switch\` to another member first`);
   }
-  if (hasDuplicateAgent(work, name)) return refusedAsForked(work, name);
+  if (hasDuplicateAgent(work, name)) return refusedAsDuplicate(work, name);
   const poll = work.live.hosts[name]?.poll;
   // With force an agent that has lost its state is readmitted. Until then it is not heard.
   if (!force && (!poll || !isHeard(work, name))) {

@@ -3,7 +3,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused } from "../responses.ts";
 import { isHeard, isReplicating, livingPrimary } from "../datasources.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
-import { hasDuplicateAgent, refusedAsForked, settleFork } from "../identity/duplicate-agents.ts";
+import { hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
 import { beginMember } from "../operations/recovery.ts";
 import type { MemberRecord, PhaseOf, RecoverPlan } from "../state.ts";
 import { assertOver, retrySuccession } from "../failover/no-primary.ts";
@@ -65,13 +65,13 @@ export function recoverOne(work: StepContext, record: MemberRecord, { force, tel
     );
   }
   const isDivided = hasDuplicateAgent(work, name);
-  if (isDivided && !force) return refusedAsForked(work, name);
+  if (isDivided && !force) return refusedAsDuplicate(work, name);
   // The state of a member whose agent is not heard may be outdated.
   if (state === "online" && !isStopped(work, name) && !(force && !isHeard(work, name)))
     return refused("wrong-state", `'${name}@${work.durable.dataservice}' is ONLINE: there is nothing to recover`);
   tell();
   const { phase } = work.durable;
-  if (isDivided) settleFork(work, name);
+  if (isDivided) settleDuplicate(work, name);
   // The agent that is left may be a copy that lacks the original's promises. The last primary has given none.
   const isLast = phase.kind === "vacant" && phase.deposed === name;
   if (isDivided && !isLast) removeFromElectorate(work, name);
