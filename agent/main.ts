@@ -42,7 +42,7 @@ import { PeerChannel, type PeerChannelOptions } from "./peer/channel.ts";
 import { destinationOf } from "./peer/tunnel.ts";
 import type { TailRequest } from "./peer/tail.ts";
 import { tellOutcomes } from "./poll-outcomes.ts";
-import { logReason } from "./reason-log.ts";
+import { logEvent } from "./event-log.ts";
 import { staySmall } from "./small.ts";
 import { StateFile, StateFileError } from "./state-file.ts";
 import { makeDirectory } from "./whole-file.ts";
@@ -246,7 +246,7 @@ async function serve(parts: {
       connectorReport,
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
       onConnectorOrders: (orders) => connector?.obey(orders),
-      onReason: (reason) => logReason(log, reason),
+      onLogEvent: (reason) => logEvent(log, reason),
       onPollOutcome: (outcome) => {
         tell(outcome);
         monitoring?.recordPoll(outcome);

@@ -3,7 +3,7 @@
  * other agents. `shared/core/shell/` decides in which order they are used; the simulator runs that code as well.
  */
 import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/domain/messages.ts";
-import type { MemberReason, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
+import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
 import { readClocks } from "./clocks.ts";
@@ -35,7 +35,7 @@ export interface HostPorts {
   /** The routes of a reply; `sentBootMs` is when its poll was sent, by the clock that includes sleep. */
   onRoutes: (routes: Reply["routes"], sentBootMs: number) => void;
   onConnectorOrders: (orders: ConnectorOrders) => void;
-  onReason: (reason: MemberReason) => void;
+  onLogEvent: (reason: MemberLogEvent) => void;
   onPollOutcome: (outcome: PollOutcome) => void;
   onKeepFailure: (error: StateFileError) => void;
   /** An invariant is broken: the shell has stopped, and the server must be fenced. */
@@ -71,7 +71,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       letsClientsThrough: () => routes.letsClientsThrough,
       nudge: (hosts) => ports.peers?.nudge(hosts),
       askPromises: (of, request, onPromise) => ports.peers?.askPromises(of, request, onPromise),
-      onReason: ports.onReason,
+      onLogEvent: ports.onLogEvent,
       onBroken: ports.onBroken,
     },
     first,

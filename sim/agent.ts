@@ -201,7 +201,7 @@ export class Agent {
       askPromises: (of, request, onPromise) => {
         if (!this.#diesHere()) this.#askPromises(of, request, onPromise);
       },
-      onReason: () => {},
+      onLogEvent: () => {},
       onBroken: (error) => checkers.broken(name, error),
     };
   }

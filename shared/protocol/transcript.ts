@@ -8,7 +8,7 @@ import type { HostName, MemberName } from "../domain/names.ts";
 import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
 
 /** The reasons that a transcript shows. Everything else that an operation noted stays in the event log. */
-export type ToldReason =
+export type TranscriptEvent =
   | { kind: "founded"; primary: MemberName; how: "adopt" | "promote" }
   | { kind: "datasource-set"; member: MemberName; to: State }
   | { kind: "operation-locked" | "operation-unlocked"; policy: string }
@@ -77,9 +77,9 @@ interface Telling extends TranscriptContext {
 }
 
 /** The reasons of kind `K`; some kinds share a shape. */
-type ToldOf<K, R = ToldReason> = R extends { kind: infer Kinds } ? (K extends Kinds ? R : never) : never;
+type EventOf<K, R = TranscriptEvent> = R extends { kind: infer Kinds } ? (K extends Kinds ? R : never) : never;
 
-type Words = { [K in ToldReason["kind"]]: (reason: ToldOf<K>, telling: Telling) => string[] };
+type Words = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Telling) => string[] };
 
 const WORDS: Words = {
   founded: ({ primary, how }, { dataservice: s }) => [
@@ -269,17 +269,17 @@ export function transcriptOf(reasons: readonly { kind: string }[], context: Tran
 }
 
 /** Each function of WORDS takes the reasons of its own key. The compiler cannot see that connection. */
-function linesOf(reason: ToldReason, telling: Telling): string[] {
-  return (WORDS[reason.kind] as (reason: ToldReason, telling: Telling) => string[])(reason, telling);
+function linesOf(reason: TranscriptEvent, telling: Telling): string[] {
+  return (WORDS[reason.kind] as (reason: TranscriptEvent, telling: Telling) => string[])(reason, telling);
 }
 
-function tellingAfter(telling: Telling, reason: ToldReason): Telling {
+function tellingAfter(telling: Telling, reason: TranscriptEvent): Telling {
   if (reason.kind === "operation-locked") return { ...telling, isLocked: true };
   if (reason.kind !== "failover-started") return telling;
   return { ...telling, deposed: reason.deposed, cause: reason.cause };
 }
 
-function isTold(reason: { kind: string }): reason is ToldReason {
+function isTold(reason: { kind: string }): reason is TranscriptEvent {
   return Object.hasOwn(WORDS, reason.kind);
 }
 
@@ -294,7 +294,7 @@ function datasourceSet(member: MemberName, to: State, { dataservice, operation }
 }
 
 function failoverStarted(
-  { deposed, cause }: Extract<ToldReason, { kind: "failover-started" }>,
+  { deposed, cause }: Extract<TranscriptEvent, { kind: "failover-started" }>,
   { dataservice: s, isLocked }: Telling,
 ): string[] {
   switch (cause) {
@@ -312,7 +312,7 @@ function failoverStarted(
 
 /** At which step the switch was undone, why, and which member is the master. */
 function rolledBack(
-  { member, step, code }: Extract<ToldReason, { kind: "switch-rolled-back" }>,
+  { member, step, code }: Extract<TranscriptEvent, { kind: "switch-rolled-back" }>,
   { dataservice: s }: Telling,
 ): string {
   const why = `THE SWITCH WAS ROLLED BACK WHILE ${step.toUpperCase()}: ${spelled(code)}`;

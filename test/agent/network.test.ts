@@ -11,7 +11,7 @@ import { getCACertificates, setDefaultCACertificates } from "node:tls";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { begin } from "#shared/core/member/step.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
-import { freshLive, type MemberReason } from "#shared/core/member/state.ts";
+import { freshLive, type MemberLogEvent } from "#shared/core/member/state.ts";
 import { routerPollOf } from "#shared/core/member/poll.ts";
 import type { Lease, Poll, Reply } from "#shared/domain/messages.ts";
 import { ERRORS, problem, type ErrorCode } from "#shared/protocol/errors.ts";
@@ -278,7 +278,7 @@ async function holder(place: Place, way: Way, { ttlMs = 600_000, timeoutMs = TIM
   const lease = { epoch: EPOCH, ttlMs, base: clocks, bootId, hasLeaseDoor: false };
   const endpoint = { host: "127.0.0.1", port: 1 };
   const told = { bootId, fenceMs: 1_500, endpoint, view: viewOf(WRITABLE), nextPollMs: 100 };
-  const reasons: MemberReason[] = [];
+  const reasons: MemberLogEvent[] = [];
   const outcomes: PollOutcome[] = [];
   let tell = () => {};
   const poll = await way(place, timeoutMs);
@@ -293,7 +293,7 @@ async function holder(place: Place, way: Way, { ttlMs = 600_000, timeoutMs = TIM
       connectorReport: () => null,
       onRoutes: () => {},
       onConnectorOrders: () => {},
-      onReason: (reason) => {
+      onLogEvent: (reason) => {
         reasons.push(reason);
         // Here is no server that could be fenced: that it was begun is all there is to see.
         if (reason.kind === "fencing") queueMicrotask(() => loop.stop());

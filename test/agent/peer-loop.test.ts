@@ -62,7 +62,7 @@ function run(answer: (poll: Poll) => PollOutcome, words: Partial<PeerPort> = {})
       connectorReport: () => ({ ...CONNECTOR, targets: [] }),
       onRoutes: (learnt) => routes.push(...learnt),
       onConnectorOrders: () => {},
-      onReason: () => {},
+      onLogEvent: () => {},
       onPollOutcome: () => {},
       onKeepFailure: () => {},
       onBroken: (error) => {

@@ -7,7 +7,7 @@ import {
   type MemberEffect,
   type MemberEvent,
   type MemberLive,
-  type MemberReason,
+  type MemberLogEvent,
   type MemberState,
   type MemberStep,
   type ServerView,
@@ -472,7 +472,7 @@ export const memberEvents: Record<MemberEventKind, (member: Member) => MemberSte
 /** What came of it: phase, reasons' kinds, effects in order, and the answers to commands that are now another. */
 export interface MemberOutcome {
   phase: MemberPhaseKind;
-  reasons: MemberReason["kind"][];
+  reasons: MemberLogEvent["kind"][];
   effects: string[];
   answers: string[];
 }

@@ -74,7 +74,7 @@ class Host {
         letsClientsThrough: () => false,
         nudge: () => {},
         askPromises: () => {},
-        onReason: () => {},
+        onLogEvent: () => {},
         onBroken: (error) => {
           throw error;
         },

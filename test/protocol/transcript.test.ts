@@ -1,14 +1,14 @@
 import { describe, expect, it } from "vitest";
 import type { LogEvent, RecoverFailure, SwitchFailure } from "#shared/core/cluster/events.ts";
-import { transcriptOf, type ToldReason, type TranscriptContext } from "#shared/protocol/transcript.ts";
+import { transcriptOf, type TranscriptEvent, type TranscriptContext } from "#shared/protocol/transcript.ts";
 
 /** The compiler refuses this when a reason that transcripts word has another shape in the machine. */
-type TellableReason = Extract<LogEvent, { kind: ToldReason["kind"] }>;
-const sameReasons: [TellableReason] extends [ToldReason] ? true : never = true;
-const allReasons: [ToldReason["kind"]] extends [TellableReason["kind"]] ? true : never = true;
+type TellableReason = Extract<LogEvent, { kind: TranscriptEvent["kind"] }>;
+const sameReasons: [TellableReason] extends [TranscriptEvent] ? true : never = true;
+const allReasons: [TranscriptEvent["kind"]] extends [TellableReason["kind"]] ? true : never = true;
 
 /** The reasons with an operation's number that only the event log tells; the compiler names whatever is missing here. */
-const UNTOLD: Record<Exclude<Extract<LogEvent, { op: number }>["kind"], ToldReason["kind"]>, true> = {
+const UNTOLD: Record<Exclude<Extract<LogEvent, { op: number }>["kind"], TranscriptEvent["kind"]>, true> = {
   "command-issued": true,
   "coordinator-restated": true,
   "epoch-minted": true,

@@ -7,7 +7,7 @@ import type {
   MemberEffect,
   MemberLive,
   MemberPhase,
-  MemberReason,
+  MemberLogEvent,
   MemberState,
   Running,
   Task,
@@ -23,7 +23,7 @@ export interface StepContext {
   live: MemberLive;
   clocks: Clocks;
   effects: MemberEffect[];
-  reasons: MemberReason[];
+  reasons: MemberLogEvent[];
 }
 
 export function beginStep(state: MemberState, clocks: Clocks): StepContext {

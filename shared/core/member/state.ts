@@ -288,7 +288,7 @@ export type MemberEffect =
   | { kind: "answer-promise"; refusal: PromiseRefusal | null };
 
 /** Why something changed on the host, for its log and for tests. */
-export type MemberReason =
+export type MemberLogEvent =
   | { kind: "started"; phase: MemberPhase["kind"] }
   | { kind: "founded" }
   | { kind: "command-taken"; command: Command["kind"]; id: string }
@@ -345,7 +345,7 @@ export interface MemberStep {
   state: MemberState;
   fsync: boolean;
   effects: MemberEffect[];
-  reasons: MemberReason[];
+  reasons: MemberLogEvent[];
 }
 
 /** A server that was not observed yet, or a host without one. */

@@ -5,7 +5,7 @@ import type {
   FirewallRule,
   MemberDurable,
   MemberEvent,
-  MemberReason,
+  MemberLogEvent,
   MemberState,
   MemberStep,
   Task,
@@ -63,7 +63,7 @@ export interface ShellPorts {
   /** Asks other members for a promise. `onPromise` is called for each that is given. */
   askPromises: (of: readonly string[], request: PromiseRequest, onPromise: (by: string) => void) => void;
 
-  onReason: (reason: MemberReason) => void;
+  onLogEvent: (reason: MemberLogEvent) => void;
   /** An invariant is broken: the shell has stopped, and the server must be fenced. */
   onBroken: (error: unknown) => void;
 }

@@ -130,7 +130,7 @@ export class AgentShell implements Member {
 
   #actOn({ state, reasons, effects }: MemberStep): void {
     this.#state = state;
-    for (const reason of reasons) this.#ports.onReason(reason);
+    for (const reason of reasons) this.#ports.onLogEvent(reason);
     this.#ports.guard(state);
     // The simulator can end an agent between any two effects.
     for (const effect of effects) if (!this.#isStopped) this.#perform(effect);

@@ -5,7 +5,7 @@
  * Spec: FOUND-3, FOUND-4, PROOF-6, FREEZE-3, ALONE-1, FENCE-2, FENCE-3, FENCE-4
  */
 import { describe, expect, test } from "vitest";
-import type { MemberReason } from "#shared/core/member/state.ts";
+import type { MemberLogEvent } from "#shared/core/member/state.ts";
 import { clocksAt, IN_RECOVERY, WRITABLE } from "../builders.ts";
 import {
   commandOf,
@@ -32,7 +32,7 @@ import {
 /** The phase after the event, the reasons, the tasks begun and polls asked for, and the commands answered. */
 function to(
   phase: MemberPhaseKind,
-  reasons: MemberReason["kind"][],
+  reasons: MemberLogEvent["kind"][],
   effects: string[],
   ...answers: string[]
 ): MemberOutcome {

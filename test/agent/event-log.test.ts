@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
-import { logReason } from "../../agent/reason-log.ts";
-import type { MemberReason } from "#shared/core/member/state.ts";
+import { logEvent } from "../../agent/event-log.ts";
+import type { MemberLogEvent } from "#shared/core/member/state.ts";
 
-function lineOf(reason: MemberReason): { level: string; text: string } | undefined {
+function lineOf(reason: MemberLogEvent): { level: string; text: string } | undefined {
   const lines: { level: string; text: string }[] = [];
   const at = (level: string) => (_data: unknown, text?: string) => void lines.push({ level, text: text ?? "" });
-  logReason({ debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") }, reason);
+  logEvent({ debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") }, reason);
   return lines[0];
 }
 

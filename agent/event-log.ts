@@ -1,8 +1,8 @@
 /** Writes the reasons of the member's state machine to the agent's log. */
 import type { Logger } from "pino";
-import type { MemberReason } from "#shared/core/member/state.ts";
+import type { MemberLogEvent } from "#shared/core/member/state.ts";
 
-export function logReason(log: Pick<Logger, "debug" | "info" | "warn" | "error">, reason: MemberReason): void {
+export function logEvent(log: Pick<Logger, "debug" | "info" | "warn" | "error">, reason: MemberLogEvent): void {
   const { kind, ...data } = reason;
   if (kind === "lease-extended") log.debug(data, kind);
   else if (kind === "lease-door-failed") log.error(data, kind);
@@ -10,7 +10,7 @@ export function logReason(log: Pick<Logger, "debug" | "info" | "warn" | "error">
   else log.info(data, kind);
 }
 
-function missingPromise({ of, leftMs }: Extract<MemberReason, { kind: "promise-missing" }>): string {
+function missingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
   const [who, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
   const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until the coordinator answers`;
   return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back`;
