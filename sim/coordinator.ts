@@ -5,7 +5,7 @@
  * A replaced incarnation may still give answers that need no write. An answer with authority needs one, which fails:
  * the answer is withheld, and the incarnation ends. Spec: SWITCH-8
  */
-import { freshLive, foundingState } from "#shared/core/cluster/state.ts";
+import { freshLive, bootstrapState } from "#shared/core/cluster/state.ts";
 import type {
   ClusterEvent,
   ClusterState,
@@ -68,7 +68,7 @@ export class Coordinator {
 
   #created(isRestored: boolean): DurableState {
     const { members, settings, durability, syncPolicy, autoRejoin } = this.#ports.scenario;
-    return foundingState({
+    return bootstrapState({
       dataservice: "alpha",
       members,
       primary: members[0]?.name ?? "",

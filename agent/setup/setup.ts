@@ -12,7 +12,7 @@ import type { Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import { services } from "./services.ts";
 import { findServers, softwareOf } from "./software.ts";
-import { startOf, takeOverAfterFounding } from "./takeover.ts";
+import { startOf, takeOverAfterBootstrap } from "./takeover.ts";
 import { unitOf } from "../engine/host/service-unit.ts";
 import { chooseValues } from "./values.ts";
 import type { SetupWords } from "./words.ts";
@@ -59,7 +59,7 @@ export async function planSetup(host: Host, words: SetupWords): Promise<Plan> {
     mayBegin: () => {
       if (found && !isFounded) software?.mustBeAlone?.(found, checks);
     },
-    finish: () => takeOverAfterFounding(host, values, isFounded),
+    finish: () => takeOverAfterBootstrap(host, values, isFounded),
   };
 }
 

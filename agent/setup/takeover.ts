@@ -66,7 +66,7 @@ export async function startOf(
  * The path unit only sees a founding while it waits: not before it is enabled, nor while its service runs this command.
  * `wasFounded`: whether the dataservice was founded when this command looked.
  */
-export async function takeOverAfterFounding(host: Host, values: ConfigValues, wasFounded: boolean): Promise<void> {
+export async function takeOverAfterBootstrap(host: Host, values: ConfigValues, wasFounded: boolean): Promise<void> {
   if (wasFounded || !host.hasSystemd || textOf(join(host.units, units.TAKEOVER_UNIT)) === null) return;
   // This also ends a service that is running this command, and starts it anew.
   if (readState(values)?.founded === true) await systemctl(host, "restart", "--no-block", units.TAKEOVER_UNIT);

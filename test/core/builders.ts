@@ -16,7 +16,7 @@ import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher
 import { step } from "#shared/core/cluster/step.ts";
 import {
   DEFAULT_SYNC_POLICY,
-  foundingState,
+  bootstrapState,
   freshLive,
   type ClusterEvent,
   type ClusterState,
@@ -130,7 +130,7 @@ export interface Cluster {
 
 /** A dataservice that was just created: nobody has polled. */
 export function createdCluster(): Cluster {
-  const durable = foundingState({
+  const durable = bootstrapState({
     dataservice: "alpha",
     members: MEMBERS.map((name) => ({ name, priority: 100 })),
     primary: "db1",

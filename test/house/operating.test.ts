@@ -30,7 +30,7 @@ describe("when something is wrong", () => {
     const printed = [
       ...REASONS,
       ...wordsOfUnion("AbortCode"),
-      ...wordsOfUnion("FoundingObstacle"),
+      ...wordsOfUnion("BootstrapObstacle"),
       ...wordsIn("shared/core/cluster/problems/*.ts", /^.*\bcode(?:: | = ).*$|^.*const [A-Z_]+ = "[a-z-]+";$/gm),
       ...wordsIn("shared/core/cluster/**/admission.ts", /\bcode: "[a-z-]+"/g),
       ...wordsIn("agent/**/*.ts", /\btroubleOf\("[a-z-]+"/g),

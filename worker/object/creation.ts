@@ -1,5 +1,5 @@
 /** Which dataservices are refused at creation, and the first state of all others. */
-import { DEFAULT_SYNC_POLICY, foundingState, type DurableState } from "#shared/core/cluster/state.ts";
+import { DEFAULT_SYNC_POLICY, bootstrapState, type DurableState } from "#shared/core/cluster/state.ts";
 import { checkSettings, DEFAULT_SETTINGS, findConflicts, type Settings } from "#shared/domain/settings.ts";
 import type { Create, Created } from "#shared/protocol/api.ts";
 import { refuse, type Refused } from "../answer.ts";
@@ -58,7 +58,7 @@ export function settingsOf(create: Create): Settings {
 
 /** Spec: ID-12 */
 export function firstState(create: Create, wallMs: number): DurableState {
-  return foundingState({
+  return bootstrapState({
     dataservice: create.name,
     members: create.members,
     primary: create.primary,

@@ -122,7 +122,7 @@ export type LogEvent =
   | { kind: "log-lost"; member: MemberName; had: LogPoint; has: LogPoint }
   /** The log reaches that far again, or continues on a later timeline. */
   | { kind: "log-regained"; member: MemberName; had: LogPoint; has: LogPoint }
-  | { kind: "founding-blocked"; why: FoundingObstacle; members: MemberName[] }
+  | { kind: "founding-blocked"; why: BootstrapObstacle; members: MemberName[] }
   | { kind: "founded"; primary: MemberName; how: "adopt" | "promote" }
   | { kind: "epoch-minted"; epoch: Epoch; member: MemberName; parent: Epoch; proof: ProofKind; op: number }
   | { kind: "primary-opened"; epoch: Epoch; member: MemberName; op: number }
@@ -233,7 +233,7 @@ export type LogEvent =
   | { kind: "service-recovered"; op: number; count: number }
   | { kind: "no-active-primary"; op: number };
 
-export type FoundingObstacle =
+export type BootstrapObstacle =
   | "several-systems"
   | "member-has-an-epoch"
   | "another-member-is-writable"

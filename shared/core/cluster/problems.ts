@@ -8,7 +8,7 @@ import {
   COMMITS_WAIT,
   connectorProblems,
   durabilityProblem,
-  foundingProblem,
+  bootstrapProblem,
   restorationProblem,
 } from "./problems/dataservice.ts";
 import { stateProblem } from "./problems/member.ts";
@@ -32,7 +32,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     .filter(({ name }) => name !== primary)
     .toSorted((a, b) => URGENCY[a.state] - URGENCY[b.state]);
   return [
-    foundingProblem(state),
+    bootstrapProblem(state),
     restorationProblem(state),
     successionProblem(state),
     durability,

@@ -601,7 +601,7 @@ export const NEW_IDENTITY: Identity = {
 };
 
 /** The state of a dataservice that was just created: no member has reported, and nothing is commanded. Spec: ID-12 */
-export function foundingState(founding: Founding): DurableState {
+export function bootstrapState(founding: Founding): DurableState {
   const names = founding.members.map((member) => member.name);
   return {
     dataservice: founding.dataservice,

@@ -16,7 +16,7 @@ import { positionNumber, type Position } from "../../domain/position.ts";
 import { expiryWaitMs } from "../../domain/settings.ts";
 import { livingPrimary } from "./datasources.ts";
 import { engineOf } from "./engines.ts";
-import { type FoundingView, foundingOf } from "./requests/bootstrap-commands.ts";
+import { type BootstrapView, bootstrapOf } from "./requests/bootstrap-commands.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import { copyLeftMs } from "../../domain/copy-progress.ts";
 import { copyInto } from "./operations/copies.ts";
@@ -65,7 +65,7 @@ export interface DataserviceView {
   wallMs: number;
   founded: boolean;
   /** Why it cannot be founded yet; null once it is. */
-  founding: FoundingView | null;
+  founding: BootstrapView | null;
   policy: Policy;
   epoch: number;
   primary: MemberName | null;
@@ -116,7 +116,7 @@ export function statusOf(
     dataservice: durable.dataservice,
     wallMs: live.wallMs,
     founded: phase.kind !== "founding",
-    founding: phase.kind === "founding" ? foundingOf(state, phase) : null,
+    founding: phase.kind === "founding" ? bootstrapOf(state, phase) : null,
     policy: durable.policy,
     epoch: durable.epoch,
     primary: livingPrimary(state),

@@ -1,7 +1,7 @@
 /** A coordinator whose storage was restored to the past, or lost: what it does until everybody has reported, and after. */
 import { describe, expect, test } from "vitest";
 import type { ClusterState, DurableState } from "#shared/core/cluster/state.ts";
-import { foundingState, freshLive } from "#shared/core/cluster/state.ts";
+import { bootstrapState, freshLive } from "#shared/core/cluster/state.ts";
 import { voucherOf } from "#shared/core/cluster/voucher.ts";
 import { DEFAULT_SYNC_POLICY } from "#shared/core/cluster/state.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -238,7 +238,7 @@ describe("a coordinator restored to the past", () => {
 // Spec: ID-12
 describe("a coordinator that lost its storage", () => {
   function recreated(): Cluster {
-    const durable = foundingState({
+    const durable = bootstrapState({
       dataservice: "alpha",
       members: MEMBERS.map((name) => ({ name, priority: 100 })),
       primary: "db1",
@@ -285,7 +285,7 @@ describe("a coordinator that lost its storage", () => {
   });
 
   test("is founded like any other when no member has ever had an epoch", () => {
-    const durable = foundingState({
+    const durable = bootstrapState({
       dataservice: "alpha",
       members: [{ name: "db1", priority: 100 }],
       primary: "db1",

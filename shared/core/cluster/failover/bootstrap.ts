@@ -6,12 +6,12 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
 import { factsOfEngine } from "../engines.ts";
-import type { FoundingObstacle } from "../events.ts";
+import type { BootstrapObstacle } from "../events.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 
-export type FoundingVerdict =
+export type BootstrapVerdict =
   | { kind: "waiting"; missing: MemberName[] }
-  | { kind: "blocked"; why: FoundingObstacle; members: MemberName[] }
+  | { kind: "blocked"; why: BootstrapObstacle; members: MemberName[] }
   /** `adopt` a primary that serves already; `promote` one that is read-only. */
   | { kind: "ready"; how: "adopt" | "promote" };
 
@@ -19,7 +19,7 @@ export type FoundingVerdict =
  * Judges by the members' reports whether the dataservice can be founded with the named primary.
  * Spec: FOUND-2, FOUND-10
  */
-export function judgeFounding(state: ClusterState, { primary, isForced }: PhaseOf<"founding">): FoundingVerdict {
+export function judgeBootstrap(state: ClusterState, { primary, isForced }: PhaseOf<"founding">): BootstrapVerdict {
   const names = Object.keys(state.durable.members);
   const servers = names.map((name) => ({
     name,

@@ -9,19 +9,19 @@ import { CONSEQUENCES } from "./causes.ts";
 const FIRST_PAUSE_MS = 1_000;
 const LAST_PAUSE_MS = 60_000;
 
-type Collecting = Pick<PhaseOf<"collecting">, "cause" | "byOperator">;
+type Electing = Pick<PhaseOf<"collecting">, "cause" | "byOperator">;
 
 /**
  * How long this failover waits before any member but the last primary can be elected; 0 within the budget.
  * Spec: CHOOSE-7
  */
-export function heldBackMs(state: ClusterState, phase: Collecting): number {
+export function heldBackMs(state: ClusterState, phase: Electing): number {
   const excess = recentFailovers(state).length - state.durable.settings.budget;
   return isBudgeted(phase) && excess >= 0 ? Math.min(LAST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** excess) : 0;
 }
 
 /** Counts a failover whose winner is chosen. Spec: CHOOSE-7 */
-export function countFailover(work: StepContext, phase: Collecting): void {
+export function countFailover(work: StepContext, phase: Electing): void {
   if (!isBudgeted(phase)) return;
   work.durable = { ...work.durable, failoversWallMs: [...recentFailovers(work), work.live.wallMs] };
 }
@@ -31,6 +31,6 @@ function recentFailovers({ durable, live }: ClusterState): number[] {
   return durable.failoversWallMs.filter((then) => live.wallMs - then < durable.settings.budgetWindowMs);
 }
 
-function isBudgeted({ cause, byOperator }: Collecting): boolean {
+function isBudgeted({ cause, byOperator }: Electing): boolean {
   return !byOperator && CONSEQUENCES[cause].isBudgeted;
 }

@@ -26,7 +26,7 @@ import { heardAt } from "../silence.ts";
 import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
 import { isSettled } from "../durability/sync-sets.ts";
 
-type Collecting = PhaseOf<"collecting">;
+type Electing = PhaseOf<"collecting">;
 
 export interface Candidate {
   member: MemberName;
@@ -45,7 +45,7 @@ export interface Candidate {
  * and for a replica that streams again, an explicit freeze is needed.
  * Spec: FREEZE-1
  */
-export function freezeMode(phase: Collecting): "natural" | "explicit" {
+export function freezeMode(phase: Electing): "natural" | "explicit" {
   return phase.proof === "released" ? "natural" : "explicit";
 }
 
@@ -55,7 +55,7 @@ export function freezeMode(phase: Collecting): "natural" | "explicit" {
  */
 export function ineligible(
   state: ClusterState,
-  phase: Pick<Collecting, "epoch"> & { target?: MemberName | null; isForced?: boolean; proof?: EndProof },
+  phase: Pick<Electing, "epoch"> & { target?: MemberName | null; isForced?: boolean; proof?: EndProof },
   name: MemberName,
 ): Ineligible | null {
   const { durable, live } = state;
@@ -99,7 +99,7 @@ export function ineligible(
 /** The members that can be elected, and whose positions the election therefore waits for. */
 export function eligibleMembers(
   state: ClusterState,
-  phase: Parameters<typeof ineligible>[1] & Partial<Pick<Collecting, "inquiry">>,
+  phase: Parameters<typeof ineligible>[1] & Partial<Pick<Electing, "inquiry">>,
 ): MemberName[] {
   const eligible = state.durable.electorate.members.filter((name) => ineligible(state, phase, name) === null);
   // The inquiry needs every replica that may have heard the old primary, and a read quorum every position.
@@ -132,7 +132,7 @@ function isWanted(
 }
 
 /** Why an eligible member's position is not final yet; null when it is. Spec: FREEZE-1, CHOOSE-3 */
-export function notFinal(state: ClusterState, phase: Collecting, name: MemberName): Ineligible | null {
+export function notFinal(state: ClusterState, phase: Electing, name: MemberName): Ineligible | null {
   const host = state.live.hosts[name];
   const receiver = host?.poll.server?.receiver;
   if (!host || !receiver) return "no-report";
@@ -164,7 +164,7 @@ function wasSeenSinceTheEnd({ live }: ClusterState, name: MemberName): boolean {
  * nothing is missing, or nothing may be waited for.
  * Spec: CHOOSE-5
  */
-export function catchUpFrom(state: ClusterState, phase: Collecting): MemberName | null {
+export function catchUpFrom(state: ClusterState, phase: Electing): MemberName | null {
   const { target, isForced } = phase;
   if (target === null || isForced || ineligible(state, phase, target) !== null) return null;
   const own = state.live.hosts[target]?.poll.server?.position;

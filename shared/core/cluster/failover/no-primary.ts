@@ -16,7 +16,7 @@ import { type StepContext, emit, beginOperation, member, nextOp, setPhase } from
  * Restarts the search for a successor as soon as a member can be elected and no operator has to decide first.
  * Spec: STATE-5
  */
-export function watchVacancy(work: StepContext, phase: PhaseOf<"vacant">): void {
+export function watchNoPrimary(work: StepContext, phase: PhaseOf<"vacant">): void {
   // MAINTENANCE changes no state. The old primary gets its state when that policy is over.
   if (member(work, phase.deposed).state === "online") markFailedUnlessMaintenance(work, phase.deposed, phase);
   const next = nextAttempt(work, phase);

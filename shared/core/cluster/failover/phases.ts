@@ -20,7 +20,7 @@ import { emitEmptyElectorate, needsPromises, tendElectorate } from "../lease/ele
 import { endReign, fencePrimary } from "./end-of-reign.ts";
 import { hasReleased, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { retire } from "./former-primary.ts";
-import { judgeFounding } from "./bootstrap.ts";
+import { judgeBootstrap } from "./bootstrap.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { expiryAt, hasNoExpiry, isExpired } from "../lease/lease.ts";
 import { startEpoch } from "./new-epoch.ts";
@@ -33,7 +33,7 @@ import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
 import { isStalled } from "./stalled-commit.ts";
 import { advanceSwitch } from "../operations/switchover.ts";
 import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
-import { watchVacancy } from "./no-primary.ts";
+import { watchNoPrimary } from "./no-primary.ts";
 import {
   type StepContext,
   emit,
@@ -91,13 +91,13 @@ function advanceOnce(work: StepContext): void {
       return collect(work, phase);
     case "vacant":
       dropNeverBegun(work, { epoch: phase.epoch, primary: phase.deposed });
-      return watchVacancy(work, phase);
+      return watchNoPrimary(work, phase);
   }
 }
 
 /** Spec: FOUND-2 */
 function bootstrap(work: StepContext, phase: PhaseOf<"founding">): void {
-  const verdict = judgeFounding(work, phase);
+  const verdict = judgeBootstrap(work, phase);
   if (verdict.kind === "waiting") return;
   if (verdict.kind === "blocked") {
     emitOnce(work, { kind: "founding-blocked", why: verdict.why, members: verdict.members });

@@ -10,11 +10,11 @@ import type { ClusterState, PhaseOf, Salvage } from "../state.ts";
 import { isOver, resultOf } from "../operations/switchover.ts";
 import { type StepContext, emit, setPhase } from "../context.ts";
 
-type Collecting = PhaseOf<"collecting">;
+type Electing = PhaseOf<"collecting">;
 type Fetching = Extract<Salvage, { kind: "fetching" }>;
 
 /** Begins to fetch the tail, if the likely winner lacks some of it and it is available. Spec: CHOOSE-10 */
-export function beginSalvage(work: StepContext, phase: Collecting, ready: readonly MemberName[]): boolean {
+export function beginSalvage(work: StepContext, phase: Electing, ready: readonly MemberName[]): boolean {
   const salvage = tailFor(work, phase, ready);
   if (!salvage) return false;
   const { winner, from, bytes, unit } = salvage;
@@ -25,22 +25,22 @@ export function beginSalvage(work: StepContext, phase: Collecting, ready: readon
 }
 
 /** Whether the election waits for the tail: the member that fetches it has not answered, and has time left. */
-export function isFetching(state: ClusterState, phase: Collecting): boolean {
+export function isFetching(state: ClusterState, phase: Electing): boolean {
   return isUnanswered(state, phase) && state.live.at - state.live.phaseAt < state.durable.settings.salvageMs;
 }
 
 /** Whether the member that fetches the tail can no longer be elected. The next best candidate may then fetch it. */
-export function hasLostFetcher(state: ClusterState, phase: Collecting): boolean {
+export function hasLostFetcher(state: ClusterState, phase: Electing): boolean {
   const { salvage } = phase;
   return salvage.kind === "fetching" && isUnanswered(state, phase) && ineligible(state, phase, salvage.winner) !== null;
 }
 
-function isUnanswered(state: ClusterState, { salvage, op }: Collecting): boolean {
+function isUnanswered(state: ClusterState, { salvage, op }: Electing): boolean {
   return salvage.kind === "fetching" && !isOver(resultOf(state, salvage.winner, { kind: "fetch-tail", op }));
 }
 
 /** Reports what became of the tail when a winner is chosen. */
-export function tellTail(work: StepContext, { salvage, op }: Collecting, winner: MemberName): void {
+export function tellTail(work: StepContext, { salvage, op }: Electing, winner: MemberName): void {
   if (salvage.kind !== "fetching") return;
   const { from, until, bytes, unit } = salvage;
   const position = work.live.hosts[winner]?.poll.server?.position;
@@ -56,7 +56,7 @@ export function tellTail(work: StepContext, { salvage, op }: Collecting, winner:
  * What the likely winner lacks of the dead primary's log. The end of that log is final only if the agent reports the
  * server dead. A winner that has everything does not wait.
  */
-function tailFor(state: ClusterState, phase: Collecting, ready: readonly MemberName[]): Fetching | null {
+function tailFor(state: ClusterState, phase: Electing, ready: readonly MemberName[]): Fetching | null {
   const { proof, deposed, isForced, salvage } = phase;
   if (proof !== "released" || isForced || salvage.kind !== "none" || state.durable.settings.salvageMs === 0)
     return null;
@@ -71,7 +71,7 @@ function tailFor(state: ClusterState, phase: Collecting, ready: readonly MemberN
   return { kind: "fetching", winner: winner.member, from, until: tail, ...amount };
 }
 
-function likelyWinner(state: ClusterState, { target }: Collecting, ready: readonly MemberName[]) {
+function likelyWinner(state: ClusterState, { target }: Electing, ready: readonly MemberName[]) {
   const candidates = candidatesOf(state, ready, null);
   if (target !== null) return candidates.find(({ member }) => member === target);
   const choice = choose(candidates);

@@ -1,15 +1,15 @@
 /** Problems of the dataservice as a whole, except those of its succession. */
 import type { MemberName } from "../../../domain/names.ts";
 import { isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
-import { foundingOf } from "../requests/bootstrap-commands.ts";
+import { bootstrapOf } from "../requests/bootstrap-commands.ts";
 import type { ClusterState } from "../state.ts";
 import { listed, type ProblemView } from "./view.ts";
 
 /** What keeps the dataservice from being founded; null once it is. */
-export function foundingProblem(state: ClusterState): ProblemView | null {
+export function bootstrapProblem(state: ClusterState): ProblemView | null {
   const { phase, dataservice } = state.durable;
   if (phase.kind !== "founding" || state.durable.restoration !== null) return null;
-  const { waitsFor, obstacle, detail } = foundingOf(state, phase);
+  const { waitsFor, obstacle, detail } = bootstrapOf(state, phase);
   const remedy = waitsFor.length === 0 ? "" : `Start the agent of ${listed(waitsFor)}; its log says what keeps it.`;
   return {
     member: null,

@@ -16,7 +16,7 @@ import { leaseLost } from "./member.ts";
 import { listed, type ProblemView } from "./view.ts";
 
 type Words = Pick<ProblemView, "detail" | "remedy">;
-type Vacant = PhaseOf<"vacant">;
+type NoPrimary = PhaseOf<"vacant">;
 type Over = PhaseOf<"vacant" | "collecting">;
 
 /** The problem with the primary, or with its absence; null if one serves, or a switch is moving it. */
@@ -92,9 +92,9 @@ function waiting(state: ClusterState, phase: PhaseOf<"collecting">): Words {
   return { detail: `${detail}: ${mayHoldMore(unread)}.`, remedy };
 }
 
-function vacancy(state: ClusterState, phase: Vacant): ProblemView {
+function vacancy(state: ClusterState, phase: NoPrimary): ProblemView {
   const { dataservice } = state.durable;
-  const { detail, remedy } = phase.welcomed === null ? whyVacant(state, phase) : welcomed(phase.welcomed);
+  const { detail, remedy } = phase.welcomed === null ? whyNoPrimary(state, phase) : welcomed(phase.welcomed);
   return {
     member: null,
     code: phase.code,
@@ -149,7 +149,7 @@ function engineOf({ live }: ClusterState): EngineName {
 }
 
 /** Unknown codes, of later versions, are shown as they are. */
-function whyVacant(state: ClusterState, phase: Vacant): Words {
+function whyNoPrimary(state: ClusterState, phase: NoPrimary): Words {
   const { settings, policy } = state.durable;
   const { deposed } = phase;
   const code: string = phase.code;
@@ -244,7 +244,7 @@ function capital(text: string): string {
 }
 
 /** `db2 (its server is down), db3 (shunned)` */
-function obstacles(state: ClusterState, phase: Vacant): string {
+function obstacles(state: ClusterState, phase: NoPrimary): string {
   const words = Object.keys(state.durable.members).flatMap((name) => {
     const why = ineligible(state, phase, name);
     return why === null ? [] : [`${name} (${ineligibleText(why)})`];

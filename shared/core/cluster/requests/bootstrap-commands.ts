@@ -3,8 +3,8 @@ import { isStandby } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused, setAtOnce } from "../responses.ts";
 import { forgetWord, hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
-import { judgeFounding } from "../failover/bootstrap.ts";
-import type { FoundingObstacle } from "../events.ts";
+import { judgeBootstrap } from "../failover/bootstrap.ts";
+import type { BootstrapObstacle } from "../events.ts";
 import type { ClusterState, OperatorRequest, PhaseOf } from "../state.ts";
 import { type StepContext, emit, setIdentity, setMember, setPhase, setState } from "../context.ts";
 
@@ -25,7 +25,7 @@ export function beforeFounding(
     if (how.force) return forgetAgent(work, member, how);
     if (hasDuplicateAgent(work, member)) return refusedAsDuplicate(work, member);
   }
-  return refused("not-founded", `dataservice '${dataservice}' is not founded yet: ${foundingOf(work, phase).detail}`);
+  return refused("not-founded", `dataservice '${dataservice}' is not founded yet: ${bootstrapOf(work, phase).detail}`);
 }
 
 /**
@@ -67,19 +67,19 @@ function forgetAgent(work: StepContext, name: MemberName, { tell }: CommandOptio
   });
 }
 
-export interface FoundingView {
+export interface BootstrapView {
   /** The members whose agents have not reported, or not recently. */
   waitsFor: MemberName[];
   /** What prevents the founding although all have reported, and the members concerned. */
-  obstacle: FoundingObstacle | null;
+  obstacle: BootstrapObstacle | null;
   members: MemberName[];
   /** The same as a sentence, with the remedy. */
   detail: string;
 }
 
 /** What keeps the dataservice from being founded. Spec: FOUND-8 */
-export function foundingOf(state: ClusterState, phase: PhaseOf<"founding">): FoundingView {
-  const verdict = judgeFounding(state, phase);
+export function bootstrapOf(state: ClusterState, phase: PhaseOf<"founding">): BootstrapView {
+  const verdict = judgeBootstrap(state, phase);
   switch (verdict.kind) {
     case "ready":
       return { waitsFor: [], obstacle: null, members: [], detail: "it is being founded" };
@@ -94,7 +94,7 @@ export function foundingOf(state: ClusterState, phase: PhaseOf<"founding">): Fou
   }
 }
 
-const OBSTACLES: Record<FoundingObstacle, (primary: MemberName, members: string) => string> = {
+const OBSTACLES: Record<BootstrapObstacle, (primary: MemberName, members: string) => string> = {
   "several-systems": () =>
     "its members' servers are not copies of one server (their system identifiers differ): replace the wrong ones with pg_basebackup",
   "member-has-an-epoch": (_, members) =>
