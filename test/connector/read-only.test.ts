@@ -138,15 +138,15 @@ describe("a session of a reader", () => {
     const [two, three] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: two.port, db3: three.port }), 1_000);
-    const crowned = await stage.session(port, two.server);
+    const elected = await stage.session(port, two.server);
     const other = await stage.session(port, three.server);
 
     stage.nowMs = 1_001;
     connector.setRoute(readers(epoch, { db3: three.port }), 1_001);
-    crowned.client.say("insert");
-    expect((await inTime(crowned.backend.closed, "the cut at the replica")).error).toBe("ECONNRESET");
-    await inTime(crowned.client.ended, "the cut at the client");
-    expect(crowned.backend.count).toBe(startup().length);
+    elected.client.say("insert");
+    expect((await inTime(elected.backend.closed, "the cut at the replica")).error).toBe("ECONNRESET");
+    await inTime(elected.client.ended, "the cut at the client");
+    expect(elected.backend.count).toBe(startup().length);
     other.client.say("!");
     await other.backend.heard(startup().length + 1);
     expect(stage.troubles).toBe(0);

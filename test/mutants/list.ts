@@ -748,9 +748,9 @@ export const FAULTS: readonly Fault[] = [
     tests: ["test/core/lease/promises.test.ts"],
   },
   {
-    id: "crowned-past-the-forgotten",
+    id: "elected-past-the-forgotten",
     rule: "ALONE-4",
-    what: "somebody is crowned while a promise runs to a holder that the coordinator has forgotten",
+    what: "somebody is elected while a promise runs to a holder that the coordinator has forgotten",
     file: COLLECTING,
     search: 'if (phase.proof !== "asserted" && awaitForgottenReign(work, phase.epoch)) return;',
     replace: "",
@@ -846,7 +846,7 @@ export const FAULTS: readonly Fault[] = [
     replace: "candidates.includes(candidate),",
   },
   {
-    // That a winner must cover the best one is asked once more when it is crowned: while this holds nothing comes so far.
+    // That a winner must cover the best one is asked once more when it is elected: while this holds nothing comes so far.
     id: "target-not-awaited",
     rule: "CHOOSE-5",
     what: "a named target is not waited for while it catches up",
@@ -1006,7 +1006,7 @@ export const FAULTS: readonly Fault[] = [
   {
     id: "handover-incomplete",
     rule: "SWITCH-4",
-    what: "the target is crowned without the last that the stopped primary wrote",
+    what: "the target is elected without the last that the stopped primary wrote",
     file: SWITCH,
     search:
       'const isComplete = comparePositions(successor.position, end) === "covers" && successor.receiver.state !== "streaming";',
@@ -1296,9 +1296,9 @@ export const FAULTS: readonly Fault[] = [
     replace: "return false;",
   },
   {
-    id: "refused-crown-proves",
+    id: "refused-promotion-proves",
     rule: "ALONE-4",
-    what: "a crown that was refused proves that the holder before has laid his down",
+    what: "a promotion that was refused proves that the holder before has released its epoch",
     file: PROMISES,
     search: "hasReleased({ durable }, { epoch: before.epoch, primary: before.member })",
     replace: "before.epoch > 0",
@@ -1478,7 +1478,7 @@ export const FAULTS: readonly Fault[] = [
   {
     id: "assertion-undone",
     rule: "POLICY-3",
-    what: "a crown that was refused undoes an operator's assertion",
+    what: "a promotion that was refused undoes an operator's assertion",
     file: VACANCY,
     search: 'return isOfTime(vouched) && proof === "asserted" ? proof : vouched;',
     replace: "return vouched;",

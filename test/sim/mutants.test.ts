@@ -80,7 +80,7 @@ const HUNTS: Record<keyof typeof MUTANTS, Hunt> = {
   },
   "what a member vouched for is not synced": { from: 1, by: ["G3"] },
   "an epoch is called released as soon as its fence begins": { from: 1, by: ["G3"] },
-  "a switch crowns its target without a look at what the old primary wrote last": { from: 1, by: ["switch"] },
+  "a switch elects its target without a look at what the old primary wrote last": { from: 1, by: ["switch"] },
   "a lease without an end has one as soon as MAINTENANCE is over": { from: 1, by: ["G1"], scenario: POLICIES },
   "a reopening in MAINTENANCE that fails hands over": { from: 2050, by: ["policy"] },
   "nobody's log is compared with the line that reigns": {

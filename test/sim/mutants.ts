@@ -156,7 +156,7 @@ export const MUTANTS: Record<string, Machines> = {
     },
   },
 
-  "a switch crowns its target without a look at what the old primary wrote last": withCluster((state) => {
+  "a switch elects its target without a look at what the old primary wrote last": withCluster((state) => {
     const { plan, phase } = state.durable;
     if (plan?.kind !== "switch" || phase.kind !== "collecting" || phase.cause !== "switch") return state;
     const host = state.live.hosts[plan.primary];

@@ -59,12 +59,12 @@ function runAll(machines: Machines) {
   return { refusals, broken: [...broken] };
 }
 
-test("a coordinator that hears of promises crowns nobody in vain", { timeout: 60_000 }, () => {
+test("a coordinator that hears of promises elects nobody in vain", { timeout: 60_000 }, () => {
   expect(runAll({ cluster, member })).toEqual({ refusals: 0, broken: [] });
 });
 
 test(
-  "a coordinator that hears of none crowns in vain, and there is one writer all the same",
+  "a coordinator that hears of none elects in vain, and there is one writer all the same",
   { timeout: 60_000 },
   () => {
     const { refusals, broken } = runAll({ cluster: deaf, member });

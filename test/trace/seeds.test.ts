@@ -6,11 +6,11 @@ import { expect, test } from "vitest";
 import { faultsOfSeed } from "../sim/sound.ts";
 
 const STORIES: [seed: number, story: string][] = [
-  [179, "what MAINTENANCE left unmarked is not still called ONLINE after somebody else was crowned"],
-  [211, "what MAINTENANCE left unmarked is not still called ONLINE after somebody else was crowned"],
+  [179, "what MAINTENANCE left unmarked is not still called ONLINE after somebody else was elected"],
+  [211, "what MAINTENANCE left unmarked is not still called ONLINE after somebody else was elected"],
   [314, "a search that AUTOMATIC had begun stands down when the operator takes the decision away"],
   [356, "a search that AUTOMATIC had begun stands down when the operator takes the decision away"],
-  [390, "what MAINTENANCE left unmarked is not still called ONLINE after somebody else was crowned"],
+  [390, "what MAINTENANCE left unmarked is not still called ONLINE after somebody else was elected"],
   [644, "a reopening in MAINTENANCE that fails hands the reign to nobody"],
   [707, "a search that AUTOMATIC had begun stands down when the operator takes the decision away"],
   [10363, "the recovery of several members in one step undoes no operator's word"],

@@ -322,8 +322,8 @@ describe("who acknowledges can be read", () => {
   });
 });
 
-/** db2 is crowned by `revoked`, its lease has left, and nothing is heard of it, or of db1, until its reign is over. */
-function crownedAndLost(): Cluster {
+/** db2 is elected by `revoked`, its lease has left, and nothing is heard of it, or of db1, until its reign is over. */
+function electedAndLost(): Cluster {
   const cluster = synchronous();
   round(cluster);
   pass(cluster, DEFAULT_SETTINGS.suspicionMs);
@@ -339,7 +339,7 @@ function crownedAndLost(): Cluster {
 // Spec: SYNC-1
 describe("the set of an epoch that nobody began", () => {
   test("counts while its member has not said so since the end of its reign", () => {
-    const cluster = crownedAndLost();
+    const cluster = electedAndLost();
     expect(epochsOf(cluster)).toEqual([1, 2]);
     live(cluster, 5_000, { silent: ["db1", "db2"] });
     expect(epochsOf(cluster)).toEqual([1, 2]);
@@ -347,7 +347,7 @@ describe("the set of an epoch that nobody began", () => {
   });
 
   test("is dropped when it has: whoever it names need not be read, and a successor is found", () => {
-    const cluster = crownedAndLost();
+    const cluster = electedAndLost();
     poll(cluster, "db2");
     expect(epochsOf(cluster)).toEqual([1]);
     live(cluster, 10_000, { silent: ["db1"] });
@@ -355,10 +355,10 @@ describe("the set of an epoch that nobody began", () => {
   });
 
   test("is kept when it was begun, or may have been by an agent that has forgotten", () => {
-    const begun = crownedAndLost();
+    const begun = electedAndLost();
     poll(begun, "db2", { attempted: 2, ownEpoch: 2, released: 2, releaseCause: "lease-lost" });
     expect(epochsOf(begun)).toEqual([1, 2]);
-    const forgotten = crownedAndLost();
+    const forgotten = electedAndLost();
     const { durable } = forgotten.state;
     const db2 = durable.identities["db2"];
     if (!db2) throw new Error("no db2");
@@ -478,7 +478,7 @@ test("the last that is known to have written did not begin it, and that says not
   expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant", code: "read-quorum-missing" } });
 });
 
-test("its primary was given up for lost, and nobody is crowned without force who may lack what it had acknowledged", () => {
+test("its primary was given up for lost, and nobody is elected without force who may lack what it had acknowledged", () => {
   const cluster = handedToDb2();
   const at = position("0/3000100", 2, [[1, "0/3000000"]]);
   pass(cluster, 50);

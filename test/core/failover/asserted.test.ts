@@ -152,8 +152,8 @@ describe("a failover by force of a primary that is suspected", () => {
 });
 
 // Spec: POLICY-3
-test("an assertion is not undone by a crown that was refused", () => {
-  // db1 lives on promises; db2 is crowned by time, and refuses: that it opens in no epoch says nothing of db1.
+test("an assertion is not undone by a promotion that was refused", () => {
+  // db1 lives on promises; db2 is elected by time, and refuses: that it opens in no epoch says nothing of db1.
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
   for (const host of ["db2", "db3", "db4"]) poll(cluster, host);

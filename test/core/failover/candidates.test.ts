@@ -22,7 +22,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { at, stuckAt, Writing } from "../writing.ts";
 
 /**
- * db2 was crowned and opened, and died before it could say so: it holds what it wrote in epoch 2. db3 holds what db1 wrote
+ * db2 was elected and opened, and died before it could say so: it holds what it wrote in epoch 2. db3 holds what db1 wrote
  * behind the place where db2 went on.
  */
 function parted(): Cluster {
@@ -42,7 +42,7 @@ function parted(): Cluster {
   return cluster;
 }
 
-test("stop a failover: they are named, and nobody is crowned", () => {
+test("stop a failover: they are named, and nobody is elected", () => {
   const cluster = parted();
   const told = listen(cluster);
   live(cluster, 20_000, { silent: ["db1"] });
@@ -184,7 +184,7 @@ test("one that was promoted by hand and wrote is FAILED(diverged), and the prima
 });
 
 // Spec: CHOOSE-3
-test("one that stood still is not crowned for being the first whose position is final", () => {
+test("one that stood still is not elected for being the first whose position is final", () => {
   const writing = new Writing();
   const place = writing.ago(0);
   const stuck = stuckAt(place, endedPatch("db1"));

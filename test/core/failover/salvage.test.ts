@@ -85,11 +85,11 @@ describe("the tail of a dead primary's log", () => {
     expect(commandIn(poll(cluster, "db4", { server: ENDED }))).toBeUndefined();
     expect(commandIn(poll(cluster, "db3", answered(cluster, "accepted")))).toBeUndefined();
     expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
-    const crowned = poll(cluster, "db3", answered(cluster, "done", until.lsn));
-    expect(commandIn(crowned)).toMatchObject({ kind: "promote", epoch: 3 });
+    const elected = poll(cluster, "db3", answered(cluster, "done", until.lsn));
+    expect(commandIn(elected)).toMatchObject({ kind: "promote", epoch: 3 });
     const salvaged = { kind: "tail-salvaged", op: expect.any(Number), member: "db3", from: "db2", bytes: TAIL_BYTES };
-    expect(crowned.reasons).toContainEqual(salvaged);
-    expect(crowned.reasons.map(({ kind }) => kind)).not.toContain("possible-loss");
+    expect(elected.reasons).toContainEqual(salvaged);
+    expect(elected.reasons.map(({ kind }) => kind)).not.toContain("possible-loss");
   });
 
   test("leaves the dead primary on the line of its successor: it lacks nothing, and holds nothing more", () => {
@@ -103,8 +103,8 @@ describe("the tail of a dead primary's log", () => {
   test("that cannot be had is told as lost, and the promotion goes on at once", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
-    const { reasons, ...crowned } = poll(cluster, "db3", answered(cluster, "failed"));
-    expect(commandIn({ reasons, ...crowned })).toMatchObject({ kind: "promote" });
+    const { reasons, ...elected } = poll(cluster, "db3", answered(cluster, "failed"));
+    expect(commandIn({ reasons, ...elected })).toMatchObject({ kind: "promote" });
     expect(reasons).toContainEqual({
       kind: "tail-lost",
       op: expect.any(Number),
@@ -178,7 +178,7 @@ describe("the tail of a dead primary's log", () => {
     const server = { ...released.server, report: STOPPED, position: beyond, tail: until };
     poll(cluster, "db2", { ...released, peer: PEER, server });
     poll(cluster, "db4", { server: ENDED });
-    const crowned = poll(cluster, "db3", { server: { ...ENDED, position: beyond } });
-    expect(commandIn(crowned)).toMatchObject({ kind: "promote" });
+    const elected = poll(cluster, "db3", { server: { ...ENDED, position: beyond } });
+    expect(commandIn(elected)).toMatchObject({ kind: "promote" });
   });
 });

@@ -81,7 +81,7 @@ describe("a primary that vanishes before its promotion has left", () => {
 
 // Spec: CHOOSE-3
 describe("a fresh incarnation that inherits a search", () => {
-  test("waits for the members it has not heard before it crowns the first to speak", () => {
+  test("waits for the members it has not heard before it elects the first to speak", () => {
     const cluster = phases["collecting-natural"]();
     cluster.state = { ...cluster.state, live: freshLive(2, 0) };
     cluster.atMs = 0;
@@ -400,7 +400,7 @@ test("a lease that had no end is waited for from its holder's word that it has o
 });
 
 // Spec: SYNC-2
-test("a member that is crowned by force before its server goes by a set opens with both: the one it may yet take counts", () => {
+test("a member that is elected by force before its server goes by a set opens with both: the one it may yet take counts", () => {
   const cluster = synchronous();
   round(cluster);
   ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -442,7 +442,7 @@ test.each(["while it is waited for", "when it was given up"])(
 );
 
 // Spec: POLICY-6
-test("what MAINTENANCE had kept for the last holder, and AUTOMATIC opened to all, crowns nobody in MAINTENANCE again", () => {
+test("what MAINTENANCE had kept for the last holder, and AUTOMATIC opened to all, elects nobody in MAINTENANCE again", () => {
   const cluster = runningCluster();
   poll(cluster, "db1", releasedPatch(1));
   const phase = phaseOf(cluster);

@@ -297,7 +297,7 @@ describe("of a primary that there are two of", () => {
     expect(givenTo(told, "db1")).toEqual([]);
   });
 
-  test("what one of them has vouched for proves nothing once the other is heard, while nobody is crowned: time does", () => {
+  test("what one of them has vouched for proves nothing once the other is heard, while nobody is elected: time does", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     const copy = new Copy(cluster, "db1");

@@ -429,7 +429,7 @@ describe("the coordinator", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "reigning", opened: true } });
   });
 
-  test("does not take a crown that was refused for proof that the one before has laid his down", () => {
+  test("does not take a promotion that was refused for proof that the one before has released its epoch", () => {
     const cluster = silencedCluster();
     const { durable } = cluster.state;
     const reigns = [
@@ -464,7 +464,7 @@ test("a promise outlasts a wall clock that was set back by no more than its own 
   expect(promiseLeftMs(given, "boot", slept)).toBe(BINDS_MS - 1);
 });
 
-test("to somebody who never reigned here crowns nobody while it runs: a reign has been forgotten", () => {
+test("to somebody who never reigned here elects nobody while it runs: a reign has been forgotten", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
   const promises = [{ holder: "db4", epoch: 2, remainingMs: 4_000 }];

@@ -51,7 +51,7 @@ const STEPS = [
   ...BEFORE_THE_STOP,
   "switch-stopping",
   "switch-stopping, handing over",
-  "switch-stopping, crowning",
+  "switch-stopping, promoting",
   "switch-returning",
 ] as const satisfies SwitchRow[];
 
@@ -420,12 +420,12 @@ describe("a switch whose primary has been stopped", () => {
       ...begunPatch(2),
       server: { position: position("0/3000008", 2, [[1, "0/3000000"]]), isWhole: true },
     };
-    const crashed = undone("switch-stopping, crowning", {}, (cluster) => void poll(cluster, "db3", short));
+    const crashed = undone("switch-stopping, promoting", {}, (cluster) => void poll(cluster, "db3", short));
     expect(restored(crashed)).toMatchObject({ reigns: "db2", isBusy: false, ended: "target-lost" });
   });
 
   test("and whose target is never heard of again opens it again, when the target's lease is certainly over", () => {
-    const cluster = switchRows["switch-stopping, crowning"]();
+    const cluster = switchRows["switch-stopping, promoting"]();
     const told = listen(cluster);
     live(cluster, WAIT_MS - 1_000, { silent: ["db3"] });
     expect(standing(cluster).isBusy).toBe(true);

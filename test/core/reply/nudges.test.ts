@@ -60,7 +60,7 @@ test("whoever has not been heard for long is not called: nobody is there to come
   expect(callsIn(cluster, "db2", openPatch(2))).not.toContain(ROUTER);
 });
 
-test("when all positions are known it calls the one that is crowned", () => {
+test("when all positions are known it calls the one that is elected", () => {
   const cluster = runningCluster();
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
   expect(callsIn(cluster, "db1", releasedPatch(1))).toEqual(["db2"]);

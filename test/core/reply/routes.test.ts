@@ -85,7 +85,7 @@ describe("readers are sent", () => {
   });
 
   test("not to the one that is being promoted", () => {
-    const cluster = switchRows["switch-stopping, crowning"]();
+    const cluster = switchRows["switch-stopping, promoting"]();
     expect(readersOf(cluster)).toEqual(["db4"]);
   });
 });
@@ -112,7 +112,7 @@ describe("writers are sent", () => {
   });
 
   test("nowhere while nobody reigns, or the one who reigns has not opened yet", () => {
-    const cluster = switchRows["switch-stopping, crowning"]();
+    const cluster = switchRows["switch-stopping, promoting"]();
     expect(routeOf(cluster, "read-write")).toMatchObject({ target: null, validMs: 0 });
   });
 });

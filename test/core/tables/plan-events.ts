@@ -46,7 +46,7 @@ export type SwitchRow =
   /** The primary has stopped in good order; the target may still lack something. */
   | "switch-stopping, handing over"
   /** The target has been told to open. */
-  | "switch-stopping, crowning"
+  | "switch-stopping, promoting"
   /** The stop was not clean: the prior primary is started and opened again. */
   | "switch-undoing, by a new epoch";
 
@@ -97,13 +97,13 @@ export const switchRows: Record<SwitchRow, () => Cluster> = {
     poll(cluster, "db2", stoppedPatch(cluster, SHUTDOWN_LSN));
     return later(cluster);
   },
-  "switch-stopping, crowning": () => {
+  "switch-stopping, promoting": () => {
     const cluster = switchRows["switch-stopping, handing over"]();
     poll(cluster, "db3", endedPatch());
     return later(cluster);
   },
   "switch-returning": () => {
-    const cluster = switchRows["switch-stopping, crowning"]();
+    const cluster = switchRows["switch-stopping, promoting"]();
     poll(cluster, "db3", openPatch(epochOf(cluster)));
     return later(cluster);
   },

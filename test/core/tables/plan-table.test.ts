@@ -775,7 +775,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     "switch-takes-long": to("collecting-natural switch-undoing", "none", "switch-rolled-back"),
     "operator-shuns-target": to("collecting-natural switch-stopping", "operation-under-way"),
   },
-  "switch-stopping, crowning": {
+  "switch-stopping, promoting": {
     tick: to("reigning-opening switch-stopping", "none"),
     "fresh-incarnation": to("reigning-opening switch-stopping", "none"),
     "fresh-incarnation-hears-everybody": to("reigning-opening switch-stopping", []),

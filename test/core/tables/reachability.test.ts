@@ -74,7 +74,7 @@ const targets: Record<Row, string> = {
   "switch-flushing": "db2",
   "switch-stopping": "db2",
   "switch-stopping, handing over": "db3",
-  "switch-stopping, crowning": "db3",
+  "switch-stopping, promoting": "db3",
   "switch-returning": "db2",
   "switch-undoing": "db2",
   "switch-undoing, by a new epoch": "db2",
@@ -524,7 +524,7 @@ const courses: Record<Row, Record<MemberPhaseKind, string>> = {
     fencing: "rests fence start follow",
     "fencing-gently": "rests start follow",
   },
-  "switch-stopping, crowning": {
+  "switch-stopping, promoting": {
     observing: "reigns promote",
     "closed-idle": "reigns promote",
     "closed-busy": "reigns promote",
