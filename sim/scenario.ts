@@ -226,7 +226,7 @@ function lostStorage(random: Random, { faults, chaosFromMs }: Scenario): Partial
 }
 
 function busyOperators(random: Random): Partial<Scenario> {
-  const misfortunes = ANY_FAULTS.filter((kind) => !kind.startsWith("operator"));
+  const faults = ANY_FAULTS.filter((kind) => !kind.startsWith("operator"));
   const asked = random.pick<FaultKind[]>([
     ["operator-switch"],
     ["operator-switch", "operator-recover"],
@@ -241,7 +241,7 @@ function busyOperators(random: Random): Partial<Scenario> {
     chaosUntilMs: chaosFromMs + random.between(15_000, 40_000),
     faultEveryMs: random.pick([1_000, 2_500]),
     // Each operator's command is three times as likely as another fault, and may come right after one.
-    faults: [...asked, ...asked, ...asked, ...random.shuffled([...misfortunes]).slice(0, random.whole(0, 2))],
+    faults: [...asked, ...asked, ...asked, ...random.shuffled([...faults]).slice(0, random.whole(0, 2))],
     taskFailureP: random.chance(0.5) ? 0 : 0.05,
     crashAtEffectP: random.chance(0.7) ? 0 : 0.01,
     coordinatorCrashP: random.chance(0.7) ? 0 : 0.01,

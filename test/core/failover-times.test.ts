@@ -4,7 +4,7 @@ import { livingPrimary } from "#shared/core/cluster/datasources.ts";
 import type { StepTimes } from "#shared/core/cluster/failover-times.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { ask, type Cluster, epochOf, runningCluster } from "./builders.ts";
-import { failing, killServer, live, liveUntil, type Misfortune, restartCoordinator } from "./living.ts";
+import { failing, killServer, live, liveUntil, type Fault, restartCoordinator } from "./living.ts";
 
 function timesOf({ state }: Cluster) {
   return state.durable.failoverTimes;
@@ -63,7 +63,7 @@ test("nobody who could take over is an attempt that was aborted, and part of the
   const cluster = runningCluster();
   live(cluster, 2_000);
   killServer(cluster, "db1");
-  const faults: Misfortune = {
+  const faults: Fault = {
     silent: ["db2", "db3", "db4"],
     obey: (_, command) => (command.kind === "start" ? failing(command) : undefined),
   };

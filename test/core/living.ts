@@ -9,7 +9,7 @@ import { IN_RECOVERY, pass, poll, ROUTER, send, STOPPED, WRITABLE, type Cluster,
 
 const TURN_MS = 50;
 
-export interface Misfortune {
+export interface Fault {
   /** Whose agents say nothing. */
   silent?: readonly string[];
   /** What a member makes of a command otherwise than a healthy one; undefined leaves it to be healthy. */
@@ -19,17 +19,17 @@ export interface Misfortune {
 }
 
 /** Lets `ms` go by. */
-export function live(cluster: Cluster, ms: number, misfortune: Misfortune = {}): void {
+export function live(cluster: Cluster, ms: number, fault: Fault = {}): void {
   const endMs = cluster.atMs + ms;
-  while (cluster.atMs < endMs) turn(cluster, misfortune);
+  while (cluster.atMs < endMs) turn(cluster, fault);
 }
 
 /** Lets time go by until `isSo`; fails when it is not so within a minute and a half. */
-export function liveUntil(cluster: Cluster, isSo: () => boolean, misfortune: Misfortune = {}): void {
+export function liveUntil(cluster: Cluster, isSo: () => boolean, fault: Fault = {}): void {
   const endMs = cluster.atMs + 90_000;
   while (!isSo()) {
     if (cluster.atMs >= endMs) throw new Error(`it never came to that: ${JSON.stringify(cluster.state.durable.phase)}`);
-    turn(cluster, misfortune);
+    turn(cluster, fault);
   }
 }
 
@@ -73,16 +73,16 @@ function pollOf(cluster: Cluster, host: string): Poll {
   return last;
 }
 
-function turn(cluster: Cluster, misfortune: Misfortune): void {
+function turn(cluster: Cluster, fault: Fault): void {
   pass(cluster, TURN_MS);
   replicate(cluster);
   send(cluster, { kind: "tick" });
   for (const host of Object.keys(cluster.polls)) {
-    if (!misfortune.silent?.includes(host)) speak(cluster, host, misfortune);
+    if (!fault.silent?.includes(host)) speak(cluster, host, fault);
   }
 }
 
-function speak(cluster: Cluster, host: string, { obey, neverHolds = false }: Misfortune): void {
+function speak(cluster: Cluster, host: string, { obey, neverHolds = false }: Fault): void {
   const { answer } = poll(cluster, host);
   if (answer.kind !== "reply") return;
   const { commands, policyVersion, routes } = answer.reply;

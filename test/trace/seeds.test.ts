@@ -15,7 +15,7 @@ const STORIES: [seed: number, story: string][] = [
   [707, "a search that AUTOMATIC had begun stands down when the operator takes the decision away"],
   [10363, "the recovery of several members in one step undoes no operator's word"],
   [10807, "the recovery of several members in one step undoes no operator's word"],
-  [10986, "a recovery among many misfortunes, once broken like the two before"],
+  [10986, "a recovery among many faults, once broken like the two before"],
   [256, "what was acknowledged with others' word is looked for with them also after the primary went on unprotected"],
   [692, "a promotion that never arrived is laid down by the fence, where time may end nothing"],
   [904, "a member that is founded and fenced by one reply breaks no rule of its own"],

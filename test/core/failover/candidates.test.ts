@@ -17,7 +17,7 @@ import {
   releasedPatch,
 } from "../builders.ts";
 import { listen, reasonsOf, endOf, givenTo, refusalOf } from "../listening.ts";
-import { live, say, failing, killServer, type Misfortune, liveUntil } from "../living.ts";
+import { live, say, failing, killServer, type Fault, liveUntil } from "../living.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { at, stuckAt, Writing } from "../writing.ts";
 
@@ -100,7 +100,7 @@ function withOneAhead(): Cluster {
 }
 
 /** Told to follow, it receives nothing. */
-const withoutFollowing: Misfortune = {
+const withoutFollowing: Fault = {
   obey: (_, command) => (command.kind === "follow" ? failing(command) : undefined),
 };
 

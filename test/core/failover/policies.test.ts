@@ -5,7 +5,7 @@
 import { describe, expect, test } from "vitest";
 import type { Policy } from "#shared/domain/datasource.ts";
 import { ask, IN_RECOVERY, poll, position, runningCluster, STOPPED, WAIT_MS, type Cluster } from "../builders.ts";
-import { killServer, live, say, type Misfortune } from "../living.ts";
+import { killServer, live, say, type Fault } from "../living.ts";
 
 const LONG_MS = 30_000;
 
@@ -100,7 +100,7 @@ const happenings: Record<Happening, (cluster: Cluster) => void> = {
   },
 };
 
-const unstartable: Misfortune = {
+const unstartable: Fault = {
   obey: (_, { kind, id, op }) =>
     kind === "start"
       ? { results: [{ id, op, outcome: "failed", code: "engine-failed", value: "", detail: "" }] }

@@ -17,10 +17,10 @@ import {
   type Cluster,
 } from "../builders.ts";
 import { givenTo, listen, reasonsOf, refusalOf, type Told } from "../listening.ts";
-import { killServer, live, say, type Misfortune } from "../living.ts";
+import { killServer, live, say, type Fault } from "../living.ts";
 
 /** What a host answers to the question; the others hear that the upstream is read-only. */
-function answers(value: (host: string) => string): Misfortune {
+function answers(value: (host: string) => string): Fault {
   return {
     silent: ["db1"],
     obey: (host, { kind, id, op }) =>
@@ -31,12 +31,12 @@ function answers(value: (host: string) => string): Misfortune {
 }
 
 /** db1 has not been heard for as long as its lease can last; db3 has heard that its server accepts writes. */
-function alarmed(): { cluster: Cluster; told: Told; misfortune: Misfortune } {
+function alarmed(): { cluster: Cluster; told: Told; fault: Fault } {
   const cluster = silencedCluster();
   const told = listen(cluster);
-  const misfortune = answers((host) => (host === "db3" ? "writable" : "read-only"));
-  live(cluster, 5_000, misfortune);
-  return { cluster, told, misfortune };
+  const fault = answers((host) => (host === "db3" ? "writable" : "read-only"));
+  live(cluster, 5_000, fault);
+  return { cluster, told, fault };
 }
 
 describe("the question to the upstream", () => {
@@ -85,7 +85,7 @@ describe("the question to the upstream", () => {
   test("is not waited for from an agent that never answers", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
-    const isDeaf: Misfortune = {
+    const isDeaf: Fault = {
       silent: ["db1"],
       obey: (host, { kind, id, op }) =>
         host === "db3" && kind === "ask-upstream"
@@ -103,7 +103,7 @@ describe("the question to the upstream", () => {
   test("is not answered by an agent that refuses it: whoever refuses has not looked", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
-    const refuses: Misfortune = {
+    const refuses: Fault = {
       silent: ["db1"],
       obey: (host, { kind, id, op }) =>
         host === "db3" && kind === "ask-upstream"
@@ -149,12 +149,12 @@ describe("an upstream that says it is writable", () => {
   });
 
   test("is overridden by the operator's force and by nothing less", () => {
-    const { cluster, misfortune } = alarmed();
+    const { cluster, fault } = alarmed();
     const before = cluster.state;
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("needs-force");
     expect(cluster.state).toBe(before);
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }, { force: true }))).toBe("accepted");
-    live(cluster, 5_000, misfortune);
+    live(cluster, 5_000, fault);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true, proof: "asserted" });
   });
 

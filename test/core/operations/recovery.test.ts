@@ -23,7 +23,7 @@ import {
 } from "../builders.ts";
 import { phases } from "../tables/cluster-events.ts";
 import { endOf, givenTo, listen, reasonsOf, refusalOf, routeOf } from "../listening.ts";
-import { failing, killServer, live, liveUntil, restartCoordinator, say, serverOf, type Misfortune } from "../living.ts";
+import { failing, killServer, live, liveUntil, restartCoordinator, say, serverOf, type Fault } from "../living.ts";
 import { recoverRows, type RecoverRow } from "../tables/plan-events.ts";
 import { at, begins, stuckAt, Writing } from "../writing.ts";
 
@@ -59,16 +59,16 @@ function isBusy({ state: { durable } }: Cluster): boolean {
 }
 
 /** Asks for a recovery and lets it come to its end. */
-function recover(cluster: Cluster, name: string | null, misfortune: Misfortune = {}) {
+function recover(cluster: Cluster, name: string | null, fault: Fault = {}) {
   const told = listen(cluster);
   const command =
     name === null ? ({ kind: "recover" } as const) : ({ kind: "datasource-recover", member: name } as const);
   const answer = refusalOf(ask(cluster, command));
-  liveUntil(cluster, () => !isBusy(cluster), misfortune);
+  liveUntil(cluster, () => !isBusy(cluster), fault);
   return { answer, told, ended: endOf(told, name === null ? "recover" : "datasource-recover") };
 }
 
-function when(kind: Command["kind"], happens: (command: Command) => PollPatch): Misfortune {
+function when(kind: Command["kind"], happens: (command: Command) => PollPatch): Fault {
   return { obey: (_, command) => (command.kind === kind ? happens(command) : undefined) };
 }
 
@@ -125,42 +125,42 @@ describe("a recovery that fails", () => {
     code: RecoverFailure;
     title: string;
     from: () => Cluster;
-    misfortune: Misfortune;
+    fault: Fault;
     state: string;
   }[] = [
     {
       code: "server-does-not-start",
       title: "its server cannot be started",
       from: afterFailover,
-      misfortune: when("start", (command) => failing(command, "start-failed")),
+      fault: when("start", (command) => failing(command, "start-failed")),
       state: "primary shunned(failed-over-to)",
     },
     {
       code: "manager-stopped",
       title: "its agent is silent",
       from: afterFailover,
-      misfortune: { silent: ["db1"] },
+      fault: { silent: ["db1"] },
       state: "primary shunned(failed-over-to)",
     },
     {
       code: "rebuild-refused",
       title: "its host allows no rebuild",
       from: withDivergence,
-      misfortune: when("rebuild", (command) => failing(command, "rebuild-not-allowed")),
+      fault: when("rebuild", (command) => failing(command, "rebuild-not-allowed")),
       state: "primary shunned(failed-over-to)",
     },
     {
       code: "rebuild-failed",
       title: "its rebuild leaves a data directory that is worth nothing",
       from: withDivergence,
-      misfortune: when("rebuild", (command) => ({ ...failing(command), server: { report: STOPPED, isDamaged: true } })),
+      fault: when("rebuild", (command) => ({ ...failing(command), server: { report: STOPPED, isDamaged: true } })),
       state: "primary failed(needs-provision)",
     },
     {
       code: "rebuild-failed",
       title: "what its rebuild left is still not of the line",
       from: withDivergence,
-      misfortune: when("rebuild", ({ id, op }) => ({
+      fault: when("rebuild", ({ id, op }) => ({
         results: [{ id, op, outcome: "done", code: "", value: "", detail: "" }],
         server: { report: STOPPED },
       })),
@@ -170,16 +170,16 @@ describe("a recovery that fails", () => {
       code: "does-not-stream",
       title: "it is told to follow and does not stream",
       from: afterFailover,
-      misfortune: when("follow", ({ id, op }) => ({
+      fault: when("follow", ({ id, op }) => ({
         results: [{ id, op, outcome: "done", code: "", value: "", detail: "" }],
       })),
       state: "replica failed(not-replicating)",
     },
   ];
 
-  test.each(failures)("$code: $title", ({ code, from, misfortune, state }) => {
+  test.each(failures)("$code: $title", ({ code, from, fault, state }) => {
     const cluster = from();
-    const { told, ended } = recover(cluster, "db1", misfortune);
+    const { told, ended } = recover(cluster, "db1", fault);
     expect(ended).toBe(code);
     expect(reasonsOf(told, "recovery-failed")).toMatchObject([{ member: "db1", code }]);
     expect(stateOf(cluster, "db1")).toBe(state);

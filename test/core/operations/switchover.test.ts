@@ -32,7 +32,7 @@ import {
   restartCoordinator,
   say,
   serverOf,
-  type Misfortune,
+  type Fault,
 } from "../living.ts";
 import { switchRows, type SwitchRow } from "../tables/plan-events.ts";
 
@@ -106,13 +106,13 @@ interface Failure {
   code: SwitchFailure;
   /** What is brought about at once. */
   first?: (cluster: Cluster) => void;
-  misfortune?: Misfortune;
+  fault?: Fault;
   /** How long it takes until the switch is given up. */
   afterMs: number;
 }
 
 /** A host that takes a command up and never ends it. */
-function never(kind: Command["kind"]): Misfortune {
+function never(kind: Command["kind"]): Fault {
   return { obey: (_, command) => (command.kind === kind ? accepted(command) : undefined) };
 }
 
@@ -120,7 +120,7 @@ function accepted({ id, op }: Command): PollPatch {
   return { results: [{ id, op, outcome: "accepted", code: "", value: "", detail: "" }] };
 }
 
-function fails(kind: Command["kind"]): Misfortune {
+function fails(kind: Command["kind"]): Fault {
   return { obey: (_, command) => (command.kind === kind ? failing(command) : undefined) };
 }
 
@@ -144,14 +144,14 @@ const failures: Failure[] = [
     title: "prepare fails",
     from: "switch-preparing",
     code: "prepare-failed",
-    misfortune: fails("prepare"),
+    fault: fails("prepare"),
     afterMs: 0,
   },
   {
     title: "prepare takes too long",
     from: "switch-preparing",
     code: "catch-up-timed-out",
-    misfortune: never("prepare"),
+    fault: never("prepare"),
     afterMs: catchUpMs,
   },
   {
@@ -165,15 +165,15 @@ const failures: Failure[] = [
     title: "a connector does not hold",
     from: "switch-holding",
     code: "hold-timed-out",
-    misfortune: { neverHolds: true },
+    fault: { neverHolds: true },
     afterMs: 4_500,
   },
-  { title: "the drain fails", from: "switch-draining", code: "drain-failed", misfortune: fails("shut"), afterMs: 0 },
+  { title: "the drain fails", from: "switch-draining", code: "drain-failed", fault: fails("shut"), afterMs: 0 },
   {
     title: "the drain takes too long",
     from: "switch-draining",
     code: "drain-failed",
-    misfortune: never("shut"),
+    fault: never("shut"),
     afterMs: drainMs + flushMs,
   },
   {
@@ -187,14 +187,14 @@ const failures: Failure[] = [
 
 describe("a switch is undone when", () => {
   // Spec: SWITCH-1
-  test.each(failures)("$title ($code)", ({ from, code, first, misfortune = {}, afterMs }) => {
+  test.each(failures)("$title ($code)", ({ from, code, first, fault = {}, afterMs }) => {
     const cluster = switchRows[from]();
     const before = cluster.state.durable;
     const told = listen(cluster);
     first?.(cluster);
-    live(cluster, Math.max(0, afterMs - 500), misfortune);
+    live(cluster, Math.max(0, afterMs - 500), fault);
     expect(cluster.state.durable.plan?.step.kind ?? "ended").toBe(from.replace("switch-", ""));
-    live(cluster, 1_000, misfortune);
+    live(cluster, 1_000, fault);
     expect(leftOf(cluster, told, before)).toEqual(nothingBut(code));
   });
 
@@ -219,7 +219,7 @@ describe("a switch is undone when", () => {
       const told = listen(cluster);
       // Nothing else may move the switch on to where the target is needed no more.
       const isSlow = ({ kind }: Command) => kind === "prepare" || kind === "shut";
-      const slow: Misfortune = { obey: (_, command) => (isSlow(command) ? accepted(command) : undefined) };
+      const slow: Fault = { obey: (_, command) => (isSlow(command) ? accepted(command) : undefined) };
       live(cluster, 4_000, { ...slow, neverHolds: true, silent: ["db3"] });
       expect(leftOf(cluster, told, before)).toEqual(nothingBut("target-lost"));
     });
@@ -305,12 +305,12 @@ describe("a primary whose server dies during its own switch", () => {
 
 // Spec: SWITCH-6
 describe("a switch whose primary has been stopped", () => {
-  /** Runs on from the stop under a misfortune until nothing of the operation is left. */
-  function undone(from: SwitchRow, misfortune: Misfortune = {}, first: (cluster: Cluster) => void = () => {}) {
+  /** Runs on from the stop under a fault until nothing of the operation is left. */
+  function undone(from: SwitchRow, fault: Fault = {}, first: (cluster: Cluster) => void = () => {}) {
     const cluster = switchRows[from]();
     const told = listen(cluster);
     first(cluster);
-    liveUntil(cluster, () => !standing(cluster).isBusy, misfortune);
+    liveUntil(cluster, () => !standing(cluster).isBusy, fault);
     return { cluster, told };
   }
 
@@ -347,7 +347,7 @@ describe("a switch whose primary has been stopped", () => {
   }
 
   test("and whose stop was not clean opens it again", () => {
-    const unclean: Misfortune = {
+    const unclean: Fault = {
       obey: (host, command) =>
         command.kind === "fence" && host === "db2"
           ? {
@@ -362,7 +362,7 @@ describe("a switch whose primary has been stopped", () => {
   });
 
   /** The server was stopped in good order, and its agent still reads MariaDB's log to find that out. */
-  const unread: Misfortune = {
+  const unread: Fault = {
     obey: (host, command) =>
       command.kind === "fence" && host === "db2"
         ? {
@@ -405,7 +405,7 @@ describe("a switch whose primary has been stopped", () => {
   });
 
   test("and whose target cannot be promoted opens it again", () => {
-    const refusing: Misfortune = {
+    const refusing: Fault = {
       obey: (host, command): PollPatch | undefined =>
         command.kind === "promote" && host === "db3"
           ? { ...failing(command), released: command.epoch, releaseCause: "promotion-failed" }
@@ -479,13 +479,13 @@ describe("a primary whose successor has confirmed everything", () => {
       position: position(`0/${last.toString(16).toUpperCase()}`, timeline),
       applied: last,
     });
-    const misfortune = { obey: obey(value) };
-    liveUntil(cluster, () => cluster.state.durable.plan?.step.kind !== "draining", misfortune);
+    const fault = { obey: obey(value) };
+    liveUntil(cluster, () => cluster.state.durable.plan?.step.kind !== "draining", fault);
     expect(cluster.state.durable.plan?.step.kind).toBe(expected);
     expect(givenTo(told, "db2").includes("fence")).toBe(expected === "stopping");
     expect(reasonsOf(told, "sessions-purged")).toMatchObject([{ count: 2 }]);
     goOn();
-    liveUntil(cluster, () => !standing(cluster).isBusy, misfortune);
+    liveUntil(cluster, () => !standing(cluster).isBusy, fault);
     expect(endOf(told, "switch")).toBe("succeeded");
   });
 
@@ -609,13 +609,13 @@ test("a coordinator that is another one since the primary stopped hears the prim
   expect(endOf(told, "switch")).toBe("succeeded");
 });
 
-const refusing: Misfortune = {
+const refusing: Fault = {
   obey: (host, command) =>
     command.kind === "promote" && host === "db3"
       ? { ...failing(command), released: command.epoch, releaseCause: "promotion-failed" }
       : undefined,
 };
-const unclean: Misfortune = {
+const unclean: Fault = {
   obey: (host, command) =>
     command.kind === "fence" && host === "db2"
       ? {
@@ -630,12 +630,12 @@ const unclean: Misfortune = {
 describe.each([
   ["the target's promotion fails", refusing, "target-lost"],
   ["the stop was not clean", unclean, "stop-not-clean"],
-] as const)("a switch that is undone because %s", (_, misfortune, code) => {
+] as const)("a switch that is undone because %s", (_, fault, code) => {
   test.each(["automatic", "manual", "maintenance"] as const)("opens the prior primary again in %s", (policy) => {
     const cluster = switchRows["switch-stopping"]();
     ask(cluster, { kind: "set-policy", policy });
     const told = listen(cluster);
-    liveUntil(cluster, () => cluster.state.durable.plan === null, misfortune);
+    liveUntil(cluster, () => cluster.state.durable.plan === null, fault);
     live(cluster, 1_000);
     expect(endOf(told, "switch")).toBe(code);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", opened: true, primary: "db2" });
