@@ -283,7 +283,7 @@ export class Connection {
 
   /**
    * The server has closed in good order. The kernel does that for a killed server, too. After a refused login the server is well, but the
-   * connector cannot read the refusal behind TLS. So it goes by the session's age. If a server is killed during a login, everybody else
+   * connector cannot read the refusal behind TLS. So it judges by the session's age. If a server is killed during a login, everybody else
    * notices at once: older sessions, and whoever connects next.
    */
   #serverEnded(session: Extract<Phase, { kind: "session" }>): void {

@@ -114,7 +114,7 @@ export class GuardianLink {
       try {
         for (const line of reader.push(chunk)) this.#hear(line);
       } catch (error) {
-        this.#options.log.error({ error: String(error) }, "the guardian's word is not understood");
+        this.#options.log.error({ error: String(error) }, "the guardian's message is not understood");
         socket.destroy();
       }
     });

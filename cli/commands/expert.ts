@@ -7,7 +7,7 @@ export const EXPERT: CommandSpec = {
   ...ORDINARY,
   name: "expert",
   summary: "enter expert mode: expert-level commands no longer ask",
-  details: ["In a script it is the operator's word that what follows is meant."],
+  details: ["In a script it confirms the commands that follow."],
   example: "expert",
   place: "session",
   run: async (call, session) => {

@@ -45,7 +45,8 @@ function parseSpec(call: Call, word: string): TokenSpec {
     if (host !== undefined) throw failure("usage", `--host is '${host}'`, `leave it out: a ${kind} speaks for no host`);
     return { kind, ...(label === undefined ? {} : { label }) };
   }
-  if (label !== undefined) throw failure("usage", `--label is '${label}'`, "leave it out: an agent goes by its host");
+  if (label !== undefined)
+    throw failure("usage", `--label is '${label}'`, "leave it out: an agent's token is named after its host");
   if (host === undefined) throw failure("usage", "--host is missing", "name the host that the agent speaks for");
   return { kind, host: parseName(host, "the host") };
 }

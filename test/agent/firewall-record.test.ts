@@ -89,7 +89,7 @@ describe("an agent whose kernel takes no rules", () => {
     expect(await found()).toMatchObject(NONE);
   });
 
-  test("goes by the stored lease where the earlier agent kept no record; a reboot has removed all rules", async () => {
+  test("uses the stored lease where the earlier agent kept no record; a reboot has removed all rules", async () => {
     nftWorks(false);
     expect(await found(leaseOf())).toMatchObject(UNKNOWN);
     expect(await found({ ...leaseOf(), hasLeaseDoor: false })).toMatchObject(NONE);

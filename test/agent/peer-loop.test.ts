@@ -187,7 +187,7 @@ describe("without a coordinator the door for readers", () => {
   const once = (poll: Poll) =>
     poll.seq === 1 ? reply(poll, { routes: [writers, readers], nextPollMs: 50 }) : UNREACHABLE;
 
-  test("goes by what the replicas of the last list say, as long as the primary's agent proves its reign", async () => {
+  test("uses what the replicas of the last list say, as long as the primary's agent proves its reign", async () => {
     const asked: unknown[] = [];
     const { sent, routes } = run(once, {
       askRoute: () => Promise.resolve(writers),

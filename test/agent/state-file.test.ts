@@ -167,7 +167,7 @@ test("how far the log was seen to reach is the further of two words, of the same
   file.write(durable({ furthest: at("0/3000B28") }), true);
   writeFileSync(join(directory, "lease.json"), lease);
   expect(file.read()?.furthest).toEqual(at("0/3000B28"));
-  // Laid out anew, and dead before the other file was written.
+  // Rebuilt, and dead before the other file was written.
   file.write(durable({ incarnation: "anew", furthest: null }), true);
   writeFileSync(join(directory, "lease.json"), lease);
   expect(file.read()?.furthest).toBe(null);

@@ -258,7 +258,7 @@ export const memberPhases: Record<MemberPhaseKind, (seen?: Seen) => Member> = {
     give(member, finished(member, true));
     return member;
   },
-  /** Told to lay its data directory out anew. */
+  /** Told to rebuild its data directory. */
   "closed-rebuilding": (seen) => {
     const member = memberPhases["closed-idle"](seen);
     give(member, observed(member, STOPPED));

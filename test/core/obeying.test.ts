@@ -109,7 +109,7 @@ describe("a freeze", () => {
 });
 
 // Spec: RECOVER-3
-test("a member that was laid out anew has no epoch of its own, and another incarnation", () => {
+test("a member that was rebuilt has no epoch of its own, and another incarnation", () => {
   const member = memberPhases["closed-rebuilding"]();
   expect(member.state.durable).toMatchObject({ ownEpoch: 1, incarnation: "incarnation-db1" });
   give(member, finished(member, true, { value: "another" }));
@@ -152,7 +152,7 @@ describe("a rebuild under way", () => {
 describe("a sync set", () => {
   const setOf = (version: number): SyncSet => ({ version, k: 1, members: ["db2", "db3"] });
 
-  /** The set was told, and the engine was given the task to go by it. */
+  /** The set was told, and the engine was given the task to use it. */
   function told(version: number): { member: Member; taskId: number } {
     const member = memberPhases["closed-idle"]();
     const [task] = tasksIn(give(member, replyWith(member, { sync: setOf(version) })));
@@ -165,7 +165,7 @@ describe("a sync set", () => {
     return give(member, { kind: "finished", clocks, taskId, outcome: { ok: true } });
   }
 
-  test("is said to be in force when the server goes by it, not when it was told", () => {
+  test("is said to be in force when the server uses it, not when it was told", () => {
     const { member, taskId } = told(2);
     expect(member.state.durable.syncSet.version).toBe(2);
     expect(isSynced(member.state)).toBe(false);

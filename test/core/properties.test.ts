@@ -85,7 +85,7 @@ const spoken = fc.record({
   leaseRemainingMs: fc.constantFrom(null, 0, 1_000, 5_000),
   outcome: fc.constantFrom("accepted", "done", "failed", "refused", null),
   startsAgain: fc.integer({ min: 0, max: 20 }).map((drawn) => drawn === 0),
-  /** Whether its server goes by the sync set that it was told. */
+  /** Whether its server uses the sync set that it was told. */
   isSynced: fc.boolean(),
 });
 

@@ -1,4 +1,4 @@
-/** A dataservice in synchronous mode, whose members' servers go by the sets that they are told. */
+/** A dataservice in synchronous mode, whose members' servers use the sets that they are told. */
 import type { SyncPolicy } from "#shared/core/cluster/state.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
@@ -14,7 +14,7 @@ import {
   type PollPatch,
 } from "./builders.ts";
 
-/** Polls, and takes the set that the reply names: the next poll says that the server goes by it. */
+/** Polls, and takes the set that the reply names: the next poll says that the server uses it. */
 export function talk(cluster: Cluster, host: string, patch: PollPatch = {}): void {
   const { answer } = poll(cluster, host, patch);
   if (answer.kind !== "reply") return;
@@ -26,7 +26,7 @@ export function talk(cluster: Cluster, host: string, patch: PollPatch = {}): voi
   cluster.polls[host] = { ...last, syncSeen: told.version, server: { ...last.server, sync: told } };
 }
 
-/** db1 reigns in epoch 1, its replicas stream; nobody's server goes by a set yet. */
+/** db1 reigns in epoch 1, its replicas stream; nobody's server uses a set yet. */
 export function synchronous(syncPolicy: Partial<SyncPolicy> = {}): Cluster {
   const cluster = createdCluster();
   // Its coordinator has been there for a lease: a younger one suspects nobody.

@@ -213,7 +213,7 @@ describe("the session block", () => {
     // The block goes on for new sessions.
     const sentHome = async () => {
       const client = await connect(primary).catch(() => null);
-      if (client) await eventually("the newcomer is sent home", async () => !(await isOpenTo(client)));
+      if (client) await eventually("the newcomer is disconnected", async () => !(await isOpenTo(client)));
     };
     await Promise.all(Array.from({ length: 5 }, sentHome));
     expect(await timed("reopen", () => primary.engine.unblockSessions(STEP_MS))).toEqual({ ok: true });
@@ -323,7 +323,7 @@ describe("the session block", () => {
       ok: true,
     });
     await pause(deadlineMs);
-    // Who comes while it is shut is sent home a moment later.
+    // Who comes while it is shut is disconnected a moment later.
     await eventually("somebody may stay", async () => {
       const client = await connect(primary).catch(() => null);
       await pause(200);

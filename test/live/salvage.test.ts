@@ -1,6 +1,6 @@
 /**
  * The primary dies with acknowledged rows that it has sent to nobody: its successor fetches them from its disk before it is
- * opened, and the old primary follows it afterwards without being laid out anew.
+ * opened, and the old primary follows it afterwards without being rebuilt.
  * Spec: CHOOSE-10
  */
 import { afterAll, expect } from "vitest";
@@ -77,7 +77,7 @@ test("every acknowledged row is on the new primary, though it was sent to nobody
   );
 });
 
-test("the old primary comes back as a replica, and is not laid out anew", async () => {
+test("the old primary comes back as a replica, and is not rebuilt", async () => {
   const { last } = await cluster.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
   const { status, stderr, stdout } = await cluster.rex(["datasource", FIRST_PRIMARY, "recover"]);
   expect([status, stderr, stdout]).toEqual([0, "", expect.any(String)]);

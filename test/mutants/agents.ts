@@ -766,7 +766,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
   {
     id: "files-not-read",
     rule: "GUARD-2",
-    what: "a guardian goes by what it was told last, whatever has been kept",
+    what: "a guardian uses what it was told last, whatever has been kept",
     file: GUARDIAN,
     search: "if (kept) this.#report",
     replace: "if (kept && this.#report === null) this.#report",

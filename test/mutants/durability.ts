@@ -8,7 +8,7 @@ export const DURABILITY_FAULTS: readonly Fault[] = [
   {
     id: "promised-when-told",
     rule: "SYNC-8",
-    what: "synchronous durability is promised when the primary goes by the set, though nobody has covered what was before",
+    what: "synchronous durability is promised when the primary uses the set, though nobody has covered what was before",
     file: DURABILITY,
     search: "if (holdersOf(work, set).length < set.k) return watchTime(work, change);",
     replace: "",
@@ -16,7 +16,7 @@ export const DURABILITY_FAULTS: readonly Fault[] = [
   {
     id: "armed-unseen",
     rule: "SYNC-8",
-    what: "the primary is taken to go by the set that it was told",
+    what: "the primary is taken to use the set that it was told",
     file: DURABILITY,
     search: "if (!isTaken || !server.position) return watchTime(work, change);",
     replace: "if (!server?.position) return watchTime(work, change);",
@@ -129,7 +129,7 @@ export const DURABILITY_FAULTS: readonly Fault[] = [
   {
     id: "durability-of-the-past",
     rule: "SYNC-9",
-    what: "a restored coordinator goes by the durability of its own past",
+    what: "a restored coordinator uses the durability of its own past",
     file: "shared/core/cluster/failover/restored-coordinator.ts",
     search: '  if (sync === "unknown") return { durability, syncPolicy };',
     replace: '  if (sync !== "unknown" || syncPolicy) return { durability, syncPolicy };',

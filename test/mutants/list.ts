@@ -1149,7 +1149,7 @@ export const FAULTS: readonly Fault[] = [
   {
     id: "unsettled-promoted",
     rule: "SYNC-3",
-    what: "a member is promoted before its server goes by a set",
+    what: "a member is promoted before its server uses a set",
     file: CHOOSE,
     search: 'if (durable.durability === "sync" && !isSettled(state, name) &&',
     replace: "if (durable.epoch < 0 &&",
@@ -1181,7 +1181,7 @@ export const FAULTS: readonly Fault[] = [
   {
     id: "synced-when-told",
     rule: "SYNC-3",
-    what: "a member says that its server goes by a set when it is told, not when it does",
+    what: "a member says that its server uses a set when it is told, not when it does",
     file: MEMBER_SYNC,
     search: "work.live = { ...work.live, sync: { applied: 0, taskId } };",
     replace: "work.live = { ...work.live, sync: { applied: durable.syncSet.version, taskId } };",
@@ -1603,7 +1603,7 @@ export const FAULTS: readonly Fault[] = [
   {
     id: "tail-given-while-laid-out-anew",
     rule: "PEER-2",
-    what: "a member reads out a directory that is being laid out anew",
+    what: "a member reads out a directory that is being rebuilt",
     file: MEMBER_TAIL,
     search: 'report.state === "stopped" && !isDataInDoubt(state)',
     replace: 'report.state === "stopped"',
@@ -1921,7 +1921,7 @@ export const FAULTS: readonly Fault[] = [
   {
     id: "survivor-of-a-fork-trusted",
     rule: "ID-15",
-    what: "after a settled duplicate an agent with other state is taken for one that was laid out anew",
+    what: "after a settled duplicate an agent with other state is taken for one that was rebuilt",
     file: STEP,
     search: "return incarnation !== null && incarnation !== poll.incarnation && !isRebuilding(work, poll);",
     replace: "return false;",

@@ -9,7 +9,7 @@ import type { ConnectorOrder } from "../../domain/messages.ts";
 import { isKnownToFirstAgents, type HostName, type MemberName } from "../../domain/names.ts";
 import { emit, member, setIdentity, setMember, type StepContext } from "./context.ts";
 import { refuseFewer } from "./durability/too-few.ts";
-import { forgetWord, hasReleased } from "./identity/duplicate-agents.ts";
+import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
 import { giveWay } from "./operations/rejoin.ts";
 import { KNOWS_ORDERS } from "./reply/connector-orders.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
@@ -152,7 +152,7 @@ function removeMember(
   return DONE;
 }
 
-/** Whether only an operator's word ended the member's last reign. In MAINTENANCE its lease has no end. */
+/** Whether only an operator's assertion ended the member's last reign. In MAINTENANCE its lease has no end. */
 function mayStillWrite(work: StepContext, name: MemberName): boolean {
   const { reigns } = work.durable;
   const epoch = Math.max(0, ...reigns.filter((reign) => reign.member === name).map((reign) => reign.epoch));
@@ -257,7 +257,7 @@ function unknownMember({ durable: { dataservice, members } }: StepContext, name:
 }
 
 function forgetHost(work: StepContext, name: HostName): void {
-  forgetWord(work, name);
+  forgetReports(work, name);
   const { [name]: _, ...identities } = work.durable.identities;
   const { [name]: __, ...refusals } = work.live.refused;
   work.durable = { ...work.durable, identities };

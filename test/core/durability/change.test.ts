@@ -63,7 +63,7 @@ test("on MySQL a commit can wait for nobody", () => {
   expect(refusalOf(set(cluster, ONE))).toBe("not-supported");
 });
 
-/** db1 was told a set, and its server does not go by it yet. */
+/** db1 was told a set, and its server does not use it yet. */
 function armed(sync = ONE): Cluster {
   const cluster = running();
   set(cluster, sync);
@@ -81,7 +81,7 @@ function settled(sync = ONE): Cluster {
   return cluster;
 }
 
-/** Asynchronous again; db1's server does not go by that yet. */
+/** Asynchronous again; db1's server does not use that yet. */
 function withdrawn(): Cluster {
   const cluster = settled();
   expect(set(cluster, null).answer.kind).toBe("accepted");

@@ -27,7 +27,7 @@ test("a dead primary's is given, as far as it reaches", () => {
 test.each<[string, (state: MemberState) => MemberState]>([
   ["it reigned in another epoch", (state) => ({ ...state, durable: { ...state.durable, attempted: 4 } })],
   ["it has not released it", (state) => ({ ...state, durable: { ...state.durable, released: 2 } })],
-  ["its directory is being laid out anew", (state) => ({ ...state, durable: { ...state.durable, isDamaged: true } })],
+  ["its directory is being rebuilt", (state) => ({ ...state, durable: { ...state.durable, isDamaged: true } })],
   ["it only observes", (state) => ({ ...state, phase: { kind: "observing" } })],
   ["its end is not known", (state) => ({ ...state, live: { ...state.live, view: { ...UNSEEN, tail: null } } })],
   [

@@ -296,7 +296,7 @@ describe("not eligible is", () => {
   });
 
   // Spec: SYNC-3
-  test("a member whose server does not go by the set that it would open with", () => {
+  test("a member whose server does not use the set that it would open with", () => {
     const cluster = synchronous();
     round(cluster);
     expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
@@ -400,7 +400,7 @@ test("a lease that had no end is waited for from its holder's word that it has o
 });
 
 // Spec: SYNC-2
-test("a member that is elected by force before its server goes by a set opens with both: the one it may yet take counts", () => {
+test("a member that is elected by force before its server uses a set opens with both: the one it may yet take counts", () => {
   const cluster = synchronous();
   round(cluster);
   ask(cluster, { kind: "set-policy", policy: "manual" });

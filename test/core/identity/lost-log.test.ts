@@ -132,7 +132,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
     expect(stateOf(cluster, "db4")).toBe("replica online(none)");
   });
 
-  test("is another one when it has been laid out anew, also by an agent that was restarted right after that", () => {
+  test("is another one when it has been rebuilt, also by an agent that was restarted right after that", () => {
     const cluster = written(runningCluster());
     poll(cluster, "db3", { server: { position: BACK } });
     const op = cluster.state.durable.op + 1;
@@ -301,7 +301,7 @@ describe("a member", () => {
     expect(seen(member, FAR).state.durable.furthest).toBe(null);
   });
 
-  test("forgets it with the data directory that is laid out anew", () => {
+  test("forgets it with the data directory that is rebuilt", () => {
     const member = memberPhases["closed-idle"]();
     seen(member, FAR);
     const rebuilding = memberPhases["closed-rebuilding"]();

@@ -1,5 +1,5 @@
 /**
- * The list of those who may be elected: who is struck off, who is put on it again, and when that counts.
+ * The list of those who may be elected: who is removed, who is put on it again, and when that counts.
  * Spec: ALONE-6
  */
 import { describe, expect, test } from "vitest";
@@ -45,7 +45,7 @@ function whyNot(cluster: Cluster, name: string) {
 }
 
 describe("a member", () => {
-  test("is struck off when its agent is silent, and the primary hears of it with its next lease", () => {
+  test("is removed when its agent is silent, and the primary hears of it with its next lease", () => {
     const cluster = withoutAgents(["db4"]);
     expect(electorateOf(cluster)).toEqual({ version: 2, members: ["db1", "db2", "db3"], unconfirmed: [] });
     expect(sentTo(cluster)).toEqual({ version: 2, members: ["db1", "db2", "db3"] });
@@ -57,7 +57,7 @@ describe("a member", () => {
     expect(electorateOf(cluster).members).toContain("db4");
   });
 
-  test("that was shunned is struck off at once", () => {
+  test("that was shunned is removed at once", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     poll(cluster, "db1", openPatch(1));

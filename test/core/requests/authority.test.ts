@@ -39,7 +39,7 @@ test("a command that is given again is confirmed again: the reply that carries i
 test("whoever is not in the electorate is passed over, whatever it holds", () => {
   const cluster = runningCluster();
   without(cluster, "db2");
-  // Time ends the reign: its holder may go by this list for longer than anybody knows.
+  // Time ends the reign: its holder may use this list for longer than anybody knows.
   passWithout(cluster, WAIT_MS + 1_000, ["db1"]);
   const { phase } = cluster.state.durable;
   expect(phase.kind).toBe("collecting");

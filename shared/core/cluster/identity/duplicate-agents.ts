@@ -140,7 +140,7 @@ export function quarantine(work: StepContext, poll: Poll, evidence: DuplicateEvi
     // The agent that is left may be a copy from before the original's last reign.
     assumedEpoch: Math.max(assumedEpoch, poll.ownEpoch, work.live.hosts[host]?.poll.ownEpoch ?? 0),
   });
-  forgetWord(work, host);
+  forgetReports(work, host);
   const { state, reason } = member(work, host);
   if (state !== "shunned" && !isSetByOperator(reason)) setState(work, host, "failed", { kind: "identity-forked" });
   demote(work, host);
@@ -162,7 +162,7 @@ export function hasReleased({ durable }: Pick<ClusterState, "durable">, { epoch,
 }
 
 /** Forgets what a host has reported: no position, freeze, promise or acknowledgement of it counts. */
-export function forgetWord(work: StepContext, host: HostName): void {
+export function forgetReports(work: StepContext, host: HostName): void {
   const { [host]: _, ...hosts } = work.live.hosts;
   const { [host]: __, ...replacedStarts } = work.live.replacedStarts;
   work.live = { ...work.live, hosts, replacedStarts };

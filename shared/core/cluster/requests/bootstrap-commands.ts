@@ -2,7 +2,7 @@
 import { isStandby } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused, setAtOnce } from "../responses.ts";
-import { forgetWord, hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
+import { forgetReports, hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
 import { judgeBootstrap } from "../failover/bootstrap.ts";
 import type { BootstrapObstacle } from "../events.ts";
 import type { ClusterState, OperatorRequest, PhaseOf } from "../state.ts";
@@ -63,7 +63,7 @@ function forgetAgent(work: StepContext, name: MemberName, { tell }: CommandOptio
     if (hasDuplicateAgent(work, name)) settleDuplicate(work, name);
     setState(work, name, "offline", { kind: "none" });
     setIdentity(work, name, { startCount: 0, incarnation: null, place: null, systemId: null });
-    forgetWord(work, name);
+    forgetReports(work, name);
   });
 }
 

@@ -15,7 +15,7 @@ import { reopen } from "./recovery-commands.ts";
  */
 export function acceptUpgraded(work: StepContext, { name }: MemberRecord, tell: () => void): Answer {
   const { dataservice, durability, identities, phase } = work.durable;
-  // Only its own agent's word ends the old cluster's reign for certain.
+  // Only its own agent's release ends the old cluster's reign for certain.
   if (phase.kind !== "vacant" || phase.deposed !== name || phase.proof !== "released") {
     return refused(
       "wrong-state",
