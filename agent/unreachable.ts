@@ -6,7 +6,7 @@
  */
 
 /** `means` completes "the coordinator is unreachable: ..."; `remedy` is what a person looks at first. */
-export interface Told {
+export interface Explanation {
   means: string;
   remedy: string;
 }
@@ -81,7 +81,7 @@ export const UNREACHABLE = {
     means: "of something that this agent has no name for",
     remedy: "see the detail",
   },
-} as const satisfies Record<string, Told>;
+} as const satisfies Record<string, Explanation>;
 
 export type UnreachableCause = keyof typeof UNREACHABLE;
 

@@ -180,7 +180,7 @@ async function runOnce(stage: Stage, options: OptionsOf<"scenario">): Promise<Sc
   const show = (text: string): void => void (json ? process.stderr : process.stdout).write(text);
   const cluster = await stage.cluster({
     create: sync ? { durability: "sync" } : {},
-    ...(door ? {} : { kernelDoor: "off" }),
+    ...(door ? {} : { leaseFirewall: "off" }),
   });
   try {
     const run = await runScenario(scenario, cluster, { writers, ...(awayMs !== null && { awayMs }) });

@@ -2,7 +2,7 @@
 import { type Database, POSTGRES } from "./database.ts";
 import type { Account, RealMember } from "./postgres.ts";
 
-export type KernelDoor = "auto" | "off" | "require";
+export type FirewallMode = "auto" | "off" | "require";
 
 export interface HostPlan {
   name: string;
@@ -20,7 +20,7 @@ export interface HostPlan {
     binDirectory: string;
     account: Account;
     /** By default the agent's own choice. */
-    kernelDoor?: KernelDoor | undefined;
+    leaseFirewall?: FirewallMode | undefined;
     /** Further keys of the `[server]` table. */
     more?: Record<string, string>;
   } | null;
@@ -57,7 +57,7 @@ export function agentConfig(plan: HostPlan): string {
 }
 
 function serverTable(server: NonNullable<HostPlan["server"]>): string[] {
-  const { database = POSTGRES, member, binDirectory, account, kernelDoor } = server;
+  const { database = POSTGRES, member, binDirectory, account, leaseFirewall } = server;
   const more = { rebuild: "clone", ...database.settings(member), ...server.more };
   return [
     "",
@@ -68,7 +68,7 @@ function serverTable(server: NonNullable<HostPlan["server"]>): string[] {
     `host = ${JSON.stringify(member.host)}`,
     `port = ${member.port}`,
     `log_file = ${JSON.stringify(member.logFile)}`,
-    ...(kernelDoor === undefined ? [] : [`kernel_door = "${kernelDoor}"`]),
+    ...(leaseFirewall === undefined ? [] : [`kernel_door = "${leaseFirewall}"`]),
     ...(account ? [`run_as = "nobody"`] : []),
     ...Object.entries(more).map(([key, value]) => `${key} = ${JSON.stringify(value)}`),
   ];

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import type { Settings } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Client } from "../cli/client.ts";
-import type { KernelDoor } from "./agent-config.ts";
+import type { FirewallMode } from "./agent-config.ts";
 import { clientFor, RealCoordinator } from "./coordinator.ts";
 import { RealHost } from "./host.ts";
 import { fixedPorts } from "./ports.ts";
@@ -45,7 +45,7 @@ export interface StartOptions {
   count?: number;
   startServers?: StartServers | undefined;
   create?: CreateOptions;
-  kernelDoor?: KernelDoor | undefined;
+  leaseFirewall?: FirewallMode | undefined;
   /** Further keys of the agents' `[server]` table. */
   server?: Record<string, string>;
   /** Further keys of the connector's table. */
@@ -99,7 +99,7 @@ export class RealCluster {
       count = MEMBERS.length,
       startServers = startReadOnly,
       create = {},
-      kernelDoor,
+      leaseFirewall,
       server: more = {},
       connector: moreOfConnector = {},
       agentRex,
@@ -134,7 +134,7 @@ export class RealCluster {
         coordinatorUrl: coordinator.url,
         token: tokens.get(name) ?? "",
         rex: agentRex,
-        server: member ? { database, member, binDirectory, account, kernelDoor, more } : null,
+        server: member ? { database, member, binDirectory, account, leaseFirewall, more } : null,
         connector: name === ROUTER ? connector : null,
         monitoringPort: monitoringPorts[index],
       });

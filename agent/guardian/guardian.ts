@@ -173,7 +173,7 @@ export class Guardian {
     socket.on("close", () => this.#part(socket));
     socket.on("data", (chunk: string) => {
       try {
-        for (const line of reader.push(chunk)) this.#hear(socket, line);
+        for (const line of reader.push(chunk)) this.#receive(socket, line);
       } catch (error) {
         this.#options.log("connection-dropped", { error: String(error) });
         socket.destroy();
@@ -182,7 +182,7 @@ export class Guardian {
     socket.write(lineOf({ kind: "hello", version: GUARDIAN_VERSION, pid: process.pid }));
   }
 
-  #hear(socket: Socket, line: Line): void {
+  #receive(socket: Socket, line: Line): void {
     switch (line.kind) {
       case "told": {
         if (this.#agent !== socket) this.#agent?.destroy();

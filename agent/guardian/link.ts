@@ -112,7 +112,7 @@ export class GuardianLink {
     socket.on("close", () => this.#lose());
     socket.on("data", (chunk: string) => {
       try {
-        for (const line of reader.push(chunk)) this.#hear(line);
+        for (const line of reader.push(chunk)) this.#receive(line);
       } catch (error) {
         this.#options.log.error({ error: String(error) }, "the guardian's message is not understood");
         socket.destroy();
@@ -120,7 +120,7 @@ export class GuardianLink {
     });
   }
 
-  #hear(line: Line): void {
+  #receive(line: Line): void {
     switch (line.kind) {
       case "hello":
         this.#stopWaiting();

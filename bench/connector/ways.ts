@@ -28,7 +28,7 @@ export async function openWays(stage: Stage): Promise<Way[]> {
     appendFileSync(join(dataDirectory, "postgresql.conf"), "max_connections = 300\n");
   }
   // Nothing in the kernel is to judge the packets that are measured.
-  const cluster = await stage.cluster({ kernelDoor: "off" });
+  const cluster = await stage.cluster({ leaseFirewall: "off" });
   const { primary } = await cluster.untilOnline();
   const server = cluster.host(primary ?? "").plan.server?.member.port;
   if (server === undefined) throw new Error(`${primary} has no server`);

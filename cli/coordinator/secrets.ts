@@ -22,7 +22,7 @@ export interface Secrets {
   adminTokenIn: string;
 }
 
-interface Kept {
+interface StoredSecrets {
   /** Missing if the environment provides it. */
   adminToken?: string;
   secret?: string;
@@ -69,9 +69,9 @@ export function secretsOf(folder: string, given: Given): Secrets {
   return { adminToken, secret, adminTokenIn: given.REX_ADMIN_TOKEN === undefined ? path : "REX_ADMIN_TOKEN" };
 }
 
-function create(path: string, given: Given): Kept {
+function create(path: string, given: Given): StoredSecrets {
   const secret = given.REX_SECRET ?? randomBytes(32).toString("hex");
-  const kept: Kept = {
+  const kept: StoredSecrets = {
     ...(given.REX_ADMIN_TOKEN === undefined ? { adminToken: randomBytes(24).toString("hex") } : {}),
     ...(given.REX_SECRET === undefined ? { secret } : {}),
     secretFingerprint: fingerprint(secret),
@@ -80,9 +80,9 @@ function create(path: string, given: Given): Kept {
   return kept;
 }
 
-function read(path: string): Kept {
+function read(path: string): StoredSecrets {
   try {
-    return JSON.parse(readFileSync(path, "utf8")) as Kept;
+    return JSON.parse(readFileSync(path, "utf8")) as StoredSecrets;
   } catch (error) {
     // The parser quotes the text that it cannot read, which may be a secret.
     const why = error instanceof SyntaxError ? "it is no JSON" : String(error);

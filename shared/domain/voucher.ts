@@ -8,7 +8,7 @@ import type { MemberName } from "./names.ts";
 import type { Epoch } from "./reign.ts";
 
 /** A member that an operator has excluded, and how. */
-export interface SetAside {
+export interface Exclusion {
   member: MemberName;
   as: "manually-failed" | "manually-shunned";
 }
@@ -30,7 +30,7 @@ export interface Voucher {
    * `unknown` in a voucher of an earlier version.
    */
   sync: { k: number; onLoss: "block" | "degrade" } | null | "unknown";
-  aside: SetAside[];
+  aside: Exclusion[];
 }
 
 type Text = [
@@ -51,7 +51,7 @@ type Text = [
 
 /** The text that is signed. */
 export function voucherText(voucher: Voucher): string {
-  const named = (as: SetAside["as"]): MemberName[] =>
+  const named = (as: Exclusion["as"]): MemberName[] =>
     voucher.aside.filter((entry) => entry.as === as).map((entry) => entry.member);
   const { version, epoch, mintedWallMs, op, timeline, policy } = voucher;
   const { policyVersion, electorateVersion, syncVersion, sync } = voucher;
@@ -67,7 +67,7 @@ export function voucherOfText(text: string): Voucher {
   const [version, epoch, mintedWallMs, op, timeline, policy, ...rest] = JSON.parse(text) as Text;
   const [policyVersion, electorateVersion, syncVersion, failed, shunned, promised] = rest;
   const sync = promised === undefined ? "unknown" : promised && { k: promised[0], onLoss: promised[1] };
-  const aside: SetAside[] = [
+  const aside: Exclusion[] = [
     ...failed.map((member) => ({ member, as: "manually-failed" as const })),
     ...shunned.map((member) => ({ member, as: "manually-shunned" as const })),
   ];

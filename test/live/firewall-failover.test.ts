@@ -43,7 +43,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
   test("a host that stood still acknowledges nothing when it goes on, and its firewall goes with its server", async ({
     ownStage,
   }) => {
-    const cluster = await ownStage.cluster({ kernelDoor: "require" });
+    const cluster = await ownStage.cluster({ leaseFirewall: "require" });
     const { figures, before, after } = await runScenario("freeze-primary", cluster);
     expect(figures).toMatchObject({ directWrites: 0, dualWriters: 0, lost: expect.any(Number) });
     expect(after.epoch).toBe(before.epoch + 1);
@@ -53,7 +53,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
   test("a server whose agent and guardian are killed is heard by nobody once its lease is over", async ({
     ownStage,
   }) => {
-    const cluster = await ownStage.cluster({ kernelDoor: "require" });
+    const cluster = await ownStage.cluster({ leaseFirewall: "require" });
     const { figures, before, after } = await runScenario("kill-agents", cluster);
     expect(figures.dualWriters).toBe(0);
     const former = cluster.host(before.primary ?? "");
@@ -70,7 +70,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
   });
 
   test("a switch takes the firewall along", async ({ ownStage }) => {
-    const cluster = await ownStage.cluster({ kernelDoor: "require" });
+    const cluster = await ownStage.cluster({ leaseFirewall: "require" });
     const { primary } = await cluster.untilOnline();
     await untilFirewallsOf(cluster, [primary ?? ""]);
     const target = ["db1", "db2", "db3"].find((name) => name !== primary) ?? "";

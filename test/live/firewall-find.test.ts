@@ -53,7 +53,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     rmSync(directory, { recursive: true, force: true });
   });
 
-  function configured(kernelDoor: "auto" | "off" | "require"): { config: AgentConfig; its: ServerConfig } {
+  function configured(leaseFirewall: "auto" | "off" | "require"): { config: AgentConfig; its: ServerConfig } {
     const path = join(directory, "agent.toml");
     const lines = [
       'dataservice = "alpha"',
@@ -67,7 +67,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
       'socket_directory = "run"',
       `port = ${port}`,
       'log_file = "server.log"',
-      `kernel_door = "${kernelDoor}"`,
+      `kernel_door = "${leaseFirewall}"`,
       ...connector,
     ];
     writeFileSync(path, lines.join("\n"), { mode: 0o600 });
@@ -77,8 +77,8 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
   }
 
   /** How the agent begins with its firewall; the complaint where it does not begin at all. */
-  async function begun(kernelDoor: "auto" | "off" | "require"): Promise<unknown> {
-    const { config, its } = configured(kernelDoor);
+  async function begun(leaseFirewall: "auto" | "off" | "require"): Promise<unknown> {
+    const { config, its } = configured(leaseFirewall);
     try {
       const found = await findFirewall(config, its, { lease: null, log: LOG });
       return { isAble: found.asFound.isAble, isRequired: found.asFound.isRequired };
@@ -88,8 +88,8 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     }
   }
 
-  async function checked(kernelDoor: "auto" | "off" | "require"): Promise<{ ok: boolean; detail: string }> {
-    const { config, its } = configured(kernelDoor);
+  async function checked(leaseFirewall: "auto" | "off" | "require"): Promise<{ ok: boolean; detail: string }> {
+    const { config, its } = configured(leaseFirewall);
     const { ok, detail } = await checkFirewall(config, its);
     return { ok, detail };
   }

@@ -136,8 +136,8 @@ function observeOne(work: StepContext, name: MemberName): void {
 /** Whether a rebuild has succeeded after its recovery had given up on it. */
 function isRebuiltSince(work: StepContext, { name, reason }: MemberRecord): boolean {
   const server = work.live.hosts[name]?.poll.server;
-  const isWhole = server !== undefined && server !== null && !server.isDamaged;
-  return reason.kind === "needs-provision" && isWhole && isHeard(work, name) && !isPlannedWith(work, name);
+  const isIntact = server !== undefined && server !== null && !server.isDamaged;
+  return reason.kind === "needs-provision" && isIntact && isHeard(work, name) && !isPlannedWith(work, name);
 }
 
 /** The member is a copy of the primary, and its server was not started yet. */

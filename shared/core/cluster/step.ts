@@ -17,7 +17,7 @@ import {
   quarantine,
   returnedAfter,
 } from "./identity/duplicate-agents.ts";
-import { noteFurthest } from "./identity/lost-log.ts";
+import { noteHighestPosition } from "./identity/lost-log.ts";
 import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
@@ -204,7 +204,7 @@ function recordPoll(work: StepContext, poll: Poll, voucher: Voucher | null): voi
   if (identity(work, name).protocol !== poll.protocol) setIdentity(work, name, { protocol: poll.protocol });
   // The reply tells it the present poll interval.
   if (identity(work, name).slowPollMs > 0) setIdentity(work, name, { slowPollMs: 0 });
-  noteFurthest(work, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
+  noteHighestPosition(work, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
   noteVoucher(work, poll, voucher);
 }
 
@@ -296,9 +296,9 @@ function readmit(work: StepContext, { host, startCount, incarnation, place }: Po
 
 /** A lease without an end gets one when its holder has confirmed the new policy. Only then the whole wait begins. */
 function confirmPolicy(work: StepContext, { host, policyVersion, hasLeaseDoor }: Poll): void {
-  const wasEndless = hasNoExpiry(work);
+  const hadNoExpiry = hasNoExpiry(work);
   setIdentity(work, host, { policyVersion });
-  if (!work.lease || !wasEndless || hasNoExpiry(work)) return;
+  if (!work.lease || !hadNoExpiry || hasNoExpiry(work)) return;
   // The lease firewall had no end either. This poll says whether it now closes with the lease.
   restartExpiryWait(work, { ...work.lease, hasLeaseDoor: work.lease.hasLeaseDoor && hasLeaseDoor });
 }

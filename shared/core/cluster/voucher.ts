@@ -9,7 +9,7 @@ import { isSetByOperator } from "../../domain/datasource.ts";
 import type { Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Epoch } from "../../domain/reign.ts";
-import type { SetAside, Voucher } from "../../domain/voucher.ts";
+import type { Exclusion, Voucher } from "../../domain/voucher.ts";
 import type { ClusterState, DurableState } from "./state.ts";
 
 /** Whether members must report before the coordinator promotes or commands any of them. */
@@ -31,7 +31,7 @@ export function voucherOf(durable: DurableState): Voucher {
     electorateVersion: durable.electorate.version,
     syncVersion: durable.syncVersion,
     sync: durable.durability === "sync" ? durable.syncPolicy : null,
-    aside: setAsides(durable),
+    aside: exclusionsOf(durable),
   };
   // `known` already includes this state's own summary. Only the two numbers go on.
   return restoration?.kind === "reporting" ? { ...restoration.known, version, op } : own;
@@ -97,8 +97,8 @@ export function merged(a: Voucher, b: Voucher): Voucher {
   };
 }
 
-function setAsides({ members }: DurableState): SetAside[] {
-  return Object.values(members).flatMap(({ name, reason }): SetAside[] =>
+function exclusionsOf({ members }: DurableState): Exclusion[] {
+  return Object.values(members).flatMap(({ name, reason }): Exclusion[] =>
     isSetByOperator(reason) && (reason.kind === "manually-failed" || reason.kind === "manually-shunned")
       ? [{ member: name, as: reason.kind }]
       : [],

@@ -69,8 +69,8 @@ export function firewallLeftMs(
   const { stands } = live.leaseFirewall;
   // The firewall of an earlier epoch is replaced before the server opens.
   if (stands?.kind !== "lease" || stands.lease.epoch !== phase.epoch) return null;
-  const isEndless = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId: live.bootId, clocks });
-  return isEndless ? null : remainingMs(stands.lease, live.bootId, clocks);
+  const hasNoExpiry = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId: live.bootId, clocks });
+  return hasNoExpiry ? null : remainingMs(stands.lease, live.bootId, clocks);
 }
 
 /** Requests the firewall rule that the present phase needs. Spec: KERNEL-3 */

@@ -99,7 +99,10 @@ export function missedPromises({ phase, durable, live }: MemberState): MemberNam
 }
 
 /** Handles a member's promise. */
-export function hearPromise(work: StepContext, { sent, by, epoch }: Extract<MemberEvent, { kind: "promised" }>): void {
+export function recordPromise(
+  work: StepContext,
+  { sent, by, epoch }: Extract<MemberEvent, { kind: "promised" }>,
+): void {
   const { phase, live, clocks } = work;
   if (phase.kind !== "open" || phase.epoch !== epoch || !othersOf(work).includes(by)) return;
   const known = live.promised.epoch === epoch ? live.promised.by : {};

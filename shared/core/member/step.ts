@@ -20,7 +20,7 @@ import {
   countPromiseAnew,
   endsLater,
   forgetPromise,
-  hearPromise,
+  recordPromise,
   untilAskingMs,
 } from "./promises.ts";
 import { firewallLeftMs, giveUpFirewall, presumeFirewall, recordFirewall, updateFirewall } from "./lease-firewall.ts";
@@ -36,7 +36,7 @@ import type {
   SessionBlock,
   TaskKind,
 } from "./state.ts";
-import { bringToSync, finishSync, hearSync } from "./sync.ts";
+import { bringToSync, finishSync, recordSyncSet } from "./sync.ts";
 import {
   isRebuild,
   answer,
@@ -77,13 +77,13 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       observe(work, event.view);
       break;
     case "replied":
-      hear(work, event.sent, event.reply);
+      recordReply(work, event.sent, event.reply);
       break;
     case "asked-to-promise":
       answerPromise(work, event.request);
       break;
     case "promised":
-      hearPromise(work, event);
+      recordPromise(work, event);
       break;
     case "firewall-set":
       recordFirewall(work, event);
@@ -124,8 +124,8 @@ export function nextDeadlineMs(state: MemberState, clocks: Clocks): number | nul
   const { bootId } = live;
   const moments: number[] = [];
   if (phase.kind === "open" && phase.sessionBlock) moments.push(shutLeftMs(phase.sessionBlock, clocks));
-  const isEndless = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId, clocks });
-  if (!isEndless) moments.push(durable.lease ? Math.max(0, remainingMs(durable.lease, bootId, clocks)) : 0);
+  const hasNoExpiry = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId, clocks });
+  if (!hasNoExpiry) moments.push(durable.lease ? Math.max(0, remainingMs(durable.lease, bootId, clocks)) : 0);
   const untilAsking = untilAskingMs(state, clocks);
   if (untilAsking !== null) moments.push(untilAsking);
   const firewallMs = firewallLeftMs(state, clocks);
@@ -143,11 +143,11 @@ function lookAtTheTime(work: StepContext): void {
   const { phase } = work;
   if (phase.kind !== "open" && phase.kind !== "opening") return;
   const { bootId } = work.live;
-  const isFirewallShut = (firewallLeftMs(work, work.clocks) ?? 1) <= 0;
+  const isFirewallClosed = (firewallLeftMs(work, work.clocks) ?? 1) <= 0;
   const isCovered = covers(work.durable, phase.epoch, { bootId, clocks: work.clocks });
   // The kernel has refused to extend it with the lease.
-  if (isFirewallShut && isCovered) giveUpFirewall(work);
-  if (isFirewallShut || !isCovered) {
+  if (isFirewallClosed && isCovered) giveUpFirewall(work);
+  if (isFirewallClosed || !isCovered) {
     return fence(work, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
   }
   // The coordinator that had the sessions blocked may be gone. The block ends by itself, and clients are let in.
@@ -278,7 +278,7 @@ function lose(work: StepContext, phase: { epoch: number }): void {
 }
 
 /** Spec: POLL-3 */
-function hear(work: StepContext, sent: Clocks, reply: Reply): void {
+function recordReply(work: StepContext, sent: Clocks, reply: Reply): void {
   if (reply.answersSeq <= work.live.answeredSeq) {
     work.reasons.push({ kind: "late-reply-dropped", answersSeq: reply.answersSeq });
     return;
@@ -297,7 +297,7 @@ function hear(work: StepContext, sent: Clocks, reply: Reply): void {
   // The coordinator answers only the agent that it takes for the member.
   if (work.live.place !== null && work.live.place !== work.durable.place) setDurable(work, { place: work.live.place });
   remember(work, reply);
-  hearSync(work, reply);
+  recordSyncSet(work, reply);
   const lease = heldLease(work, sent, reply);
   extend(work, lease);
   rememberElectorate(work, reply, lease !== null && work.durable.lease === lease);

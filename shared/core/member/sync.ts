@@ -18,7 +18,7 @@ export function isSynced({ durable, live }: Pick<MemberState, "durable" | "live"
 }
 
 /** Stores a newer set from a reply. Spec: SYNC-2 */
-export function hearSync(work: StepContext, { sync }: Reply): void {
+export function recordSyncSet(work: StepContext, { sync }: Reply): void {
   if (sync === null || sync.version <= work.durable.syncSet.version) return;
   setDurable(work, { syncSet: sync });
   work.live = { ...work.live, sync: NO_SYNC };

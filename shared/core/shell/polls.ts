@@ -114,13 +114,13 @@ export class Polls {
     poll(hasServer ? pollOf(state, sending) : routerPollOf(state, sending), isAlone(state, sent), (reply) => {
       this.#isPolling = false;
       if (this.#member.isStopped) return;
-      if (reply) this.#hear(reply, sent, occasion);
+      if (reply) this.#recordReply(reply, sent, occasion);
       else this.#occasion.hasNews ||= occasion.hasNews;
       this.#scheduleNext(reply !== null);
     });
   }
 
-  #hear(reply: Reply, sent: Clocks, { hasNews, isHinted }: Occasion): void {
+  #recordReply(reply: Reply, sent: Clocks, { hasNews, isHinted }: Occasion): void {
     // A much shorter poll interval means that an operation has begun, so others are nudged. A nudge is not passed on.
     const hasQuickened = reply.nextPollMs < this.#member.state.live.nextPollMs / 2 && !isHinted;
     if (hasQuickened || hasNews) this.#ports.nudge(reply.call);

@@ -21,12 +21,12 @@ const MERELY_GONE: ReadonlySet<StateReason["kind"]> = new Set([
 
 /** `successor` was just seen open. Spec: STATE-4 */
 export function retire(work: StepContext, name: MemberName, successor: MemberName): void {
-  if (!isWhole(work, name)) return setState(work, name, "shunned", { kind: "failed-over-to", to: successor });
+  if (!mayReturnByItself(work, name)) return setState(work, name, "shunned", { kind: "failed-over-to", to: successor });
   setMember(work, name, { role: "replica" });
   setState(work, name, "offline", { kind: "none" });
 }
 
-function isWhole(work: StepContext, name: MemberName): boolean {
+function mayReturnByItself(work: StepContext, name: MemberName): boolean {
   const { policy, reigns } = work.durable;
   const host = work.live.hosts[name];
   const server = host?.poll.server;

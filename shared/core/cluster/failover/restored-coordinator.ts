@@ -14,7 +14,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { type Position, withoutOwn } from "../../../domain/position.ts";
 import type { Epoch, Reign } from "../../../domain/reign.ts";
 import { expiryWaitMs, MOST_PROMISE_MS } from "../../../domain/settings.ts";
-import type { SetAside, Voucher } from "../../../domain/voucher.ts";
+import type { Exclusion, Voucher } from "../../../domain/voucher.ts";
 import { type Answer, refused, setAtOnce } from "../responses.ts";
 import { isHeard, livingPrimary, recordReports, streamsFrom } from "../datasources.ts";
 import { adoptNewerVersion } from "../lease/electorate.ts";
@@ -98,12 +98,13 @@ export function coordinatorRestored(work: StepContext, { force, tell }: { force:
 function learn(work: StepContext, { host }: Poll, voucher: Voucher): void {
   const { epoch: epochSeen, op: opSeen, version } = voucher;
   emitOnce(work, { kind: "coordinator-behind-members", host, epochSeen, opSeen, version });
-  if (isOfAnother(work.durable, voucher) && Object.hasOwn(work.durable.members, host)) stray(work, host, voucher.epoch);
+  if (isOfAnother(work.durable, voucher) && Object.hasOwn(work.durable.members, host))
+    markForReclone(work, host, voucher.epoch);
   if (!isRestoring(work)) beginReporting(work);
   raise(work, voucher);
 }
 
-function stray(work: StepContext, name: MemberName, epoch: Epoch): void {
+function markForReclone(work: StepContext, name: MemberName, epoch: Epoch): void {
   if (identity(work, name).isStray) return;
   setIdentity(work, name, { isStray: true });
   emit(work, { kind: "member-strayed", member: name, epoch });
@@ -294,7 +295,7 @@ function noteOpened(work: StepContext, seen: { epoch: Epoch; member: MemberName;
 /** Rebuilds everything that can be known. Spec: ID-9 */
 function rebuildFromMembers(work: StepContext, waived: MemberName[]): void {
   const known = voucherOf(work.durable);
-  const holder = restatedHolder(work, waived);
+  const holder = holderFromMembers(work, waived);
   if (known.epoch > 0 && holder === null) vacate(work, known.epoch, waived);
   for (const name of Object.keys(work.durable.members)) restoreMember(work, name, { holder, aside: known.aside });
   if (holder !== null) demoteByOperator(work, holder);
@@ -312,7 +313,7 @@ function rebuildFromMembers(work: StepContext, waived: MemberName[]): void {
     endlessBelow: policyVersion,
     electorate: { ...electorate, version: Math.max(electorate.version, known.electorateVersion) + 1 },
     syncVersion: Math.max(syncVersion, known.syncVersion),
-    ...restatedDurability(work, known),
+    ...durabilityFromMembers(work, known),
   };
   raisePhaseOp(work);
   const { epoch, op, phase } = work.durable;
@@ -337,7 +338,7 @@ function raisePhaseOp(work: StepContext): void {
 }
 
 /** The durability that was promised last. Which sync sets were in force is not known (`forgetSets`). Spec: SYNC-9 */
-function restatedDurability(
+function durabilityFromMembers(
   { durable: { durability, syncPolicy } }: StepContext,
   { sync }: Voucher,
 ): Pick<DurableState, "durability" | "syncPolicy"> {
@@ -346,7 +347,7 @@ function restatedDurability(
 }
 
 /** The primary of the newest epoch, by its own report; null if there is none, or an operator has given it up. */
-function restatedHolder(work: StepContext, waived: readonly MemberName[]): MemberName | null {
+function holderFromMembers(work: StepContext, waived: readonly MemberName[]): MemberName | null {
   const primary = livingPrimary(work);
   if (primary !== null && waived.includes(primary)) return null;
   const poll = primary === null ? undefined : work.live.hosts[primary]?.poll;
@@ -395,7 +396,7 @@ function demoteByOperator(work: StepContext, primary: MemberName): void {
 function restoreMember(
   work: StepContext,
   name: MemberName,
-  { holder, aside }: { holder: MemberName | null; aside: SetAside[] },
+  { holder, aside }: { holder: MemberName | null; aside: Exclusion[] },
 ): void {
   const { phase } = work.durable;
   const { role, reason } = member(work, name);

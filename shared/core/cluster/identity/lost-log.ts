@@ -16,7 +16,7 @@ import type { ClusterState } from "../state.ts";
 import { type StepContext, emit, identity, member, setHost, setIdentity, setState } from "../context.ts";
 
 /** Takes in how far the log of an admitted poll reaches. `before` is what was known of the same data directory. */
-export function noteFurthest(work: StepContext, { host, server }: Poll, before: Position | null): void {
+export function noteHighestPosition(work: StepContext, { host, server }: Poll, before: Position | null): void {
   if (!server || server.isDamaged || work.durable.phase.kind === "founding") return;
   const { position, applied, report, furthest } = server;
   // After `pg_upgrade` the agent may still remember the log of the cluster before it.

@@ -88,6 +88,6 @@ function mayRejoin(work: StepContext, { name, state, reason }: MemberRecord): bo
   if (work.live.at < (work.live.rejoins[name]?.notBefore ?? 0)) return false;
   // Some stopped servers must run before it is known what their log holds. The recovery finds that out first.
   const isUnread = server.report.state === "stopped" && !server.isWhole && server.shutdownLsn === null;
-  const isWhole = server.position !== null && !hasDiverged(work, name);
-  return (isUnread || isWhole) && !hasLostLog(work, name);
+  const canFollow = server.position !== null && !hasDiverged(work, name);
+  return (isUnread || canFollow) && !hasLostLog(work, name);
 }

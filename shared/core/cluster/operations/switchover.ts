@@ -108,7 +108,7 @@ export function switchDeadlines({ durable, live }: ClusterState, { step }: Switc
     case "returning":
       return [live.stepAt + RETURN_MS];
     case "undoing":
-      return [live.stepAt + shutForMs(durable.settings)];
+      return [live.stepAt + blockForMs(durable.settings)];
     case "stopping":
       return [];
   }
@@ -120,7 +120,7 @@ export function isHolding({ kind }: SwitchStep): boolean {
 }
 
 /** How long the primary may block sessions before the block ends by itself. All steps up to the stop must fit in. */
-export function shutForMs({ drainMs, flushMs }: ClusterState["durable"]["settings"]): number {
+export function blockForMs({ drainMs, flushMs }: ClusterState["durable"]["settings"]): number {
   return drainMs + 2 * flushMs;
 }
 
@@ -147,7 +147,7 @@ function awaitUnblocked(
   if (phase.kind !== "reigning" || !phase.opened) return;
   const host = work.live.hosts[plan.primary];
   const isShut = phase.primary === plan.primary && (!host || host.poll.server?.door === "shut");
-  if (isShut && waited < shutForMs(work.durable.settings)) return;
+  if (isShut && waited < blockForMs(work.durable.settings)) return;
   emit(work, { kind: "operation-unlocked", op: plan.op, policy: work.durable.policy }, plan.op);
   endPlan(work, code);
 }

@@ -22,7 +22,7 @@ import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
 import { isOldAgent } from "../operations/old-agents.ts";
-import { isOver, resultOf, shutForMs, STOP_PATIENCE_MS } from "../operations/switchover.ts";
+import { isOver, resultOf, blockForMs, STOP_PATIENCE_MS } from "../operations/switchover.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
@@ -480,7 +480,7 @@ function deadlineOf(work: StepContext, goal: Goal): number {
     case "prepare":
       return settings.catchUpMs;
     case "shut":
-      return shutForMs(settings);
+      return blockForMs(settings);
     case "ask-upstream":
       return ASK_UPSTREAM_MS;
     case "rebuild":
