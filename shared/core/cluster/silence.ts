@@ -19,6 +19,7 @@ export function heardAt({ durable, live }: Pick<ClusterState, "durable" | "live"
  * Spec: STATE-8
  */
 export function silentSince(state: Pick<ClusterState, "durable" | "live">, host: HostName): number {
-  const isKnown = state.durable.members[host]?.reason.kind === "manager-stopped";
+  const isKnown =
+    state.durable.members[host]?.reason.kind === "manager-stopped" || state.live.silentBeforeQuiet.includes(host);
   return isKnown ? heardAt(state, host) : Math.max(heardAt(state, host), state.live.quietUntil);
 }

@@ -444,6 +444,8 @@ export interface LiveState {
   awayUntil: number | null;
   /** The end of the last time without any event, though agents should have polled, in `at`. */
   quietUntil: number;
+  /** The hosts that were silent already when that time began. */
+  silentBeforeQuiet: readonly HostName[];
   /** Agents that are refused, as long as they go on polling. Only `datasource M upgraded` decides by that. */
   refused: Record<HostName, RefusedAgent>;
   /** Recoveries that began without an operator: how many in a row, and when the next may begin. */
@@ -683,6 +685,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
     restarts: {},
     awayUntil: null,
     quietUntil: 0,
+    silentBeforeQuiet: [],
     replacedStarts: {},
     timelineSeen: 0,
     refused: {},

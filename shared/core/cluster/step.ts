@@ -9,7 +9,7 @@ import type { Voucher } from "../../domain/voucher.ts";
 import { isReadmitted, isRebuilding, refusalOfDuplicate, refusePoll } from "./identity/admission.ts";
 import { handleRequest } from "./requests/commands.ts";
 import { changeHosts } from "./hosts.ts";
-import { observeDatasources } from "./datasources.ts";
+import { isSilent, observeDatasources } from "./datasources.ts";
 import {
   duplicateEvidence,
   rivalEvidence,
@@ -174,8 +174,11 @@ function passTime(work: StepContext, event: ClusterEvent): void {
   const { pollMs, pollTimeoutMs, silentMs } = durable.settings;
   const isGap = at - live.at > pollMs + pollTimeoutMs;
   // Once in a while only: a single survivor that polls slowly must not hide that the others are silent.
-  const quietUntil = isGap && at - live.quietUntil > 2 * silentMs ? at : live.quietUntil;
-  work.live = { ...live, at, wallMs: event.wallMs, quietUntil };
+  if (isGap && at - live.quietUntil > 2 * silentMs) {
+    const silentBeforeQuiet = Object.keys(durable.identities).filter((host) => isSilent(work, host));
+    work.live = { ...live, quietUntil: at, silentBeforeQuiet };
+  }
+  work.live = { ...work.live, at, wallMs: event.wallMs };
 }
 
 /** Takes in an admitted poll. */

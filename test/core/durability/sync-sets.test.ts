@@ -29,15 +29,14 @@ import { restartCoordinator, live } from "../living.ts";
 import { endStreams, round, setsOf, synchronous, talk } from "../synchronous.ts";
 import { freshLive, type ClusterState } from "#shared/core/cluster/state.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { refusalOf } from "../listening.ts";
+import { refusalOf, routeOf } from "../listening.ts";
 
 const ALL = { k: 1, members: REPLICAS, isTaken: true };
 
 // Spec: STATE-8
 describe("a coordinator whose clock was set forward", () => {
   /** Everybody was heard until just before; only the coordinator's clock moves. `silent`: who has been dead for long. */
-  function setForward(silent: readonly string[] = []) {
-    const cluster = synchronous();
+  function setForward(silent: readonly string[] = [], cluster = synchronous()) {
     for (let turn = 0; turn < 40; turn += 1) {
       pass(cluster, 1_000);
       round(cluster, silent);
@@ -59,6 +58,15 @@ describe("a coordinator whose clock was set forward", () => {
     const { cluster, clocks, states } = setForward(["db4"]);
     for (const host of ["db2", "db3"]) talk(cluster, host, { clocks });
     expect(states()).toEqual(["online", "online", "online", "failed"]);
+  });
+
+  test("leads no readers to a dead member in MAINTENANCE, where its state says nothing", () => {
+    const cluster = synchronous();
+    round(cluster);
+    setDurable(cluster, { policy: "maintenance" });
+    const { clocks } = setForward(["db4"], cluster);
+    for (const host of ["db1", "db2", "db3"]) talk(cluster, host, { clocks });
+    expect(routeOf(cluster, "read-only").targets.map(({ member }) => member)).toEqual(["db2", "db3"]);
   });
 });
 
