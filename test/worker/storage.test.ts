@@ -200,6 +200,16 @@ describe("migrations", () => {
     });
   });
 
+  it("leave a waiting webhook message its id", async () => {
+    await runInDurableObject(scratch(), (_, { storage: { sql } }) => {
+      migrate(sql, MIGRATIONS.slice(0, 3), 1);
+      sql.exec("INSERT INTO webhooks VALUES ('hook', 'https://example.com', NULL, 'secret', 1)");
+      sql.exec("INSERT INTO deliveries VALUES (7, 'hook', 1, 'founded', '{}', 'pending', 1, 1, 2, NULL, NULL)");
+      migrate(sql, MIGRATIONS, 2);
+      expect(new Store(sql).outbox.nextDeliveries(3)).toMatchObject([{ id: "msg_hook_7" }]);
+    });
+  });
+
   it("of a newer Worker are refused by an older one", async () => {
     await runInDurableObject(scratch(), (_, { storage }) => {
       migrate(storage.sql, [...MIGRATIONS, next], 1);

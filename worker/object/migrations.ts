@@ -67,6 +67,12 @@ export const MIGRATIONS: readonly Migration[] = [
       "CREATE TABLE answered_requests (n INTEGER PRIMARY KEY, caller TEXT NOT NULL, key TEXT NOT NULL, fingerprint TEXT NOT NULL, answer TEXT NOT NULL, wall_ms INTEGER NOT NULL, UNIQUE (caller, key))",
     ],
   },
+  {
+    id: 6,
+    name: "ids of messages that differ after a restore",
+    // Waiting deliveries keep their id: their receiver may have them already.
+    statements: ["ALTER TABLE deliveries ADD COLUMN id_suffix TEXT NOT NULL DEFAULT ''"],
+  },
 ];
 
 /** Whether this object has tables. Only reads, because a write would make the platform store the object. */

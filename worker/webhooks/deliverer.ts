@@ -78,10 +78,7 @@ export class Deliverer {
     const { allowInsecure, wallMs, record } = this.#options;
     const controller = new AbortController();
     this.#running.set(delivery.webhook, controller);
-    // After a restore of the storage the numbers repeat. Receivers would take new events for ones that they know.
-    const id = `msg_${delivery.webhook}_${delivery.n}_${delivery.createdWallMs}`;
-    const message = { ...delivery, id };
-    const failed = await send(message, { wallMs: wallMs(), allowInsecure, signal: controller.signal });
+    const failed = await send(delivery, { wallMs: wallMs(), allowInsecure, signal: controller.signal });
     this.#running.delete(delivery.webhook);
     if (controller.signal.aborted) {
       // A delivery to another webhook may have waited for a free place.

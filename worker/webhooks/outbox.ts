@@ -38,7 +38,8 @@ export interface NextDelivery {
   secret: string;
   body: string;
   tries: number;
-  createdWallMs: number;
+  /** Of its message, the same in each try. */
+  id: string;
   nextTryWallMs: number;
 }
 
@@ -104,7 +105,7 @@ export class Outbox {
     return this.#sql
       .exec<Record<string, SqlStorageValue> & NextDelivery>(
         `SELECT d.n, d.webhook, w.url, w.template, w.secret, d.body, d.tries, d.next_try_wall_ms AS nextTryWallMs,
-           d.created_wall_ms AS createdWallMs
+           'msg_' || d.webhook || '_' || d.n || d.id_suffix AS id
            FROM webhooks w JOIN deliveries d ON d.n =
              (SELECT n FROM deliveries WHERE webhook = w.id AND state = 'pending' AND n <= coalesce(
                 (SELECT n FROM deliveries WHERE webhook = w.id AND state = 'pending'
@@ -230,13 +231,15 @@ export class Outbox {
   #add(webhook: string, event: { id: number; kind: string; body: string; wallMs: number }): void {
     this.#hasChanged = true;
     this.#write(
-      "INSERT INTO deliveries (webhook, event_id, type, body, state, tries, created_wall_ms, next_try_wall_ms) VALUES (?, ?, ?, ?, 'pending', 0, ?, ?)",
+      "INSERT INTO deliveries (webhook, event_id, type, body, state, tries, created_wall_ms, next_try_wall_ms, id_suffix) VALUES (?, ?, ?, ?, 'pending', 0, ?, ?, ?)",
       webhook,
       event.id,
       event.kind,
       event.body,
       event.wallMs,
       event.wallMs,
+      // After a restore of the storage the numbers repeat. Receivers would take new events for ones that they know.
+      `_${event.wallMs}`,
     );
     if (event.id % PENDING_BATCH !== 0) return;
     this.#write(
