@@ -41,8 +41,7 @@ export async function planCoordinator(host: Host, { typed, usual }: CoordinatorW
     const why = "No systemd runs here. Have this started with the host, under an account of its own";
     return { found, changes: files, tasks: [{ why, lines: [line] }] };
   }
-  const isMoved = before === null || before.port !== words.port || before.host !== words.host;
-  const service = await running(host, words, { url, isMoved, isChanged: files.length > 0 });
+  const service = await running(host, words, { url, before, isChanged: files.length > 0 });
   return { found, changes: [...files, ...service], tasks: [] };
 }
 
@@ -55,13 +54,15 @@ function addressIn(unit: string): Address | null {
 async function running(
   host: Host,
   address: Address,
-  { url, isMoved, isChanged }: { url: string; isMoved: boolean; isChanged: boolean },
+  { url, before, isChanged }: { url: string; before: Address | null; isChanged: boolean },
 ): Promise<Change[]> {
   const isEnabled = (await unitIs(host, "is-enabled", COORDINATOR_UNIT)) === "enabled";
   const isActive = (await unitIs(host, "is-active", COORDINATOR_UNIT)) === "active";
   // Between two failed starts systemd also calls it active.
   if (isEnabled && isActive && !isChanged && (await isHealthy(url))) return [];
-  if (!isActive || isMoved) await mustBeFree(address);
+  if (!isActive || before?.port !== address.port) await mustBeFree(address);
+  // The coordinator itself has this port, perhaps at all addresses: only the address can be tried.
+  else if (before.host !== address.host) await mustBeFree(address, { port: 0 });
   const apply = async (): Promise<void> => {
     await systemctl(host, "daemon-reload");
     await systemctl(host, "enable", COORDINATOR_UNIT);
@@ -72,8 +73,8 @@ async function running(
 }
 
 /** Another program that answers there would be taken for the coordinator. */
-async function mustBeFree({ host, port }: Address): Promise<void> {
-  const probe = createServer().listen({ host, port });
+async function mustBeFree({ host, port }: Address, tried = { port }): Promise<void> {
+  const probe = createServer().listen({ host, ...tried });
   try {
     await once(probe, "listening");
   } catch (error) {

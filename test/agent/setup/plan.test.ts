@@ -363,6 +363,9 @@ describe("a coordinator's setup", () => {
     expect(said()).toContain("EADDRINUSE");
     expect(readFileSync(unit, "utf8")).toBe(before);
     other.close();
+    // Its own port is no obstacle, also under another name of the address.
+    const elsewhere = { typed: { host: "0:0:0:0:0:0:0:1" }, usual: USUAL };
+    expect(await setupCoordinatorMain(elsewhere, { ...APPLY, apply: false }, host)).toBe(0);
   });
 
   test("refuses what its account could not run", async () => {
