@@ -41,8 +41,8 @@ async function run(words) {
   if (command === "agent" && option === "--config" && words.length === 3) {
     goAhead();
     const { AGENT, isBundleFresh } = await import(join(here, "..", "agent", "bundled.mjs"));
-    // The agent starts programs of its own, which an older Node could not read.
-    if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT) await import(join(here, "..", "agent", "build.mjs"));
+    // The agent starts programs of its own, whose sources an older Node could not read.
+    if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !isBundleFresh() && !(await buildAgent())) return 1;
     if (isBundleFresh()) {
       const { agentMain } = module.createRequire(AGENT)(AGENT);
       return agentMain({ config, check: false, json: false });
@@ -81,6 +81,18 @@ function ownCache() {
     return uid === process.getuid() && (mode & 0o022) === 0 ? directory : null;
   } catch {
     return null;
+  }
+}
+
+/** Bundles the agent of a checkout. Returns whether that was possible, and says why not. */
+async function buildAgent() {
+  try {
+    await import(join(here, "..", "agent", "build.mjs"));
+    return true;
+  } catch (error) {
+    const remedy = `Run \`npm run build\` in ${dirname(here)}, as its owner.`;
+    refuse(`On Node ${process.versions.node} the agent must be built first: ${error.message}\n${remedy}`);
+    return false;
   }
 }
 
