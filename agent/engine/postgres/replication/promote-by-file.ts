@@ -4,9 +4,11 @@
  */
 import { join } from "node:path";
 import { codeOf, type Row } from "../connection/connection.ts";
+import type { Control } from "../connection/control.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { writeDurably } from "../../host/durable-file.ts";
+import { configured } from "../host/configured.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import { signal } from "../../host/processes.ts";
 import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
@@ -18,12 +20,15 @@ export function isNotLetIn(error: unknown): boolean {
 }
 
 /** The columns of the query that a promotion begins with, as far as files tell them. */
-export function standbyFromFiles(dataDirectory: string): Row {
+export async function standbyFromFiles({ options, deadline }: Control): Promise<Row> {
+  const { dataDirectory } = options;
+  const archiveMode = await configured(options, "archive_mode", deadline);
   const file = readControlFile(dataDirectory);
   const isReady = livingPostmaster(dataDirectory)?.status === "ready" || awaitsSnapshot(dataDirectory);
   return {
     in_recovery: isReady && file?.runsAs === "standby",
     timeline: Math.max(file?.checkpoint.timeline ?? 0, file?.minRecovery?.timeline ?? 0),
+    archive_mode: archiveMode,
   };
 }
 

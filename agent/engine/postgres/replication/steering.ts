@@ -13,6 +13,7 @@ import { ensureStandbySignal, hasStandbySignal } from "../files/standby-signal.t
 import { mendFork } from "../wal/timeline-fork.ts";
 import { archiveReservedTimelines, reserveTimelines } from "../wal/history.ts";
 import { isAlive } from "../../host/processes.ts";
+import { RecoveryProgress } from "../host/recovery-progress.ts";
 import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
 import { lackingRoom } from "./lacking-room.ts";
 import { isNotLetIn, isOpenByFile, promoteByFile, standbyFromFiles } from "./promote-by-file.ts";
@@ -108,7 +109,7 @@ async function lookAtStandby(
     // A standby can be paused only once it admits sessions.
     const paused = awaitsSnapshot(dataDirectory) ? false : isNotLetIn(error) ? isPaused : undefined;
     if (paused === undefined) throw error;
-    return { standby: { ...standbyFromFiles(dataDirectory), paused }, isLetIn: false };
+    return { standby: { ...(await standbyFromFiles(control)), paused }, isLetIn: false };
   }
 }
 
@@ -124,6 +125,7 @@ async function trigger(control: Control): Promise<void> {
 async function untilOpen(control: Control, isLetIn: boolean): Promise<void> {
   const { dataDirectory } = control.options;
   const conflicts = new ReplayConflicts(control);
+  const progress = new RecoveryProgress(dataDirectory);
   let replayed: unknown = null;
   for (;;) {
     const standby = isLetIn ? await askOne(control, REPLAY_SQL) : null;
@@ -132,7 +134,8 @@ async function untilOpen(control: Control, isLetIn: boolean): Promise<void> {
     if (isOpen) return;
     if (standby) await conflicts.look();
     // A replay may take as long as it goes on. After a restart it would begin anew.
-    if (standby && standby["replayed"] !== replayed) control.deadline.beginAgain();
+    if (!standby) progress.look(control.deadline);
+    else if (standby["replayed"] !== replayed) control.deadline.beginAgain();
     replayed = standby?.["replayed"] ?? null;
     await pauseUntilNextLook(control, "the promotion");
   }
