@@ -3,7 +3,7 @@
  * Spec: FENCE-2
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
+import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
 import { POSTGRES, withClient } from "../../harness/database.ts";
 import { MARIADB } from "../../harness/mariadb.ts";
 import { startReadOnly } from "../../harness/server.ts";
@@ -61,6 +61,13 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
       const { primary } = await cluster.untilPrimary({ afterEpoch: epoch });
       expect(["db2", "db3"]).toContain(primary);
       await write(3);
+      const { events } = await cluster.client.events(DATASERVICE, 0);
+      const told = (wanted: string) => events.find(({ kind, data }) => kind === wanted && data["epoch"] === epoch);
+      expect(told("primary-fencing")?.data).toMatchObject({ member: FIRST_PRIMARY, cause: "commit-stalled" });
+      // A process that waits for the disk survives SIGKILL, so its agent cannot vouch that the server is gone.
+      // Of MariaDB only a thread survives, which the agent does not see.
+      const proof = database === POSTGRES ? /^expired$/ : /^(expired|released)$/;
+      expect(told("reign-ended")?.data["proof"]).toMatch(proof);
     } finally {
       run("fsfreeze", "-u", disk);
     }
