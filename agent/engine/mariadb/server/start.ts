@@ -73,9 +73,12 @@ export interface StartContext {
 export async function startServer(context: StartContext, program = MARIADBD): Promise<void> {
   const { options, deadline, isCalledOff } = context;
   const isGone = () => serverProcesses(options.dataDirectory).length === 0;
-  if (!isGone()) return untilAnswering(context, () => (isGone() ? "the server's process ended" : null));
+  const awaitRunning = () => untilAnswering(context, () => (isGone() ? "the server's process ended" : null));
+  if (!isGone()) return awaitRunning();
+  const named = program === MARIADBD ? await relayLogArguments(options, deadline) : [];
+  // Nothing is awaited from here to the spawn: a fence in between would find no process, and the server would outlive it.
+  if (!isGone()) return awaitRunning();
   mustNotBeFenced({ isCalledOff });
-  const named = program === MARIADBD ? await relayLogArguments(options) : [];
   const log = openSync(options.logFile, "a+", 0o600);
   try {
     const beforeBytes = fstatSync(log).size;
