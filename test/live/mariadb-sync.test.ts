@@ -2,7 +2,8 @@
  * Synchronous replication of MariaDB: which replicas a commit waits for, and what becomes of those that wait. db1 is the
  * primary, db2 and db3 follow it.
  */
-import { appendFileSync } from "node:fs";
+import { once } from "node:events";
+import { appendFileSync, chmodSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -20,6 +21,7 @@ import {
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { until } from "../../harness/until.ts";
+import { runAsAgent } from "./contract/mysql-clients.ts";
 
 const STEP_MS = 30_000;
 const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 20_000 };
@@ -77,9 +79,9 @@ async function sync(engine: MariadbEngine, names: string[], k = 1): Promise<void
   expect(await engine.sync({ version, k, members: names }, STEP_MS)).toEqual({ ok: true });
 }
 
-async function connect(index: number): Promise<Connection> {
+async function connect(index: number, user = CLIENT): Promise<Connection> {
   const { host = "", port = 0 } = members[index] ?? {};
-  const connection = await createConnection({ host, port, user: CLIENT, database: CLIENT });
+  const connection = await createConnection({ host, port, user, database: CLIENT });
   connection.on("error", () => {});
   return connection;
 }
@@ -92,10 +94,10 @@ async function rowsOn(index: number): Promise<number[]> {
 }
 
 /** Begins a write, and returns what has become of it so far. */
-async function write(index = 0): Promise<{ id: number; state: () => string; end: Promise<unknown> }> {
+async function write(index = 0, user = CLIENT): Promise<{ id: number; state: () => string; end: Promise<unknown> }> {
   lastId += 1;
   const id = lastId;
-  const client = await connect(index);
+  const client = await connect(index, user);
   let state = "waits";
   const end = client.query(`INSERT INTO kept VALUES (${id})`).then(
     () => (state = "acknowledged"),
@@ -168,6 +170,68 @@ test("replicas acknowledge again after their password was changed", async () => 
   await agent.end();
 });
 
+// Spec: FENCE-1
+test("accounts with READ ONLY ADMIN or SUPER write into a fence, and a replica has all that was acknowledged", async () => {
+  const member = members[0] as RealMember;
+  const accounts = { exempt: "READ_ONLY ADMIN", mighty: "SUPER" };
+  for (const [user, right] of Object.entries(accounts))
+    await runAsAgent(member, `CREATE USER ${user}`, `GRANT INSERT, ${right} ON *.* TO ${user}`);
+  const writers = Object.keys(accounts).map((user) => ({ user, acknowledged: [] as number[] }));
+  const fenced = new AbortController();
+  const writing = writers.map(async ({ user, acknowledged }) => {
+    while (!fenced.signal.aborted) {
+      const written = await write(0, user).catch(() => pause(LOOK.everyMs, null));
+      if (written && (await written.end) === "acknowledged") acknowledged.push(written.id);
+    }
+  });
+  try {
+    await until("writes of both", LOOK, () =>
+      writers.every(({ acknowledged }) => acknowledged.length > 5) ? { found: true } : { missing: "some" },
+    );
+    expect(await engines[0].fence(FENCE)).toEqual({ ok: true });
+    for (const { user } of writers) await expect(connect(0, user)).rejects.toThrow("ECONNREFUSED");
+  } finally {
+    fenced.abort();
+  }
+  await Promise.all(writing);
+  for (const { acknowledged } of writers) await untilThere(2, Math.max(...acknowledged));
+  expect(await rowsOn(2)).toEqual(expect.arrayContaining(writers.flatMap(({ acknowledged }) => acknowledged)));
+  expect(await engines[0].start(STEP_MS)).toEqual({ ok: true });
+  expect(await (await write(0, "mighty")).end).toBe("failed");
+  expect(await engines[0].promote(4, STEP_MS)).toEqual({ ok: true });
+  for (const replica of engines.slice(1)) await follow(replica);
+});
+
+/** Has the primary fail to begin a new file of its log. Returns the first write that its agent holds back then. */
+async function stopLog(): ReturnType<typeof write> {
+  const member = members[0] as RealMember;
+  const open = await connect(0);
+  const cut = once(open, "error");
+  await open.query("BEGIN");
+  await open.query("INSERT INTO kept VALUES (-1)");
+  chmodSync(member.dataDirectory, 0o500);
+  await runAsAgent(member, "FLUSH LOCAL BINARY LOGS").catch(() => {});
+  chmodSync(member.dataDirectory, 0o700);
+  await cut;
+  return until("a write that waits", LOOK, async () => {
+    const written = await write(0, "exempt");
+    await pause(WAIT_MS);
+    return written.state() === "waits" ? { found: written } : { missing: written.state() };
+  });
+}
+
+// Spec: SYNC-3
+test("a primary whose log has stopped serves readers and acknowledges nothing, not even when it is fenced", async () => {
+  const written = await stopLog();
+  expect(await rowsOn(0)).not.toContain(written.id);
+  expect(await engines[0].fence(FENCE)).toEqual({ ok: true });
+  expect(await written.end).toBe("failed");
+  expect(await engines[0].start(STEP_MS)).toEqual({ ok: true });
+  expect(await engines[0].promote(5, STEP_MS)).toEqual({ ok: true });
+  for (const replica of engines.slice(1)) await follow(replica);
+  expect(await (await write()).end).toBe("acknowledged");
+});
+
 test("more than one acknowledgement is refused, and none frees those that wait", async () => {
   const two = { version: 99, k: 2, members: ["db2", "db3"] };
   expect(await engines[0].sync(two, STEP_MS)).toMatchObject({ ok: false, code: "not-supported" });
@@ -175,6 +239,15 @@ test("more than one acknowledgement is refused, and none frees those that wait",
   const written = await write();
   await pause(WAIT_MS);
   expect(written.state()).toBe("waits");
+  await sync(engines[0], [], 0);
+  expect(await written.end).toBe("acknowledged");
+});
+
+// Spec: SYNC-9
+test("writes that wait because the log has stopped go on when no replica is asked for any more", async () => {
+  await follow(engines[2]);
+  await sync(engines[0], ["db3"]);
+  const written = await stopLog();
   await sync(engines[0], [], 0);
   expect(await written.end).toBe("acknowledged");
 });

@@ -23,7 +23,7 @@ export interface Dialect {
    */
   columns: string;
   /** Answers with no row when the server writes no binary log. Waits for a write to it that is under way. */
-  logStatus: string;
+  logStatus: (version: string) => string;
   /** Asks for the `id` of each statement that is committing. */
   committing: string;
   logReader: (member: string) => LogReader;

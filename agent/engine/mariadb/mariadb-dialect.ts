@@ -15,7 +15,7 @@ export const MARIADB: Dialect = {
   program: MARIADBD,
   columns:
     "@@global.log_bin AND @@global.log_slave_updates AS logs_all, @@global.rpl_semi_sync_master_enabled AS is_sync",
-  logStatus: "SHOW MASTER STATUS",
+  logStatus: () => "SHOW MASTER STATUS",
   committing:
     "SELECT query_id AS id FROM information_schema.processlist WHERE state = 'Commit' AND command IN ('Query', 'Execute')",
   logReader: (member) => new MariadbLogReader(member),

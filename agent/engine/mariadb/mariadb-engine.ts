@@ -21,7 +21,7 @@ import { awaitOldProcess, type FenceLimits, fenceProcess } from "../host/single-
 import { type Task, Tasks } from "../host/tasks.ts";
 import { logFiles } from "./binlog/files.ts";
 import { LogTail } from "./binlog/tail.ts";
-import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
+import { codeOf, isServerRefusal, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
 import { optionsOf, passwordOf } from "./connection/passwords.ts";
 import { tlsIn } from "./connection/tls.ts";
 import { type Control, isReadOnly } from "./control.ts";
@@ -31,6 +31,7 @@ import { assertOptions, type MariadbOptions, socketPathOf } from "./options.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import { accountAt, acknowledgerOf, admit } from "./replication/acknowledgers.ts";
+import { CommitLock } from "./replication/commit-lock.ts";
 import { forgetUpstream, freeze } from "./replication/steering.ts";
 import { accountsFor, wakeCommits } from "./replication/sync.ts";
 import { takeTail, type Tail } from "./replication/take-tail.ts";
@@ -65,6 +66,7 @@ export class MariadbEngine implements Engine {
   readonly #control: ServerConnection;
   readonly #block: ServerConnection;
   readonly #sessionBlock: SessionBlock;
+  readonly #commitLock: CommitLock;
   readonly #watch: UpstreamWatch;
   readonly #tasks = new Tasks(outcomeOf);
   /** Connections that were opened for one task. */
@@ -106,6 +108,11 @@ export class MariadbEngine implements Engine {
       { connection: this.#block, replicationUser, own: () => this.#own() },
       () => serverProcesses(dataDirectory).length === 0,
     );
+    this.#commitLock = new CommitLock(new ServerConnection(this.#local()), {
+      connection: new ServerConnection(this.#local()),
+      replicationUser,
+      own: () => this.#own(),
+    });
     this.#watch = new UpstreamWatch(
       (upstream) => this.#remote(upstream),
       () => this.#hint("upstream-lost"),
@@ -120,6 +127,8 @@ export class MariadbEngine implements Engine {
       this.#watch.watch(isReplica ? receiver.configured : null);
     if (!this.#isClosed && isReplica && receiver.configured) void this.#reviewAccount(receiver.configured, observation);
     if (!this.#isClosed && !isReplica) void this.#helpWaiting();
+    if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
+    else if (!this.#isClosed && report.state === "running") void this.#holdCommits();
     return observation;
   }
 
@@ -199,7 +208,8 @@ export class MariadbEngine implements Engine {
         const ask = (sql: string) => connection.ask(sql, deadline.remainingMs);
         await ask("SET GLOBAL innodb_fast_shutdown = 2");
         if (needsNewFile) await ask("FLUSH LOCAL BINARY LOGS");
-        if ((await ask(this.#dialect.logStatus)).length === 0)
+        const [row] = await ask("SELECT @@version AS version");
+        if ((await ask(this.#dialect.logStatus(textOf(row?.["version"])))).length === 0)
           throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
       });
       return { ok: true };
@@ -298,10 +308,18 @@ export class MariadbEngine implements Engine {
    */
   async #helpWaiting(): Promise<void> {
     const { waiting } = this.#probe;
-    if (waiting === null || waiting.streams === this.#helped) return;
+    if (waiting === null || this.#probe.acknowledgesAlone || waiting.streams === this.#helped) return;
     this.#helped = waiting.streams;
     await this.#exclusively(REVIEW_MS.change, (control) => admit(accountsFor(control), this.#acknowledgers));
     await this.#apart((connection) => wakeCommits(connection)).catch(() => {});
+  }
+
+  async #holdCommits(): Promise<void> {
+    try {
+      await this.#commitLock.hold();
+    } catch (error) {
+      this.#options.log.warn({ error: String(error) }, "the binary log has stopped, and commits may not be held back");
+    }
   }
 
   keepLog(_needs: readonly LogNeed[]): void {}
@@ -338,6 +356,7 @@ export class MariadbEngine implements Engine {
     this.#watch.close();
     this.#probe.close();
     this.#sessionBlock.abandon();
+    this.#commitLock.release();
     this.#control.discard();
     for (const connection of this.#shortConnections) connection.discard();
   }
@@ -346,6 +365,8 @@ export class MariadbEngine implements Engine {
     const { dataDirectory } = this.#options;
     const { beforeStop } = this.#dialect;
     const { fastMs, deadlineMs } = limits;
+    // An orderly stop could end the lock before the commits that wait for it.
+    if (this.#probe.acknowledgesAlone) return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs });
     if (beforeStop === null || fastMs === 0 || processSeen(dataDirectory) === null)
       return fenceProcess(dataDirectory, limits);
     this.#probe.isStopping = true;
@@ -431,6 +452,7 @@ export class MariadbEngine implements Engine {
       this.#probe.session,
       this.#control.id,
       this.#block.id,
+      this.#commitLock.session,
       ...[...this.#shortConnections].map(({ id }) => id),
     ];
     return ids.flatMap((id) => id ?? []);

@@ -1,4 +1,4 @@
-/** What MySQL 8.4 does otherwise than MariaDB. What is missing here is refused. */
+/** What MySQL 8.0 and 8.4 do otherwise than MariaDB. What is missing here is refused. */
 import type { EngineCheck } from "../engine.ts";
 import { failing, warning, well } from "../finding.ts";
 import { Refusal } from "../host/refusal.ts";
@@ -19,7 +19,7 @@ export const MYSQL: Dialect = {
   engine: "mysql",
   program: MYSQLD,
   columns: "@@global.log_bin AND @@global.log_replica_updates AS logs_all, 0 AS is_sync",
-  logStatus: "SHOW BINARY LOG STATUS",
+  logStatus: (version) => (/^8\.[01]\./.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS"),
   committing:
     "SELECT id AS id FROM information_schema.processlist WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')",
   logReader: () => new MysqlLogReader(),
@@ -59,11 +59,15 @@ function purgedOf(dataDirectory: string): GtidSet {
 }
 
 const ANSWER_MS = 3_000;
+/** Older servers know `log_replica_updates` and `skip_replica_start` by other names. */
+const OLDEST = "8.0.26";
 
-function checkVersion(version: string): EngineCheck {
+export function checkVersion(version: string): EngineCheck {
   if (!/^\d+\.\d+\.\d+/.test(version) || version.includes("MariaDB"))
     return failing("version", `${version} is not MySQL`, "use MySQL 8.4");
-  if (!version.startsWith("8.4."))
+  const isBefore = (other: string) => version.localeCompare(other, "en", { numeric: true }) < 0;
+  if (isBefore(OLDEST)) return failing("version", `${version} is older than ${OLDEST}`, "use MySQL 8.4");
+  if (!/^8\.[04]\./.test(version))
     return warning("version", `${version} was never tried with Interrex`, "use MySQL 8.4");
   return well("version", version);
 }

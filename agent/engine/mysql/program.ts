@@ -10,6 +10,8 @@ const SETTINGS: Readonly<Record<string, string>> = {
   "log-replica-updates": "1",
   "binlog-format": "ROW",
   "sync-binlog": "1",
+  // Otherwise a server that cannot write its log would serve on without one.
+  "binlog-error-action": "ABORT_SERVER",
   "innodb-flush-log-at-trx-commit": "1",
   // It would discard what a replica has received and not applied yet.
   "relay-log-recovery": "0",

@@ -75,6 +75,8 @@ export class Probe {
   login: { user: string; isRefused: boolean } | null = null;
   /** The streams of the replicas that acknowledge, while commits wait for one of them; null while none waits. */
   waiting: { streams: string } | null = null;
+  /** Whether commits are to wait for a replica, and do not because the log has stopped. */
+  acknowledgesAlone = false;
   /** While the agent itself starts the server, one that does not answer is starting. */
   isStarting = false;
   /** While the agent prepares a stop, a new session would hold that up. */
@@ -181,8 +183,10 @@ export class Probe {
       ask: (sql) => this.#connection.ask(sql),
     });
     if (logIndex !== null) void this.#log.newest.readAhead(logIndex, dataDirectory);
+    const version = textOf(facts["version"]);
     const logsAll = Number(facts["logs_all"]) === 1;
-    this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex));
+    this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
+    this.acknowledgesAlone = this.#hasLogStopped && Number(facts["is_sync"]) === 1;
     const position = systemId !== null && logsAll && !this.#hasLogStopped ? log.position : null;
     if (this.#hasLogStopped) missing.push(troubleOf("log-stopped", "it could not begin a new file"));
     if (!logsAll) missing.push(troubleOf("log-incomplete", "log_bin and log_slave_updates are not both on"));
@@ -191,7 +195,7 @@ export class Probe {
     return {
       engine: dialect.engine,
       report: { state: "running", inRecovery: isReadOnly, writable: !isReadOnly },
-      engineVersion: textOf(facts["version"]).replace(/-MariaDB.*$/, ""),
+      engineVersion: version.replace(/-MariaDB.*$/, ""),
       systemId,
       position,
       isWhole: true,
@@ -210,10 +214,10 @@ export class Probe {
   }
 
   /** A server that cannot begin a new file of its log serves on without one until it is restarted. */
-  async #isLogStopped(logIndex: string): Promise<boolean> {
+  async #isLogStopped(logIndex: string, version: string): Promise<boolean> {
     // The server's answer could wait for a disk that stands still, and is needed only here.
     const isClosed = await isLogClosed(logIndex, this.#options.dataDirectory).catch(() => false);
-    return isClosed && (await this.#connection.ask(this.#options.dialect.logStatus)).length === 0;
+    return isClosed && (await this.#connection.ask(this.#options.dialect.logStatus(version))).length === 0;
   }
 
   /** Reads which cluster the server belongs to. That never changes while it runs. */
@@ -266,6 +270,7 @@ export class Probe {
 
   async #stopped(): Promise<Observation> {
     this.#commits.end();
+    this.acknowledgesAlone = false;
     const seen = this.#unseen({ state: "stopped" });
     if (isWithoutTables(this.#options.dataDirectory)) return { ...seen, isEmpty: true };
     if (this.#hasLogStopped) return { ...seen, isWhole: true };
