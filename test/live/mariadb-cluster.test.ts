@@ -1,12 +1,19 @@
 /**
  * A MariaDB cluster that serves already is taken over by its agents. Its primary is killed, brought back and made primary
- * again, and somebody writes on a replica. Applications write through the connector all the while.
+ * again, and somebody writes on a replica. Then it becomes synchronous, and loses one primary after the other.
+ * Applications write through the connector all the while.
  */
+import { chmodSync } from "node:fs";
+import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { readClocks } from "../../agent/clocks.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { LeaseFirewall } from "../../agent/firewall/lease-firewall.ts";
 import { WritingClients } from "../../harness/clients.ts";
 import { DATASERVICE, FIRST_PRIMARY, HOLD_TIMEOUT_MS, type RealCluster } from "../../harness/cluster.ts";
+import { withClient } from "../../harness/database.ts";
 import { AGENT, CLIENT, MARIADB, REPLICATOR } from "../../harness/mariadb.ts";
 import type { RealMember } from "../../harness/postgres.ts";
 import { Stage } from "../../harness/stage.ts";
@@ -14,6 +21,11 @@ import { until } from "../../harness/until.ts";
 
 const WRITES_MS = 60_000;
 const LOOK_EVERY_MS = 20;
+const LOOK = { deadlineMs: WRITES_MS, everyMs: 100 };
+/** A server that can answer does so sooner. */
+const SILENCE_MS = 1_500;
+
+const firewall = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();
 
 let stage: Stage;
 let cluster: RealCluster;
@@ -24,6 +36,7 @@ let old: Connection;
 beforeAll(async () => {
   stage = await Stage.open(() => {}, MARIADB);
   cluster = await stage.cluster({
+    isMonitored: true,
     startServers: async (members, pristine) => {
       const [primary, ...replicas] = members;
       if (!primary) throw new Error("a cluster has at least one member");
@@ -69,6 +82,21 @@ async function expectNothingLost(): Promise<void> {
   expect(acks.filter(({ n }) => !present.has(n))).toEqual([]);
 }
 
+function memberOf(name: string | null): RealMember {
+  const member = cluster.host(name ?? "").plan.server?.member;
+  if (!member) throw new Error(`${name} has no server`);
+  return member;
+}
+
+/** Waits until a statement straight to the member's port gets neither an answer nor a refusal. */
+async function untilUnanswered({ port }: RealMember, sql: string): Promise<void> {
+  await until(`no answer to ${sql}`, LOOK, async () => {
+    const asked = withClient(MARIADB, { port, deadlineMs: 2 * SILENCE_MS }, (client) => client.query(sql));
+    const answer = await Promise.race([asked.then(() => "it is answered", String), pause(SILENCE_MS, null)]);
+    return answer === null ? { found: true } : { missing: answer };
+  });
+}
+
 // Spec: OPEN-6
 test("the primary goes on through the founding, and its clients notice nothing", async () => {
   const { epoch, primary } = await cluster.untilOnline();
@@ -99,6 +127,29 @@ test("a switch makes it the primary again", async () => {
   await expectNothingLost();
 });
 
+test("`validate` finds it ready for a failover", async () => {
+  const said = await until("nothing in the way", LOOK, async () => {
+    const { status, stdout } = await cluster.rex(["validate"]);
+    return status === 0 ? { found: stdout } : { missing: stdout };
+  });
+  expect(said).toContain("alpha is ready for a failover");
+});
+
+test("the metrics of coordinator and agent count the log in transactions", async () => {
+  const headers = { authorization: `Bearer ${await cluster.createToken("viewer")}` };
+  const agent = `http://127.0.0.1:${cluster.host("db2").plan.monitoringPort}`;
+  for (const [whose, url] of Object.entries({ member: cluster.coordinator.url, agent })) {
+    const page = await until(`the lag at ${url}`, LOOK, async () => {
+      const text = await (await fetch(`${url}/metrics`, { headers })).text();
+      return new RegExp(`^interrex_${whose}_lag_transactions\\{.*"db2"`, "m").test(text)
+        ? { found: text }
+        : { missing: text };
+    });
+    expect(page).toMatch(new RegExp(`^interrex_${whose}_log_position_transactions\\{.*"db2".*\\} [1-9]`, "m"));
+    expect(page).not.toMatch(/^interrex_\w+_(?:lag|log_position)_bytes/m);
+  }
+});
+
 // Spec: PROVISION-1
 test("a new member with an empty data directory is filled by a copy of another", async () => {
   const { stdout: token } = await cluster.rex(["member", "add", "db4"]);
@@ -124,14 +175,14 @@ test("all servers are restarted, one after the other", async () => {
 test("a replica that somebody has written on is named, and rebuilt when an operator recovers it", async () => {
   const { primary } = await cluster.status();
   const replica = primary === "db3" ? "db2" : "db3";
-  const member = cluster.host(replica).plan.server?.member;
-  if (!member) throw new Error(`${replica} has no server`);
+  const member = memberOf(replica);
   await run(member, `INSERT INTO ${CLIENT}.old VALUES (2)`);
   await until(`${replica} is out`, { deadlineMs: WRITES_MS, everyMs: LOOK_EVERY_MS }, async () => {
     const { datasources } = await cluster.client.status(DATASERVICE);
     const state = datasources.find((each) => each.member === replica)?.state;
     return state === "failed" ? { found: true } : { missing: `it is ${state}` };
   });
+  expect(await cluster.rex(["validate"])).toMatchObject({ status: 1, stdout: expect.stringContaining(replica) });
   expect(await cluster.rex(["datasource", replica, "recover"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   await expectNothingLost();
@@ -141,13 +192,56 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
 test("it is killed while its replicas still apply a transaction that takes longer than a promotion may", async () => {
   expect(await cluster.rex(["set", "promote_ms", "1000"])).toMatchObject({ status: 0 });
   const { epoch, primary } = await cluster.status();
-  const member = cluster.host(primary ?? "").plan.server?.member;
-  if (!member) throw new Error("there is no primary");
+  const member = memberOf(primary);
   const rows = `SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`;
   await run(member, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
   await run(member, `INSERT INTO ${CLIENT}.large ${rows}`);
   await cluster.host(member.name).kill();
   expect(await cluster.untilPrimary({ afterEpoch: epoch })).toMatchObject({ epoch: epoch + 1 });
   await untilWritten();
+  await expectNothingLost();
+});
+
+// Spec: SYNC-8
+test("made synchronous, it loses no acknowledged write with the primary's whole host", async () => {
+  expect(await cluster.rex(["set", "promote_ms", String(DEFAULT_SETTINGS.promoteMs)])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["recover"])).toMatchObject({ status: 0 });
+  await cluster.untilOnline();
+  expect(await cluster.rex(["set", "durability", "sync", "1"])).toMatchObject({ status: 0 });
+  const { epoch, primary, durability } = await cluster.untilSettled();
+  expect(durability).toMatchObject({ mode: "sync", k: 1 });
+  await untilWritten();
+  await cluster.host(primary ?? "").crash();
+  await cluster.untilPrimary({ afterEpoch: epoch });
+  await untilWritten();
+  await expectNothingLost();
+});
+
+// Spec: KERNEL-1
+test.runIf(firewall.ok)("the lease firewall closes the port of a primary without agent and guardian", async () => {
+  const { epoch, primary } = await cluster.untilSettled();
+  const member = memberOf(primary);
+  cluster.host(member.name).killAgents();
+  await cluster.untilPrimary({ afterEpoch: epoch });
+  await untilUnanswered(member, "SELECT 1");
+  // The server lives: it answers on its socket.
+  await expect(run(member, "SELECT 1")).resolves.toBeUndefined();
+  await untilWritten();
+  await expectNothingLost();
+});
+
+// Spec: SYNC-3
+test("a synchronous primary whose log has stopped stays the primary, and writes wait", async () => {
+  const { epoch, primary } = await cluster.untilSettled();
+  const member = memberOf(primary);
+  chmodSync(member.dataDirectory, 0o500);
+  await run(member, "FLUSH LOCAL BINARY LOGS").catch(() => {});
+  chmodSync(member.dataDirectory, 0o700);
+  await untilUnanswered(member, "REPLACE INTO old VALUES (3)");
+  const status = await until("its problem", LOOK, async () => {
+    const found = await cluster.status();
+    return found.problems?.some(({ code }) => code === "log-stopped") ? { found } : { missing: "it is not named" };
+  });
+  expect(status).toMatchObject({ epoch, primary });
   await expectNothingLost();
 });

@@ -1,54 +1,72 @@
 /** The most advanced replica comes first: it is chosen, or the one that is named first fetches the rest from it. */
-import { afterAll, beforeAll, beforeEach, expect, it } from "vitest";
-import { thawAll } from "../../../harness/freeze.ts";
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { freezeReceiver } from "./receiver.ts";
-import { isIn, progressOf, Story } from "./story.ts";
+import { holdReceiver } from "./receiver.ts";
+import { ENGINES, isIn, progressOf, Story } from "./story.ts";
 
 /** More than the sockets between two servers can hold: what a frozen receiver has not read is then lost with its primary. */
 const ROWS = 40_000;
-const BULK = `insert into bulk select g, repeat(md5(g::text), 30) from generate_series(1, ${ROWS}) g`;
+const BULK = {
+  postgres: `insert into bulk select g, repeat(md5(g::text), 30) from generate_series(1, ${ROWS}) g`,
+  mariadb: `insert into bulk select seq, repeat(md5(seq), 30) from seq_1_to_${ROWS}`,
+};
+const COUNT = "select cast(count(*) as integer) as n from bulk";
 
-let story: Story;
+describe.each(ENGINES)("$title", (database) => {
+  let story: Story;
 
-beforeAll(async () => {
-  story = await Story.open();
-});
+  beforeAll(async () => {
+    story = await Story.open(database);
+  });
 
-beforeEach(() => story.calm());
+  beforeEach(() => story.calm());
 
-afterAll(() => story.close());
+  afterAll(() => story.close());
 
-// Spec: CHOOSE-4
-it("promotes the slave that holds more, whatever its name", async () => {
-  await loseDb1WithDb2Behind("automatic");
-  const { primary } = await story.until("a successor", (status) => status.primary !== null && status.primary !== "db1");
-  expect(primary).toBe("db3");
-  expect(await story.sql("select count(*)::int as rows from bulk")).toEqual([{ rows: ROWS }]);
-});
+  // Spec: CHOOSE-4
+  it("promotes the slave that holds more, whatever its name", async () => {
+    await loseDb1WithDb2Behind(story, "automatic");
+    const { primary } = await story.until(
+      "a successor",
+      (status) => status.primary !== null && status.primary !== "db1",
+    );
+    expect(primary).toBe("db3");
+    expect(await story.sql(COUNT)).toEqual([{ n: ROWS }]);
+  });
 
-// Spec: CHOOSE-5
-it("lets the named slave first catch up from the one that is ahead, and it then has every row", async () => {
-  await loseDb1WithDb2Behind("manual");
-  await story.until("db1 is FAILED", (status) => isIn(status, "db1", "failed"));
-  expect(await story.play("failover-to-the-one-behind")).toBe(0);
-  expect((await story.cluster.status()).primary).toBe("db2");
-  expect(await story.sql("select count(*)::int as rows from bulk")).toEqual([{ rows: ROWS }]);
+  // Spec: CHOOSE-5
+  it("lets the named slave first catch up from the one that is ahead, and it then has every row", async () => {
+    await loseDb1WithDb2Behind(story, "manual");
+    await story.until("db1 is FAILED", (status) => isIn(status, "db1", "failed"));
+    expect(await story.play("failover-to-the-one-behind")).toBe(0);
+    expect((await story.cluster.status()).primary).toBe("db2");
+    expect(await story.sql(COUNT)).toEqual([{ n: ROWS }]);
+  });
 });
 
 /** While db2 receives nothing, rows are written that db3 has; then the primary's server dies, and db2 goes on. */
-async function loseDb1WithDb2Behind(policy: string): Promise<void> {
+async function loseDb1WithDb2Behind(story: Story, policy: string): Promise<void> {
   await story.type(`set policy ${policy}`);
   await story.sql("drop table if exists bulk");
   await story.sql("create table bulk(n int, filler text)");
-  const receiver = await freezeReceiver(story.cluster.host("db2"));
+  const letGo = await holdReceiver(story.cluster.host("db2"));
   try {
-    await story.sql(BULK);
-    const [end] = await story.sql("select pg_current_wal_flush_lsn()::text as lsn");
-    const all = Number(lsnBytes(String(end?.["lsn"])));
+    const all = await writeBulk(story);
     await story.until("db3 has all", (status) => progressOf(status, "db3") >= all);
     await story.cluster.host("db1").kill();
   } finally {
-    thawAll(receiver);
+    await letGo();
   }
+}
+
+/** Writes the rows, and returns the progress of a member that has them. */
+async function writeBulk(story: Story): Promise<number> {
+  if (story.cluster.database.engine === "postgres") {
+    await story.sql(BULK.postgres);
+    const [end] = await story.sql("select pg_current_wal_flush_lsn()::text as lsn");
+    return Number(lsnBytes(String(end?.["lsn"])));
+  }
+  await story.sql(BULK.mariadb);
+  const [end] = await story.sql("select substring_index(@@gtid_binlog_pos, '-', -1) as reached");
+  return Number(end?.["reached"]);
 }

@@ -30,6 +30,8 @@ const NUMBERS: readonly [RegExp, string][] = [
   [/created=\d+, active=\d+/g, "created=2, active=0"],
   [/progress=\d+/g, "progress=24425632"],
   [/latency=\d+\.\d{3}/g, "latency=0.200"],
+  // MariaDB does not say how old the data of a replica is that still applies, and receives no more.
+  [/(applied=\d+), latency=-1\.000/g, "$1, latency=0.200"],
   [/stored=\d+, applied=\d+/g, "stored=24425632, applied=24425632"],
   [/\[\d{4}\/\d\d\/\d\d \d\d:\d\d:\d\d [AP]M UTC\]/g, "[2025/01/28 09:07:59 AM UTC]"],
   [/created=\d{4}\/\d\d\/\d\d \d\d:\d\d:\d\d UTC/g, "created=2025/01/28 09:07:59 UTC"],

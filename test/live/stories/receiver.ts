@@ -1,7 +1,19 @@
 /** A replica that is held back: its server goes on and looks healthy, and receives nothing. */
 import { titleOf } from "../../../agent/engine/host/processes.ts";
-import { freezeAll } from "../../../harness/freeze.ts";
+import { freezeAll, thawAll } from "../../../harness/freeze.ts";
 import type { RealHost } from "../../../harness/host.ts";
+import { runAsAgent } from "../contract/mysql-clients.ts";
+
+/** Holds back a large write, and returns what ends that. MariaDB receives in a thread, which can only be slowed down, in kB/s. */
+export async function holdReceiver(host: RealHost): Promise<() => Promise<void>> {
+  const { server } = host.plan;
+  if (server?.database?.engine === "mariadb") {
+    await runAsAgent(server.member, "SET GLOBAL read_binlog_speed_limit = 64");
+    return () => runAsAgent(server.member, "SET GLOBAL read_binlog_speed_limit = 0");
+  }
+  const receiver = await freezeReceiver(host);
+  return async () => thawAll(receiver);
+}
 
 /** Makes the process stand still that receives the log for the host's server; returns it, to be thawed. */
 export function freezeReceiver(host: RealHost): Promise<number[]> {
