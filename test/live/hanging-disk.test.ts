@@ -65,9 +65,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
       const told = (wanted: string) => events.find(({ kind, data }) => kind === wanted && data["epoch"] === epoch);
       expect(told("primary-fencing")?.data).toMatchObject({ member: FIRST_PRIMARY, cause: "commit-stalled" });
       // A process that waits for the disk survives SIGKILL, so its agent cannot vouch that the server is gone.
-      // Of MariaDB only a thread survives, which the agent does not see.
-      const proof = database === POSTGRES ? /^expired$/ : /^(expired|released)$/;
-      expect(told("reign-ended")?.data["proof"]).toMatch(proof);
+      expect(told("reign-ended")?.data["proof"]).toBe("expired");
     } finally {
       run("fsfreeze", "-u", disk);
     }

@@ -136,17 +136,34 @@ function cannotSee(pid: number): CannotSeeProcesses {
 }
 
 function isServerProcess(pid: number, directory: DirectoryIdentity): boolean {
-  return worksIn(pid, directory) && isAlive(pid) && runsServerProgram(pid);
+  const isThere = worksIn(pid, directory);
+  if (isThere === null) return hasStuckThread(pid, directory);
+  return isThere && isAlive(pid) && runsServerProgram(pid);
 }
 
-function worksIn(pid: number, directory: DirectoryIdentity): boolean {
+/** A killed process looks like a zombie when its first thread has ended, while others may still wait for their disk. */
+function hasStuckThread(pid: number, directory: DirectoryIdentity): boolean {
+  try {
+    const threads = readdirSync(`/proc/${pid}/task`).map(Number);
+    return threads.some((id) => id !== pid && processState(id) === "D" && isServerThread(id, directory));
+  } catch (error) {
+    if (isGone(error)) return false;
+    throw error;
+  }
+}
+
+function isServerThread(id: number, directory: DirectoryIdentity): boolean {
+  return worksIn(id, directory) === true && runsServerProgram(id);
+}
+
+/** Null for a process that has no working directory any more. */
+function worksIn(pid: number, directory: DirectoryIdentity): boolean | null {
   const link = `/proc/${pid}/cwd`;
   try {
     if (directory.node !== null) {
-      // Avoids an exception for each process: kernel threads have no working directory, and most others are not the
-      // server's.
+      // Avoids an exception for each process that has ended.
       const stat = statSync(link, { throwIfNoEntry: false });
-      return stat !== undefined && `${stat.dev}:${stat.ino}` === directory.node;
+      return stat === undefined ? null : `${stat.dev}:${stat.ino}` === directory.node;
     }
     return readlinkSync(link) === `${directory.path} (deleted)`;
   } catch (error) {
