@@ -159,6 +159,7 @@ function observeReplica(work: StepContext, name: MemberName, host: LiveHost): vo
     return setState(work, name, "failed", { kind: isDamaged ? "needs-provision" : "dataserver-stopped" });
   }
   const primary = livingPrimary(work);
+  if (primary !== null && record.state === "failed" && isDivergenceOpen(work, name)) return;
   if (primary !== null && hasDiverged(work, name)) return setState(work, name, "failed", { kind: "diverged" });
   if (hasLostLog(work, name)) return setState(work, name, "failed", { kind: "log-lost" });
   if (primary === null) return;
@@ -217,14 +218,22 @@ export function hasDiverged(state: ClusterState, name: MemberName): boolean {
   return identities[name]?.isStray === true || !isOnLineage(state, name, epoch);
 }
 
+/** Whether a member counts as diverged only until its whole log is read: it has attempted an epoch, perhaps in vain. */
+function isDivergenceOpen(state: ClusterState, name: MemberName): boolean {
+  const { identities, epoch } = state.durable;
+  if (identities[name]?.isStray === true || isOnLineage(state, name, epoch)) return false;
+  return isOnLineage(state, name, epoch, { asIfWhole: true });
+}
+
 /** Whether a member's log belongs to the line that ends in `epoch`, as far as is known. Spec: CHOOSE-2, FENCE-7 */
-export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch): boolean {
+export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch, { asIfWhole = false } = {}): boolean {
   const server = state.live.hosts[name]?.poll.server;
   if (!server?.position) return true;
   const { reigns } = state.durable;
   const reigned = reigns.find((reign) => reign.epoch === epoch)?.member ?? name;
   const primary = reigned === name ? null : (state.live.hosts[reigned]?.poll.server?.position ?? null);
-  const { position, isWhole, wroteOutsideReign } = server;
+  const { position, wroteOutsideReign } = server;
+  const isWhole = server.isWhole || asIfWhole;
   const ownEpoch = ownEpochOf(state, name);
   // What it wrote outside a reign may have the same positions as the line. The last primary's log always is the line.
   if (wroteOutsideReign && ownEpoch !== epoch) return false;

@@ -149,8 +149,12 @@ const REFUSALS: ReadonlySet<string> = new Set(["login-refused", "no-connection-f
 
 /** Whether the primary refuses its own agent, as if by `pg_hba.conf`. That shows that it answers others. */
 function isPrimaryRefusing(state: ClusterState): boolean {
-  const troubles = primaryServer(state)?.health.troubles ?? [];
-  return isPrimaryUnasked(state) && troubles.some(({ code }) => REFUSALS.has(code));
+  const server = primaryServer(state);
+  return isPrimaryUnasked(state) && !!server && refusesAgent(server);
+}
+
+export function refusesAgent({ health }: MemberServerReport): boolean {
+  return health.troubles.some(({ code }) => REFUSALS.has(code));
 }
 
 function isPrimaryHeard(state: ClusterState): boolean {

@@ -1,5 +1,6 @@
 /** Courses of a failover that were once wrong, each as short as it can be told. */
 import { describe, expect, test } from "vitest";
+import { type MemberServerReport, NOTHING_SAID } from "#shared/domain/messages.ts";
 import { freshLive } from "#shared/core/cluster/state.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
@@ -116,6 +117,17 @@ describe("a member that was elected and has not opened", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 4, primary: "db4" });
   });
 
+  test("is not called diverged after a failed promotion before its log is read", () => {
+    const cluster = phases["reigning-opening"]();
+    poll(cluster, "db3", { ...releasedPatch(3), releaseCause: "promotion-failed" });
+    poll(cluster, "db4");
+    poll(cluster, "db4", openPatch(4));
+    expect(cluster.state.durable.phase).toMatchObject({ primary: "db4", opened: true });
+    const lower = position("0/3000080", 2, [[1, "0/3000000"]]);
+    poll(cluster, "db3", { server: { report: { state: "starting" }, position: lower, isWhole: false } });
+    expect(cluster.state.durable.members["db3"]?.reason.kind).toBe("dataserver-stopped");
+  });
+
   test("is not promoted while its server starts, because nobody knows what it has", () => {
     const cluster = phases["reigning-opening"]();
     const { answer } = poll(cluster, "db3", { ...begunPatch(2), server: { report: { state: "starting" } } });
@@ -126,12 +138,21 @@ describe("a member that was elected and has not opened", () => {
   });
 
   // Spec: OPEN-8
-  test("has time to apply what it has received, and after that its usual time to open", () => {
+  test.each<[string, Partial<MemberServerReport>]>([
+    ["says so", { report: IN_RECOVERY, applied: 50_000_000, latencyMs: 5_000 }],
+    [
+      "refuses its agent",
+      {
+        report: { state: "unresponsive" },
+        health: { ...NOTHING_SAID, troubles: [{ code: "login-refused", detail: "" }] },
+      },
+    ],
+  ])("has time to apply what it has received if its server %s, and after that its usual time to open", (_, seen) => {
     const cluster = phases["reigning-opening"]();
     const opening = { attempted: 3, ownEpoch: 3, leaseRemainingMs: 1_000 };
     const applying = {
       ...opening,
-      server: { phase: "opening", report: IN_RECOVERY, applied: 50_000_000, latencyMs: 5_000 },
+      server: { phase: "opening", ...seen },
     } as const;
     const { promoteMs } = DEFAULT_SETTINGS;
     for (let second = 0; second < 60; second += 1) {
@@ -139,7 +160,7 @@ describe("a member that was elected and has not opened", () => {
       poll(cluster, "db3", applying);
     }
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 3, primary: "db3" });
-    const applied = { ...opening, server: { latencyMs: 0 } };
+    const applied = { ...opening, server: { report: IN_RECOVERY, latencyMs: 0 } };
     for (let second = 0; second < promoteMs / 1_000; second += 1) {
       expect(kindOf(cluster.state.durable.phase)).toBe("reigning-opening");
       pass(cluster, 1_000);

@@ -15,6 +15,7 @@ import { heldBackMs } from "./budget.ts";
 import { hasToApply } from "./candidates.ts";
 import { collect, inquiryMs, patienceMs } from "./election.ts";
 import { isSilent } from "../datasources.ts";
+import { refusesAgent } from "../replication.ts";
 import { advanceDurability } from "../durability/change.ts";
 import { emitEmptyElectorate, needsPromises, tendElectorate } from "../lease/electorate.ts";
 import { endReign, fencePrimary } from "./end-of-reign.ts";
@@ -194,7 +195,11 @@ function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<
   const server = host?.poll.server;
   if (host?.handledAt !== live.at || host.poll.attempted !== epoch || server?.phase !== "opening") return false;
   const sinceMs = live.wallMs - (durable.reigns.at(-1)?.mintedWallMs ?? 0);
-  return hasToApply(server) && isStandby(server.report) && sinceMs < durable.settings.recoverMs;
+  // An agent that is not let in knows no position. It watches the replay's process, and gives up if that stands still.
+  const mayHaveMore = isStandby(server.report)
+    ? hasToApply(server)
+    : server.report.state === "unresponsive" && refusesAgent(server);
+  return mayHaveMore && sinceMs < durable.settings.recoverMs;
 }
 
 /** Spec: OPEN-8 */
