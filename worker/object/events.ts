@@ -24,6 +24,7 @@ const KINDS: Record<LoggedEvent["kind"], true> = {
   "failover-held-back": true,
   "members-awaited": true,
   "promise-missing": true,
+  "login-refused": true,
   "reign-ended": true,
   "datasource-changed": true,
   "failover-started": true,

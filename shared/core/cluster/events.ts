@@ -130,6 +130,8 @@ export type LogEvent =
   | { kind: "reign-ended"; epoch: Epoch; member: MemberName; proof: ProofKind; cause: ReleaseCause; silentMs?: number }
   /** While the coordinator was away, the reign ended for want of a promise. `detail` names the member. */
   | { kind: "promise-missing"; epoch: Epoch; member: MemberName; detail: string }
+  /** A server has begun to refuse its agent's login. */
+  | { kind: "login-refused"; member: MemberName; detail: string; remedy: string }
   | { kind: "datasource-changed"; member: MemberName; role: Role; from: State; to: State; reason: StateReason }
   | { kind: "failover-started"; op: number; epoch: Epoch; deposed: MemberName; cause: FailoverCause }
   | { kind: "primary-fencing"; op: number; epoch: Epoch; member: MemberName; cause: FailoverCause }

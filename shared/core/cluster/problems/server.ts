@@ -1,5 +1,7 @@
 /** Problems that agents report about their servers, and problems of replicas that are still ONLINE. */
+import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
+import { emit, type StepContext } from "../context.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
 import { factsOfEngine } from "../engines.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
@@ -30,6 +32,16 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
   });
   const isStalled = livingPrimary(state) === member && (health.commitWaitMs ?? 0) >= COMMIT_MS;
   return isStalled ? [stalled(state, member), ...reported] : reported;
+}
+
+/** Logs that a server has begun to refuse its agent. No state changes by that, so no other event would tell. */
+export function emitRefusedLogin(work: StepContext, poll: Poll, before: Poll | undefined): void {
+  const refusalIn = (sent?: Poll) => sent?.server?.health.troubles.find(({ code }) => code === "login-refused");
+  const trouble = refusalIn(poll);
+  if (!trouble || refusalIn(before)) return;
+  const member = poll.host;
+  const words = wordsOf(work, { member, ...trouble });
+  if (words) emit(work, { kind: "login-refused", member, ...words });
 }
 
 function wordsOf(
@@ -93,7 +105,7 @@ const TROUBLES: Troubles = {
   }),
   "log-stopped": (member, said) => ({
     detail: `${member} has ceased to write its binary log, and nobody else receives what it writes: ${said}`,
-    remedy: `The log of its server says why. Once that is mended, restart the server in MAINTENANCE, by hand. Then \`datasource MEMBER provision\` for each replica of ${member}: it lacks what was written meanwhile.`,
+    remedy: `Do not fail over. The log of its server says why. Once that is mended, restart the server in MAINTENANCE, by hand. Then \`datasource MEMBER provision\` for each replica of ${member}: it lacks what was written meanwhile.`,
   }),
   "several-domains": (member, said) => ({
     detail: `${member} cannot be compared with other members, and so not take over: ${said}`,
