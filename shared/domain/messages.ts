@@ -129,8 +129,17 @@ export interface ServerHealth {
   commitWaitMs: number | null;
   /** Where the log on this disk begins. A replica that needs an earlier part cannot stream from here. */
   logStart: Lsn | null;
-  /** How many bytes directly before the position hold no records: the rest of a log file that was ended early. */
+  /** How many bytes hold no records because the last whole log file was ended early. */
   paddingBytes: number;
+  /** Where these bytes end, if records follow them. Otherwise they end at the position. */
+  paddingEnd?: Lsn | undefined;
+}
+
+export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;
+
+/** The padding alone; none where nothing is known. */
+export function paddingOf(known: Padding | null | undefined): Padding {
+  return { paddingBytes: known?.paddingBytes ?? 0, paddingEnd: known?.paddingEnd };
 }
 
 /** For agents of protocol version 1, and for a server that was not observed yet. */

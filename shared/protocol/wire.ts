@@ -121,6 +121,7 @@ export const zHealth = z.strictObject({
   commitWaitMs: z.number().min(0).nullable(),
   logStart: zLsn.nullable(),
   paddingBytes: zCount,
+  paddingEnd: zLsn.optional(),
 });
 
 /** A promise that this member has given and that still binds it. */

@@ -1,6 +1,6 @@
 /** What an agent says of the log on its server's disk: where it begins, and how much of its end holds no records. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
 import type { Observation } from "../../agent/engine/engine.ts";
 import { segmentFile } from "../../agent/engine/postgres/wal/pages.ts";
 import { killServer } from "../../agent/engine/postgres/server/fence.ts";
@@ -44,7 +44,9 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
       expect(seen.health.paddingBytes).toBe(padding);
     }
     await query(primary.member, "INSERT INTO kept VALUES (2)");
-    expect((await primary.engine.observe()).health.paddingBytes).toBe(0);
+    const later = await primary.engine.observe();
+    const paddingEnd = lsnOf(BigInt(endOf(later) - (endOf(later) % SEGMENT_BYTES)));
+    expect(later.health).toMatchObject({ paddingBytes: padding, paddingEnd });
   });
 
   test("the log begins with the oldest segment that is left", async () => {

@@ -108,7 +108,7 @@ test("the data of a paused replica grows older while nobody writes, and `validat
 });
 
 // Spec: FENCE-2
-test("a primary that refuses its agent's login stays, and `ls` names role, file and remedy", async () => {
+test("a primary that refuses its agent's login stays, and `ls` and `events` name role, file and remedy", async () => {
   const { epoch } = await cluster.untilOnline();
   const file = String((await ask(FIRST_PRIMARY, "show hba_file"))[0]);
   const rules = readFileSync(file, "utf8");
@@ -121,6 +121,7 @@ test("a primary that refuses its agent's login stays, and `ls` names role, file 
   const [{ screen }] = await Promise.all([typed("ls"), pause(stallMs + pollMs)]);
   expect(screen).toMatch(/The server of db1 refuses its agent's login: .*role postgres.* Add a line that admits/);
   expect(screen.replaceAll(" ", "")).toContain(file);
+  expect((await typed("events")).screen).toMatch(/login-refused .*pg_hba\.conf.*Add a line that admits/);
   await withSession({ port: cluster.connectorPort, deadlineMs: LOOK.deadlineMs }, (client) =>
     client.query("insert into kept values (0)"),
   );
@@ -142,10 +143,10 @@ test("nobody takes over who lacks too much, and the returning primary ends the v
   expect(await ask(FIRST_PRIMARY, "select count(*)::int from kept where n > 0")).toEqual([40_000]);
 });
 
-test("the padding after `pg_switch_wal` is no loss: a replica that lacks it takes over", async () => {
+test("the padding after `pg_switch_wal` is no loss, also with a row after it: a replica that lacks it takes over", async () => {
   const { epoch } = await cluster.untilOnline();
   const { last } = await cluster.client.events(DATASERVICE, 0);
-  expect(await crashAfterUnsent("select pg_switch_wal()")).toBeGreaterThan(maxLossBytes);
+  expect(await crashAfterUnsent("select pg_switch_wal(); insert into kept values (0)")).toBeGreaterThan(maxLossBytes);
   const { primary } = await cluster.untilPrimary({ afterEpoch: epoch });
   expect(["db2", "db3"]).toContain(primary);
   const { events } = await cluster.client.events(DATASERVICE, last);

@@ -86,8 +86,8 @@ export const LIVING_FAULTS: readonly Fault[] = [
     rule: "CHOOSE-6",
     what: "the rest of a log file that holds no records is counted as loss",
     file: "shared/core/cluster/failover/election.ts",
-    search: "return Math.max(0, Number(lsnDistance(position.lsn, own.lsn)) - paddingBytes);",
-    replace: "return Math.max(0, Number(lsnDistance(position.lsn, own.lsn)) - Math.min(0, paddingBytes));",
+    search: "Math.min(paddingBytes, lackingUpTo(",
+    replace: "Math.min(0, paddingBytes, lackingUpTo(",
     tests: ["test/core/failover/limits.test.ts"],
   },
   {

@@ -334,8 +334,9 @@ export interface LeaseRecord {
   serial: number;
   /** The holder's last reported position, by which a successor's loss is measured. */
   position: Position | null;
-  /** How many bytes right before that position hold no records, and so cannot be lost. */
+  /** How many bytes before `paddingEnd`, or else before that position, hold no records, and so cannot be lost. */
   paddingBytes: number;
+  paddingEnd?: string | undefined;
   /** The wall time of the last grant or extension. No right to write depends on it. */
   grantedWallMs: number;
 }

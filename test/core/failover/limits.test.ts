@@ -1,7 +1,7 @@
 /** What a failover that nobody asked for may cost: bytes of the log, and how often. Spec: CHOOSE-6 */
 import { describe, expect, test } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { NOTHING_SAID, type Command } from "#shared/domain/messages.ts";
+import { type Padding, NOTHING_SAID, type Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
   ask,
@@ -24,8 +24,12 @@ const { maxLossBytes, budgetWindowMs } = DEFAULT_SETTINGS;
 const AT = "0/3000000";
 
 /** db1 had written so many bytes more than anybody received when it died. */
-function lacking(bytes: number, cluster = runningCluster(), paddingBytes = 0): { cluster: Cluster; told: Told } {
-  const server = { position: position(further(AT, bytes)), health: { ...NOTHING_SAID, paddingBytes } };
+function lacking(
+  bytes: number,
+  cluster = runningCluster(),
+  padding: Padding = { paddingBytes: 0 },
+): { cluster: Cluster; told: Told } {
+  const server = { position: position(further(AT, bytes)), health: { ...NOTHING_SAID, ...padding } };
   poll(cluster, "db1", { ...openPatch(1), server: { ...openPatch(1).server, ...server } });
   const told = listen(cluster);
   poll(cluster, "db1", releasedPatch(1));
@@ -53,9 +57,19 @@ describe("what would be lost", () => {
 
   test("is counted in records: the rest of a log file that was ended early is none", () => {
     const paddingBytes = 8 * maxLossBytes;
-    const { cluster, told } = lacking(paddingBytes + 0x80, runningCluster(), paddingBytes);
+    const { cluster, told } = lacking(paddingBytes + 0x80, runningCluster(), { paddingBytes });
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
     expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes: 0x80 }]);
+  });
+
+  test.each([
+    ["before", 8 * maxLossBytes + 0x80, 0x180],
+    ["inside", 4 * maxLossBytes, 0x100],
+    ["after", -0x80, 0x80],
+  ])("is counted so with records after the padding, where the successor's log ends %s it", (_, toItsEnd, bytes) => {
+    const padding = { paddingBytes: 8 * maxLossBytes, paddingEnd: further(AT, toItsEnd) };
+    const { told } = lacking(toItsEnd + 0x100, runningCluster(), padding);
+    expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes }]);
   });
 
   test("is remembered by a coordinator that starts anew, whose limit then holds as before", () => {

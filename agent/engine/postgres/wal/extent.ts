@@ -1,7 +1,7 @@
-/** Where the log on a server's disk begins, and how much of its end is padding. */
+/** Where the log on a server's disk begins, and how much of its last whole segment is padding. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import type { ServerHealth } from "#shared/domain/messages.ts";
+import type { Padding, ServerHealth } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
 import { LogPages, segmentFile } from "./pages.ts";
 import { walkFrom, walkOn } from "./walk.ts";
@@ -21,20 +21,20 @@ export class LogExtent {
   #segmentBytes: number | null = null;
   /** The number of the oldest segment at the last look. */
   #oldest: number | null = null;
-  #padding: { lsn: Lsn; bytes: number } | null = null;
+  #padding: { timeline: number; boundary: number; bytes: number } | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
   }
 
   /** `end`: where the log ends. Cheap while nothing has changed. */
-  of(end: Position | null): Pick<ServerHealth, "logStart" | "paddingBytes"> {
+  of(end: Position | null): Pick<ServerHealth, "logStart"> & Padding {
     try {
       this.#segmentBytes ??= end && segmentBytesOf(this.#dataDirectory, end.timeline);
       if (!end || this.#segmentBytes === null) return UNKNOWN;
       return {
         logStart: this.#start(end, this.#segmentBytes),
-        paddingBytes: this.#paddingBefore(end, this.#segmentBytes),
+        ...this.#paddingBefore(end, this.#segmentBytes),
       };
     } catch {
       // Nothing is known of a directory that cannot be read.
@@ -64,15 +64,18 @@ export class LogExtent {
     return this.#oldest === null ? null : lsnOf(BigInt(this.#oldest * segmentBytes));
   }
 
-  #paddingBefore(end: Position, segmentBytes: number): number {
-    const at = Number(lsnBytes(end.lsn));
+  #paddingBefore(end: Position, segmentBytes: number): Padding {
+    const { timeline, lsn } = end;
+    const at = Number(lsnBytes(lsn));
     const offset = at % segmentBytes;
-    if (at < segmentBytes || (offset !== 0 && offset !== FIRST_HEADER_BYTES)) return 0;
-    if (this.#padding?.lsn !== end.lsn) {
-      const bytes = this.#measure(end, at - offset);
-      this.#padding = { lsn: end.lsn, bytes: bytes === 0 ? 0 : bytes + offset };
+    const boundary = at - offset;
+    if (this.#padding?.boundary !== boundary || this.#padding.timeline !== timeline) {
+      this.#padding = { timeline, boundary, bytes: boundary === 0 ? 0 : this.#measure(end, boundary) };
     }
-    return this.#padding.bytes;
+    const { bytes } = this.#padding;
+    if (bytes === 0) return { paddingBytes: 0 };
+    if (offset <= FIRST_HEADER_BYTES) return { paddingBytes: bytes + offset };
+    return { paddingBytes: bytes, paddingEnd: lsnOf(BigInt(boundary)) };
   }
 
   /** How much of the segment before `boundary` lies behind a log switch; 0 when no switch ended it. */
@@ -107,7 +110,9 @@ export function segmentBytesOf(dataDirectory: string, timeline: number): number 
  */
 function recordBefore(pages: LogPages, boundary: number): number | null {
   const next = pages.page(boundary);
-  if (next?.continuedBytes === 0 && next.bytes.readUInt32LE(next.headerBytes) > 0) {
+  // A record that goes on in the next segment is no log switch.
+  if (next && next.continuedBytes > 0) return null;
+  if (next && next.bytes.readUInt32LE(next.headerBytes) > 0) {
     return Number(next.bytes.readBigUInt64LE(next.headerBytes + PREVIOUS_AT));
   }
   const last = lastWrittenPage(pages, boundary);

@@ -2,6 +2,7 @@
  * The search for a successor: once the old reign is certainly over, positions are collected and the next primary is
  * elected.
  */
+import { type Padding, paddingOf } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import {
   amountOf,
@@ -356,8 +357,8 @@ export function logLost(
 ): number {
   const heard = deposed === winner.member ? undefined : work.live.hosts[deposed]?.poll.server;
   const known: LogEnd[] = [
-    { position: heard?.position ?? null, paddingBytes: heard?.health.paddingBytes ?? 0 },
-    { position: work.lease?.position ?? null, paddingBytes: work.lease?.paddingBytes ?? 0 },
+    { position: heard?.position ?? null, ...paddingOf(heard?.health) },
+    { position: work.lease?.position ?? null, ...paddingOf(work.lease) },
     ...Object.values(work.durable.identities).map(({ lost }) => ({ position: lost, paddingBytes: 0 })),
   ];
   const others = candidates.map(({ position }) => logLacking(winner.position, position));
@@ -369,15 +370,15 @@ export function isBeyondLimit({ durable }: Pick<ClusterState, "durable">, { engi
   return lost > lossLimitOf(durable.settings, engine).bytes;
 }
 
-/** Where a log ends, and how many bytes right before that hold no records. */
-interface LogEnd {
+/** Where a log ends, and which bytes before that hold no records. */
+interface LogEnd extends Padding {
   position: Position | null;
-  paddingBytes: number;
 }
 
-function recordsLacking(own: Position, { position, paddingBytes }: LogEnd): number {
+function recordsLacking(own: Position, { position, paddingBytes, paddingEnd }: LogEnd): number {
   if (position === null || comparePositions(position, own) !== "covers") return 0;
-  return Math.max(0, Number(lsnDistance(position.lsn, own.lsn)) - paddingBytes);
+  const lackingUpTo = (lsn: string): number => Math.max(0, Number(lsnDistance(lsn, own.lsn)));
+  return lackingUpTo(position.lsn) - Math.min(paddingBytes, lackingUpTo(paddingEnd ?? position.lsn));
 }
 
 /** How much of `other` lies beyond what both logs have in common. */

@@ -1,4 +1,5 @@
 /** The end of a reign: the old primary's state, the operation under way, and whether a successor may be elected now. */
+import { paddingOf } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
 import { CONSEQUENCES } from "./causes.ts";
@@ -103,7 +104,7 @@ function keepLastPosition(work: StepContext, { epoch, primary }: { epoch: number
   const { lease } = work;
   if (!server?.position || lease?.epoch !== epoch || lease.member !== primary) return;
   if (lease.position !== null && comparePositions(server.position, lease.position) !== "covers") return;
-  work.lease = { ...lease, position: server.position, paddingBytes: server.health.paddingBytes };
+  work.lease = { ...lease, position: server.position, ...paddingOf(server.health) };
 }
 
 /** Spec: ALONE-7 */

@@ -9,7 +9,7 @@
  * because an operator's last decision may be lost, and nothing automatic may undo it (Spec: G4).
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
-import type { Poll } from "../../../domain/messages.ts";
+import { type Poll, paddingOf } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Position, withoutOwn } from "../../../domain/position.ts";
 import type { Epoch, Reign } from "../../../domain/reign.ts";
@@ -232,8 +232,7 @@ function rebuildReign(work: StepContext, poll: Poll): void {
   const position = server?.position ?? null;
   // Whether a lease firewall came with the lease is not known, so the wait includes the fence bound.
   const { place } = poll;
-  const paddingBytes = server?.health.paddingBytes ?? 0;
-  const log = { position, paddingBytes };
+  const log = { position, ...paddingOf(server?.health) };
   const { marginMs } = settings;
   restartExpiryWait(work, {
     member: primary,

@@ -1,5 +1,13 @@
 /** The reply to an admitted poll: lease, commands, routes, and the time until the next poll. */
-import type { Lease, LogNeed, Peer, Poll, Route, Upstream } from "../../../domain/messages.ts";
+import {
+  type Lease,
+  type LogNeed,
+  type Peer,
+  type Poll,
+  type Route,
+  type Upstream,
+  paddingOf,
+} from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { nudgeTargets, writersRouteOf } from "./nudges.ts";
@@ -92,10 +100,9 @@ function leaseFor(work: StepContext, poll: Poll, promotes: boolean): Lease | nul
   if (!promotes && !extends_ && !opening) return null;
   const { ttlMs } = work.durable.settings;
   const position = phase.opened ? poll.server.position : (work.lease?.position ?? null);
-  const paddingBytes = phase.opened ? poll.server.health.paddingBytes : (work.lease?.paddingBytes ?? 0);
   const fenceMs = Math.max(poll.fenceMs, work.durable.settings.fenceMs);
   const { hasLeaseDoor, place } = poll;
-  const log = { position, paddingBytes };
+  const log = { position, ...paddingOf(phase.opened ? poll.server.health : work.lease) };
   const right = longestRight(work, poll);
   grant(work, { member: poll.host, epoch: phase.epoch, ...right, fenceMs, hasLeaseDoor, place, ...log });
   const { electorate } = work.durable;
