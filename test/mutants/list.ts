@@ -1841,7 +1841,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "ID-10",
     what: "a poll from another place is taken for a late one, for as long as its number is behind",
     file: FORK,
-    search: 'if (isElsewhere(identity.place, poll.place)) return "place";\n  return isOutOfTime',
+    search: 'if (isElsewhere(stored.place, poll.place)) return "place";\n  return isOutOfTime',
     replace: "return isOutOfTime",
     tests: ["test/core/lease/relocated-agents.test.ts"],
   },

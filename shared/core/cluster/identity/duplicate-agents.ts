@@ -38,10 +38,10 @@ export function isElsewhere(known: string | null | undefined, place: string | nu
  */
 export function duplicateEvidence({ durable, live }: ClusterState, poll: Poll): DuplicateEvidence | null {
   const known = live.hosts[poll.host];
-  const identity = durable.identities[poll.host];
+  const stored = durable.identities[poll.host];
   // A host with only a connector decides nothing.
-  if (poll.server === null || identity?.incarnation !== poll.incarnation) return null;
-  if (identity.startCount === poll.startCount && isElsewhere(identity.place, poll.place)) return "place";
+  if (poll.server === null || stored?.incarnation !== poll.incarnation) return null;
+  if (stored.startCount === poll.startCount && isElsewhere(stored.place, poll.place)) return "place";
   if (known?.poll.incarnation !== poll.incarnation) return null;
   if (hasGoneBack(known.poll, poll)) return "state";
   if (known.poll.startCount !== poll.startCount) return null;
@@ -70,10 +70,10 @@ function isOutOfTime(known: Poll, poll: Poll): boolean {
  */
 export function rivalEvidence({ durable, live }: ClusterState, poll: Poll): DuplicateEvidence | null {
   const known = live.hosts[poll.host];
-  const identity = durable.identities[poll.host];
-  if (!known || identity?.isForked !== false || !Object.hasOwn(durable.members, poll.host)) return null;
+  const stored = durable.identities[poll.host];
+  if (!known || stored?.isForked !== false || !Object.hasOwn(durable.members, poll.host)) return null;
   if (!isSameStart(known.poll, poll) || poll.seq > known.poll.seq) return null;
-  if (isElsewhere(identity.place, poll.place)) return "place";
+  if (isElsewhere(stored.place, poll.place)) return "place";
   return isOutOfTime(known.poll, poll) ? "clock" : null;
 }
 
