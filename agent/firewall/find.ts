@@ -34,6 +34,7 @@ export async function findFirewall(
   if (why !== null && isRequired) throw new ConfigError([`server.kernel_door = "require": ${why}`]);
   if (why !== null && server.kernel_door === "auto") log.warn({ why }, "no lease firewall: going on without");
   const isAble = why === null && server.kernel_door !== "off";
+  if (isAble) firewall.keepReady();
   // Agents of the first release have kept no record.
   const isOfLease = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
   if (recordOf(config, server).mayStand ?? isOfLease) {

@@ -9,7 +9,7 @@ import { remainingMs } from "#shared/core/member/lease.ts";
 import type { FirewallRule } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { EngineOutcome } from "../engine/engine.ts";
-import { nft } from "./nft.ts";
+import { nft, SpareNft } from "./nft.ts";
 import { orphansOf } from "./orphans.ts";
 import type { FirewallRecord } from "./record.ts";
 import {
@@ -45,6 +45,7 @@ export class LeaseFirewall implements FirewallPort {
   /** This process's name in its claims. */
   readonly #agent = `agent_${randomBytes(8).toString("hex")}`;
   #hasClaimed = false;
+  #spare: SpareNft | null = null;
   /** The rule that the kernel enforces, as far as this process knows. */
   #stands: FirewallRule | null = null;
   #requests = 0;
@@ -54,6 +55,11 @@ export class LeaseFirewall implements FirewallPort {
     this.#target = target;
     this.#now = now;
     this.#record = record;
+  }
+
+  /** For a server that is opened behind this firewall: while it has none, an `nft` waits to make it. */
+  keepReady(): void {
+    this.#spare ??= new SpareNft();
   }
 
   /** Whether the kernel would take such a table; changes nothing. */
@@ -143,7 +149,10 @@ export class LeaseFirewall implements FirewallPort {
     if (passage === null) return LEASE_OVER;
     const isRecorded = this.#record === null || this.#record.mayStand === true;
     if (!isRecorded) this.#record?.keep();
-    const made = await nft(makeScript(this.#target, this.#agent, passage), { deadlineMs: DEADLINE_MS });
+    const made = await nft(makeScript(this.#target, this.#agent, passage), {
+      deadlineMs: DEADLINE_MS,
+      spare: this.#spare,
+    });
     // Only a late transaction may have been carried out all the same.
     if (!isRecorded && !made.ok && made.code !== "nft-late") this.#record?.clear();
     return made;
@@ -163,7 +172,10 @@ export class LeaseFirewall implements FirewallPort {
       await pause(ORPHANS_LOOK_MS);
     }
     const removed = await nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });
-    if (removed.ok) this.#record?.clear();
+    if (removed.ok) {
+      this.#record?.clear();
+      this.#spare?.prepare();
+    }
     return removed;
   }
 

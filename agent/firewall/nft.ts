@@ -1,5 +1,6 @@
 /** Hands transactions to the kernel through the `nft` program. Each is carried out whole or not at all. */
 import { spawn, type ChildProcess } from "node:child_process";
+import type { Socket } from "node:net";
 import type { EngineOutcome } from "../engine/engine.ts";
 
 /** `nft` lies in a directory that an unprivileged account's path usually lacks. */
@@ -12,11 +13,14 @@ const COMPLAINT_CHARACTERS = 400;
  * the script. Never rejects. Fails with `nft-refused`, `nft-missing`, `nft-not-started` (the host is short of open
  * files or memory), or `nft-late`, after which it is unknown whether the script was carried out.
  */
-export function nft(script: string, how: { deadlineMs: number; isTrial?: boolean }): Promise<EngineOutcome> {
+export function nft(
+  script: string,
+  how: { deadlineMs: number; isTrial?: boolean; spare?: SpareNft | null },
+): Promise<EngineOutcome> {
   return new Promise((resolve) => {
     let child: ChildProcess;
     try {
-      child = start(how.isTrial === true ? ["-c", "-f", "-"] : ["-f", "-"]);
+      child = how.spare?.take() ?? start(how.isTrial === true ? ["-c", "-f", "-"] : ["-f", "-"]);
     } catch (error) {
       return resolve(notStarted(error));
     }
@@ -44,6 +48,36 @@ export function nft(script: string, how: { deadlineMs: number; isTrial?: boolean
     child.stdin?.on("error", () => {});
     child.stdin?.end(script);
   });
+}
+
+/**
+ * An `nft` that was started beforehand and waits for its script. Its start takes longer than its work, and clients wait
+ * for the firewall of a new primary. It ends with the agent, when its input closes, and changes nothing then.
+ */
+export class SpareNft {
+  #child: ChildProcess | null = null;
+
+  /** Starts one, unless one waits. Never throws: without it a script only takes longer. */
+  prepare(): void {
+    if (this.#child) return;
+    try {
+      const child = start(["-f", "-"]);
+      const forget = (): void => {
+        if (this.#child === child) this.#child = null;
+      };
+      child.once("error", forget).once("exit", forget).unref();
+      for (const stream of child.stdio) (stream as Socket | null)?.unref();
+      this.#child = child;
+    } catch {
+      // The next script reports why no program can be started.
+    }
+  }
+
+  take(): ChildProcess | null {
+    const child = this.#child;
+    this.#child = null;
+    return child;
+  }
 }
 
 function start(args: string[]): ChildProcess {

@@ -1,15 +1,18 @@
 /** The lease firewall in the kernel itself: what passes while a lease runs, and what does not once it is over. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { readdirSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { setImmediate as turn } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../agent/clocks.ts";
+import { parentOf, titleOf } from "../../agent/engine/host/processes.ts";
 import { LeaseFirewall, listFirewalls, removeFirewall } from "../../agent/firewall/lease-firewall.ts";
-import { nft } from "../../agent/firewall/nft.ts";
+import { nft, SpareNft } from "../../agent/firewall/nft.ts";
 import { orphansOf } from "../../agent/firewall/orphans.ts";
 import { claimScript, firewallTable, makeScript, refreshScript } from "../../agent/firewall/ruleset.ts";
+import { until } from "../../harness/until.ts";
 
 const DEADLINE_MS = 10_000;
 const LEASE_MS = 3_000;
@@ -105,6 +108,30 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing(await converse());
     await untilOver(lease);
     await isKeptIn(line);
+  });
+
+  test("is asked by an nft that has waited, or by a new one if that was killed", async () => {
+    const waiting = () =>
+      readdirSync("/proc")
+        .map(Number)
+        .filter((pid) => pid > 0 && parentOf(pid) === process.pid && titleOf(pid).startsWith("nft "));
+    const spare = new SpareNft();
+    const how = { deadlineMs: DEADLINE_MS, spare };
+    const look = { deadlineMs: DEADLINE_MS, everyMs: 5 };
+    const prepared = () => {
+      spare.prepare();
+      return until("a waiting nft", look, () => {
+        const [found] = waiting();
+        return found === undefined ? { missing: "there is none" } : { found };
+      });
+    };
+    const used = await prepared();
+    expect(await nft(claimScript({ table, port }, "agent_one"), how)).toMatchObject({ ok: true });
+    expect(parentOf(used)).toBeNull();
+    const killed = await prepared();
+    process.kill(killed, "SIGKILL");
+    await until("its end", look, () => (parentOf(killed) === null ? { found: true } : { missing: "it is there" }));
+    expect(await nft("list tables inet\n", how)).toMatchObject({ ok: true, value: expect.stringContaining(table) });
   });
 
   test("lets no word of a client in after it either", async () => {
