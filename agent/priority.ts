@@ -20,11 +20,11 @@ export function hurry(pid: number): void {
 
 /**
  * Gives this process priority over the database's: leases are renewed, and failovers made, just when the host is
- * busiest. Returns whether the account may do that.
+ * busiest. So also for a process of the server whose end clients wait for. Returns whether the account may do that.
  */
-export function goAhead(): boolean {
+export function goAhead(pid = process.pid): boolean {
   try {
-    raise(process.pid, AHEAD);
+    raise(pid, AHEAD);
     return true;
   } catch {
     return false;

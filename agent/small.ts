@@ -10,8 +10,13 @@ const FLAGS = [
   "--no-flush-bytecode",
   "--expose-gc",
 ];
+/**
+ * What runs with each poll would be optimised just when polls come fast: in a failover, for 10 ms of the processor. So only
+ * code that runs ten times as often is, as for reading a log. Node 20 has no such compiler.
+ */
+const OPTIMISE_LATE = Number.parseInt(process.versions.node, 10) >= 22 ? ["--invocation-count-for-maglev=4000"] : [];
 /** Without a connector none of its code is hot. */
-const WITHOUT_CONNECTOR = "--no-turbofan";
+const WITHOUT_CONNECTOR = ["--no-turbofan", ...OPTIMISE_LATE];
 /**
  * How often all garbage is collected beside a server, in 15 ms. Left to itself, V8 waits until the memory for it runs out. That happens
  * when much is done at once: in a failover, where it costs 50 ms of the processor.
@@ -24,7 +29,7 @@ const COLLECT_EVERY_MS = 60_000;
  */
 export function staySmall({ hasConnector, hasServer }: { hasConnector: boolean; hasServer: boolean }): void {
   keepCompiled();
-  for (const flag of hasConnector ? FLAGS : [...FLAGS, WITHOUT_CONNECTOR]) setFlagsFromString(flag);
+  for (const flag of hasConnector ? FLAGS : [...FLAGS, ...WITHOUT_CONNECTOR]) setFlagsFromString(flag);
   // The flag gives the function only to contexts that are made after it.
   const collect = runInNewContext("gc") as () => void;
   collect();

@@ -70,6 +70,9 @@ const CHECKPOINT_DEADLINE_MS = 600_000;
 const ROOM_EVERY_MS = 60_000;
 const ROOM_DEADLINE_MS = 60_000;
 const SLOTS_MS = 5_000;
+/** Most failovers are over by then. Each look at the slots costs the server a process. */
+const SLOTS_PAUSE_MS = 600;
+const RELOAD_MS = 5_000;
 
 export class PostgresEngine implements Engine {
   readonly endpoint: Endpoint;
@@ -96,6 +99,9 @@ export class PostgresEngine implements Engine {
   #fences = 0;
   /** Until it is over, no standby is restarted for its settings. */
   #roomPause = new Deadline(0);
+  /** Whether the last reply knew of another member that goes on in the log. */
+  #wentOn = false;
+  #slotsPause = new Deadline(0);
   /** Ends the copy that a rebuild is making. */
   #copying: AbortController | null = null;
   /** Grows with every sync set that is requested. Only the newest counts. */
@@ -158,7 +164,11 @@ export class PostgresEngine implements Engine {
   }
 
   keepLog(needs: readonly LogNeed[]): void {
-    if (this.#isAtRest) this.#slots.keep(needs);
+    // When nobody is known to go on, the primary is being replaced, and clients wait for that.
+    const goesOn = needs.some(({ from }) => from !== null);
+    if (this.#wentOn && !goesOn) this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
+    this.#wentOn = goesOn;
+    if (this.#isAtRest && this.#slotsPause.isOver) this.#slots.keep(needs);
   }
 
   /** Whether the server runs and no task is under way. */
@@ -523,6 +533,8 @@ export class PostgresEngine implements Engine {
 
   /** Reports the lost connection at once, and the end of the server's process when that follows. */
   #serverLost(): void {
+    // The end of a fence is reported anyway.
+    if (this.#fences > 0) return;
     this.#hint("server-lost");
     if (!this.#isAwaitingEnd) void this.#awaitEnd();
   }
@@ -564,6 +576,8 @@ export class PostgresEngine implements Engine {
   #checkpointSoon(isKept: Promise<void>): void {
     const isFenced = this.#tasks.watchFences();
     const checkpoint = async () => {
+      // The promotion has changed a setting that no primary uses. Every process of the server reads all of them again.
+      await this.#control.askWithin("SELECT pg_reload_conf()", RELOAD_MS).catch(() => {});
       await isKept;
       if (!isFenced() && !this.#isClosed) this.#checkpointNow();
     };

@@ -10,7 +10,7 @@ import { ask, type Control } from "../connection/control.ts";
 import { isAlive, signal } from "../../host/processes.ts";
 
 /** The first look comes this late, because most promotions are over by then, and it takes time from them. */
-const FIRST_LOOK_MS = 150;
+const FIRST_LOOK_MS = 50;
 const LOOK_EVERY_MS = 20;
 /** How long the replay has to go on after a session has ended, before the next one is terminated. Halved each time. */
 const PATIENCE_MS = 100;

@@ -3,6 +3,7 @@ import type { Endpoint, LogPoint } from "#shared/domain/messages.ts";
 import { writeConfiguration, writeSetting, type Feed } from "../files/configuration.ts";
 import type { Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
+import { Deadline } from "../../../deadline.ts";
 import { syncDirectory } from "../../../whole-file.ts";
 import type { MayOpen } from "../../engine.ts";
 import { markReceived } from "../archive/marks.ts";
@@ -12,7 +13,8 @@ import { ask, askOne, pauseUntilNextLook, type Control } from "../connection/con
 import { ensureStandbySignal, hasStandbySignal } from "../files/standby-signal.ts";
 import { mendFork } from "../wal/timeline-fork.ts";
 import { archiveReservedTimelines, reserveTimelines } from "../wal/history.ts";
-import { isAlive } from "../../host/processes.ts";
+import { goAhead } from "../../../priority.ts";
+import { isAlive, isServerOf } from "../../host/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
 import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
 import { lackingRoom } from "./lacking-room.ts";
@@ -25,6 +27,7 @@ import { leaveArchive } from "../archive/leave.ts";
 const RECEIVER_PATIENCE_MS = 30;
 /** While the startup process is busy, the receiver must have been absent for this long. */
 const ABSENCE_MS = 100;
+const USUAL_PROMOTION_MS = 100;
 
 /** One query for all that a promotion must know, because clients wait for it. */
 const PROMOTABLE_SQL = `
@@ -33,7 +36,8 @@ const PROMOTABLE_SQL = `
     greatest((SELECT timeline_id FROM pg_control_checkpoint()),
              (SELECT min_recovery_end_timeline FROM pg_control_recovery())) AS timeline,
     current_setting('restore_command') AS restore_command,
-    current_setting('archive_mode') AS archive_mode`;
+    current_setting('archive_mode') AS archive_mode,
+    (SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup' LIMIT 1) AS startup`;
 
 export interface Promotion {
   timeline: number;
@@ -76,24 +80,24 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
     throw new Refusal("fork-not-reached", detail);
   }
   const held = standby["archive_mode"] === "on" ? holdLog?.() : null;
-  const changed = writeConfiguration(dataDirectory, { kind: "none" });
+  writeConfiguration(dataDirectory, { kind: "none" });
   if (isLetIn) await leaveArchive(control, String(standby["restore_command"]), () => untilReadByAll(control));
   else await shutArchive(dataDirectory);
   // The server takes the first timeline number without a history file, so numbers that another epoch may have used get
   // one.
   reserveTimelines(dataDirectory, { above: Number(standby["timeline"]), below: timeline });
   if (known && standby["archive_mode"] === "on") markReceived(dataDirectory, known);
+  hurryStartup(dataDirectory, Number(standby["startup"] ?? 0));
   await held;
   await mustMay(mayOpen);
   mustNotBeFenced(control);
   if (isLetIn) await trigger(control);
   else promoteByFile(dataDirectory);
   leaveArchiving(dataDirectory);
+  await untilSignalRemoved(control);
   await untilOpen(control, isLetIn);
   const mayArchive = standby["archive_mode"] !== "off";
   if (mayArchive) archiveReservedTimelines(dataDirectory);
-  // The file counts at the next start. The running primary does not use the setting that it reloads.
-  if (changed) ask(control, "SELECT pg_reload_conf()").catch(() => {});
   return mayArchive;
 }
 
@@ -113,9 +117,26 @@ async function lookAtStandby(
   }
 }
 
+/** The startup process does the promotion, and ends with it. */
+function hurryStartup(dataDirectory: string, pid: number): void {
+  try {
+    if (pid > 0 && isServerOf(pid, dataDirectory)) goAhead(pid);
+  } catch {
+    // A process that cannot be examined keeps its priority.
+  }
+}
+
 async function trigger(control: Control): Promise<void> {
   const { sent } = await askOne(control, "SELECT pg_promote(false) AS sent");
   if (sent !== true) throw new Refusal("promotion-not-triggered", "the server did not take the promotion");
+}
+
+/** Most promotions are over in a moment, and questions would only take the processor from them. */
+async function untilSignalRemoved(control: Control): Promise<void> {
+  const { dataDirectory } = control.options;
+  const moment = new Deadline(USUAL_PROMOTION_MS);
+  while (hasStandbySignal(dataDirectory) && !moment.isOver) await pauseUntilNextLook(control, "the promotion");
+  ensureStandbySignal(dataDirectory);
 }
 
 /**

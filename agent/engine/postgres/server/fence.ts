@@ -3,12 +3,14 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { EngineOutcome } from "../../engine.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { Deadline } from "../../../deadline.ts";
+import { goAhead } from "../../../priority.ts";
 import { isArchiving, isSender, possibleWriters, servesNoReplica } from "./stopping.ts";
-import { CannotSeeProcesses, isServerOf, processState, serverProcesses, signal } from "../../host/processes.ts";
+import { CannotSeeProcesses, isAlive, processState, serverProcesses, signal } from "../../host/processes.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 
 const LOOK_EVERY_MS = 3;
 const LOOK_AT_ALL_EVERY_MS = 60;
+const MOST_HURRIED = 32;
 /**
  * How long streams to replicas may go on after the server has written its last record. So a replica that hangs delays a
  * fence by no more than this.
@@ -71,14 +73,26 @@ function stopFast(dataDirectory: string): Stage | null {
   const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
   if (postmaster === null || processState(postmaster) === "T") return null;
   signal(postmaster, "SIGINT");
+  goAhead(postmaster);
+  hurryOthers(dataDirectory);
   return "fast";
+}
+
+/** Clients wait for their end. Many of them could keep the agent itself from the processor. */
+function hurryOthers(dataDirectory: string): void {
+  try {
+    const pids = serverProcesses(dataDirectory);
+    if (pids.length <= MOST_HURRIED) for (const pid of pids) goAhead(pid);
+  } catch {
+    // The next scan reports what cannot be seen.
+  }
 }
 
 async function untilPostmasterEnds(dataDirectory: string, patienceMs: number): Promise<void> {
   const pid = postmasterSeen(dataDirectory)?.pid ?? null;
   if (pid === null) return;
   const deadline = new Deadline(patienceMs);
-  while (isServerOf(pid, dataDirectory) && !deadline.isOver) await pause(LOOK_EVERY_MS);
+  while (isAlive(pid) && !deadline.isOver) await pause(LOOK_EVERY_MS);
 }
 
 /** Whether the shutdown checkpoint is written. After it the server only sends the rest of its log. */
