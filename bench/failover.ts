@@ -41,7 +41,8 @@ const SCENARIO_TITLES: Readonly<Record<Scenario, string>> = {
 };
 
 const SYSTEMS: Record<string, (stage: Stage, plan: Plan) => Promise<System>> = {
-  interrex: (stage) => startInterrex(stage),
+  interrex: (stage) => startInterrex(stage, "async"),
+  "interrex-sync": (stage) => startInterrex(stage, "sync"),
   patroni: (_, plan) => startPatroni(plan, "default"),
   "patroni-fastest": (_, plan) => startPatroni(plan, "fastest"),
   repmgr: (_, plan) => startRepmgr(plan, "default"),
@@ -178,10 +179,21 @@ function summariesOf(figures: readonly Figures[]): Summary[] {
 }
 
 function tableOf(summaries: readonly Summary[]): string {
-  const head = ["scenario", "system", "runs", "median", "longest", "lost writes", "second writer's writes"];
+  const head = [
+    "scenario",
+    "system",
+    "runs",
+    "median",
+    "times Interrex's",
+    "longest",
+    "lost writes",
+    "second writer's writes",
+  ];
   const rows = summaries.map(({ scenario, system, runs, medianS, longestS, lost, secondWriter }) => {
     const [middle, longest] = [medianS, longestS].map((seconds) => `${seconds.toFixed(2)} s`);
-    return [SCENARIO_TITLES[scenario], titleOf(system), runs, middle, longest, lost, secondWriter].join(" | ");
+    const own = summaries.find((each) => each.scenario === scenario && each.system === "interrex");
+    const ratio = own ? (medianS / own.medianS).toFixed(2) : "";
+    return [SCENARIO_TITLES[scenario], titleOf(system), runs, middle, ratio, longest, lost, secondWriter].join(" | ");
   });
   return [head.join(" | "), head.map(() => "---").join(" | "), ...rows].map((row) => `| ${row} |`).join("\n");
 }
@@ -191,7 +203,7 @@ function barsOf(summaries: readonly Summary[]): Bar[] {
     group: SCENARIO_TITLES[scenario],
     label: titleOf(system),
     seconds: medianS,
-    isOwn: system === "interrex",
+    isOwn: system.startsWith("interrex"),
   }));
 }
 
@@ -199,6 +211,7 @@ function titleOf(system: string): string {
   return system
     .replace("interrex", "Interrex")
     .replace("patroni", "Patroni")
+    .replace("-sync", ", synchronous")
     .replace("-fastest", ", fastest settings")
     .replace("bare", "PostgreSQL alone");
 }

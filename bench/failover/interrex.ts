@@ -1,12 +1,13 @@
 /** Interrex as its demo runs it, with the settings of a new dataservice. */
 import { join } from "node:path";
+import type { Durability } from "#shared/domain/datasource.ts";
 import { DATASERVICE } from "../../harness/cluster.ts";
 import type { Stage } from "../../harness/stage.ts";
 import { untilSwitched } from "../../harness/scenarios/switch.ts";
 import type { System } from "./system.ts";
 
-export async function startInterrex(stage: Stage): Promise<System> {
-  const cluster = await stage.cluster();
+export async function startInterrex(stage: Stage, durability: Durability): Promise<System> {
+  const cluster = await stage.cluster({ create: { durability } });
   await cluster.untilOnline();
   return {
     servers: cluster.servers,
