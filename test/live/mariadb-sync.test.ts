@@ -3,7 +3,7 @@
  * primary, db2 and db3 follow it.
  */
 import { once } from "node:events";
-import { appendFileSync, chmodSync } from "node:fs";
+import { appendFileSync, chmodSync, renameSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -248,6 +248,22 @@ test("writes that wait because the log has stopped go on when no replica is aske
   await follow(engines[2]);
   await sync(engines[0], ["db3"]);
   const written = await stopLog();
+  // Neither a log that cannot be read nor another set lets them go on.
+  const index = `${members[0]?.dataDirectory}/binlog.index`;
+  renameSync(index, `${index}.away`);
+  await pause(WAIT_MS);
+  expect((await engines[0].observe()).health.troubles).toContainEqual(expect.objectContaining({ code: "log-stopped" }));
+  renameSync(`${index}.away`, index);
+  const other = { version: 1_000, k: 1, members: ["db2"] };
+  expect(await engines[0].sync(other, STEP_MS)).toMatchObject({ ok: false, code: "log-stopped" });
+  expect(written.state()).toBe("waits");
   await sync(engines[0], [], 0);
   expect(await written.end).toBe("acknowledged");
+});
+
+test("an operator's own semi-synchronous replication lets no write wait for the stopped log", async () => {
+  await runAsAgent(members[0] as RealMember, "SET GLOBAL rpl_semi_sync_master_enabled = 1");
+  await engines[0].observe();
+  await pause(WAIT_MS);
+  expect(await (await write()).end).toBe("acknowledged");
 });

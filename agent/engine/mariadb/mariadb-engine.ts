@@ -296,6 +296,9 @@ export class MariadbEngine implements Engine {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
     // A promotion under way would miss it.
     return this.#exclusively(deadlineMs, async (control) => {
+      // A change of accounts would wait for the agent's own lock, and every other task behind it.
+      if (set.k > 0 && this.#probe.acknowledgesAlone)
+        throw new Refusal("log-stopped", "no replica can acknowledge what is not logged");
       this.#acknowledgers = [];
       await this.#dialect.applySyncSet({ ...control, isSuperseded }, set);
       this.#acknowledgers = set.k === 0 ? [] : set.members;

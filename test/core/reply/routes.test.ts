@@ -126,7 +126,7 @@ describe("a coordinator that has heard nobody yet", () => {
     expect(answer).toMatchObject({ kind: "reply", reply: { routes: [] } });
   });
 
-  test("uses the holder's own word, which is never longer than its lease", () => {
+  test("relies on the holder's own report, which is never longer than its lease", () => {
     const cluster = settled();
     restartCoordinator(cluster);
     poll(cluster, "db1", { leaseRemainingMs: 4_000 });

@@ -278,7 +278,7 @@ describe("refused", () => {
     );
   });
 
-  test("is the assertion that a primary is dead, while anybody may still use its last word", () => {
+  test("is the assertion that a primary is dead, while anybody may still rely on its last report", () => {
     const cluster = settled();
     const assertion = { kind: "failover", to: null } as const;
     expect(refusalOf(ask(cluster, assertion, { force: true }))).toBe("primary-is-live");

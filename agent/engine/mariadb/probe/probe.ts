@@ -186,7 +186,9 @@ export class Probe {
     const version = textOf(facts["version"]);
     const logsAll = Number(facts["logs_all"]) === 1;
     this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
-    this.acknowledgesAlone = this.#hasLogStopped && Number(facts["is_sync"]) === 1;
+    const isUnguarded = this.#hasLogStopped && !isReadOnly && Number(facts["is_sync"]) === 1;
+    // An operator's own semi-synchronous replication is no promise of the dataservice.
+    this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readKept(dataDirectory).awaited > 0);
     const position = systemId !== null && logsAll && !this.#hasLogStopped ? log.position : null;
     if (this.#hasLogStopped) missing.push(troubleOf("log-stopped", "it could not begin a new file"));
     if (!logsAll) missing.push(troubleOf("log-incomplete", "log_bin and log_slave_updates are not both on"));
@@ -215,8 +217,10 @@ export class Probe {
 
   /** A server that cannot begin a new file of its log serves on without one until it is restarted. */
   async #isLogStopped(logIndex: string, version: string): Promise<boolean> {
-    // The server's answer could wait for a disk that stands still, and is needed only here.
-    const isClosed = await isLogClosed(logIndex, this.#options.dataDirectory).catch(() => false);
+    // The server's answer could wait for a disk that stands still, and is needed only here. What stops a log can
+    // also make its files unreadable.
+    const isClosed =
+      this.#hasLogStopped || (await isLogClosed(logIndex, this.#options.dataDirectory).catch(() => true));
     return isClosed && (await this.#connection.ask(this.#options.dialect.logStatus(version))).length === 0;
   }
 
