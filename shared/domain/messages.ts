@@ -139,7 +139,8 @@ export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;
 
 /** The padding alone; none where nothing is known. */
 export function paddingOf(known: Padding | null | undefined): Padding {
-  return { paddingBytes: known?.paddingBytes ?? 0, paddingEnd: known?.paddingEnd };
+  const { paddingBytes = 0, paddingEnd } = known ?? {};
+  return paddingEnd === undefined ? { paddingBytes } : { paddingBytes, paddingEnd };
 }
 
 /** For agents of protocol version 1, and for a server that was not observed yet. */

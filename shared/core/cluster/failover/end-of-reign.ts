@@ -104,7 +104,8 @@ function keepLastPosition(work: StepContext, { epoch, primary }: { epoch: number
   const { lease } = work;
   if (!server?.position || lease?.epoch !== epoch || lease.member !== primary) return;
   if (lease.position !== null && comparePositions(server.position, lease.position) !== "covers") return;
-  work.lease = { ...lease, position: server.position, ...paddingOf(server.health) };
+  const { paddingEnd: _, ...granted } = lease;
+  work.lease = { ...granted, position: server.position, ...paddingOf(server.health) };
 }
 
 /** Spec: ALONE-7 */
