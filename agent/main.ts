@@ -220,9 +220,9 @@ async function serve(parts: {
       readable: (question) => shell?.readable(question) ?? null,
     },
   });
-  // A server that must be fenced does not wait for a guardian.
-  const patienceMs = first.state.phase.kind === "fencing" ? 0 : GUARDIAN_PATIENCE_MS;
-  const guardian = await meetGuardian(config, log, { patienceMs, onLook: () => shell?.lookAtTheTime() });
+  // A server that is open needs its lease renewed, or must be fenced: neither waits for a guardian.
+  const isUrgent = first.state.phase.kind === "open" || first.state.phase.kind === "fencing";
+  const guardian = await meetGuardian(config, log, { isUrgent, onLook: () => shell?.lookAtTheTime() });
   const tell = tellOutcomes(log);
   const connectorReport = () => connector?.report() ?? null;
   const monitoring = config.monitoring
@@ -335,13 +335,13 @@ async function startConnector(
 async function meetGuardian(
   config: AgentConfig,
   log: Logger,
-  { patienceMs, onLook }: { patienceMs: number; onLook: () => void },
+  { isUrgent, onLook }: { isUrgent: boolean; onLook: () => void },
 ): Promise<GuardianLink | null> {
   if (!config.server) return null;
   const { state_directory: stateDirectory, fence_ms: fenceMs } = config;
   const { data_directory: dataDirectory } = config.server;
   const guardian = new GuardianLink({ stateDirectory, dataDirectory, fenceMs, onLook, log });
-  if (!(await guardian.met(patienceMs))) log.error("no guardian yet: going on without");
+  if (!isUrgent && !(await guardian.met(GUARDIAN_PATIENCE_MS))) log.error("no guardian yet: going on without");
   return guardian;
 }
 

@@ -76,6 +76,28 @@ test("an agent restarted inside its lease finds its server untouched, and the gu
   expect(await primary()).toEqual({ host, epoch });
 });
 
+// Spec: GUARD-4
+test("an agent that finds its server open renews the lease without waiting for a guardian", async () => {
+  const { host, epoch } = await primary();
+  const { guardianPid } = host;
+  if (guardianPid === null) throw new Error("no guardian");
+  await host.endAgent();
+  const log = () => readFileSync(join(host.plan.directory, "agent.log"), "utf8");
+  const before = log().length;
+  process.kill(guardianPid, "SIGSTOP");
+  try {
+    await host.startAgent();
+    const first = await until("the agent's start", { deadlineMs: ONLINE_MS, everyMs: 20 }, () => {
+      const found = /agent started|no guardian/.exec(log().slice(before))?.[0];
+      return found ? { found } : { missing: "it has logged nothing of it" };
+    });
+    expect(first).toBe("agent started");
+  } finally {
+    process.kill(guardianPid, "SIGCONT");
+  }
+  expect(await primary()).toEqual({ host, epoch });
+});
+
 test("an agent whose ports are taken keeps its server open all the same, and listens once they are free", async () => {
   const { host, epoch } = await primary();
   const postmaster = postmasterOf(host);
