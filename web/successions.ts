@@ -87,7 +87,7 @@ function begun(events: readonly EventLine[], kind: Succession["kind"], from: str
   return succession;
 }
 
-/** When a primary was heard last whose reign ended without its agent's word; null for other events. */
+/** When the old primary was heard last, if its agent did not release the reign; null for other events. */
 function lastHeard({ kind, data, wallMs }: EventLine): { member: string; wallMs: number } | null {
   const { proof, silentMs, member } = data;
   if (kind !== "reign-ended" || proof === "released" || typeof silentMs !== "number") return null;

@@ -193,8 +193,8 @@ describe("migrations", () => {
       );
       storage.sql.exec("INSERT INTO meta (id, generation) VALUES (1, 7)");
       migrate(storage.sql, MIGRATIONS, 2);
-      const incarnation = new Store(storage.sql).nextIncarnation();
-      expect(incarnation).toEqual({ generation: 8, creation: expect.stringMatching(/^[0-9A-F]{32}$/) as string });
+      const instance = new Store(storage.sql).nextInstance();
+      expect(instance).toEqual({ generation: 8, creation: expect.stringMatching(/^[0-9A-F]{32}$/) as string });
       const kept = { id: "a", kind: "agent", host: "db1", label: null, sha256: "x", createdWallMs: 1 };
       expect(new Store(storage.sql).tokens.list()).toEqual([kept]);
     });

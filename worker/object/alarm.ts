@@ -30,7 +30,7 @@ export class Alarm {
   constructor(storage: DurableObjectStorage, store: Store) {
     this.#storage = storage;
     this.#store = store;
-    // An earlier incarnation may have set it.
+    // An earlier instance may have set it.
     this.#setMs = store.timer(TIMER);
   }
 

@@ -1,4 +1,4 @@
-/** The time of one incarnation of the object. */
+/** The time of one instance of the object. */
 export interface Time {
   /** Milliseconds that never run backwards: the sum of all forward steps of the platform's clock. */
   at: number;

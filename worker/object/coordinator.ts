@@ -5,7 +5,7 @@
  *
  * After the platform has replaced an object, requests can still reach the old one. So every answer that carries
  * authority comes with a write: the platform withholds the answer when that write fails. And because not every platform
- * does, each transaction also checks that no other incarnation has started.
+ * does, each transaction also checks that no other instance has started.
  */
 import { DurableObject } from "cloudflare:workers";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";

@@ -1,7 +1,7 @@
 /**
- * The dataservice as this incarnation of the object holds it in memory, and the only way to change it.
+ * The dataservice as this instance of the object holds it in memory, and the only way to change it.
  *
- * Every change is one transaction. If it fails, or if another incarnation has started since, nothing has changed in the
+ * Every change is one transaction. If it fails, or if another instance has started since, nothing has changed in the
  * storage or here. After a change, the deliveries that are due are started, and the alarm is set for what is due later.
  */
 import { step } from "#shared/core/cluster/step.ts";
@@ -11,7 +11,7 @@ import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, dueAt } from "./alarm.ts";
 import type { Clock } from "./clock.ts";
-import { StaleIncarnation, type Incarnation, type Store } from "./store.ts";
+import { StaleInstance, type Instance, type Store } from "./store.ts";
 
 export interface DataserviceOptions {
   storage: DurableObjectStorage;
@@ -26,12 +26,12 @@ export class Dataservice {
   readonly #clock: Clock;
   readonly #alarm: Alarm;
   readonly #deliverer: Deliverer;
-  readonly #incarnation: Incarnation;
+  readonly #instance: Instance;
   #state: ClusterState;
   #isStartLogged = false;
 
   /**
-   * Loads what is stored, and makes this incarnation the one that may write. Call it in a transaction, and `startDue`
+   * Loads what is stored, and makes this instance the one that may write. Call it in a transaction, and `startDue`
    * after it.
    * Spec: ID-8, LEASE-5
    */
@@ -49,8 +49,8 @@ export class Dataservice {
       },
       disable: (webhook, why) => disableWebhook(store, webhook, { why, wallMs: clock.read().wallMs }),
     });
-    this.#incarnation = store.nextIncarnation();
-    const { generation } = this.#incarnation;
+    this.#instance = store.nextInstance();
+    const { generation } = this.#instance;
     const { at, wallMs } = clock.last;
     this.#state = { ...store.load(), live: { ...freshLive(generation, wallMs), at } };
   }
@@ -64,13 +64,13 @@ export class Dataservice {
   }
 
   /**
-   * Writes the start of this incarnation to the event log, once. To be called with each request, and not with the alarm:
+   * Writes the start of this instance to the event log, once. To be called with each request, and not with the alarm:
    * each retry of a webhook can start the object, and would cause the next event for that webhook.
    * Spec: HOOK-2
    */
   logStart(): void {
     if (this.#isStartLogged) return;
-    const { generation } = this.#incarnation;
+    const { generation } = this.#instance;
     const { wallMs } = this.#clock.read();
     this.#isStartLogged = this.write(() =>
       this.#store.appendEvent({ kind: "coordinator-started", generation }, wallMs),
@@ -133,7 +133,7 @@ export class Dataservice {
   }
 
   /**
-   * Called before the dataservice is deleted. Refuses if this incarnation may not write, else aborts all deliveries.
+   * Called before the dataservice is deleted. Refuses if this instance may not write, else aborts all deliveries.
    */
   close(): Answer<void> {
     const done = this.#commit("change", () => {});
@@ -149,7 +149,7 @@ export class Dataservice {
   #commit<T>(what: string, change: () => T): Answer<T> {
     try {
       const value = this.#storage.transactionSync(() => {
-        this.#store.assertCurrent(this.#incarnation);
+        this.#store.assertCurrent(this.#instance);
         return change();
       });
       return { ok: true, value };
@@ -161,7 +161,7 @@ export class Dataservice {
 
 /** Nothing has changed: the last stored state stays in force. Spec: ID-11 */
 function failed(event: string, error: unknown): Refused {
-  if (error instanceof StaleIncarnation) return refuse("coordinator-unavailable", `${error.message}: try again`);
+  if (error instanceof StaleInstance) return refuse("coordinator-unavailable", `${error.message}: try again`);
   console.error(JSON.stringify({ message: "step failed, nothing persisted", event, error: String(error) }));
   return refuse("internal", `handling a ${event} failed and changed nothing: the coordinator's log says why`);
 }

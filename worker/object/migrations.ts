@@ -14,7 +14,7 @@ export const MIGRATIONS: readonly Migration[] = [
     id: 1,
     name: "first tables",
     statements: [
-      // `generation` names the incarnation that may write: each start of the object takes the next number.
+      // `generation` names the instance that may write: each start of the object takes the next number.
       "CREATE TABLE meta (id INTEGER PRIMARY KEY CHECK (id = 1), generation INTEGER NOT NULL)",
       "CREATE TABLE state (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT NOT NULL)",
       // At rest only this row is written. Each answer that carries authority increments `confirmations`, so that it

@@ -21,20 +21,20 @@ export const OPERATIONS_KEPT = 1_000;
  * One start of the object. Generations count its starts, from 1 for each creation: a dataservice can be deleted and
  * created again in the same object.
  */
-export interface Incarnation {
+export interface Instance {
   creation: string;
   generation: number;
 }
 
-/** Another incarnation of the object has started since this one, which may no longer write. */
-export class StaleIncarnation extends Error {
-  constructor(own: Incarnation, stored: Incarnation) {
+/** Another instance of the object has started since this one, which may no longer write. */
+export class StaleInstance extends Error {
+  constructor(own: Instance, stored: Instance) {
     super(
       own.creation === stored.creation
         ? `generation ${own.generation} has been replaced by ${stored.generation}`
         : `the dataservice of generation ${own.generation} has been deleted, and another one created`,
     );
-    this.name = "StaleIncarnation";
+    this.name = "StaleInstance";
   }
 }
 
@@ -67,17 +67,17 @@ export class Store {
     this.#write("INSERT INTO state (id, body) VALUES (1, ?)", stateBody(durable));
   }
 
-  /** Starts the next generation. From then on only its incarnation may write. */
-  nextIncarnation(): Incarnation {
+  /** Starts the next generation. From then on only its instance may write. */
+  nextInstance(): Instance {
     this.#write("UPDATE meta SET generation = generation + 1");
-    return this.#incarnation();
+    return this.#instance();
   }
 
-  /** Throws `StaleIncarnation` when another incarnation has started since. Spec: ID-8 */
-  assertCurrent(own: Incarnation): void {
-    const stored = this.#incarnation();
+  /** Throws `StaleInstance` when another instance has started since. Spec: ID-8 */
+  assertCurrent(own: Instance): void {
+    const stored = this.#instance();
     if (stored.generation !== own.generation || stored.creation !== own.creation) {
-      throw new StaleIncarnation(own, stored);
+      throw new StaleInstance(own, stored);
     }
   }
 
@@ -205,7 +205,7 @@ export class Store {
     );
   }
 
-  #incarnation(): Incarnation {
+  #instance(): Instance {
     return this.#sql.exec<{ creation: string; generation: number }>("SELECT creation, generation FROM meta").one();
   }
 

@@ -2,14 +2,14 @@
  * Sends the outbox's pending deliveries in the background: no request waits for a receiver.
  *
  * Only one pending delivery of each webhook is sent at a time, as a rule the oldest, so that events arrive in order. A
- * delivery that fails delays no other webhook. Only this incarnation of the object knows what it is sending. The next one
+ * delivery that fails delays no other webhook. Only this instance of the object knows what it is sending. The next one
  * finds that delivery pending, and sends it again.
  */
 import { backoffMs, type Failed, LONGEST_ASKED_MS, send, TRY_MS } from "./delivery.ts";
 import type { NextDelivery, Outbox } from "./outbox.ts";
 
 const MOST_AT_ONCE = 4;
-/** After this time a try has ended, or the incarnation that made it has. */
+/** After this time a try has ended, or the instance that made it has. */
 const BACKSTOP_MS = TRY_MS + 5_000;
 const CLOCK_STEP_MS = 1_000;
 
@@ -17,7 +17,7 @@ export interface DelivererOptions {
   outbox: Outbox;
   allowInsecure: boolean;
   wallMs: () => number;
-  /** Writes how a try ended, unless this incarnation may no longer write, and then starts what is due next. */
+  /** Writes how a try ended, unless this instance may no longer write, and then starts what is due next. */
   record: (write: () => void) => void;
   /** Disables this webhook, whose receiver wants no more messages. */
   disable: (webhook: string, why: string) => void;
