@@ -173,7 +173,7 @@ describe("a coordinator that does not answer is asked again", () => {
 });
 
 // Spec: READ-2
-describe("without a coordinator the door for readers", () => {
+describe("without a coordinator the readers' port", () => {
   const at = (member: string) => ({ member, host: "127.0.0.1", port: 5_432 });
   const writers = { service: "read-write", epoch: 2, target: at("db1"), hold: false, validMs: 400 } as const;
   const readers: Route = {

@@ -40,7 +40,7 @@ function answersOf(script: string): unknown[] {
 }
 
 // Spec: KERNEL-3
-describe("the kernel's door", () => {
+describe("the lease firewall", () => {
   // On a busy host nft may be late, which is another refusal: then it is asked again.
   const FIREWALL = `
     const { readBootId, readClocks } = await import("${AGENT}clocks.ts");

@@ -28,13 +28,13 @@ function connectorOf(more: string) {
   return readConfig(path).connector;
 }
 
-test("there is a door for readers only where its port is given; 0 leaves the port to the system", () => {
+test("there is a listener for readers only where its port is given; 0 leaves the port to the system", () => {
   expect(connectorOf("")?.read_only_port).toBe(undefined);
   expect(connectorOf("read_only_port = 6433")?.read_only_port).toBe(6_433);
   expect(connectorOf("read_only_port = 0")?.read_only_port).toBe(0);
 });
 
-test("one port cannot be both doors", () => {
+test("one port cannot serve both writers and readers", () => {
   expect(() => connectorOf("read_only_port = 6432")).toThrow(
     /connector\.read_only_port = 6432: is the port of the writers already: choose another/,
   );

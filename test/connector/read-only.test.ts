@@ -270,7 +270,7 @@ describe("without a replica", () => {
   });
 });
 
-describe("both doors", () => {
+describe("both ports", () => {
   test("are one connector: its state is the writers', its counts are both's", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port, readWritePort } = await stage.readOnlyConnector();
@@ -347,7 +347,7 @@ describe("both doors", () => {
     expect(await connector.start()).toEqual({ port: free.port, readOnlyPort: taken.port });
   });
 
-  test("a list of replicas means nothing to a connector without a door for readers", async () => {
+  test("a list of replicas means nothing to a connector without a port for readers", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(readers(1, { db1: serverPort }), 1_000);

@@ -60,7 +60,7 @@ describe("a route", () => {
   });
 
   // Spec: SWITCH-2
-  test("that was sent before the word to hold does not release the held", () => {
+  test("that was sent before the order to hold does not release the waiting clients", () => {
     for (const word of [route(4, null), holding(route(4, 1))]) {
       const held: [ReadWriteRoute, number][] = [
         [route(4, 1, 500), 0],

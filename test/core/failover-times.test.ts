@@ -37,7 +37,7 @@ test("of a server that died, all steps together are the time without a primary",
   expect(timesOf(cluster)).toMatchObject({ completed: 1, aborted: 0, totalMs: steps });
 });
 
-test("of a silent host, the wait for the end of its lease counts from its last word", () => {
+test("of a silent host, the wait for the end of its lease counts from its last poll", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const { atMs } = cluster;

@@ -283,7 +283,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db2")).toBe(0);
   });
 
-  test("is its agent's word where the primary's agent could not tell for a while", () => {
+  test("is its agent's report where the primary's agent could not tell for a while", () => {
     const writing = new Writing();
     writing.seconds(3);
     const lsn = writing.ago(0);
@@ -294,7 +294,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(8_000);
   });
 
-  test("is its agent's word until it polls again after the primary had refused its own agent", () => {
+  test("is its agent's report until it polls again after the primary had refused its own agent", () => {
     const writing = new Writing();
     writing.seconds(3);
     const paused = writing.ago(0);
@@ -304,7 +304,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(8_000);
   });
 
-  test("is its agent's word to a coordinator that has not seen it up to date", () => {
+  test("is its agent's report to a coordinator that has not seen it up to date", () => {
     const writing = new Writing();
     writing.seconds(20);
     restartCoordinator(writing.cluster);

@@ -155,7 +155,7 @@ describe("the end of a task", () => {
 });
 
 /** Spec: KERNEL-3 */
-describe("an opening that rests on a door", () => {
+describe("an opening that rests on a lease firewall", () => {
   const phase: MemberState["phase"] = { kind: "opening", epoch: 3, running: { id: 7, kind: "promote", command: null } };
   const firewall = (id: number): MemberEffect => ({ kind: "firewall", id, rule: { kind: "none" } });
   const opening: Made = { effects: [firewall(1), { kind: "run", task: PROMOTE }], phase };

@@ -347,7 +347,7 @@ describe("the session block", () => {
     for (const each of [client, other]) await each.end();
   });
 
-  test("obeys the newest word", async () => {
+  test("obeys the newest command", async () => {
     const client = await connect(primary);
     await client.query("BEGIN");
     const first = primary.engine.blockSessions(DRAIN);
@@ -441,7 +441,7 @@ describe("an upstream is asked", () => {
 });
 
 // Spec: SWITCH-4
-describe("the last word of a stopped server", () => {
+describe("the shutdown checkpoint of a stopped server", () => {
   test("is its shutdown checkpoint, which the replica has", async () => {
     await eventually("the primary answers", async () => (await primary.engine.observe()).report.state === "running");
     expect((await primary.engine.observe()).shutdownLsn).toBeNull();

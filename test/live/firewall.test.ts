@@ -134,7 +134,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     expect(await nft("list tables inet\n", how)).toMatchObject({ ok: true, value: expect.stringContaining(table) });
   });
 
-  test("lets no word of a client in after it either", async () => {
+  test("lets no data of a client in after it either", async () => {
     const { client, host } = await converse();
     const lease = leaseOf(LEASE_MS);
     await firewall.set({ kind: "lease", lease });

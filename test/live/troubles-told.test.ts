@@ -132,7 +132,7 @@ test("a primary that refuses its agent's login stays, and `ls` and `events` name
 });
 
 // Spec: STATE-5
-test("nobody takes over who lacks too much, and the returning primary ends the vacancy with every row", async () => {
+test("nobody takes over who lacks too much, and the returning primary ends the outage with every row", async () => {
   const { epoch } = await cluster.untilOnline();
   expect(await crashAfterUnsent("insert into kept select generate_series(1, 40000)")).toBeGreaterThan(maxLossBytes);
   expect(await untilProblem("loss-exceeds-limit")).toMatchObject({ primary: null, epoch });

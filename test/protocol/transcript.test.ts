@@ -261,7 +261,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     );
   });
 
-  it("by the operator's word says that nothing else proves it", () => {
+  it("by the operator's assertion says that nothing else proves it", () => {
     const reasons: LogEvent[] = [
       { kind: "operation-locked", op: 3, policy: "automatic" },
       { kind: "failover-started", op: 3, epoch: 1, deposed: "db2", cause: "operator-asserted" },

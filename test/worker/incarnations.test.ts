@@ -204,7 +204,7 @@ it("survives an alarm whose step throws, and stays armed", async () => {
 });
 
 // Spec: ID-9
-it("believes a member that remembers more only with this coordinator's own word for it", async ({ service }) => {
+it("believes a member that remembers more only with this coordinator's own voucher for it", async ({ service }) => {
   const { db2 } = service.members;
   db2.poll = { ...db2.poll, version: 999_999, mac: "f".repeat(64) };
   await db2.speak(send);

@@ -297,7 +297,7 @@ describe("a state that an earlier version stored", () => {
   });
 
   // Spec: SWITCH-8
-  it("says who follows to a primary that is to shut its door, and has no such command without its switch", () => {
+  it("names the successor to a primary that is to block sessions, and has no such command without its switch", () => {
     const shut = { kind: "shut", id: "7-1", op: 7, epoch: 1, drainMs: 5_000, deadlineMs: 9_000 };
     const plan = { kind: "switch", op: 7, primary: "db1", target: "db2", step: { kind: "draining" } };
     const old = (patch: object) =>

@@ -42,7 +42,7 @@ test("standbys that are members, or anybody, are no obstacle", () => {
   }
 });
 
-test("where nothing does, the first epoch is minted for the named primary", () => {
+test("where nothing does, the first epoch starts for the named primary", () => {
   const cluster = reported();
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", how: "adopt", epoch: 1 });
 });

@@ -65,7 +65,7 @@ test.each([
   expect(cluster.state.durable.phase).toMatchObject({ kind: "vacant", code: "candidates-diverged" });
 });
 
-test("are chosen from by a person, who puts aside whose writes may be lost", () => {
+test("are chosen from by a person, who excludes the member whose writes may be lost", () => {
   const cluster = parted();
   live(cluster, 20_000, { silent: ["db1"] });
   expect(ask(cluster, { kind: "datasource-shun", member: "db2" }).answer.kind).toBe("accepted");

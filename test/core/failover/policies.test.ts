@@ -315,7 +315,7 @@ describe("an endless lease", () => {
     expect(cluster.state).toBe(before);
   });
 
-  test("ends at once with the holder's own word", () => {
+  test("ends at once with the holder's own report", () => {
     const cluster = under("maintenance");
     killServer(cluster, "db1");
     live(cluster, 500);

@@ -91,7 +91,7 @@ describe("a coordinator restored to the past", () => {
     expect(durable.members["db3"]).toMatchObject({ role: "replica", state: "online" });
   });
 
-  test("knows from the restated reign whose log is of its line", () => {
+  test("knows from the rebuilt reign whose log is of its line", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", openPatch(2));
     const reign = cluster.state.durable.reigns.at(-1);

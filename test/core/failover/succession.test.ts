@@ -400,7 +400,7 @@ test.each([
 });
 
 // Spec: POLICY-2
-test("a lease that had no end is waited for from its holder's word that it has one, also where its end was decided", () => {
+test("a lease that had no end is waited for from its holder's report that it has one, also where its end was decided", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "set-policy", policy: "maintenance" });
   const { policyVersion } = cluster.state.durable;

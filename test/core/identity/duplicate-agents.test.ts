@@ -440,7 +440,7 @@ describe("a fork is settled", () => {
     expect(cluster.state.durable.identities["db1"]).toMatchObject({ isStray: false, assumedEpoch: 0 });
   });
 
-  test("of the last primary that nobody has succeeded: it is opened again, by its operator's word", () => {
+  test("of the last primary that nobody has succeeded: it is opened again, at its operator's command", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     ask(cluster, { kind: "set-policy", policy: "manual" });

@@ -380,7 +380,7 @@ function clusterWithFirewall(): Cluster {
 }
 
 // Spec: KERNEL-4
-describe("a lease that was granted to a holder with a door", () => {
+describe("a lease that was granted to a holder with a lease firewall", () => {
   test("is granted as soon as its poll says so, and another when it says no more", () => {
     const cluster = runningCluster();
     pass(cluster, 100);

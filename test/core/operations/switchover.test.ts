@@ -395,7 +395,7 @@ describe("a switch whose primary has been stopped", () => {
     expect(restored(undone("switch-stopping", unread))).toEqual(withPriorPrimary("stop-not-clean"));
   });
 
-  test("and whose target lacks its last word opens it again", () => {
+  test("and whose target lacks its shutdown checkpoint opens it again", () => {
     let endStall = () => {};
     const lacking = undone("switch-stopping", {}, (cluster) => {
       endStall = stall(cluster);
