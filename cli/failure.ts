@@ -74,7 +74,8 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "wrong-system": "correct data_directory in the agent's configuration, or put a copy of the primary there",
   "wrong-incarnation": "`set force true`, `datasource MEMBER recover` readmits an agent that has lost its state file",
   "not-founded": "start the agent of every member: founding waits until each has reported; `rex ls` says for what",
-  "primary-is-healthy": "a primary that serves is moved with `rex switch`; to fail it over: `rex datasource PRIMARY fail`",
+  "primary-is-healthy":
+    "a primary that serves is moved with `rex switch`; to fail it over: `rex datasource PRIMARY fail`",
   "primary-is-live": "move the primary to another member first: `rex switch`",
   "no-active-primary": "`rex ls` says why, and what to type",
   "operation-under-way": "`rex operations` shows it, and `rex cancel` ends it if it can still be undone",
