@@ -137,19 +137,22 @@ export class LeaseFirewall implements FirewallPort {
     return forMs <= 0 ? null : { kind: "timed", forMs, untilWallMs: lease.base.wallMs + lease.ttlMs };
   }
 
-  /** If all rules were flushed, the claim is gone too. So after a refusal this claims again and retries once. */
+  /**
+   * If all rules were flushed, the claim is gone too. If they were restored, a table is back. So after a refusal this claims
+   * again, and replaces what is there.
+   */
   async #make(passageNow: () => Passage | null): Promise<EngineOutcome> {
-    const made = await this.#tryMake(passageNow());
+    const made = await this.#tryMake(passageNow(), { isNew: this.#stands?.kind === "none" });
     if (made.ok || made.code !== "nft-refused") return made;
     const claimed = await this.#claim();
-    return claimed.ok ? this.#tryMake(passageNow()) : claimed;
+    return claimed.ok ? this.#tryMake(passageNow(), { isNew: false }) : claimed;
   }
 
-  async #tryMake(passage: Passage | null): Promise<EngineOutcome> {
+  async #tryMake(passage: Passage | null, how: { isNew: boolean }): Promise<EngineOutcome> {
     if (passage === null) return LEASE_OVER;
     const isRecorded = this.#record === null || this.#record.mayStand === true;
     if (!isRecorded) this.#record?.keep();
-    const made = await nft(makeScript(this.#target, this.#agent, passage), {
+    const made = await nft(makeScript(this.#target, this.#agent, passage, how), {
       deadlineMs: DEADLINE_MS,
       spare: this.#spare,
     });

@@ -55,15 +55,20 @@ export function claimScript({ table }: FirewallTarget, agent: string): string {
 
 /**
  * Makes the firewall with this passage, and replaces any table of the same name. The kernel refuses it if `agent` has
- * not claimed the firewall, or another agent has claimed it since.
+ * not claimed the firewall, or another agent has claimed it since. With `isNew` it is refused where there is such a table:
+ * after a deletion `nft` waits 20 ms for the kernel, even if there was nothing to delete.
  * Spec: KERNEL-1, KERNEL-2
  */
-export function makeScript({ table, port }: FirewallTarget, agent: string, passage: Passage): string {
+export function makeScript(
+  { table, port }: FirewallTarget,
+  agent: string,
+  passage: Passage,
+  { isNew } = { isNew: false },
+): string {
   const element = passage.kind === "timed" ? `elements = { ${elementOf(port, passage.forMs)} };` : "";
   return [
     `flush chain inet ${claimTable(table)} ${agent}`,
-    `add table inet ${table}`,
-    `delete table inet ${table}`,
+    ...(isNew ? [`create table inet ${table}`] : [`add table inet ${table}`, `delete table inet ${table}`]),
     `table inet ${table} {`,
     `  set lease { type inet_service; flags timeout; ${element} }`,
     `  chain lease_in { }`,

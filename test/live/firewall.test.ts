@@ -267,6 +267,15 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     expect(await listFirewalls()).toContain(table);
   });
 
+  test("replaces a table that somebody has restored meanwhile", async () => {
+    await firewall.set({ kind: "none" });
+    const over = { kind: "timed", forMs: 1, untilWallMs: Date.now() - 1 } as const;
+    const script = claimScript({ table, port }, "agent_1") + makeScript({ table, port }, "agent_1", over);
+    expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: true });
+    expect(await firewall.set({ kind: "lease", lease: leaseOf(20 * LEASE_MS) })).toMatchObject({ ok: true });
+    await isPassing(await converse());
+  });
+
   test("that somebody has removed is made anew with the next renewal", async () => {
     await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
     await nft(`delete table inet ${table}\n`, { deadlineMs: DEADLINE_MS });
