@@ -145,7 +145,10 @@ export class PostgresEngine implements Engine {
     this.#watch = new UpstreamWatch({
       targetOf: (upstream) => this.#remote(upstream, "watch"),
       hasReceiverEnded: () => this.#hasReceiverEnded(),
-      onLost: () => this.#hint("upstream-lost"),
+      onLost: () => {
+        this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
+        this.#hint("upstream-lost");
+      },
     });
   }
 
