@@ -1,19 +1,14 @@
 /** The signature of a reply to an agent. Its key is the agent's own token. */
 import { createHmac } from "node:crypto";
-import type { MiddlewareHandler } from "hono";
+import type { Context } from "hono";
+import type { Reply } from "#shared/domain/messages.ts";
 import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
 import { bearerOf } from "../auth/token.ts";
-import type { App } from "./env.ts";
 
-/**
- * Signs replies. Refusals carry no authority, so they have no signature. Must run before anything else reads the body.
- */
-export const signed: MiddlewareHandler<App> = async (c, next) => {
-  const poll = await c.req.text();
-  await next();
+/** The header that signs `reply` as the answer to this request. Refusals carry no authority, so they have none. */
+export async function signatureOf(c: Context, reply: Reply): Promise<Record<string, string>> {
   const token = bearerOf(c.req.header("Authorization"));
-  if (c.res.status !== 200 || token === null) return;
-  const reply = await c.res.clone().text();
-  const signature = createHmac("sha256", token).update(signedPartOf(poll, reply)).digest("base64url");
-  c.res.headers.set(REPLY_SIGNATURE_HEADER, signature);
-};
+  if (token === null) return {};
+  const signed = signedPartOf(await c.req.text(), JSON.stringify(reply));
+  return { [REPLY_SIGNATURE_HEADER]: createHmac("sha256", token).update(signed).digest("base64url") };
+}

@@ -6,7 +6,7 @@ import { zPoll, zReply } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
-import { signed } from "../reply-signature.ts";
+import { signatureOf } from "../reply-signature.ts";
 import { body, json, refused, SECURITY, zPath } from "./parts.ts";
 
 /** Runs before the schema is applied, because polls of other versions can have another shape. */
@@ -29,7 +29,7 @@ const pollDataservice = createRoute({
   description:
     "The token must be the one of the host that the poll speaks for. The header `interrex-reply` of the answer is an HMAC-SHA256 under that token, in base64url, over the JSON text of `[\"interrex-reply-1\", the poll's body, the answer's body]`.",
   security: SECURITY,
-  middleware: [signed, spokenProtocol],
+  middleware: [spokenProtocol],
   request: { params: zPath, body: body(zPoll) },
   responses: { 200: json(zReply, "Lease, commands, routes"), ...refused },
 });
@@ -43,6 +43,6 @@ export function servePoll(app: OpenAPIHono<App>): void {
       throw new Refusal("invalid-request", detail);
     }
     const reply = valueOf(await coordinator(c, s).poll(c.var.caller, poll));
-    return c.json(reply, 200);
+    return c.json(reply, 200, await signatureOf(c, reply));
   });
 }
