@@ -354,7 +354,7 @@ export class Checkers {
       this.#beforeTheDark = null;
     }
     if (after.epoch > before.epoch) {
-      this.#judgeStay(`epoch ${after.epoch} is minted`);
+      this.#judgeStay(`epoch ${after.epoch} is started`);
       const forked = Object.entries(after.identities).flatMap(([name, { isForked }]) => (isForked ? [name] : []));
       this.#forkedAtMint.set(after.epoch, new Set(forked));
     }

@@ -26,7 +26,7 @@ export function restOf(durable: DurableState, hosts: Host[]): Rest {
   const { phase } = durable;
   const removed = hosts.find(({ name }) => !Object.hasOwn(durable.members, name));
   if (removed) return { kind: "unsettled", why: `${removed.name} was removed, and is to be added again` };
-  if (phase.kind === "vacant") return vacancy(durable, hosts, phase);
+  if (phase.kind === "vacant") return withoutPrimary(durable, hosts, phase);
   if (phase.kind === "founding" && !holdsAll(hosts)) return { kind: "needs-a-person", code: "another-member-is-ahead" };
   if (phase.kind === "collecting" && !hasEligible(durable, hosts))
     return { kind: "needs-a-person", code: "nobody-left" };
@@ -55,11 +55,11 @@ export function holdsAll(hosts: Host[]): Host | undefined {
 }
 
 /** Spec: STATE-5 */
-function vacancy(durable: DurableState, hosts: Host[], { code, cause, deposed }: PhaseOf<"vacant">): Rest {
+function withoutPrimary(durable: DurableState, hosts: Host[], { code, cause, deposed }: PhaseOf<"vacant">): Rest {
   if (NEEDS_A_PERSON.has(code)) return { kind: "needs-a-person", code };
   // The member that holds more than all others was excluded by an operator.
-  const hasWholeAside = deposed !== null && isSetByOperator((durable.members[deposed] as MemberRecord).reason);
-  if (code === "loss-exceeds-limit" && hasWholeAside) return { kind: "needs-a-person", code };
+  const isOldPrimaryExcluded = deposed !== null && isSetByOperator((durable.members[deposed] as MemberRecord).reason);
+  if (code === "loss-exceeds-limit" && isOldPrimaryExcluded) return { kind: "needs-a-person", code };
   if (!hasEligible(durable, hosts)) return { kind: "needs-a-person", code: "nobody-left" };
   // An operator named a target that cannot take over. The operator was told, and must decide.
   const wasNamed = code === "target-behind" || (code === "target-not-eligible" && cause !== "lease-lost");

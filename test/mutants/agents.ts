@@ -426,7 +426,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     tests: ["test/connector/spaced-signal.test.ts"],
   },
 
-  // The kernel's door: the machine that asks for it, and what does it.
+  // The lease firewall: the machine that asks for it, and what does it.
   {
     id: "firewall-after-the-opening",
     rule: "KERNEL-3",

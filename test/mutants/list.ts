@@ -22,7 +22,7 @@ const FOUNDING = "shared/core/cluster/failover/bootstrap.ts";
 const FOUNDING_COMMANDS = "shared/core/cluster/requests/bootstrap-commands.ts";
 const GOALS = "shared/core/cluster/reply/commands.ts";
 const LEASE = "shared/core/cluster/lease/lease.ts";
-const MINTING = "shared/core/cluster/failover/new-epoch.ts";
+const NEW_EPOCH = "shared/core/cluster/failover/new-epoch.ts";
 const POLICY = "shared/core/cluster/failover/policy.ts";
 const REPLY = "shared/core/cluster/reply/reply.ts";
 const STEP = "shared/core/cluster/step.ts";
@@ -37,13 +37,13 @@ const MEMBER_TAIL = "shared/core/member/tail.ts";
 const TAKE_TAIL = "agent/engine/postgres/wal/take-tail.ts";
 const TIMELINE_FORK = "agent/engine/postgres/wal/timeline-fork.ts";
 const START = "agent/engine/postgres/server/start.ts";
-const VACANCY = "shared/core/cluster/failover/no-primary.ts";
+const NO_PRIMARY = "shared/core/cluster/failover/no-primary.ts";
 const RESTORATION = "shared/core/cluster/failover/restored-coordinator.ts";
 const PROMISES = "shared/core/cluster/lease/promises.ts";
 const MEMBER_PROMISES = "shared/core/member/promises.ts";
 const SYNC = "shared/core/cluster/durability/sync-sets.ts";
 const MEMBER_SYNC = "shared/core/member/sync.ts";
-const FURTHEST = "shared/core/cluster/identity/lost-log.ts";
+const LOST_LOG = "shared/core/cluster/identity/lost-log.ts";
 const POSITION = "shared/domain/position.ts";
 
 /** These fall within few seeds: what a short run looks at. */
@@ -590,7 +590,7 @@ export const FAULTS: readonly Fault[] = [
     id: "epoch-reused",
     rule: "PROOF-5",
     what: "a succession keeps the number of the reign before",
-    file: MINTING,
+    file: NEW_EPOCH,
     search: "const epoch = work.durable.epoch + 1;",
     replace: "const epoch = Math.max(1, work.durable.epoch);",
   },
@@ -598,7 +598,7 @@ export const FAULTS: readonly Fault[] = [
     id: "timeline-reused",
     rule: "OPEN-9",
     what: "a promotion takes the next timeline that its server does not know",
-    file: MINTING,
+    file: NEW_EPOCH,
     search: "nextTimeline(work.durable.reigns, position, timelineSeen(work))",
     replace: "position.timeline + 1",
   },
@@ -1471,7 +1471,7 @@ export const FAULTS: readonly Fault[] = [
     id: "revoked-not-asserted",
     rule: "POLICY-3",
     what: "an operator's force after `revoked` leaves the proof what it was",
-    file: VACANCY,
+    file: NO_PRIMARY,
     search: "if (!isOfTime(proof)) return proof;",
     replace: 'if (proof !== "expired") return proof;',
   },
@@ -1479,7 +1479,7 @@ export const FAULTS: readonly Fault[] = [
     id: "assertion-undone",
     rule: "POLICY-3",
     what: "a promotion that was refused undoes an operator's assertion",
-    file: VACANCY,
+    file: NO_PRIMARY,
     search: 'return isOfTime(vouched) && proof === "asserted" ? proof : vouched;',
     replace: "return vouched;",
   },
@@ -1783,7 +1783,7 @@ export const FAULTS: readonly Fault[] = [
     id: "older-by-the-numbers",
     rule: "ID-14",
     what: "where an agent forgets nothing the coordinator does not ask it",
-    file: FURTHEST,
+    file: LOST_LOG,
     search: "const said = furthest === null || isOfBefore ? before : furtherPosition(before, furthest);",
     replace: "const said = before;",
   },
@@ -1791,7 +1791,7 @@ export const FAULTS: readonly Fault[] = [
     id: "older-too-soon",
     rule: "ID-14",
     what: "a server that has not read its log to the end yet is said to have lost it",
-    file: FURTHEST,
+    file: LOST_LOG,
     search: "if (isShort && lost === null && server.isWhole) lose(",
     replace: "if (isShort && lost === null) lose(",
   },

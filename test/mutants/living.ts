@@ -6,7 +6,7 @@ const OUTAGE = "shared/core/cluster/failover/outage.ts";
 const STALLED = "shared/core/cluster/failover/stalled-commit.ts";
 const FORMER = "shared/core/cluster/failover/former-primary.ts";
 const REJOIN = "shared/core/cluster/operations/rejoin.ts";
-const VACANCY = "shared/core/cluster/failover/no-primary.ts";
+const NO_PRIMARY = "shared/core/cluster/failover/no-primary.ts";
 
 export const LIVING_FAULTS: readonly Fault[] = [
   {
@@ -67,7 +67,7 @@ export const LIVING_FAULTS: readonly Fault[] = [
     id: "outage-without-end",
     rule: "CHOOSE-11",
     what: "a member that never boots again is waited for until a person speaks",
-    file: VACANCY,
+    file: NO_PRIMARY,
     search: "return isInTime && membersAwaited(work, phase).length > 0;",
     replace: "return (isInTime || phase.epoch > 0) && membersAwaited(work, phase).length > 0;",
     tests: ["test/core/failover/outage.test.ts"],
@@ -76,7 +76,7 @@ export const LIVING_FAULTS: readonly Fault[] = [
     id: "loss-found-for-ever",
     rule: "CHOOSE-6",
     what: "a vacancy for a loss beyond the limit goes on when somebody is back who lacks nothing",
-    file: VACANCY,
+    file: NO_PRIMARY,
     search: "return isLossBeyondLimit(work, phase);",
     replace: "return true;",
     tests: ["test/core/failover/limits.test.ts"],

@@ -47,7 +47,7 @@ export const SHELL_FAULTS: readonly Fault[] = [
   {
     id: "opened-without-its-door",
     rule: "KERNEL-3",
-    what: "a server is opened though the kernel has refused its door",
+    what: "a server is opened though the kernel has refused its firewall",
     file: SHELL,
     search: 'answer(!firewall.ok ? { ...firewall, code: "no-door" } : isOvertaken',
     replace: "answer(isOvertaken",
@@ -63,7 +63,7 @@ export const SHELL_FAULTS: readonly Fault[] = [
   {
     id: "overtaken-rule-counts",
     rule: "KERNEL-3",
-    what: "an opening fails when the extension of its lease overtakes the request for its door",
+    what: "an opening fails when the extension of its lease overtakes the request for its firewall",
     file: "shared/core/shell/firewall-requests.ts",
     search: "isNewest || (outcome.ok && id >= fromId)",
     replace: "isNewest || id >= fromId",

@@ -14,7 +14,7 @@ export function assertClusterInvariants(before: ClusterState, after: ClusterStat
 }
 
 /** Whether the state is being rebuilt from numbers that members remember. */
-function isRestating(a: DurableState, b: DurableState): boolean {
+function isRebuiltFromMembers(a: DurableState, b: DurableState): boolean {
   return a.restoration?.kind === "reporting" || b.restoration?.kind === "reporting";
 }
 
@@ -26,10 +26,10 @@ type Rule = (before: ClusterState, after: ClusterState) => boolean;
 
 const clusterInvariants: Record<string, Rule> = {
   "epochs only grow, by one": ({ durable: a }, { durable: b }) =>
-    b.epoch === a.epoch || b.epoch === a.epoch + 1 || (isRestating(a, b) && b.epoch > a.epoch),
+    b.epoch === a.epoch || b.epoch === a.epoch + 1 || (isRebuiltFromMembers(a, b) && b.epoch > a.epoch),
   "operation numbers only grow": ({ durable: a }, { durable: b }) => b.op >= a.op,
   "the version grows with every durable change": ({ durable: a }, { durable: b }) =>
-    a === b || b.version === a.version + 1 || (isRestating(a, b) && b.version > a.version),
+    a === b || b.version === a.version + 1 || (isRebuiltFromMembers(a, b) && b.version > a.version),
   "the newest reign is the newest epoch's": (_, { durable }) => (durable.reigns.at(-1)?.epoch ?? 0) === durable.epoch,
   "every epoch has one reign": (_, { durable }) => durable.reigns.every((reign, index) => reign.epoch === index + 1),
   "only the newest epoch reigns": (_, { durable: { phase, epoch } }) =>
@@ -38,7 +38,7 @@ const clusterInvariants: Record<string, Rule> = {
   "an epoch is followed only after its end was proved": (before, after) => {
     if (after.durable.epoch === before.durable.epoch) return true;
     // The epochs were started by a coordinator that knew more.
-    if (isRestating(before.durable, after.durable)) return true;
+    if (isRebuiltFromMembers(before.durable, after.durable)) return true;
     const { phase } = before.durable;
     const proof = after.durable.reigns.at(-1)?.proof;
     if (before.durable.epoch === 0) return phase.kind === "founding" && proof === "founded";
@@ -57,7 +57,7 @@ const clusterInvariants: Record<string, Rule> = {
     // The step that ended the reign may have restarted the wait for its lease first.
     before.durable.phase.kind === "reigning" ||
     // A lease without an end gets one: that grants nothing.
-    (hasNoExpiry(before) && (!hasNoExpiry(after) || isRestating(before.durable, after.durable))),
+    (hasNoExpiry(before) && (!hasNoExpiry(after) || isRebuiltFromMembers(before.durable, after.durable))),
   "what was released stays released": ({ durable: a }, { durable: b }) =>
     Object.entries(a.identities).every(([host, was]) => (b.identities[host] ?? was).released >= was.released),
   "no report undoes what an operator decided": ({ durable: a }, { durable: b }) =>
@@ -67,7 +67,7 @@ const clusterInvariants: Record<string, Rule> = {
       // A failed primary is SHUNNED once another has taken over, and stays excluded.
       if (was.state === "failed" && is.state === "shunned") return true;
       // Members may have kept a later decision than the restored one.
-      if (isRestating(a, b)) return true;
+      if (isRebuiltFromMembers(a, b)) return true;
       // An operator's new request has a new number, and a recovery is such a request.
       return b.op > a.op || isRecovering(a, was.name) || isRecovering(b, was.name);
     }),
@@ -87,7 +87,7 @@ const clusterInvariants: Record<string, Rule> = {
   "a change of durability is the operation under way": (_, { durable: { durabilityChange, operation } }) =>
     durabilityChange === null || operation?.op === durabilityChange.op,
   "synchronous durability is promised only when a set of this reign is in force": ({ durable: a }, { durable: b }) => {
-    if (a.durability === "sync" || b.durability === "async" || isRestating(a, b)) return true;
+    if (a.durability === "sync" || b.durability === "async" || isRebuiltFromMembers(a, b)) return true;
     const { phase, syncSets } = b;
     const isReigning = phase.kind === "reigning" && phase.opened && syncSets[0] !== undefined;
     return isReigning && syncSets[0]?.from !== null && syncSets.every(({ epoch, k }) => epoch === phase.epoch && k > 0);

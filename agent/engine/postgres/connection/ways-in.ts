@@ -18,7 +18,7 @@ export interface ServerAccount {
   isWanted: boolean;
 }
 
-interface Entrance {
+interface Destination {
   host: string;
   replication?: Way["replication"];
   /** With and without TLS, in the order of the attempts. */
@@ -30,18 +30,18 @@ interface Entrance {
 const NOT_AUTHORISED = "28000";
 const TOO_MANY_CONNECTIONS = "53300";
 
-export function firstWay({ replication, order, account = null }: Entrance): Way {
+export function firstWay({ replication, order, account = null }: Destination): Way {
   return { tls: order[0] === "tls", replication, account: account?.isWanted === true ? account : null };
 }
 
 /** The way to try after `error`; null when no other can help. Spec: LOGIN-1 */
-export function nextWay(entrance: Entrance, way: Way, error: unknown): Way | null {
+export function nextWay(destination: Destination, way: Way, error: unknown): Way | null {
   const { code = "" } = error as { code?: string };
-  const account = entrance.account ?? null;
+  const account = destination.account ?? null;
   const isRefused = code === NOT_AUTHORISED;
   // No server listens. It may come back with other rules.
   if (account && (code === "ENOENT" || code === "ECONNREFUSED")) account.isWanted = false;
-  const other = entrance.order[entrance.order.indexOf(way.tls ? "tls" : "plain") + 1];
+  const other = destination.order[destination.order.indexOf(way.tls ? "tls" : "plain") + 1];
   if (other !== undefined && (isRefused || isWithoutTls(error))) return { ...way, tls: other === "tls" };
   // This does not look at `isWanted`, because another connection may have set it meanwhile.
   if (account && isRefused && way.account === null) {

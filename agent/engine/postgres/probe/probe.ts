@@ -333,7 +333,7 @@ export class Probe {
   #asLeft(file: ControlFile | null): Partial<Observation> {
     switch (file?.state) {
       case "stopped":
-        return this.#stoppedInGoodOrder(file);
+        return this.#stoppedCleanly(file);
       case "other":
         return this.#died(file);
       case "stopped-in-recovery":
@@ -352,7 +352,7 @@ export class Probe {
   }
 
   /** The log of a primary that was shut down cleanly ends with its shutdown checkpoint. */
-  #stoppedInGoodOrder({ systemId, checkpoint }: ControlFile): Partial<Observation> {
+  #stoppedCleanly({ systemId, checkpoint }: ControlFile): Partial<Observation> {
     // Read anew, because the directory may have been rebuilt while the server was down.
     const history = new TimelineHistories(this.#dataDirectory).before(checkpoint.timeline);
     return {

@@ -1,4 +1,4 @@
-/** A failover that cannot finish ends in a vacancy with its reason, never in a half state. */
+/** A failover that cannot finish leaves the dataservice without a primary and says why. It never ends in a half state. */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { AbortCode } from "../events.ts";

@@ -34,7 +34,7 @@ import { startEpoch } from "./new-epoch.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { isLastAwaited } from "./outage.ts";
 import { whyNobodySucceeds } from "./policy.ts";
-import { beginSalvage, hasLostFetcher, isFetching, tellTail } from "./salvage.ts";
+import { beginSalvage, hasLostFetcher, isFetching, emitTailOutcome } from "./salvage.ts";
 import { ownEpochOf } from "../voucher.ts";
 import { ASK_UPSTREAM_MS, type ClusterState, type PhaseOf } from "../state.ts";
 import { isOver, judgeHandover, resultOf, STOP_PATIENCE_MS } from "../operations/switchover.ts";
@@ -233,7 +233,7 @@ function awaitBudget(
 }
 
 /**
- * How long the election waits for positions. After a vacancy, and while a new coordinator instance has not heard every
+ * How long the election waits for positions. After a time without a primary, and while a new coordinator instance has not heard every
  * member, agents poll at their normal interval. Each needs the time for one poll.
  */
 export function patienceMs(state: ClusterState, phase: PhaseOf<"collecting">): number {
@@ -297,7 +297,7 @@ function electWinner(work: StepContext, phase: PhaseOf<"collecting">, best: Cand
   if (!winner) return abort(work, phase, "target-not-eligible", [phase.target ?? best.member]);
   // Naming a target bypasses nothing: it needs everything that the most advanced candidate has.
   if (!coversPosition(winner.position, best.position)) return abort(work, phase, "target-behind", [best.member]);
-  tellTail(work, phase, winner.member);
+  emitTailOutcome(work, phase, winner.member);
   const missing = missingIn(
     missingQuorums(
       work,

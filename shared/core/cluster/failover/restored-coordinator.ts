@@ -4,7 +4,7 @@
  *   (a voucher is ahead) -> reporting -> unconfirmed -> (an operator sets the policy)
  *
  * While members report, the coordinator decides nothing, but extends the lease of the primary that is proved to be the
- * newest. Then it rebuilds its state from their reports: numbers above all vouchers, the current reign or a vacancy
+ * newest. Then it rebuilds its state from their reports: numbers above all vouchers, the current reign or no primary
  * after the last one, and the members that operators had excluded. MAINTENANCE stays; any other policy becomes MANUAL,
  * because an operator's last decision may be lost, and nothing automatic may undo it (Spec: G4).
  */

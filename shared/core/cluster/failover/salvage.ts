@@ -40,7 +40,7 @@ function isUnanswered(state: ClusterState, { salvage, op }: Electing): boolean {
 }
 
 /** Reports what became of the tail when a winner is chosen. */
-export function tellTail(work: StepContext, { salvage, op }: Electing, winner: MemberName): void {
+export function emitTailOutcome(work: StepContext, { salvage, op }: Electing, winner: MemberName): void {
   if (salvage.kind !== "fetching") return;
   const { from, until, bytes, unit } = salvage;
   const position = work.live.hosts[winner]?.poll.server?.position;

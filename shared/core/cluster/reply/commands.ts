@@ -101,7 +101,7 @@ function goalOf(work: StepContext, name: MemberName, server: MemberServerReport)
       if (phase.primary !== name) return fenceIfWritable(work, name, server);
       return { kind: "fence", patienceMs: phase.cause === "switch" ? STOP_PATIENCE_MS : 0 };
     case "collecting":
-      return fenceIfWritable(work, name, server) ?? collectingGoal(work, phase, name, server);
+      return fenceIfWritable(work, name, server) ?? electingGoal(work, phase, name, server);
     case "vacant":
       return fenceIfWritable(work, name, server) ?? startingGoal(work, phase, name, server);
   }
@@ -283,7 +283,7 @@ function triesElsewhere(work: StepContext, name: MemberName, upstream: Upstream)
   return stalledAt !== null && work.live.at - stalledAt >= work.durable.settings.silentMs;
 }
 
-function collectingGoal(
+function electingGoal(
   work: StepContext,
   phase: PhaseOf<"collecting">,
   name: MemberName,

@@ -15,7 +15,7 @@ export function nudgeTargets(work: StepContext, from: HostName, writersRoute: Wr
     .filter(([name]) => name !== from && !isSilent(work, name))
     .filter(
       ([name, host]) =>
-        isCalled(work, host) || isRouteNews(host.writersRoute, writersRoute) || isAcknowledger(work, name),
+        holdsUpOperation(work, host) || isRouteNews(host.writersRoute, writersRoute) || isAcknowledger(work, name),
     )
     .map(([name]) => name);
 }
@@ -26,7 +26,7 @@ export function writersRouteOf(route: Route | null): WritersRoute | null {
 }
 
 /** Whether the next step waits for this host. No client waits for the old primary to return after a switch. */
-function isCalled(work: StepContext, { poll }: LiveHost): boolean {
+function holdsUpOperation(work: StepContext, { poll }: LiveHost): boolean {
   return work.durable.plan?.step.kind !== "returning" && isAwaited(work, poll);
 }
 

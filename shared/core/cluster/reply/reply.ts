@@ -69,7 +69,7 @@ function decide(work: StepContext, poll: Poll): Decided {
   const commands = commandsFor(work, poll);
   return {
     commands,
-    lease: leaseFor(work, poll, commands.some(isPromotion)),
+    lease: grantLease(work, poll, commands.some(isPromotion)),
     leaseEndedEpoch: endedEpoch(work, poll),
     // A set is stored when it is assigned, and its version names no other: a replaced coordinator can only repeat it.
     sync: syncFor(work, poll.host),
@@ -80,7 +80,7 @@ function decide(work: StepContext, poll: Poll): Decided {
 
 /** A restored coordinator does not know what it would end. It only extends the newest holder's lease. Spec: ID-9 */
 function leaveAsItIs(work: StepContext, poll: Poll): Decided {
-  const lease = isHolder(work, poll) ? leaseFor(work, poll, false) : null;
+  const lease = isHolder(work, poll) ? grantLease(work, poll, false) : null;
   const writers = readWriteRoute(work);
   // Outdated state must not close a route that connectors still use.
   const isProof = writers?.service === "read-write" && writers.validMs > 0;
@@ -88,7 +88,7 @@ function leaveAsItIs(work: StepContext, poll: Poll): Decided {
 }
 
 /** Spec: LEASE-7, LEASE-10, OPEN-1 */
-function leaseFor(work: StepContext, poll: Poll, promotes: boolean): Lease | null {
+function grantLease(work: StepContext, poll: Poll, promotes: boolean): Lease | null {
   const { phase } = work.durable;
   if (phase.kind !== "reigning" || phase.primary !== poll.host || !poll.server) return null;
   if (isGrantedElsewhere(work, phase.epoch, poll.place)) return null;
