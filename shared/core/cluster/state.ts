@@ -337,7 +337,7 @@ export interface LeaseRecord {
   /** How many bytes before `paddingEnd`, or else before that position, hold no records, and so cannot be lost. */
   paddingBytes: number;
   paddingEnd?: string | undefined;
-  /** The wall time of the last grant or extension. No right to write depends on it. */
+  /** When the holder was last known to be alive, by the last grant or extension; wall time. No right to write depends on it. */
   grantedWallMs: number;
 }
 
@@ -351,8 +351,8 @@ export interface Witness {
 export interface LiveHost {
   poll: Poll;
   handledAt: number;
-  /** The newest nonces sent to this host, each with the lease's serial at that time. */
-  issued: { nonce: string; serial: number }[];
+  /** The newest nonces sent to this host, each with its time and the lease's serial at that time. */
+  issued: { nonce: string; serial: number; wallMs: number }[];
   witness: Witness | null;
   /** The newest nonce of this coordinator instance that this start has returned; null before the first. */
   returned: string | null;

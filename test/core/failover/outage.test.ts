@@ -8,9 +8,16 @@ import { live, liveUntil, restartCoordinator, say } from "../living.ts";
 const { bootWaitMs } = DEFAULT_SETTINGS;
 const OTHERS = ["db1", "db3", "db4"];
 
+/** Its primary's lease has been extended. */
+function servingCluster(): Cluster {
+  const cluster = runningCluster();
+  live(cluster, 3_000);
+  return cluster;
+}
+
 /** The power is gone for half a minute; then db2 boots, and the others are still on their way. */
 function firstIsBack(): Cluster {
-  const cluster = runningCluster();
+  const cluster = servingCluster();
   pass(cluster, 30_000);
   send(cluster, { kind: "tick" });
   boot(cluster, "db2");
@@ -37,13 +44,23 @@ function bootPrimary(cluster: Cluster): void {
 // Spec: CHOOSE-11
 describe("after all members were away at once", () => {
   test("the first to be back is not opened while others may hold more, and it is said for whom it waits", () => {
-    const cluster = runningCluster();
+    const cluster = servingCluster();
     const told = listen(cluster);
     pass(cluster, 30_000);
     boot(cluster, "db2");
     live(cluster, 60_000, { silent: OTHERS });
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "members-awaited" });
     expect(reasonsOf(told, "members-awaited")).toMatchObject([{ members: OTHERS, forMs: bootWaitMs }]);
+  });
+
+  test("a poll that the primary sent before, and that arrives after the first is back, changes nothing", () => {
+    const cluster = servingCluster();
+    pass(cluster, 3_000);
+    boot(cluster, "db2");
+    live(cluster, 500, { silent: OTHERS });
+    expect(poll(cluster, "db1").answer).toMatchObject({ reply: { lease: { epoch: 1 } } });
+    live(cluster, 30_000, { silent: OTHERS });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "members-awaited" });
   });
 
   test("the last primary ends the waiting: it holds all that it ever acknowledged", () => {
@@ -104,14 +121,14 @@ describe("after all members were away at once", () => {
 });
 
 test("a member that was there all along has what the primary sent: nobody is waited for", () => {
-  const cluster = runningCluster();
+  const cluster = servingCluster();
   boot(cluster, "db2");
   live(cluster, 15_000, { silent: ["db1", "db3"] });
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
 });
 
 test("a coordinator that was away alone waits for nobody either", () => {
-  const cluster = runningCluster();
+  const cluster = servingCluster();
   pass(cluster, 30_000);
   poll(cluster, "db2");
   live(cluster, 15_000, { silent: ["db1"] });

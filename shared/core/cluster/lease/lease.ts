@@ -60,9 +60,24 @@ export function isExpired(work: StepContext, epoch: Epoch): boolean {
   });
 }
 
-/** Records a grant or an extension that the next reply carries. */
-export function grant(work: StepContext, lease: Omit<LeaseRecord, "serial" | "grantedWallMs">): void {
-  restartExpiryWait(work, { ...lease, serial: work.lease?.serial ?? 0 });
+/** Records a grant or an extension that the reply to `poll` carries. */
+export function grant(work: StepContext, poll: Poll, lease: Omit<LeaseRecord, "serial" | "grantedWallMs">): void {
+  restartExpiryWait(work, { ...lease, serial: work.lease?.serial ?? 0 }, lastAliveWallMs(work, poll, lease.epoch));
+}
+
+/**
+ * When the holder was certainly alive. A poll can arrive long after its sender has died, so that is when the nonce which
+ * it returns was issued.
+ * Spec: CHOOSE-11
+ */
+function lastAliveWallMs({ lease, live }: StepContext, poll: Poll, epoch: Epoch): number {
+  if (lease?.epoch !== epoch) return live.wallMs;
+  return issuedFor(live.hosts[poll.host], poll)?.wallMs ?? lease.grantedWallMs;
+}
+
+/** The nonce that a poll returns, if this coordinator instance remembers it. */
+function issuedFor(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][number] | undefined {
+  return host?.issued.find(({ nonce }) => nonce === poll.nonce);
 }
 
 /**
@@ -75,7 +90,7 @@ export function longestRight(work: StepContext, poll: Poll): Pick<LeaseRecord, "
   const { durable, lease, live } = work;
   const { ttlMs, marginMs } = durable.settings;
   if (lease?.epoch !== durable.epoch) return { ttlMs, marginMs };
-  const newest = live.hosts[poll.host]?.issued.find(({ nonce }) => nonce === poll.nonce);
+  const newest = issuedFor(live.hosts[poll.host], poll);
   const leftMs = live.leaseAt + lease.ttlMs - live.at;
   const heldMs = newest?.serial === lease.serial ? Math.max(leftMs, poll.leaseRemainingMs ?? 0) : lease.ttlMs;
   if (heldMs <= ttlMs) return { ttlMs, marginMs };
@@ -83,8 +98,12 @@ export function longestRight(work: StepContext, poll: Poll): Pick<LeaseRecord, "
 }
 
 /** Starts the wait for the lease's end again, on every clock. Nonces issued earlier make no witness of it. */
-export function restartExpiryWait(work: StepContext, lease: Omit<LeaseRecord, "grantedWallMs">): void {
-  work.lease = { ...lease, serial: lease.serial + 1, grantedWallMs: work.live.wallMs };
+export function restartExpiryWait(
+  work: StepContext,
+  lease: Omit<LeaseRecord, "grantedWallMs">,
+  grantedWallMs = work.live.wallMs,
+): void {
+  work.lease = { ...lease, serial: lease.serial + 1, grantedWallMs };
   work.live = { ...work.live, leaseAt: work.live.at };
   work.confirm = true;
 }
@@ -107,7 +126,7 @@ export function witnessAfter(host: LiveHost | undefined, poll: Poll, serial: num
   const known = host?.witness ?? null;
   const current = known !== null && known.startCount === poll.startCount && known.serial === serial;
   if (current || poll.nonce === null || poll.nonceClocks === null) return current ? known : null;
-  const issued = host?.issued.find((entry) => entry.nonce === poll.nonce);
+  const issued = issuedFor(host, poll);
   if (!issued || issued.serial !== serial || !host || !isSameStart(host.poll, poll)) return null;
   return { startCount: poll.startCount, serial, base: poll.nonceClocks };
 }
@@ -118,6 +137,6 @@ export function issueNonce(live: LiveState, host: string, serial: number): { liv
   const nonce = `${live.generation}.${nonceCounter}`;
   const known = live.hosts[host];
   if (!known) throw new Error(`nothing heard of ${host}`);
-  const issued = [...known.issued, { nonce, serial }].slice(-NONCES_KEPT);
+  const issued = [...known.issued, { nonce, serial, wallMs: live.wallMs }].slice(-NONCES_KEPT);
   return { live: { ...live, nonceCounter, hosts: { ...live.hosts, [host]: { ...known, issued } } }, nonce };
 }

@@ -104,7 +104,7 @@ function grantLease(work: StepContext, poll: Poll, promotes: boolean): Lease | n
   const { hasLeaseDoor, place } = poll;
   const log = { position, ...paddingOf(phase.opened ? poll.server.health : work.lease) };
   const right = longestRight(work, poll);
-  grant(work, { member: poll.host, epoch: phase.epoch, ...right, fenceMs, hasLeaseDoor, place, ...log });
+  grant(work, poll, { member: poll.host, epoch: phase.epoch, ...right, fenceMs, hasLeaseDoor, place, ...log });
   const { electorate } = work.durable;
   const promiseBindsMs = expiryWaitMs({ ttlMs, fenceMs, hasLeaseDoor }, work.durable.settings);
   return {
