@@ -15,7 +15,7 @@ import { dirname } from "node:path";
 interface Replacement {
   /** Holds the content until it replaces `path`; in the same directory. */
   temporary: string;
-  content: string;
+  content: string | Uint8Array;
   /** Called with the open file once all of it is written: to give it an owner, or to flush it. */
   finish?: (file: number) => void;
 }

@@ -1,9 +1,11 @@
 /** A primary dies with much that it has not archived yet: its successor archives all of that. */
-import { chmodSync, existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { mustBeOk, Replicated, STEP_MS } from "./replicated.ts";
-import { servers } from "./servers.ts";
+import { pino } from "pino";
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { archiveWhatIsLeft, isReady } from "../../agent/engine/postgres/archive/ready.ts";
+import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
+import { server as newest, servers } from "./servers.ts";
 
 /** With little in them the successor has little to write, and its first checkpoint is over at once. */
 const SEGMENTS = 12;
@@ -53,5 +55,95 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
       missing().every((file) => !existsSync(join(wal, file))),
     );
     expect(missing()).toEqual([]);
+  });
+});
+
+// Spec: SLOT-2
+describe("an archive that has the older segments", () => {
+  let cluster: Replicated;
+  let primary: Node;
+  let successor: Node;
+  let archived: string;
+
+  const inArchive = (file: string) => join(cluster.directory, "archive", file);
+  const inLog = ({ member }: Node, file: string) => join(member.dataDirectory, "pg_wal", file);
+  const untilArchived = (file: string) => cluster.eventually(`${file} is archived`, () => existsSync(inArchive(file)));
+
+  async function endSegment(node: Node): Promise<string> {
+    await cluster.sql(node, "INSERT INTO kept VALUES (1)");
+    const [row] = await cluster.sql(node, "SELECT pg_walfile_name(pg_switch_wal()) AS file");
+    return String(row?.["file"]);
+  }
+
+  async function failOver(): Promise<void> {
+    await cluster.untilSame(primary, successor);
+    await cluster.kill(primary);
+    rmSync(inArchive("down"));
+    mustBeOk(await successor.engine.promote(3, STEP_MS));
+  }
+
+  beforeEach(async () => {
+    cluster = await Replicated.make(newest, {
+      count: 2,
+      settings: (directory) => [
+        "archive_mode = on",
+        "wal_keep_size = 0",
+        `archive_command = 'cd ${directory}/archive && test ! -e down && test ! -e %f -o -e %f.replaceable && cp "$OLDPWD/%p" %f'`,
+        `restore_command = 'test ! -e ${directory}/archive/%f.hidden && cp ${directory}/archive/%f "%p"'`,
+      ],
+    });
+    mkdirSync(inArchive(""));
+    chmodSync(inArchive(""), 0o777);
+    await cluster.open();
+    [primary, successor] = [cluster.node(0), cluster.node(1)];
+    archived = await endSegment(primary);
+    await untilArchived(archived);
+    writeFileSync(inArchive("down"), "");
+  });
+
+  afterEach(() => cluster.remove());
+
+  test("gets the newer ones from a successor that has deleted the older", async () => {
+    await cluster.sql(primary, "CHECKPOINT");
+    await cluster.untilSame(primary, successor);
+    await cluster.sql(successor, "CHECKPOINT");
+    expect(existsSync(inLog(successor, archived))).toBe(false);
+    const file = await endSegment(primary);
+    await failOver();
+    await untilArchived(file);
+  });
+
+  test("and pieces of newer ones stops nobody's archiving, and the whole segments are kept", async () => {
+    const whole = new Map<string, Buffer>();
+    const endWithPiece = async () => {
+      const file = await endSegment(primary);
+      const bytes = readFileSync(inLog(primary, file));
+      whole.set(file, bytes);
+      writeFileSync(inArchive(file), bytes.subarray(0, 100_000));
+      chmodSync(inArchive(file), 0o666);
+      return file;
+    };
+    const isWhole = (path: string, file: string) => whole.get(file)?.equals(readFileSync(path));
+    const copyOf = ({ member }: Node, file: string) => join(member.dataDirectory, `interrex.unarchived.${file}`);
+    const older = await endSegment(primary);
+    const [replaceable, piece, hidden] = [await endWithPiece(), await endWithPiece(), await endWithPiece()];
+    writeFileSync(inArchive(`${replaceable}.replaceable`), "");
+    writeFileSync(inArchive(`${hidden}.hidden`), "");
+    await failOver();
+    await cluster.eventually("the search has ended", () => isReady(successor.member.dataDirectory, hidden));
+    rmSync(inArchive(`${hidden}.hidden`));
+    await untilArchived(await endSegment(successor));
+    expect(existsSync(inArchive(older))).toBe(true);
+    expect(isWhole(inArchive(replaceable), replaceable)).toBe(true);
+    for (const file of [piece, hidden]) expect(isWhole(copyOf(successor, file), file)).toBe(true);
+
+    // The former primary still has to archive them, too.
+    rmSync(inArchive(hidden));
+    const warnings: string[] = [];
+    const { options, isCalledOff } = cluster.controlOf(primary);
+    const log = pino({ level: "warn" }, { write: (line) => warnings.push(line) });
+    archiveWhatIsLeft({ options: { ...options, log }, isCalledOff });
+    await cluster.eventually("the last is archived", () => !isReady(options.dataDirectory, hidden));
+    expect(warnings).toEqual([expect.stringContaining(`with ${copyOf(primary, piece)}`)]);
   });
 });

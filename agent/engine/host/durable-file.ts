@@ -7,7 +7,7 @@ import { replaceWhole, syncDirectory } from "../../whole-file.ts";
  * Replaces the content of `path`: temporary file, fsync, rename, fsync of the directory. Throws the system's error.
  * Spec: ID-5
  */
-export function writeDurably(path: string, content: string): void {
+export function writeDurably(path: string, content: string | Uint8Array): void {
   const directory = dirname(path);
   const finish = (file: number) => {
     handToOwner(file, directory);

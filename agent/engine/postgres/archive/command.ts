@@ -1,6 +1,7 @@
 /** Runs the operator's own archive commands as the server would run them. */
-import { existsSync, readFileSync, rmSync } from "node:fs";
+import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import { configuredSetting, KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
 import { Deadline } from "../../../deadline.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -11,11 +12,19 @@ import { configured } from "../host/configured.ts";
 const QUESTION_MS = 5_000;
 const FILE_MS = 60_000;
 const FETCHED = "interrex.fetched";
+/** A file in the archive that has not changed for this long is no longer being copied. */
+const STEADY_MS = 1_000;
+
+/**
+ * What the archive has under a file's name. `different` is usually the piece that a crash in mid-copy has left. A file
+ * that is gone from this disk cannot be compared, and counts as the same.
+ */
+export type Stored = "same" | "different" | "absent";
 
 export interface Archive {
   store: (file: string) => Promise<ProgramEnd>;
-  /** Whether the archive holds the file with the same content as here. Null without a `restore_command`. */
-  has: ((file: string) => Promise<boolean>) | null;
+  /** Null without a `restore_command`. */
+  find: ((file: string) => Promise<Stored>) | null;
 }
 
 /** Null where the server archives nothing, or archives by a library, which only the server itself can run. */
@@ -34,22 +43,41 @@ export async function archiveOf(options: PostgresOptions): Promise<Archive | nul
       workingDirectory: dataDirectory,
       deadline: new Deadline(FILE_MS),
     });
-  const has = async (file: string): Promise<boolean> => {
+  const fetch = async (file: string): Promise<Buffer | null> => {
     const fetched = join(dataDirectory, FETCHED);
     rmSync(fetched, { force: true });
     try {
       // A command may delete all segments older than `%r`. This value is the oldest of all, so nothing is deleted.
       const values = { "%p": FETCHED, "%f": file, "%r": "0".repeat(24), "%%": "%" };
       const { ok } = await run(String(restore), values);
-      return (
-        ok && existsSync(fetched) && readFileSync(fetched).equals(readFileSync(join(dataDirectory, "pg_wal", file)))
-      );
+      return ok ? bytesIfThere(fetched) : null;
     } finally {
       rmSync(fetched, { force: true });
     }
   };
+  const find = async (file: string): Promise<Stored> => {
+    const deadline = new Deadline(FILE_MS);
+    let before: Buffer | null = null;
+    for (;;) {
+      const stored = await fetch(file);
+      if (stored === null) return "absent";
+      if (stored.equals(bytesIfThere(join(dataDirectory, "pg_wal", file)) ?? stored)) return "same";
+      if ((before !== null && stored.equals(before)) || deadline.isOver) return "different";
+      before = stored;
+      await pause(STEADY_MS, undefined, { ref: false });
+    }
+  };
   return {
     store: (file) => run(command, { "%p": `pg_wal/${file}`, "%f": file, "%%": "%" }),
-    has: restore ? has : null,
+    find: restore ? find : null,
   };
+}
+
+function bytesIfThere(path: string): Buffer | null {
+  try {
+    return readFileSync(path);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
+    throw error;
+  }
 }

@@ -4,15 +4,16 @@
  * So these segments are marked as ready, and the server keeps them until its own archiver has copied them.
  *
  * An archiver works in the order of the log. So the newest segments are looked up first, and the search ends at the
- * first one that the archive has. A `restore_command` that always fails finds nothing either, and an archiver that cannot
- * store a file again would stop at it for ever. So where nothing is found, the command must first find what the server
- * itself has archived by now: the history of its timeline, which is always the first.
+ * first one that the archive has whole. A `restore_command` that always fails finds nothing either, and an archiver that
+ * cannot store a file again would stop at it for ever. So where nothing is found, the command must first find what the
+ * server itself has archived by now: the history of its timeline, which is always the first.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { archiveOf, type Archive } from "./command.ts";
+import { archiveOf, type Archive, type Stored } from "./command.ts";
+import { replaceOrKeep } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../deadline.ts";
 import { historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
@@ -21,7 +22,7 @@ import { serverProcesses, signal, titleOf } from "../../host/processes.ts";
 import { isReady, markDone, markReady } from "./ready.ts";
 
 const LOOK_MS = 200;
-const LOOK_AGAIN_MS = 10_000;
+const LOOK_AGAIN_MS = { first: 1_000, most: 10_000 };
 /** The search takes long where the archive hangs, and until its end the server keeps all its log. */
 const SEARCH_MS = 600_000;
 
@@ -34,17 +35,28 @@ export async function archiveReceived(archiving: Archiving): Promise<void> {
     log.warn({ error: String(error) }, "it is not known whether the archive has all of the last reign");
   try {
     const archive = await archiveOf(archiving.options);
-    if (!archive?.has) return;
-    const files = await markMissing(archiving, archive.has);
+    if (!archive?.find) return;
+    const files = await markMissing(archiving, archive);
     if (files.length > 0) log.info({ files }, "the server archives what the last primary had not");
-    unmarkStored(archiving, files, archive.has).catch(warn);
+    unmarkStored(archiving, files, archive).catch(warn);
     if (files.length > 0) wakeArchiver(archiving.options.dataDirectory);
   } catch (error) {
     warn(error);
   }
 }
 
-async function markMissing(archiving: Archiving, has: Has): Promise<string[]> {
+/** The server's archiver must not try a file whose name is taken in the archive. */
+async function unmarkIfStored({ options }: Archiving, archive: Archive, file: string): Promise<Stored> {
+  const stored = (await archive.find?.(file)) ?? "absent";
+  if (stored === "different") await replaceOrKeep(options, archive, file);
+  if (stored !== "absent" && isReady(options.dataDirectory, file)) {
+    markDone(options.dataDirectory, file);
+    wakeArchiver(options.dataDirectory);
+  }
+  return stored;
+}
+
+async function markMissing(archiving: Archiving, archive: Archive): Promise<string[]> {
   const { dataDirectory } = archiving.options;
   const missing: string[] = [];
   const deadline = new Deadline(SEARCH_MS);
@@ -52,8 +64,9 @@ async function markMissing(archiving: Archiving, has: Has): Promise<string[]> {
   for (const { file, isHere } of receivedSegments(dataDirectory)) {
     if (archiving.isCalledOff()) return [];
     if (deadline.isOver) throw new Error("restore_command has found nothing in time");
-    if (await has(file)) return mark();
-    if (isHere) missing.push(file);
+    const stored = await unmarkIfStored(archiving, archive, file);
+    if (stored === "same") return mark();
+    if (stored === "absent" && isHere) missing.push(file);
   }
   if (missing.length === 0) return [];
   const history = historyFile(newestTimeline(dataDirectory));
@@ -62,7 +75,7 @@ async function markMissing(archiving: Archiving, has: Has): Promise<string[]> {
     if (deadline.isOver) throw new Error("the server archives nothing");
     await pause(LOOK_MS, undefined, { ref: false });
   }
-  if (await has(history)) return mark();
+  if ((await archive.find?.(history)) === "same") return mark();
   throw new Error("restore_command finds nothing there");
 }
 
@@ -70,13 +83,13 @@ async function markMissing(archiving: Archiving, has: Has): Promise<string[]> {
  * An archive that does not answer seems to lack everything. A command that never overwrites a file would then fail for
  * ever for what is there, and nothing would be archived after it.
  */
-async function unmarkStored({ options, isCalledOff }: Archiving, marked: string[], has: Has): Promise<void> {
-  const left = () => marked.filter((file) => isReady(options.dataDirectory, file));
-  while (left().length > 0) {
-    await pause(LOOK_AGAIN_MS, undefined, { ref: false });
+async function unmarkStored(archiving: Archiving, marked: string[], archive: Archive): Promise<void> {
+  const left = () => marked.filter((file) => isReady(archiving.options.dataDirectory, file));
+  for (let waitMs = LOOK_AGAIN_MS.first; left().length > 0; waitMs = Math.min(2 * waitMs, LOOK_AGAIN_MS.most)) {
+    await pause(waitMs, undefined, { ref: false });
     for (const file of left()) {
-      if (isCalledOff()) return;
-      if (await has(file)) markDone(options.dataDirectory, file);
+      if (archiving.isCalledOff()) return;
+      await unmarkIfStored(archiving, archive, file);
     }
   }
 }
@@ -86,8 +99,6 @@ function wakeArchiver(dataDirectory: string): void {
   const archivers = serverProcesses(dataDirectory).filter((pid) => /^postgres: (?:.*: )?archiver\b/.test(titleOf(pid)));
   for (const pid of archivers) signal(pid, "SIGUSR1");
 }
-
-type Has = NonNullable<Archive["has"]>;
 
 interface Segment {
   file: string;
