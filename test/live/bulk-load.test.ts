@@ -2,6 +2,8 @@
  * A primary that crashes during a write transaction with many subtransactions: as a standby it admits nobody, because
  * only a running primary's log would tell it which transactions are over.
  */
+import { utimesSync } from "node:fs";
+import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
@@ -52,8 +54,13 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     await load(primary);
     await crash(primary);
     mustBeOk(await primary.engine.start(START_MS));
+    // As if the clock was set back by an hour since the start.
+    const startedAt = new Date(Date.now() + 3_600_000);
+    utimesSync(join(primary.member.dataDirectory, "postmaster.opts"), startedAt, startedAt);
+    const unaware = livingPostmaster(primary.member.dataDirectory);
     mustBeOk(await primary.engine.sync({ version: 1, k: 1, members: ["db2"] }, STEP_MS));
     const postmaster = livingPostmaster(primary.member.dataDirectory);
+    expect(postmaster?.pid).not.toBe(unaware?.pid);
     expect(await primary.engine.awaitOldProcesses(STEP_MS)).toEqual({ ok: true });
     expect(await primary.engine.freeze(STEP_MS)).toEqual({ ok: true });
     expect(await primary.engine.sync({ version: 2, k: 1, members: ["db2"] }, STEP_MS)).toEqual({ ok: true });

@@ -44,26 +44,28 @@ export async function followUnasked(
 /** Spec: FREEZE-2 */
 export async function freezeUnasked(control: Restartable): Promise<void> {
   const { dataDirectory } = control.options;
-  writeConfiguration(dataDirectory, { kind: "none" });
+  const isChanged = writeConfiguration(dataDirectory, { kind: "none" });
   await shutArchive(dataDirectory);
   syncDirectory(dataDirectory);
-  await restartForFile(control);
+  if (isChanged || !hasReadFile(dataDirectory)) await restart(control);
 }
 
 /** Spec: SYNC-3 */
 export async function syncUnasked(control: Restartable, set: SyncSet): Promise<void> {
-  writeSetting(control.options.dataDirectory, { name: STANDBY_NAMES, value: renderStandbyNames(set) });
-  await restartForFile(control);
+  const { dataDirectory } = control.options;
+  const isChanged = writeSetting(dataDirectory, { name: STANDBY_NAMES, value: renderStandbyNames(set) });
+  if (isChanged || !hasReadFile(dataDirectory)) await restart(control);
 }
 
-/** Restarts the server, unless its agent has started it since its settings were last written. */
-async function restartForFile(control: Restartable): Promise<void> {
-  const { dataDirectory } = control.options;
+/**
+ * Whether its agent has started the server since its settings were last written. This rests on the wall clock, which
+ * may have been set back: it is asked only about what an earlier, interrupted attempt may have written.
+ */
+function hasReadFile(dataDirectory: string): boolean {
   const postmaster = livingPostmaster(dataDirectory);
   const writtenAt = (file: string) => statSync(join(dataDirectory, file)).mtimeMs;
   // The server writes down its arguments at each start, after it has read its settings.
   const isRead = writtenAt(SETTINGS_FILE) < writtenAt("postmaster.opts");
   // Only a start by an agent lets it shut the archive.
-  if (isRead && postmaster && titleOf(postmaster.pid).includes(FIRST_OWN_SETTING)) return;
-  await restart(control);
+  return isRead && postmaster !== null && titleOf(postmaster.pid).includes(FIRST_OWN_SETTING);
 }
