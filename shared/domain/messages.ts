@@ -129,9 +129,9 @@ export interface ServerHealth {
   commitWaitMs: number | null;
   /** Where the log on this disk begins. A replica that needs an earlier part cannot stream from here. */
   logStart: Lsn | null;
-  /** How many bytes hold no records because the last whole log file was ended early. */
+  /** How many bytes hold no records because the last whole log files were ended early. */
   paddingBytes: number;
-  /** Where these bytes end, if records follow them. Otherwise they end at the position. */
+  /** Where these bytes end, if records follow them; those between them count as following. Otherwise the position. */
   paddingEnd?: Lsn | undefined;
 }
 

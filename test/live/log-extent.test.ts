@@ -35,8 +35,11 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     return Math.ceil(end / SEGMENT_BYTES) * SEGMENT_BYTES - end;
   }
 
+  /** With so many records in a segment, the padding of those before it does not count. */
+  const writeMuch = () => query(primary.member, "INSERT INTO kept SELECT generate_series(1, 5000)");
+
   test("the rest of a segment that was ended early is padding, here and on a replica", async () => {
-    await query(primary.member, "INSERT INTO kept VALUES (1)");
+    await writeMuch();
     const padding = await endSegment();
     expect(padding).toBeGreaterThan(0);
     for (const { engine } of [primary, replica]) {
@@ -47,6 +50,22 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     const later = await primary.engine.observe();
     const paddingEnd = lsnOf(BigInt(endOf(later) - (endOf(later) % SEGMENT_BYTES)));
     expect(later.health).toMatchObject({ paddingBytes: padding, paddingEnd });
+  });
+
+  // Spec: CHOOSE-6
+  test("that of nearly empty segments adds up, and the records between them count as coming after it", async () => {
+    await writeMuch();
+    let paddingBytes = await endSegment();
+    const firstBegins =
+      Math.floor(endOf(await primary.engine.observe()) / SEGMENT_BYTES) * SEGMENT_BYTES - paddingBytes;
+    for (let count = 0; count < 2; count += 1) {
+      await query(primary.member, "INSERT INTO kept VALUES (2)");
+      paddingBytes += await endSegment();
+    }
+    const expected = { paddingBytes, paddingEnd: lsnOf(BigInt(firstBegins + paddingBytes)) };
+    expect((await primary.engine.observe()).health).toMatchObject(expected);
+    await query(primary.member, "INSERT INTO kept VALUES (2)");
+    expect((await primary.engine.observe()).health).toMatchObject(expected);
   });
 
   test("the log begins with the oldest segment that is left", async () => {
@@ -73,7 +92,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   });
 
   test("an orderly stop ends a segment, too", async () => {
-    await query(primary.member, "INSERT INTO kept VALUES (4)");
+    await writeMuch();
     const before = endOf(await primary.engine.observe());
     await stopServer(primary.member, "fast");
     const seen = await primary.engine.observe();
@@ -91,7 +110,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     await mustSucceed(primary.engine.promote(3, STEP_MS));
     // That of the promotion would write into the next segment.
     await query(primary.member, "CHECKPOINT");
-    await query(primary.member, "INSERT INTO kept VALUES (5)");
+    await writeMuch();
     await primary.engine.observe();
     const padding = await endSegment();
     killServer(primary.member.dataDirectory);

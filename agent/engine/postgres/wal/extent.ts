@@ -1,4 +1,4 @@
-/** Where the log on a server's disk begins, and how much of its last whole segment is padding. */
+/** Where the log on a server's disk begins, and how much of its last whole segments is padding. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Padding, ServerHealth } from "#shared/domain/messages.ts";
@@ -15,13 +15,28 @@ const PAGE_HEADER_BYTES = 24;
 const BARE_RECORD_BYTES = 24;
 /** The offset at which a record names the beginning of the previous one. */
 const PREVIOUS_AT = 8;
+/** How many segments' padding is added up at most. Each costs a read while the agent waits. */
+const MOST_SEGMENTS = 8;
+/** How many bytes of records may lie between them. A loss is overstated by that much at most. */
+const MOST_BETWEEN_BYTES = 128 * 1_024;
+
+/**
+ * The padding of consecutive segments, and the records between the first padding and the last.
+ *
+ * A report names one stretch without records. So all padding is reported as if it followed the first at once, and those
+ * records came after it. Then no position has more padding ahead of it in the report than in the log.
+ */
+interface Paddings {
+  bytes: number;
+  betweenBytes: number;
+}
 
 export class LogExtent {
   readonly #dataDirectory: string;
   #segmentBytes: number | null = null;
   /** The number of the oldest segment at the last look. */
   #oldest: number | null = null;
-  #padding: { timeline: number; boundary: number; bytes: number } | null = null;
+  #padding: (Paddings & { timeline: number; boundary: number }) | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
@@ -53,13 +68,12 @@ export class LogExtent {
    * The beginning of the oldest segment from which the log has no gap. The server deletes the oldest segments first.
    */
   #start(end: Position, segmentBytes: number): Lsn | null {
-    const isThere = (number: number) =>
-      existsSync(join(this.#dataDirectory, "pg_wal", fileOf(end, number, segmentBytes)));
+    const isThere = (number: number) => this.#isThere(end, number, segmentBytes);
     const newest = Math.floor((Number(lsnBytes(end.lsn)) - 1) / segmentBytes);
     const isSame = this.#oldest !== null && this.#oldest <= newest && isThere(this.#oldest);
     if (!isSame) {
       this.#oldest = null;
-      for (let number = newest; number >= 0 && isThere(number); number -= 1) this.#oldest = number;
+      for (let number = newest; isThere(number); number -= 1) this.#oldest = number;
     }
     return this.#oldest === null ? null : lsnOf(BigInt(this.#oldest * segmentBytes));
   }
@@ -70,12 +84,31 @@ export class LogExtent {
     const offset = at % segmentBytes;
     const boundary = at - offset;
     if (this.#padding?.boundary !== boundary || this.#padding.timeline !== timeline) {
-      this.#padding = { timeline, boundary, bytes: boundary === 0 ? 0 : this.#measure(end, boundary) };
+      this.#padding = { timeline, boundary, ...this.#addUp(end, boundary, segmentBytes) };
     }
-    const { bytes } = this.#padding;
+    const { bytes, betweenBytes } = this.#padding;
     if (bytes === 0) return { paddingBytes: 0 };
-    if (offset <= FIRST_HEADER_BYTES) return { paddingBytes: bytes + offset };
-    return { paddingBytes: bytes, paddingEnd: lsnOf(BigInt(boundary)) };
+    const headerBytes = offset <= FIRST_HEADER_BYTES ? offset : 0;
+    const paddingEnd = boundary + headerBytes - betweenBytes;
+    return { paddingBytes: bytes + headerBytes, ...(paddingEnd < at && { paddingEnd: lsnOf(BigInt(paddingEnd)) }) };
+  }
+
+  /** Spec: CHOOSE-6 */
+  #addUp(end: Position, boundary: number, segmentBytes: number): Paddings {
+    const last = boundary / segmentBytes - 1;
+    let sum = { bytes: last < 0 ? 0 : this.#measure(end, boundary), betweenBytes: 0 };
+    for (let count = 1; count < MOST_SEGMENTS; count += 1) {
+      const betweenBytes = count * segmentBytes - sum.bytes;
+      if (betweenBytes > MOST_BETWEEN_BYTES || !this.#isThere(end, last - count, segmentBytes)) break;
+      const bytes = this.#measure(end, boundary - count * segmentBytes);
+      if (bytes === 0) break;
+      sum = { bytes: sum.bytes + bytes, betweenBytes };
+    }
+    return sum;
+  }
+
+  #isThere(end: Position, number: number, segmentBytes: number): boolean {
+    return number >= 0 && existsSync(join(this.#dataDirectory, "pg_wal", fileOf(end, number, segmentBytes)));
   }
 
   /** How much of the segment before `boundary` lies behind a log switch; 0 when no switch ended it. */
