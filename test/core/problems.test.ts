@@ -75,6 +75,19 @@ describe("of a primary", () => {
     expect(told(cluster)).toEqual(["db1 failed-over-to"]);
   });
 
+  test("a setting that waits for a restart is to be raised on the replicas first, if they need as much", () => {
+    const remedyFor = (member: string, detail: string) => {
+      const cluster = healthy();
+      find(cluster, member, { troubles: [{ code: "restart-pending", detail }] });
+      return first(cluster)?.remedy;
+    };
+    expect(remedyFor("db1", "max_connections, max_wal_senders, shared_buffers")).toMatch(
+      /^If you raise max_connections and max_wal_senders, do so on every replica first.* Type `restart/,
+    );
+    expect(remedyFor("db1", "shared_buffers")).toMatch(/^Type `restart/);
+    expect(remedyFor("db2", "max_connections")).toMatch(/^Type `restart/);
+  });
+
   test("whose commits hang its disk is named, unless they wait for replicas", () => {
     const cluster = healthy();
     find(cluster, "db1", { commitWaitMs: 1_000 });

@@ -107,6 +107,19 @@ test("the data of a paused replica grows older while nobody writes, and `validat
   await untilStatus("fresh data", (status) => ageOf(status, "db3") === 0 && !hasProblem(status, "replay-paused"));
 });
 
+// Spec: STATE-6
+test("`ls` and `validate` say before the primary's restart that the replicas need its max_connections first", async () => {
+  await ask(FIRST_PRIMARY, "alter system set max_connections = 321");
+  await ask(FIRST_PRIMARY, "select pg_reload_conf()");
+  await untilProblem("restart-pending");
+  const screens = await Promise.all([typed("ls"), typed("validate")]);
+  await ask(FIRST_PRIMARY, "alter system reset max_connections");
+  await ask(FIRST_PRIMARY, "select pg_reload_conf()");
+  for (const { screen } of screens)
+    expect(screen).toContain("If you raise max_connections, do so on every replica first");
+  await untilStatus("nothing waits", (status) => !hasProblem(status, "restart-pending"));
+});
+
 // Spec: FENCE-2
 test("a primary that refuses its agent's login stays, and `ls` and `events` name role, file and remedy", async () => {
   const { epoch } = await cluster.untilOnline();
@@ -143,10 +156,12 @@ test("nobody takes over who lacks too much, and the returning primary ends the o
   expect(await ask(FIRST_PRIMARY, "select count(*)::int from kept where n > 0")).toEqual([40_000]);
 });
 
-test("the padding after `pg_switch_wal` is no loss, also with a row after it: a replica that lacks it takes over", async () => {
+// Spec: CHOOSE-6
+test("the padding after each `pg_switch_wal` is no loss, also with rows after it: a replica that lacks it takes over", async () => {
   const { epoch } = await cluster.untilOnline();
   const { last } = await cluster.client.events(DATASERVICE, 0);
-  expect(await crashAfterUnsent("select pg_switch_wal(); insert into kept values (0)")).toBeGreaterThan(maxLossBytes);
+  const switched = "select pg_switch_wal(); insert into kept values (0);";
+  expect(await crashAfterUnsent(switched.repeat(3))).toBeGreaterThan(maxLossBytes);
   const { primary } = await cluster.untilPrimary({ afterEpoch: epoch });
   expect(["db2", "db3"]).toContain(primary);
   const { events } = await cluster.client.events(DATASERVICE, last);

@@ -6,7 +6,7 @@ import { isHeard, livingPrimary } from "../datasources.ts";
 import { factsOfEngine } from "../engines.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
-import type { ProblemView } from "./view.ts";
+import { listed, type ProblemView } from "./view.ts";
 
 type Words = Pick<ProblemView, "detail" | "remedy">;
 
@@ -48,9 +48,35 @@ function wordsOf(
   state: ClusterState,
   { member, code, detail }: { member: MemberName; code: string; detail: string },
 ): Words | undefined {
+  if (code === "restart-pending" && livingPrimary(state) === member) return primaryRestart(member, detail);
   const { title, log } = factsOfEngine(state, member);
   const known = log === "binlog" && Object.hasOwn(BINLOG_TROUBLES, code) ? BINLOG_TROUBLES : TROUBLES;
   return Object.hasOwn(known, code) ? known[code]?.(member, detail, title) : undefined;
+}
+
+function pendingRestart(member: MemberName, said: string): Words {
+  return {
+    detail: `Settings of ${member} wait for a restart of its server: ${said}`,
+    remedy: "Type `restart --rolling --pending`: no client is refused meanwhile.",
+  };
+}
+
+/** The settings of PostgreSQL that may not be lower on a standby than on its primary. */
+const REQUIRED_SETTINGS: ReadonlySet<string> = new Set([
+  "max_connections",
+  "max_locks_per_transaction",
+  "max_prepared_transactions",
+  "max_wal_senders",
+  "max_worker_processes",
+]);
+
+/** Agents report the names of such settings, not their values: it is not known whether one is raised. */
+function primaryRestart(member: MemberName, said: string): Words {
+  const { detail, remedy } = pendingRestart(member, said);
+  const required = said.split(", ").filter((name) => REQUIRED_SETTINGS.has(name));
+  if (required.length === 0) return { detail, remedy };
+  const first = `If you raise ${listed(required)}, do so on every replica first: one with less than its primary stops applying the log.`;
+  return { detail, remedy: `${first} ${remedy}` };
 }
 
 function stalled({ durable, live }: ClusterState, member: MemberName): ProblemView {
@@ -156,10 +182,7 @@ const TROUBLES: Troubles = {
     detail: `A disk of ${member} is nearly full: ${said}`,
     remedy: "Make room there. Never delete files in pg_wal.",
   }),
-  "restart-pending": (member, said) => ({
-    detail: `Settings of ${member} wait for a restart of its server: ${said}`,
-    remedy: "Type `restart --rolling --pending`: no client is refused meanwhile.",
-  }),
+  "restart-pending": pendingRestart,
   "disk-full": (member, said) => ({
     detail: `A disk of ${member} is full: ${said}`,
     remedy: "Make room there. Never delete files in pg_wal.",
