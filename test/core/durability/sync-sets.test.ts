@@ -4,7 +4,8 @@
  */
 import { describe, expect, test } from "vitest";
 import { positionNumber } from "#shared/domain/position.ts";
-import { missingAcknowledgers, missingQuorums, isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
+import { durabilityProblem } from "#shared/core/cluster/problems/dataservice.ts";
+import { missingQuorums, isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
 import {
   ask,
   clocksAt,
@@ -161,11 +162,14 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
   test("is named where writes wait", () => {
     const cluster = synchronous();
     round(cluster);
-    expect(missingAcknowledgers(cluster.state)).toEqual([]);
+    expect(durabilityProblem(cluster.state)).toBeNull();
     cutOff(cluster, ["db3"], 14);
-    expect(missingAcknowledgers(cluster.state)).toEqual([]);
+    expect(durabilityProblem(cluster.state)).toBeNull();
     cutOff(cluster, REPLICAS, 14);
-    expect(missingAcknowledgers(cluster.state)).toEqual(REPLICAS);
+    expect(durabilityProblem(cluster.state)).toMatchObject({
+      code: "commits-wait",
+      remedy: expect.stringContaining("Bring db2, db3 and db4 back."),
+    });
   });
 });
 

@@ -465,16 +465,6 @@ function isSame({ durable }: ClusterState, { name, incarnation }: OpenSyncSet["m
   return incarnation !== "" && acknowledgerOf(durable, name) === incarnation;
 }
 
-/** The absent replicas for which the living primary's commits wait; none if enough others acknowledge. For display. */
-export function missingAcknowledgers(state: ClusterState): MemberName[] {
-  const { durability, members, syncPolicy, syncSets } = state.durable;
-  const primary = livingPrimary(state);
-  if (durability !== "sync" || primary === null || syncSets.at(-1)?.k === 0) return [];
-  const others = Object.values(members).filter(({ name }) => name !== primary);
-  const missing = others.filter(({ name, state: word }) => word !== "online" || standsStill(state, name)).map(nameOf);
-  return others.length - missing.length >= syncPolicy.k ? [] : missing;
-}
-
 /** The newest sync set, and whether it is the living primary's, in force, and the only one. For display. */
 export function syncState(state: ClusterState): { k: number; members: MemberName[]; settled: boolean } | null {
   const newest = state.durable.syncSets.at(-1);

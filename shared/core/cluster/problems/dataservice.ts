@@ -1,6 +1,7 @@
 /** Problems of the dataservice as a whole, except those of its succession. */
 import type { MemberName } from "../../../domain/names.ts";
 import { isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
+import { standsStill } from "../replication.ts";
 import { bootstrapOf } from "../requests/bootstrap-commands.ts";
 import type { ClusterState } from "../state.ts";
 import { listed, type ProblemView } from "./view.ts";
@@ -64,7 +65,8 @@ export function durabilityProblem(state: ClusterState): ProblemView | null {
   const primary = livingPrimary(state);
   const set = primary === null ? undefined : syncTold[primary];
   if (durability !== "sync" || primary === null || !set || plan?.kind === "switch") return null;
-  const isSeen = (name: MemberName): boolean => isHeard(state, name) && streamsFrom(state, name, primary);
+  const isSeen = (name: MemberName): boolean =>
+    isHeard(state, name) && streamsFrom(state, name, primary) && !standsStill(state, name);
   const missing = Object.keys(members).filter((name) => name !== primary && !isSeen(name));
   const back = `Bring ${listed(missing)} back`;
   const streaming = set.members.filter(isSeen);
