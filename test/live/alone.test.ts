@@ -3,7 +3,7 @@
  * through the connector, and nobody is promoted.
  */
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { join } from "node:path";
 import { expect } from "vitest";
@@ -58,7 +58,7 @@ test("readers of a connector do not miss it either", async ({ ownStage }) => {
 });
 
 // Spec: ALONE-7
-test("when a replica's host dies meanwhile, the primary's log says whose promise is missing before its server is closed", async ({
+test("when a replica's host dies meanwhile, the primary's log says whose promise is missing before its server is closed, and then `ls`", async ({
   ownStage,
 }) => {
   const cluster = await ownStage.cluster();
@@ -69,6 +69,10 @@ test("when a replica's host dies meanwhile, the primary's log says whose promise
     readFileSync(log, "utf8")
       .split("\n")
       .filter((line) => line.includes(`"${kind}"`));
+  // `ls` says it only while the primary is closed. So its server cannot start for now.
+  const file = join(cluster.host(primary ?? "").plan.server?.member.dataDirectory ?? "", "postgresql.conf");
+  const settings = readFileSync(file, "utf8");
+  writeFileSync(file, `${settings}\nno_such_setting = on\n`);
   await cluster.coordinator.kill();
   await cluster.host(dead).crash();
   await until("the primary's server is closed", { deadlineMs: DEADLINE_MS, everyMs: 50 }, () =>
@@ -76,7 +80,16 @@ test("when a replica's host dies meanwhile, the primary's log says whose promise
   );
   const [told = "{}"] = linesOf("promise-missing");
   expect(JSON.parse(told)).toMatchObject({ of: [dead], msg: expect.stringContaining(`${dead} has not promised`) });
+  // And nobody is left to take over.
+  const others = cluster.servers.filter(({ member }) => member !== primary && member !== dead);
+  await Promise.all(others.map(({ member }) => cluster.host(member).crash()));
   await cluster.coordinator.start();
+  await until("`ls` names the promise", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
+    const { stdout, stderr } = await cluster.rex(["ls"]);
+    const screen = (stdout + stderr).replaceAll(/\s+/g, " ");
+    return screen.includes(`no promise of ${dead}. Start the agents`) ? { found: true } : { missing: screen };
+  });
+  writeFileSync(file, settings);
   const after = await cluster.untilPrimary({ afterEpoch: epoch });
   expect(after.primary).toBe(primary);
 });

@@ -114,6 +114,10 @@ test("after a power failure the first to boot does not succeed while another hol
       return events.some(({ kind }) => kind === "members-awaited") ? { found: true } : { missing: "nobody is awaited" };
     });
     expect((await cluster.status()).primary).toBeNull();
+    const { stdout, stderr } = await cluster.rex(["ls"]);
+    const screen = (stdout + stderr).replaceAll(/\s+/g, " ");
+    expect(screen).toContain("db1 and db3 may hold writes that nobody else has");
+    expect(screen).toContain("Start db1 and db3. To go on without, type `failover`.");
     await Promise.all([db1.startAgent(), db3.startAgent()]);
     await cluster.untilPrimary({ afterEpoch: 1 });
     expect(await ask(cluster.connectorPort, "select n from kept")).toEqual([{ n: 1 }]);
