@@ -150,6 +150,26 @@ async function fill(index: number): Promise<Connection[]> {
   return taken;
 }
 
+// Spec: FREEZE-1
+test("transactions that lie across files of the relay log outlive a restart of the replica", async () => {
+  for (const step of ["STOP SLAVE", "SET GLOBAL max_relay_log_size = 4096", "START SLAVE IO_THREAD"])
+    await sql(1, step);
+  const large = `INSERT INTO ${CLIENT}.kept (said) SELECT REPEAT('x', 9000) FROM ${CLIENT}.seq_1_to_3`;
+  await sql(0, large);
+  await write(0, 1);
+  await sql(0, large);
+  await untilReceived(1);
+  const written = await positionOf(0);
+  expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
+  expect(await engineOf(1).fence(KILL)).toEqual({ ok: true });
+  expect(await engineOf(1).start(STEP_MS)).toEqual({ ok: true });
+  expect(await positionOf(1)).toEqual(written);
+  await follow(1);
+  expect(await countOn(1)).toBe(7);
+  await sql(0, `DELETE FROM ${CLIENT}.kept`);
+  await follow(1);
+});
+
 test("a backup holds the global lock of the replica that is promoted: everything received is applied", async () => {
   const backup = await connect(1);
   await backup.query("FLUSH TABLES WITH READ LOCK");

@@ -22,7 +22,7 @@ export const MARIADB: Dialect = {
   walk: () => async (file, onTransaction, start) => {
     const each = ({ gtid, from, to }: { gtid: { sequence: number }; from: number; to: number }) =>
       onTransaction({ sequence: gtid.sequence, from, to });
-    const { before, beginsAt } = await walkLog(file, each, start?.at);
+    const { before, beginsAt } = await walkLog(file, each, { from: start?.at });
     return { before: lastOf(before)?.sequence ?? 0, beginsAt };
   },
   numberBefore: async (file) => lastOf(await readBefore(file))?.sequence ?? 0,

@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { readFile, stat } from "node:fs/promises";
 import { basename, dirname, isAbsolute, join, resolve } from "node:path";
 import type { Gtid } from "./gtid.ts";
-import { isInUse, type Transaction, walkLog } from "./walk.ts";
+import { isInUse, type Transaction, type Unfinished, walkLog } from "./walk.ts";
 
 /**
  * The files of a log, oldest first, as absolute paths. Relative names, also that of the index, begin in the server's data
@@ -19,26 +19,21 @@ export async function logFiles(index: string, dataDirectory: string): Promise<st
   return lines.map((line) => (isBeside && !isAbsolute(line) ? beside(line) : resolve(dataDirectory, line)));
 }
 
-/** A transaction and the file that holds it. */
-export interface Located extends Transaction {
-  file: string;
-}
-
 /** The whole transactions of a relay log behind sequence number `after`. Those up to it are applied. */
 export async function receivedAfter(
   index: string,
   after: number,
   dataDirectory: string,
-): Promise<{ last: Gtid[]; first: Located | null }> {
+): Promise<{ last: Gtid[]; first: Transaction | null }> {
   const last = new Map<number, Gtid>();
-  let first: Located | null = null;
-  for (const file of await logFiles(index, dataDirectory)) {
-    await walkLog(file, (transaction) => {
-      if (transaction.gtid.sequence <= after) return;
-      first ??= { ...transaction, file };
-      last.set(transaction.gtid.server, transaction.gtid);
-    });
-  }
+  let first: Transaction | null = null;
+  const note = (transaction: Transaction) => {
+    if (transaction.gtid.sequence <= after) return;
+    first ??= transaction;
+    last.set(transaction.gtid.server, transaction.gtid);
+  };
+  let unfinished: Unfinished | null = null;
+  for (const file of await logFiles(index, dataDirectory)) ({ unfinished } = await walkLog(file, note, { unfinished }));
   return { last: [...last.values()], first };
 }
 

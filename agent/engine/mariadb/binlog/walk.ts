@@ -17,6 +17,7 @@ const CHUNK_BYTES = 1_048_576;
 /** Event types, as in MariaDB's `log_event.h`. */
 const QUERY = 2;
 export const STOP = 3;
+const ROTATE = 4;
 export const FORMAT_DESCRIPTION = 15;
 const XID = 16;
 const XA_PREPARE = 38;
@@ -32,9 +33,16 @@ export const IN_USE = 1;
 
 export interface Transaction {
   gtid: Gtid;
-  /** Where it begins in the file, and where the next one does. */
+  /** The file in which it begins, and where. */
+  file: string;
   from: number;
+  /** Where it ends, in the file that is walked. */
   to: number;
+}
+
+/** A transaction whose end has not come yet. */
+export interface Unfinished extends Omit<Transaction, "to"> {
+  isStandalone: boolean;
 }
 
 export interface WalkEnd {
@@ -46,20 +54,29 @@ export interface WalkEnd {
   isClosed: boolean;
   /** Where the last whole transaction ends. */
   wholeTo: number;
+  /** What goes on in the next file. A binary log changes files between transactions, a relay log after any event. */
+  unfinished: Unfinished | null;
+}
+
+interface WalkStart {
+  /** The beginning of an event; by default that of the file. */
+  from?: number | undefined;
+  /** What the file before it has left. */
+  unfinished?: Unfinished | null;
 }
 
 /**
- * Walks a file from `from`, the beginning of an event; by default from its start. Stops at the first event that is not
- * whole. Throws the system's error, or an Error if it is no such file.
+ * Walks a file, and stops at the first event that is not whole. Throws the system's error, or an Error if it is no such
+ * file.
  */
 export async function walkLog(
   path: string,
   onTransaction: (transaction: Transaction) => void,
-  from = MAGIC_BYTES,
+  { from = MAGIC_BYTES, unfinished = null }: WalkStart = {},
 ): Promise<WalkEnd> {
   const file = await open(path, "r");
   try {
-    return await walk(new Events(file), onTransaction, from);
+    return await walk(new Events(file), onTransaction, { path, from, unfinished });
   } finally {
     await file.close();
   }
@@ -92,9 +109,13 @@ export async function isInUse(path: string): Promise<boolean> {
   }
 }
 
-async function walk(events: Events, onTransaction: (one: Transaction) => void, from: number): Promise<WalkEnd> {
-  const end: WalkEnd = { before: [], beginsAt: 0, isClosed: false, wholeTo: from };
-  let group: { gtid: Gtid; from: number; isStandalone: boolean } | null = null;
+async function walk(
+  events: Events,
+  onTransaction: (one: Transaction) => void,
+  { path, from, unfinished }: { path: string; from: number; unfinished: Unfinished | null },
+): Promise<WalkEnd> {
+  const end: WalkEnd = { before: [], beginsAt: 0, isClosed: false, wholeTo: from, unfinished: null };
+  let group = unfinished;
   const first = await events.at(MAGIC_BYTES);
   if (first?.type !== FORMAT_DESCRIPTION) throw new Error("it does not begin as a binary log does");
   events.hasChecksums = describesChecksums(first);
@@ -104,17 +125,19 @@ async function walk(events: Events, onTransaction: (one: Transaction) => void, f
     const event = events.loaded(place) ?? (await events.at(place));
     if (event === null) break;
     const next = place + event.bytes.length;
-    if (event.type === GTID) group = { ...gtidOf(event), from: place };
+    if (event.type === GTID) group = { ...gtidOf(event), file: path, from: place };
     // A relay log has its upstream's description too, and that counts for what follows.
     else if (event.type === FORMAT_DESCRIPTION) events.hasChecksums = describesChecksums(event);
     else if (event.type === GTID_LIST) end.before = gtidList(event.bytes);
     else if (event.type === STOP) end.isClosed = true;
     else if (event.type === START_ENCRYPTION) throw new Error("the log is encrypted: set encrypt_binlog = OFF");
     else if (group !== null && endsGroup(event, group.isStandalone, events.hasChecksums)) {
-      onTransaction({ gtid: group.gtid, from: group.from, to: next });
+      onTransaction({ gtid: group.gtid, file: group.file, from: group.from, to: next });
       group = null;
       end.wholeTo = next;
     }
+    // Where a file ends otherwise, events may be missing.
+    end.unfinished = event.type === ROTATE ? group : null;
     place = next;
   }
   return { ...end, isClosed: end.isClosed && wasClosed };

@@ -58,7 +58,7 @@ export class MariadbLogReader implements LogReader {
         last.set(gtid.server, gtid);
         onTransaction({ sequence: gtid.sequence, from, to });
       },
-      since?.wholeTo,
+      { from: since?.wholeTo },
     );
     const before = (since?.held ?? end.before).filter(({ server }) => !last.has(server));
     return { ...end, held: [...before, ...last.values()] };
