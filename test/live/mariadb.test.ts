@@ -170,6 +170,30 @@ test("transactions that lie across files of the relay log outlive a restart of t
   await follow(1);
 });
 
+test("the last transaction is a statement that changes no row, of which a replica logs nothing", async () => {
+  // As sessions do that are older than `SET GLOBAL binlog_format`.
+  const changeNothing = (index: number) =>
+    sql(index, `SET STATEMENT binlog_format = MIXED FOR UPDATE ${CLIENT}.kept SET said = '' WHERE id < 0`);
+  await changeNothing(0);
+  await untilReceived(1);
+  await follow(1);
+  const { timeline: last, lsn } = await positionOf(0);
+  await failOver(0);
+  expect((await positionOf(1)).history.at(-1)).toEqual({ timeline: last, endLsn: lsn });
+  await comeBack(0);
+  // The same where it comes with the end of the dead primary's log.
+  expect(await engineOf(0).freeze(STEP_MS)).toEqual({ ok: true });
+  await changeNothing(1);
+  const end = await positionOf(1);
+  expect(await engineOf(1).fence(KILL)).toEqual({ ok: true });
+  const fetch = (range: TailRange) => engineOf(1).readTail(range);
+  expect(await engineOf(0).takeTail(end, fetch, STEP_MS)).toMatchObject({ ok: true });
+  expect(await positionOf(0)).toEqual(end);
+  await promote(0);
+  expect(comparePositions(await positionOf(0), end)).toBe("covers");
+  await comeBack(1);
+});
+
 test("a backup holds the global lock of the replica that is promoted: everything received is applied", async () => {
   const backup = await connect(1);
   await backup.query("FLUSH TABLES WITH READ LOCK");

@@ -3,7 +3,7 @@ import type { Trouble } from "#shared/domain/messages.ts";
 import { positionNumber, type Position } from "#shared/domain/position.ts";
 import { troubleOf } from "../../trouble.ts";
 import { receivedAfter, stateOfLog } from "../binlog/files.ts";
-import { type Gtid, lastOf, parseGtids, positionOf, reignOf } from "../binlog/gtid.ts";
+import { type Gtid, lastOf, parseGtids, positionOf, reignOf, unloggedOf } from "../binlog/gtid.ts";
 import { NewestFile } from "../binlog/newest-file.ts";
 import { walkLog } from "../binlog/walk.ts";
 import { type Row, textOf } from "../connection/connection.ts";
@@ -27,6 +27,8 @@ export interface LogView {
   position: Position | null;
   /** The display number of what is applied. */
   applied: number;
+  /** The same, with transactions that have left nothing in the log. A dead server's log does not show these. */
+  passed?: number;
   troubles: Trouble[];
 }
 
@@ -74,7 +76,10 @@ export class MariadbLogReader implements LogReader {
   async look({ facts, isReadOnly, replica, systemId, dataDirectory, relayIndex }: Answers): Promise<LogView> {
     const written = parseGtids(textOf(facts["written"]));
     const received = isReadOnly && replica ? await this.#received(replica, { written, dataDirectory, relayIndex }) : [];
-    const upTo = lastOf(parseGtids(textOf(facts["replicated"])))?.sequence ?? 0;
+    const applied = parseGtids(textOf(facts["replicated"]));
+    const upTo = lastOf(applied)?.sequence ?? 0;
+    const unlogged = isReadOnly ? unloggedOf(written, applied) : null;
+    const beyond = unlogged === null ? received : [unlogged, ...received];
     const replicated =
       isReadOnly && replica ? { member: this.#member, server: Number(facts["server_id"]), upTo } : null;
     // Sequence numbers of several domains cannot be compared: such a server is neither founded nor elected.
@@ -83,8 +88,9 @@ export class MariadbLogReader implements LogReader {
       domains.length > 1 ? [troubleOf("several-domains", `it has GTID domains ${domains.join(" and ")}`)] : [];
     if (!isReadOnly) troubles.push(...serverIdTroubles(Number(facts["server_id"]), written));
     return {
-      position: domains.length <= 1 ? positionOf({ systemId, written, received, replicated }) : null,
+      position: domains.length <= 1 ? positionOf({ systemId, written, received: beyond, replicated }) : null,
       applied: positionNumber(positionOf({ systemId, written, replicated })),
+      ...(unlogged && { passed: unlogged.sequence }),
       troubles,
     };
   }

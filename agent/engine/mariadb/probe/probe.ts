@@ -202,7 +202,7 @@ export class Probe {
       position,
       isWhole: true,
       applied: log.applied,
-      latencyMs: isReadOnly ? latencyOf(slave, log.applied, position) : 0,
+      latencyMs: isReadOnly ? latencyOf(slave, log.passed ?? log.applied, position) : 0,
       receiver: receiverOf(isReadOnly ? slave : undefined),
       shutdownLsn: null,
       tail: null,

@@ -7,7 +7,7 @@
 import { existsSync } from "node:fs";
 import { basename } from "node:path";
 import { Refusal } from "../../host/refusal.ts";
-import { lastOf, parseGtids } from "../binlog/gtid.ts";
+import { type Gtid, lastOf, parseGtids, unloggedOf } from "../binlog/gtid.ts";
 import { receivedAfter } from "../binlog/files.ts";
 import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../control.ts";
@@ -58,12 +58,20 @@ async function applyFrom(control: Control, file: string, position: number): Prom
   await ask(control, "START SLAVE SQL_THREAD");
 }
 
-async function appliedOf(control: Control): Promise<number> {
-  const [row] = await ask(control, "SELECT @@global.gtid_binlog_pos AS value");
-  return lastOf(parseGtids(textOf(row?.["value"])))?.sequence ?? 0;
+/** The last transaction that is applied, and whether the binary log has it; null if there is none. */
+export async function lastApplied(control: Control): Promise<(Gtid & { isLogged: boolean }) | null> {
+  const [row] = await ask(control, "SELECT @@global.gtid_binlog_pos AS written, @@global.gtid_slave_pos AS replicated");
+  const written = parseGtids(textOf(row?.["written"]));
+  const unlogged = unloggedOf(written, parseGtids(textOf(row?.["replicated"])));
+  const last = unlogged ?? lastOf(written);
+  return last && { ...last, isLogged: unlogged === null };
 }
 
-/** Waits until the binary log reaches `end`. Fails with `not-applied` when replication has stopped at an error. */
+async function appliedOf(control: Control): Promise<number> {
+  return (await lastApplied(control))?.sequence ?? 0;
+}
+
+/** Waits until all up to `end` is applied. Fails with `not-applied` when replication has stopped at an error. */
 async function untilApplied(control: Control, end: number, onProgress = () => {}): Promise<void> {
   while ((await appliedOf(control)) < end) {
     const status = await replicaStatus((sql) => ask(control, sql));

@@ -18,7 +18,7 @@ import type { MariadbOptions } from "../options.ts";
 import { keep, readKept } from "../server/kept.ts";
 import { clientSessions, endSession } from "../server/sessions.ts";
 import { masterWords } from "./master-words.ts";
-import { applyReceived } from "./received.ts";
+import { applyReceived, lastApplied } from "./received.ts";
 import { replicaStatus } from "./replica-status.ts";
 import { waitForReplicas } from "./sync.ts";
 
@@ -117,6 +117,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
       "SET SESSION autocommit = 1, sql_log_bin = 1, tx_read_only = 0, max_statement_time = 0",
       remainingMs,
     );
+    await logLastApplied(control, opener);
     await opener.ask(`UPDATE interrex.service SET timeline = ${timeline}`, remainingMs);
     if (readKept(control.options.dataDirectory).awaited > 0) await waitForReplicas(opener, remainingMs);
     mustNotBeFenced(control);
@@ -129,6 +130,22 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
   } finally {
     opener.discard();
   }
+}
+
+/**
+ * The log must say where the former reign ended, or its primary would count as diverged. If the last transaction has left
+ * nothing in it, a statement without effect is logged under its GTID.
+ */
+async function logLastApplied(control: Control, opener: ServerConnection): Promise<void> {
+  const last = await lastApplied(control);
+  if (last === null || last.isLogged) return;
+  // In one statement, because a lost connection would be opened anew.
+  const statements = [
+    `SET SESSION server_id = ${last.server}, gtid_seq_no = ${last.sequence}`,
+    "DROP TABLE IF EXISTS interrex.nothing",
+    "SET SESSION server_id = @@global.server_id",
+  ];
+  await opener.ask(`BEGIN NOT ATOMIC ${statements.join("; ")}; END`, control.deadline.remainingMs);
 }
 
 /**

@@ -26,7 +26,7 @@ export interface Receiving {
   applyReceived: (control: Control, onProgress?: () => void) => Promise<void>;
   /** Applies a file of the relay log from a position on. */
   applyFrom: (control: Control, file: string, position: number) => Promise<void>;
-  /** Waits until the binary log reaches a sequence number. */
+  /** Waits until all up to a sequence number is applied. */
   untilApplied: (control: Control, end: number) => Promise<void>;
   /** The statement that begins a new relay log. */
   rotate: string;
