@@ -565,9 +565,18 @@ test("the checks pass, and name what is missing", async () => {
   await sql(1, `CREATE TABLE ${CLIENT}.old (id INT) ENGINE=MyISAM`);
   await sql(1, `CREATE TABLE ${CLIENT}.brief (id INT) ENGINE=MEMORY`);
   await sql(1, "GRANT READ_ONLY ADMIN ON *.* TO app@'%'");
+  await sql(1, "STOP SLAVE");
+  await sql(1, "SET GLOBAL replicate_wild_ignore_table = 'app.cache%'");
   const found = (await engineOf(1).check()).filter(({ level }) => level !== "ok");
-  const names = ["GTID domains", "accounts that write on replicas", "tables without transactions"];
+  const names = [
+    "GTID domains",
+    "replication filters",
+    "accounts that write on replicas",
+    "tables without transactions",
+  ];
   expect(found.map(({ name }) => name)).toEqual(names);
+  expect(found[0]?.remedy).toContain("DELETE_DOMAIN_ID");
+  expect(found[1]?.detail).toContain("replicate_wild_ignore_table = app.cache%");
   for (const table of ["old", "brief"]) expect(found.at(-1)?.detail).toContain(`${CLIENT}.${table}`);
   expect(await engineOf(1).fence(FENCE)).toEqual({ ok: true });
   expect((await engineOf(1).check())[0]).toMatchObject({ name: "server", ok: false });

@@ -3,7 +3,7 @@ import { Deadline } from "../../deadline.ts";
 import type { EngineCheck } from "../engine.ts";
 import { failing, warning, well } from "../finding.ts";
 import { parseGtids, reignOf } from "./binlog/gtid.ts";
-import { codeOf, type Row, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
+import { codeOf, type Row, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
 import { optionsOf } from "./connection/passwords.ts";
 import { tlsIn } from "./connection/tls.ts";
 import type { MariadbOptions } from "./options.ts";
@@ -76,6 +76,7 @@ export async function checkServer(
       checkRelayLog(defaults, slave),
       await checkTable(ask),
       ...(await checkIds(ask)),
+      await checkFilters(ask),
       await checkRights(ask),
       await checkWriters(ask, options),
       checkTls(slave, options),
@@ -155,6 +156,9 @@ async function checkTable(ask: Ask): Promise<EngineCheck> {
   }
 }
 
+const ONE_DOMAIN =
+  "let all sessions write under one gtid_domain_id, purge the logs with the others, and run FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N) on every member";
+
 /** One domain, one upstream, and a server id that no reign can have. */
 async function checkIds(ask: Ask): Promise<EngineCheck[]> {
   const [row = {}] = await ask(
@@ -166,7 +170,7 @@ async function checkIds(ask: Ask): Promise<EngineCheck[]> {
   return [
     domains.size === 1
       ? well("GTID domains", "one")
-      : failing("GTID domains", `there are ${domains.size}: ${[...domains].join(", ")}`, "replicate within one domain"),
+      : failing("GTID domains", `there are ${domains.size}: ${[...domains].join(", ")}`, ONE_DOMAIN),
     sources.length <= 1
       ? well("upstreams", "one at most")
       : failing("upstreams", `there are ${sources.length}`, "let it replicate from one server only"),
@@ -178,6 +182,23 @@ async function checkIds(ask: Ask): Promise<EngineCheck[]> {
         )
       : well("server_id", String(row["id"])),
   ];
+}
+
+const REPLICA_FILTERS = ["do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table"];
+
+/** Positions do not show what is left out: members that differ count as equal. */
+async function checkFilters(ask: Ask): Promise<EngineCheck> {
+  const name = "replication filters";
+  const [log = {}] = await ask("SHOW MASTER STATUS");
+  const columns = REPLICA_FILTERS.map((filter) => `@@global.replicate_${filter} AS replicate_${filter}`);
+  const [replica = {}] = await ask(`SELECT ${columns.join()}`);
+  const filters = { binlog_do_db: log["Binlog_Do_DB"], binlog_ignore_db: log["Binlog_Ignore_DB"], ...replica };
+  const used = Object.entries(filters).flatMap(([filter, value]) =>
+    textOf(value) === "" ? [] : [`${filter} = ${textOf(value)}`],
+  );
+  if (used.length === 0) return well(name, "none");
+  const remedy = "remove them from the option files, restart the server, and provision the members that lack data";
+  return warning(name, `a failover loses what they leave out (${used.join(", ")})`, remedy);
 }
 
 async function checkRights(ask: Ask): Promise<EngineCheck> {
