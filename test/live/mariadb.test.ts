@@ -162,7 +162,11 @@ test("transactions that lie across files of the relay log outlive a restart of t
   const written = await positionOf(0);
   expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
   expect(await engineOf(1).fence(KILL)).toEqual({ ok: true });
+  // With these a start would cut off prepared transactions at the end of the binary log.
+  appendFileSync(optionFileOf(members[1] as RealMember), "init-rpl-role = SLAVE\nrpl-semi-sync-slave-enabled = 1\n");
   expect(await engineOf(1).start(STEP_MS)).toEqual({ ok: true });
+  expect(await sql(1, "SHOW STATUS LIKE 'Rpl_status'")).toMatchObject([{ Value: "AUTH_MASTER" }]);
+  expect(await sql(1, "SELECT @@rpl_semi_sync_slave_enabled AS value")).toEqual([{ value: 0 }]);
   expect(await positionOf(1)).toEqual(written);
   await follow(1);
   expect(await countOn(1)).toBe(7);
@@ -197,9 +201,12 @@ test("the last transaction is a statement that changes no row, of which a replic
 test("a backup holds the global lock of the replica that is promoted: everything received is applied", async () => {
   const backup = await connect(1);
   await backup.query("FLUSH TABLES WITH READ LOCK");
+  const idle = await connect(1);
   await write(0, 5);
   await untilReceived(1);
   await failOver(0);
+  // It would write under the replica's server id.
+  await expect(idle.query("SELECT 1")).rejects.toThrow(/closed|lost|EPIPE|ECONNRESET/);
   expect(await countOn(1)).toBe(5);
   await comeBack(0);
 });
