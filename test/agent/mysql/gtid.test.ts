@@ -71,6 +71,37 @@ test("sets have intervals, blanks and tags", () => {
   expect(() => parseGtidSet("0-1-7")).toThrow("not a set of GTIDs");
 });
 
+describe("the examples of MySQL's manual", () => {
+  const setOf = (intervals: string) => parseGtidSet(`3E11FA47-71CA-11E1-9E33-C80AA9429562:${intervals}`);
+
+  // "GTID Format and Storage", https://dev.mysql.com/doc/refman/8.0/en/replication-gtids-concepts.html
+  test.each([
+    ["23", 1],
+    ["1-5", 5],
+    ["1-3:11:47-49", 7],
+  ])("%s are %i transactions", (intervals, count) => {
+    expect(countOf(setOf(intervals))).toBe(count);
+  });
+
+  // GTID_SUBSET(), https://dev.mysql.com/doc/refman/8.4/en/gtid-functions.html, as `HELP GTID_SUBSET` has it
+  test.each([
+    ["23", true],
+    ["23-25", true],
+    ["20-25", false],
+  ])("%s lies within 21-57: %s", (intervals, isSubset) => {
+    expect(without(setOf(intervals), setOf("21-57")).size === 0).toBe(isSubset);
+  });
+
+  // GTID_SUBTRACT(), on the same page, as `HELP GTID_SUBTRACT` has it
+  test.each([
+    ["21", "22-57"],
+    ["20-25", "26-57"],
+    ["23-24", "21-22:25-57"],
+  ])("21-57 without %s is %s", (intervals, left) => {
+    expect(without(setOf("21-57"), setOf(intervals))).toEqual(setOf(left));
+  });
+});
+
 test("union and difference are those of sets of numbers", () => {
   const numbers = uniqueArray(integer({ min: 1, max: 20 }), { maxLength: 12 });
   const setOf = (list: readonly number[]) => parseGtidSet(list.map((one) => `${DB1}:${one}`).join());
