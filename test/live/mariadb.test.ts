@@ -174,18 +174,32 @@ test("transactions that lie across files of the relay log outlive a restart of t
   await follow(1);
 });
 
-test("the last transaction is a statement that changes no row, of which a replica logs nothing", async () => {
-  // As sessions do that are older than `SET GLOBAL binlog_format`.
-  const changeNothing = (index: number) =>
-    sql(index, `SET STATEMENT binlog_format = MIXED FOR UPDATE ${CLIENT}.kept SET said = '' WHERE id < 0`);
+/** As sessions do that are older than `SET GLOBAL binlog_format`. */
+async function changeNothing(index: number): Promise<void> {
+  await sql(index, `SET STATEMENT binlog_format = MIXED FOR UPDATE ${CLIENT}.kept SET said = '' WHERE id < 0`);
+}
+
+test("a reign that ends with a statement that changes no row ends at the same place on its replica", async () => {
+  await changeNothing(0);
+  expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
+  expect(await engineOf(0).start(STEP_MS)).toEqual({ ok: true });
+  await promote(0);
+  await follow(1);
+  expect(await positionOf(1)).toEqual(await positionOf(0));
+  expect(await sql(1, "SELECT @@global.binlog_format AS value")).toEqual([{ value: "ROW" }]);
+});
+
+test("the last transaction is a statement that changes no row, of which the replica has logged nothing", async () => {
+  // Started by hand, it logs rows alone.
+  for (const step of ["STOP SLAVE", "START SLAVE"]) await sql(1, step);
   await changeNothing(0);
   await untilReceived(1);
-  await follow(1);
+  await until("it has nothing left to apply", async () => (await engineOf(1).observe()).latencyMs === 0);
   const { timeline: last, lsn } = await positionOf(0);
   await failOver(0);
   expect((await positionOf(1)).history.at(-1)).toEqual({ timeline: last, endLsn: lsn });
   await comeBack(0);
-  // The same where it comes with the end of the dead primary's log.
+  // And where it comes with the end of the dead primary's log.
   expect(await engineOf(0).freeze(STEP_MS)).toEqual({ ok: true });
   await changeNothing(1);
   const end = await positionOf(1);

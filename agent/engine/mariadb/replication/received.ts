@@ -55,7 +55,19 @@ function notFound(status: Row): Refusal {
 async function applyFrom(control: Control, file: string, position: number): Promise<void> {
   const place = `relay_log_file=${quoted(basename(file))}, relay_log_pos=${position}`;
   await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}`);
-  await ask(control, "START SLAVE SQL_THREAD");
+  await startApplying(control, "START SLAVE SQL_THREAD");
+}
+
+/**
+ * Runs `start` so that the server logs each transaction in the form in which it came. With ROW it would log nothing for a
+ * statement that changes no row, and if a reign ends with one, its history would differ from the primary's for ever.
+ * Threads keep the format with which they began.
+ */
+export async function startApplying(control: Control, start: string): Promise<void> {
+  const asRows = "SET GLOBAL binlog_format = ROW";
+  // In one statement, which the server completes also if the agent ends.
+  const onError = `DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ${asRows}; RESIGNAL; END`;
+  await ask(control, `BEGIN NOT ATOMIC ${onError}; SET GLOBAL binlog_format = MIXED; ${start}; ${asRows}; END`);
 }
 
 /** The last transaction that is applied, and whether the binary log has it; null if there is none. */

@@ -18,7 +18,7 @@ import type { MariadbOptions } from "../options.ts";
 import { keep, readKept } from "../server/kept.ts";
 import { clientSessions, endSession } from "../server/sessions.ts";
 import { masterWords } from "./master-words.ts";
-import { applyReceived, lastApplied } from "./received.ts";
+import { applyReceived, lastApplied, startApplying } from "./received.ts";
 import { replicaStatus } from "./replica-status.ts";
 import { waitForReplicas } from "./sync.ts";
 
@@ -59,7 +59,7 @@ export async function follow(control: Control, upstream: Endpoint, account: stri
   // What it acknowledges must outlive a crash of its host.
   await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : USUAL_SYNC}`);
   await ask(control, `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_PATIENCE_S}`);
-  await ask(control, "START SLAVE");
+  await startApplying(control, "START SLAVE");
 }
 
 /**
