@@ -191,7 +191,8 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       const { host, manager, server } = site;
       expect(await saying(site, () => setupMain({}, APPLY, host))).toMatchObject({ status: 0 });
       expect(manager.asked).toContain("mask mariadb.service");
-      expect(readFileSync(join(server.optionDirectory, "zz-interrex.cnf"), "utf8")).toContain("read-only = 1");
+      const options = readFileSync(join(server.optionDirectory, "zz-interrex.cnf"), "utf8");
+      for (const line of ["read-only = 1", "init-rpl-role = MASTER"]) expect(options).toContain(line);
     }
     const site = siteOf("db1");
     const again = await saying(site, () => setupMain({}, APPLY, site.host));

@@ -35,13 +35,12 @@ export const REQUIRED_SETTINGS: Readonly<Record<string, string>> = {
   "event-scheduler": "OFF",
   // It would discard what a replica has received and not applied yet.
   "relay-log-recovery": "0",
+  // As a replica the server would cut off transactions at the end of its binary log that the storage engine had only
+  // prepared. Clients may have seen them acknowledged.
+  "loose-init-rpl-role": "MASTER",
+  "loose-rpl-semi-sync-slave-enabled": "0",
 };
 
-/**
- * As a replica the server would cut off transactions at the end of its binary log that the storage engine had only
- * prepared. Clients may have seen them acknowledged.
- */
-const KEEP_PREPARED = ["--loose-init-rpl-role=MASTER", "--loose-rpl-semi-sync-slave-enabled=0"];
 /** What a replica applies would wait for replicas of its own. A promotion switches it on: see `sync.ts`. */
 const WAIT_FOR_NOBODY = "--loose-rpl-semi-sync-master-enabled=0";
 
@@ -53,7 +52,7 @@ export interface Program {
 
 export const MARIADBD: Program = {
   name: "mariadbd",
-  args: [...argumentsOf(REQUIRED_SETTINGS), ...KEEP_PREPARED, WAIT_FOR_NOBODY],
+  args: [...argumentsOf(REQUIRED_SETTINGS), WAIT_FOR_NOBODY],
 };
 
 export function argumentsOf(settings: Readonly<Record<string, string>>): string[] {
