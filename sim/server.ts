@@ -101,6 +101,8 @@ export class Server {
   /** Writes that wait for replicas, and how far each replica has reported to have flushed. */
   #waiting: Write[] = [];
   #flushed = new Map<string, number>();
+  /** MariaDB syncs its relay log only while it acknowledges commits. */
+  #syncsReceived = false;
   #lives = 1;
   #position: { log: Log; position: Position } | null = null;
   /** Since when the server has completed nothing, because its disk or the whole server hangs. */
@@ -391,7 +393,7 @@ export class Server {
     this.#isDying = false;
     this.#stuckSinceMs = null;
     const isUnsynced = this.#isMariadb && this.#heldReplay !== null && this.#beforeOwn === null;
-    if (isUnsynced) this.log = logs.cutAt(this.log, this.applied);
+    if (isUnsynced && !this.#syncsReceived) this.log = logs.cutAt(this.log, this.applied);
     this.kill();
   }
 
@@ -585,6 +587,7 @@ export class Server {
     const { world, network, random } = this.#ports;
     const { end } = this.log;
     const { life } = upstream;
+    this.#syncsReceived = upstream.syncNames.members.includes(this.name);
     if (!network.reaches(this.name, upstream.name)) return;
     world.after(random.between(0.5, 8), () => {
       if (life === null || upstream.life !== life || !upstream.#isAnswering) return;

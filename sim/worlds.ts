@@ -154,6 +154,22 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ],
     faultEveryMs: 2_000,
   },
+  // A host that loses its power drops what it had received and not applied, unless it acknowledges commits.
+  "mariadb-synchronous": {
+    ...QUIET,
+    engine: "mariadb",
+    durability: "sync",
+    syncPolicy: { k: 1, onLoss: "block" },
+    faults: [
+      "replay-held",
+      "server-crash",
+      "machine-reboot",
+      "server-partition",
+      "operator-switch",
+      "operator-recover",
+    ],
+    faultEveryMs: 2_000,
+  },
   switches: {
     ...QUIET,
     faults: ["operator-switch", "operator-switch", "operator-recover", "server-partition", "server-crash"],
