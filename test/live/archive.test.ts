@@ -3,7 +3,6 @@ import { existsSync, mkdirSync, chownSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { until } from "../../harness/until.ts";
 import {
   configure,
@@ -17,6 +16,7 @@ import {
   type Node,
   type Stage,
 } from "./members.ts";
+import { killServer } from "./kill-server.ts";
 import { servers } from "./servers.ts";
 
 const RETRY_MS = 1_000;

@@ -1,8 +1,8 @@
 /** A dataservice whose primary crashes during a bulk load: its server admits nobody when it starts. */
 import { expect } from "vitest";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import type { RealCluster } from "../../harness/cluster.ts";
 import { test } from "./fixtures.ts";
+import { killServer } from "./kill-server.ts";
 import { connect, query } from "./members.ts";
 import { beginLoad } from "./savepoints.ts";
 import { Writers } from "./writers.ts";

@@ -8,7 +8,6 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
 import { readControlFile } from "../../agent/engine/postgres/files/control-file.ts";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { LogPages, segmentFile } from "../../agent/engine/postgres/wal/pages.ts";
 import { walkedLsn, walkFrom, walkOn } from "../../agent/engine/postgres/wal/walk.ts";
 import { serverProcesses } from "../../agent/engine/host/processes.ts";
@@ -28,6 +27,7 @@ import { launchServer } from "../../harness/server.ts";
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
 import { servers } from "./servers.ts";
+import { killServer } from "./kill-server.ts";
 
 const STEP_MS = 30_000;
 const SEVENTEEN_MIB = 17 * 1_024 * 1_024;

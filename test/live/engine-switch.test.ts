@@ -10,7 +10,6 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
 import { fenceLimits } from "../../agent/engine/carry-out.ts";
 import { parseControlFile } from "../../agent/engine/postgres/files/control-file.ts";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal, titleOf } from "../../agent/engine/host/processes.ts";
@@ -29,6 +28,7 @@ import {
 } from "../../harness/postgres.ts";
 import { engineOf } from "../../harness/server.ts";
 import { server } from "./servers.ts";
+import { killServer } from "./kill-server.ts";
 
 const PROBE_TIMEOUT_MS = 500;
 const STEP_MS = 30_000;

@@ -8,7 +8,6 @@ import { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, type Position } from "#shared/domain/position.ts";
 import type { EngineHint, Observation } from "../../agent/engine/engine.ts";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
@@ -26,6 +25,7 @@ import {
 } from "../../harness/postgres.ts";
 import { engineOf } from "../../harness/server.ts";
 import { server } from "./servers.ts";
+import { killServer } from "./kill-server.ts";
 
 const PROBE_TIMEOUT_MS = 500;
 const STEP_MS = 30_000;

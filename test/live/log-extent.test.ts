@@ -3,10 +3,10 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
 import type { Observation } from "../../agent/engine/engine.ts";
 import { segmentFile } from "../../agent/engine/postgres/wal/pages.ts";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { stopServer } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import { mustSucceed, query, replicate, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
+import { killServer } from "./kill-server.ts";
 import { servers } from "./servers.ts";
 
 const SEGMENT_BYTES = 16 * 1_024 * 1_024;

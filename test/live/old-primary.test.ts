@@ -5,7 +5,6 @@
 import { pino } from "pino";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { EngineOutcome } from "../../agent/engine/engine.ts";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { until } from "../../harness/until.ts";
 import {
@@ -21,6 +20,7 @@ import {
   type Node,
   type Stage,
 } from "./members.ts";
+import { killServer } from "./kill-server.ts";
 import { servers } from "./servers.ts";
 
 /** As long as a coordinator gives, and more on a busy machine. */

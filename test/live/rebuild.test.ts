@@ -20,7 +20,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } fr
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { commonPoint, lsnBytes, lsnOf, type Position } from "#shared/domain/position.ts";
 import type { EngineOutcome } from "../../agent/engine/engine.ts";
-import { fenceServer, killServer } from "../../agent/engine/postgres/server/fence.ts";
+import { fenceServer } from "../../agent/engine/postgres/server/fence.ts";
 import type { RebuildOptions } from "../../agent/engine/postgres/options.ts";
 import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { lockData } from "../../agent/lock.ts";
@@ -52,6 +52,7 @@ import {
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
 import { giveCertificate, setLogins } from "./members.ts";
+import { killServer } from "./kill-server.ts";
 import { Replicated, type Node } from "./replicated.ts";
 import { oldest, server } from "./servers.ts";
 

@@ -9,7 +9,6 @@ import type { Control } from "../../agent/engine/postgres/connection/control.ts"
 import { Deadline } from "../../agent/deadline.ts";
 import { serverProcesses } from "../../agent/engine/host/processes.ts";
 import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
-import { killServer } from "../../agent/engine/postgres/server/fence.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
@@ -25,6 +24,7 @@ import {
 import { engineOf } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import type { TestedServer } from "./servers.ts";
+import { killServer } from "./kill-server.ts";
 
 export const STEP_MS = 30_000;
 export const FENCE = { fastMs: 10_000, killMs: 15_000, deadlineMs: 20_000 };

@@ -110,11 +110,6 @@ function stopUnseen(dataDirectory: string, { message }: CannotSeeProcesses): Eng
   return { ok: false, code: "cannot-see-processes", detail: message };
 }
 
-/** Kills every process of a server. The postmaster is frozen first, so that it starts no new one. */
-export function killServer(dataDirectory: string): void {
-  killAll(serverProcesses(dataDirectory), postmasterSeen(dataDirectory)?.pid ?? null);
-}
-
 /** Spec: FENCE-1 */
 function stageAt(elapsedMs: number, { fastMs, killMs }: FenceLimits): Stage {
   if (elapsedMs < fastMs) return "fast";
@@ -138,7 +133,8 @@ function press(dataDirectory: string, at: { pids: number[]; stage: Stage; signal
   return at.stage;
 }
 
-function killAll(pids: number[], postmaster: number | null): void {
+/** The postmaster is frozen first, so that it starts no new process. */
+export function killAll(pids: number[], postmaster: number | null): void {
   if (postmaster !== null) signal(postmaster, "SIGSTOP");
   for (const pid of pids) if (pid !== postmaster) signal(pid, "SIGKILL");
   if (postmaster !== null) signal(postmaster, "SIGKILL");
