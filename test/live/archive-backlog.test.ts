@@ -1,9 +1,9 @@
 /** A primary dies with much that it has not archived yet: its successor archives all of that. */
-import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { archiveWhatIsLeft, isReady } from "../../agent/engine/postgres/archive/ready.ts";
+import { archiveWhatIsLeft, isReady, leaveArchiving } from "../../agent/engine/postgres/archive/ready.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server as newest, servers } from "./servers.ts";
 
@@ -111,6 +111,25 @@ describe("an archive that has the older segments", () => {
     const file = await endSegment(primary);
     await failOver();
     await untilArchived(file);
+  });
+
+  test("and a full disk is waited for: no segment is given up without a copy", async () => {
+    const files: string[] = [];
+    for (let segment = 0; segment < 4; segment += 1) files.push(await endSegment(primary));
+    for (const file of files) writeFileSync(inArchive(file), "", { mode: 0o666 });
+    await cluster.kill(primary);
+    const warnings: string[] = [];
+    const { options, isCalledOff } = cluster.controlOf(primary);
+    const log = pino({ level: "warn" }, { write: (line) => warnings.push(line) });
+    const stateDirectory = join(cluster.directory, "state");
+    mkdirSync(stateDirectory);
+    archiveWhatIsLeft({ options: { ...options, log, stateDirectory }, isCalledOff });
+    await cluster.eventually("archiving waits", () => warnings.some((line) => line.includes("archiving waits")));
+    leaveArchiving(options.dataDirectory);
+    expect(files.filter((file) => isReady(options.dataDirectory, file))).toEqual(files.slice(3));
+    expect(readdirSync(stateDirectory).toSorted()).toEqual(
+      files.slice(0, 3).map((file) => `interrex.unarchived.${file}`),
+    );
   });
 
   test("and pieces of newer ones stops nobody's archiving, and the whole segments are kept", async () => {

@@ -2,25 +2,46 @@
  * A segment under whose name the archive has another file. An `archive_command` that never overwrites a file fails for
  * it for ever: nothing would be archived after it, and the log would fill its disk. So it is left out.
  */
-import { readFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { writeDurably } from "../../host/durable-file.ts";
 import type { PostgresOptions } from "../options.ts";
-import type { Archive } from "./command.ts";
+import type { Archive, Stored } from "./command.ts";
+
+const PREFIX = "interrex.unarchived.";
+/** A crash leaves one piece. An archive whose disk is full leaves one of every segment, and archiving must wait for room. */
+const MOST_LEFT_OUT = 3;
 
 /**
- * Lets the operator's command replace the file, if it does such a thing. Otherwise keeps a copy for the operator,
- * because the server deletes a segment that counts as archived. Spec: SLOT-2
+ * What the archive has of a segment. Another file is replaced, if the operator's command does such a thing. It is only
+ * called `different` once there is a copy for the operator, because the server deletes a segment that counts as archived.
+ * Spec: SLOT-2
  */
-export async function replaceOrKeep(options: PostgresOptions, archive: Archive, file: string): Promise<void> {
-  if ((await archive.store(file)).ok && (await archive.find?.(file)) === "same") return;
-  const { dataDirectory, log } = options;
-  const copy = join(dataDirectory, `interrex.unarchived.${file}`);
-  const found = `the archive has another file than this server under the name ${file}, and a restore may end there`;
+export async function findOrLeaveOut(options: PostgresOptions, archive: Archive, file: string): Promise<Stored> {
+  const stored = (await archive.find?.(file)) ?? "absent";
+  if (stored !== "different") return stored;
+  if ((await archive.store(file)).ok && (await archive.find?.(file)) === "same") return "different";
+  const found = `the archive has another file than this server under the name ${file}`;
   try {
-    writeDurably(copy, readFileSync(join(dataDirectory, "pg_wal", file)));
-    log.warn({ file }, `${found}: replace it with ${copy} and delete that copy, or take a new base backup`);
+    const copy = keepCopy(options, file);
+    const remedy = `replace it with ${copy} and delete that copy, or take a new base backup`;
+    options.log.warn({ file }, `${found}, and a restore may end there: ${remedy}`);
+    return "different";
   } catch (error) {
-    log.warn({ file, error: String(error) }, `${found}: no copy could be kept, so take a new base backup`);
+    options.log.warn(
+      { file, error: String(error) },
+      `${found}, and archiving waits: see to its room, and delete that file`,
+    );
+    return "absent";
   }
+}
+
+/** In the state directory, which outlives a rebuild. Returns the path. */
+function keepCopy({ dataDirectory, stateDirectory = dataDirectory }: PostgresOptions, file: string): string {
+  const copy = join(stateDirectory, PREFIX + file);
+  const kept = readdirSync(stateDirectory).filter((name) => name.startsWith(PREFIX));
+  if (kept.length >= MOST_LEFT_OUT && !existsSync(copy))
+    throw new Error(`${kept.length} segments in ${stateDirectory} were left out already`);
+  writeDurably(copy, readFileSync(join(dataDirectory, "pg_wal", file)));
+  return copy;
 }

@@ -9,7 +9,7 @@ import { existsSync, readdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { archiveOf } from "./command.ts";
-import { replaceOrKeep } from "./different.ts";
+import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../deadline.ts";
 import { lastWords } from "../../host/run-program.ts";
@@ -51,8 +51,7 @@ async function archiveAll({ options }: Archiving, isWanted: () => boolean): Prom
     if (file === undefined) return;
     const ended = await archive.store(file);
     // The successor may have archived the file. A command that never overwrites a file would then fail for ever.
-    const stored = ended.ok ? "same" : ((await archive.find?.(file)) ?? "absent");
-    if (stored === "different") await replaceOrKeep(options, archive, file);
+    const stored = ended.ok ? "same" : await findOrLeaveOut(options, archive, file);
     if (stored !== "absent") markDone(dataDirectory, file);
     else {
       log.warn({ file, said: lastWords(ended) }, "archive_command fails for what the former primary has left");

@@ -13,7 +13,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { archiveOf, type Archive, type Stored } from "./command.ts";
-import { replaceOrKeep } from "./different.ts";
+import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../deadline.ts";
 import { historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
@@ -47,8 +47,7 @@ export async function archiveReceived(archiving: Archiving): Promise<void> {
 
 /** The server's archiver must not try a file whose name is taken in the archive. */
 async function unmarkIfStored({ options }: Archiving, archive: Archive, file: string): Promise<Stored> {
-  const stored = (await archive.find?.(file)) ?? "absent";
-  if (stored === "different") await replaceOrKeep(options, archive, file);
+  const stored = await findOrLeaveOut(options, archive, file);
   if (stored !== "absent" && isReady(options.dataDirectory, file)) {
     markDone(options.dataDirectory, file);
     wakeArchiver(options.dataDirectory);
