@@ -12,7 +12,7 @@ import {
   truncateSync,
   writeFileSync,
 } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -553,6 +553,36 @@ test("a second GTID domain makes a server's position unknown, and is named", asy
 });
 
 // Spec: SWITCH-4
+async function stopLog(index: number): Promise<void> {
+  const [row] = await sql(index, "SELECT @@log_bin_basename AS name");
+  const logs = dirname(String(row?.["name"]));
+  chmodSync(logs, 0o500);
+  await sql(index, "FLUSH LOCAL BINARY LOGS").catch(() => {});
+  chmodSync(logs, 0o700);
+}
+
+test("a replica whose log had stopped does not claim what it applied meanwhile", async () => {
+  const { report } = await engineOf(0).observe();
+  const [primary, replica] = report.state === "running" && report.writable ? [0, 1] : [1, 0];
+  await sql(primary, `INSERT INTO ${CLIENT}.kept (id, said) VALUES (-1, 'before')`);
+  await follow(replica);
+  const logged = await positionOf(replica);
+  await stopLog(replica);
+  await sql(primary, `UPDATE ${CLIENT}.kept SET said = 'after' WHERE id = -1`);
+  const applied = () => sql(replica, `SELECT 1 FROM ${CLIENT}.kept WHERE said = 'after'`);
+  await until("it has applied the row", async () => (await applied()).length === 1);
+  expect((await engineOf(replica).observe()).health.troubles).toMatchObject([{ code: "log-stopped" }]);
+  await sql(replica, "STOP SLAVE");
+  await sql(replica, "RESET SLAVE");
+  expect(await engineOf(replica).freeze(STEP_MS)).toEqual({ ok: true });
+  expect(await engineOf(replica).fence(FENCE)).toEqual({ ok: true });
+  expect(await engineOf(replica).start(STEP_MS)).toEqual({ ok: true });
+  expect(await positionOf(replica)).toEqual(logged);
+  // It is put back by hand, so that it can apply the row again.
+  await sql(replica, `SET STATEMENT sql_log_bin = 0 FOR UPDATE ${CLIENT}.kept SET said = 'before' WHERE id = -1`);
+  await follow(replica);
+});
+
 test("a primary that cannot begin a new file of its log is named, not switched, and not taken for whole", async () => {
   const { report } = await engineOf(0).observe();
   const primary = report.state === "running" && report.writable ? 0 : 1;
@@ -560,10 +590,7 @@ test("a primary that cannot begin a new file of its log is named, not switched, 
   const before = await logOf();
   expect(await engineOf(primary).prepareStop(STEP_MS)).toEqual({ ok: true });
   expect(await logOf()).toBe(before);
-  const { dataDirectory } = members[primary] as RealMember;
-  chmodSync(dataDirectory, 0o500);
-  await sql(primary, "FLUSH LOCAL BINARY LOGS").catch(() => {});
-  chmodSync(dataDirectory, 0o700);
+  await stopLog(primary);
   const { position, health } = await engineOf(primary).observe();
   expect(position).toBeNull();
   expect(health.troubles).toMatchObject([{ code: "log-stopped" }]);

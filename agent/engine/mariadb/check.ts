@@ -50,6 +50,7 @@ const RIGHTS = [
   "BINLOG ADMIN",
   "BINLOG REPLAY",
   "CREATE USER",
+  "DROP",
 ] as const;
 
 export async function checkServer(

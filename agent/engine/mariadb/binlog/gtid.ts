@@ -63,18 +63,6 @@ export function lastOf(gtids: readonly Gtid[]): Gtid | null {
   return gtids.reduce<Gtid | null>((last, gtid) => (last && last.sequence >= gtid.sequence ? last : gtid), null);
 }
 
-/**
- * The last transaction that replication has applied, if the binary log lacks it; null otherwise. A session that logs
- * statements logs one that changes no row too, and a replica, which logs rows, has nothing to log for it.
- */
-export function unloggedOf(written: readonly Gtid[], replicated: readonly Gtid[]): Gtid | null {
-  const [logged, applied] = [lastOf(written), lastOf(replicated)];
-  if (logged === null || applied === null) return null;
-  // Every reign begins with a row. A log that lacks that has lost something.
-  const isSamePrimary = applied.domain === logged.domain && applied.server === logged.server;
-  return isSamePrimary && applied.sequence > logged.sequence ? applied : null;
-}
-
 export interface LogState {
   systemId: string;
   /** The last GTID of each server id in the binary log. */

@@ -3,7 +3,8 @@ import type { Trouble } from "#shared/domain/messages.ts";
 import { positionNumber, type Position } from "#shared/domain/position.ts";
 import { troubleOf } from "../../trouble.ts";
 import { receivedAfter, stateOfLog } from "../binlog/files.ts";
-import { type Gtid, lastOf, parseGtids, positionOf, reignOf, unloggedOf } from "../binlog/gtid.ts";
+import { type Gtid, lastOf, parseGtids, positionOf, reignOf } from "../binlog/gtid.ts";
+import { unloggedIn } from "../binlog/unlogged.ts";
 import { NewestFile } from "../binlog/newest-file.ts";
 import { walkLog } from "../binlog/walk.ts";
 import { type Row, textOf } from "../connection/connection.ts";
@@ -78,7 +79,7 @@ export class MariadbLogReader implements LogReader {
     const received = isReadOnly && replica ? await this.#received(replica, { written, dataDirectory, relayIndex }) : [];
     const applied = parseGtids(textOf(facts["replicated"]));
     const upTo = lastOf(applied)?.sequence ?? 0;
-    const unlogged = isReadOnly ? unloggedOf(written, applied) : null;
+    const unlogged = isReadOnly ? unloggedIn(dataDirectory, written, applied) : null;
     const beyond = unlogged === null ? received : [unlogged, ...received];
     const replicated =
       isReadOnly && replica ? { member: this.#member, server: Number(facts["server_id"]), upTo } : null;

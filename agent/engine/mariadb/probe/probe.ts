@@ -186,6 +186,7 @@ export class Probe {
     const version = textOf(facts["version"]);
     const logsAll = Number(facts["logs_all"]) === 1;
     this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
+    if (this.#hasLogStopped && isReadOnly) keep(dataDirectory, { hasLogGap: true });
     const isUnguarded = this.#hasLogStopped && !isReadOnly && Number(facts["is_sync"]) === 1;
     // An operator's own semi-synchronous replication is no promise of the dataservice.
     this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readKept(dataDirectory).awaited > 0);

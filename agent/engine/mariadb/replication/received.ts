@@ -7,7 +7,8 @@
 import { existsSync } from "node:fs";
 import { basename } from "node:path";
 import { Refusal } from "../../host/refusal.ts";
-import { type Gtid, lastOf, parseGtids, unloggedOf } from "../binlog/gtid.ts";
+import { type Gtid, lastOf, parseGtids } from "../binlog/gtid.ts";
+import { unloggedIn } from "../binlog/unlogged.ts";
 import { receivedAfter } from "../binlog/files.ts";
 import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../control.ts";
@@ -74,7 +75,7 @@ export async function startApplying(control: Control, start: string): Promise<vo
 export async function lastApplied(control: Control): Promise<(Gtid & { isLogged: boolean }) | null> {
   const [row] = await ask(control, "SELECT @@global.gtid_binlog_pos AS written, @@global.gtid_slave_pos AS replicated");
   const written = parseGtids(textOf(row?.["written"]));
-  const unlogged = unloggedOf(written, parseGtids(textOf(row?.["replicated"])));
+  const unlogged = unloggedIn(control.options.dataDirectory, written, parseGtids(textOf(row?.["replicated"])));
   const last = unlogged ?? lastOf(written);
   return last && { ...last, isLogged: unlogged === null };
 }

@@ -48,6 +48,7 @@ export async function follow(control: Control, upstream: Endpoint, account: stri
   await ask(control, `SET GLOBAL server_id = ${followerIdOf(Number(row?.["value"]), applicationName)}`);
   // A former primary has written this itself, and not received it.
   await ask(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
+  keep(dataDirectory, { hasLogGap: false });
   const options = optionsOf(passwordFile, replicationUser);
   await changeMaster(
     control,

@@ -18,10 +18,20 @@ export interface Kept {
   relayIndex: string | null;
   /** The GTIDs that a MySQL server has and its binary log has not, as after a copy; empty on MariaDB. */
   purged: string;
+  /** Whether it went on applying after its binary log had stopped, and has not begun to follow since. */
+  hasLogGap: boolean;
 }
 
 const FILE = "interrex.json";
-const NOTHING: Kept = { systemId: null, upstream: null, awaited: 0, logIndex: null, relayIndex: null, purged: "" };
+const NOTHING: Kept = {
+  systemId: null,
+  upstream: null,
+  awaited: 0,
+  logIndex: null,
+  relayIndex: null,
+  purged: "",
+  hasLogGap: false,
+};
 
 /** An unreadable file counts as none: the coordinator then says whom to follow. */
 export function readKept(dataDirectory: string): Kept {
