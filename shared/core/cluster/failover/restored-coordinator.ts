@@ -243,6 +243,7 @@ function rebuildReign(work: StepContext, poll: Poll): void {
     hasLeaseDoor: false,
     place,
     serial,
+    grantedWallMs: work.live.wallMs,
     ...log,
   });
 }

@@ -62,7 +62,8 @@ export function isExpired(work: StepContext, epoch: Epoch): boolean {
 
 /** Records a grant or an extension that the reply to `poll` carries. */
 export function grant(work: StepContext, poll: Poll, lease: Omit<LeaseRecord, "serial" | "grantedWallMs">): void {
-  restartExpiryWait(work, { ...lease, serial: work.lease?.serial ?? 0 }, lastAliveWallMs(work, poll, lease.epoch));
+  const grantedWallMs = lastAliveWallMs(work, poll, lease.epoch);
+  restartExpiryWait(work, { ...lease, serial: work.lease?.serial ?? 0, grantedWallMs });
 }
 
 /**
@@ -98,12 +99,8 @@ export function longestRight(work: StepContext, poll: Poll): Pick<LeaseRecord, "
 }
 
 /** Starts the wait for the lease's end again, on every clock. Nonces issued earlier make no witness of it. */
-export function restartExpiryWait(
-  work: StepContext,
-  lease: Omit<LeaseRecord, "grantedWallMs">,
-  grantedWallMs = work.live.wallMs,
-): void {
-  work.lease = { ...lease, serial: lease.serial + 1, grantedWallMs };
+export function restartExpiryWait(work: StepContext, lease: LeaseRecord): void {
+  work.lease = { ...lease, serial: lease.serial + 1 };
   work.live = { ...work.live, leaseAt: work.live.at };
   work.confirm = true;
 }
