@@ -2,6 +2,7 @@
  * Compares this server with those of the other members. It asks as a replica does, because after a failover one of them
  * may be its primary, or its replica.
  */
+import { NOT_LOWER_ON_STANDBYS } from "#shared/domain/standby-settings.ts";
 import { connect } from "node:net";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { EngineCheck } from "../../engine.ts";
@@ -16,14 +17,6 @@ import { remedyFor } from "./refusals.ts";
 import { checkRewindSource } from "./rewind-source.ts";
 
 const ASK_MS = 2_000;
-/** A replica that has less of these than its primary stops replaying. */
-const NOT_LESS = [
-  "max_connections",
-  "max_worker_processes",
-  "max_wal_senders",
-  "max_prepared_transactions",
-  "max_locks_per_transaction",
-];
 /** Without these a replica does not copy its primary's logical slots. */
 const FOR_SLOTS = ["sync_replication_slots", "hot_standby_feedback"];
 const FIRST_TO_SYNCHRONISE_SLOTS = 17;
@@ -83,7 +76,7 @@ async function meet(
   try {
     const [system = {}] = await connection.askWithin("IDENTIFY_SYSTEM", deadline.remainingMs);
     const settings: Record<string, string> = {};
-    const asked = ["server_version_num", ...NOT_LESS, ...(hasSurvivingSlots(facts) ? FOR_SLOTS : [])];
+    const asked = ["server_version_num", ...NOT_LOWER_ON_STANDBYS, ...(hasSurvivingSlots(facts) ? FOR_SLOTS : [])];
     for (const name of asked) {
       const [row = {}] = await connection.askWithin(`SHOW ${name}`, deadline.remainingMs);
       settings[name] = String(Object.values(row)[0]);
@@ -114,7 +107,7 @@ function checkKinship({ name: member, server, systemId, settings }: Met, facts: 
 }
 
 function compare(met: readonly Met[], { settings, isInRecovery }: ServerFacts): EngineCheck[] {
-  const differing = NOT_LESS.flatMap((name) => {
+  const differing = NOT_LOWER_ON_STANDBYS.flatMap((name) => {
     const own = Number(settings[name]);
     const more = met.filter((other) => Number(other.settings[name]) > own);
     const [most] = more.toSorted((a, b) => Number(b.settings[name]) - Number(a.settings[name]));

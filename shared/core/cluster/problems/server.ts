@@ -2,6 +2,7 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { emit, type StepContext } from "../context.ts";
+import { NOT_LOWER_ON_STANDBYS } from "../../../domain/standby-settings.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
 import { factsOfEngine } from "../engines.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
@@ -61,19 +62,10 @@ function pendingRestart(member: MemberName, said: string): Words {
   };
 }
 
-/** The settings of PostgreSQL that may not be lower on a standby than on its primary. */
-const REQUIRED_SETTINGS: ReadonlySet<string> = new Set([
-  "max_connections",
-  "max_locks_per_transaction",
-  "max_prepared_transactions",
-  "max_wal_senders",
-  "max_worker_processes",
-]);
-
 /** Agents report the names of such settings, not their values: it is not known whether one is raised. */
 function primaryRestart(member: MemberName, said: string): Words {
   const { detail, remedy } = pendingRestart(member, said);
-  const required = said.split(", ").filter((name) => REQUIRED_SETTINGS.has(name));
+  const required = said.split(", ").filter((name) => NOT_LOWER_ON_STANDBYS.includes(name));
   if (required.length === 0) return { detail, remedy };
   const first = `If you raise ${listed(required)}, do so on every replica first: one with less than its primary stops applying the log.`;
   return { detail, remedy: `${first} ${remedy}` };
