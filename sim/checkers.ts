@@ -416,7 +416,7 @@ export class Checkers {
   /** A member reported to have the tail has all that the dead primary ever acknowledged. Spec: CHOOSE-10 */
   #judgeSalvage({ from, member }: Extract<LogEvent, { kind: "tail-salvaged" }>): void {
     const successors = this.#imagesOf(member);
-    if (!this.#imagesOf(from).some((dead) => successors.some((successor) => dead.isPrefixOf(successor))))
+    if (!this.#imagesOf(from).some((dead) => successors.some((successor) => successor.hasReceivedAll(dead))))
       this.fail("tail", `${member} lacks what ${from} wrote, and is said to have it`);
   }
 

@@ -103,6 +103,8 @@ export class Server {
   #flushed = new Map<string, number>();
   /** MariaDB syncs its relay log only while it acknowledges commits. */
   #syncsReceived = false;
+  /** The log of which a loss of power has last taken the end. */
+  #beforePowerLoss: Log | null = null;
   #lives = 1;
   #position: { log: Log; position: Position } | null = null;
   /** Since when the server has completed nothing, because its disk or the whole server hangs. */
@@ -393,7 +395,10 @@ export class Server {
     this.#isDying = false;
     this.#stuckSinceMs = null;
     const isUnsynced = this.#isMariadb && this.#heldReplay !== null && this.#beforeOwn === null;
-    if (isUnsynced && !this.#syncsReceived) this.log = logs.cutAt(this.log, this.applied);
+    if (isUnsynced && !this.#syncsReceived) {
+      this.#beforePowerLoss = this.log;
+      this.log = logs.cutAt(this.log, this.applied);
+    }
     this.kill();
   }
 
@@ -534,6 +539,11 @@ export class Server {
   /** Whether this server's log is identical to the other's, up to the end of its own. */
   isPrefixOf(other: Server): boolean {
     return logs.isPrefixOf(this.log, other.log);
+  }
+
+  /** Whether it has all of the other's log, or had before it lost its power, which its last report may not know yet. */
+  hasReceivedAll({ log }: Server): boolean {
+    return [this.log, this.#beforePowerLoss].some((own) => own !== null && logs.isPrefixOf(log, own));
   }
 
   #changed(): void {
