@@ -1,7 +1,7 @@
 /** Other managers of a server are a danger while they run, and not by what they leave behind. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { chmodSync, copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
@@ -34,7 +34,7 @@ test.each([
   ["pg_autoctl", "postgresql-auto-failover.conf", "on the primary's last"],
 ])("%s is one as long as it runs", async (program, file, remedy) => {
   copyFileSync("/bin/sleep", join(directory, program));
-  const look = () => checkManagers(directory);
+  const look = () => checkManagers(directory, directory);
   expect((await around(program, ["60"], look)).map(({ ok }) => ok)).toEqual([true, true]);
   writeFileSync(join(directory, file), "");
   const [during, after] = await around(program, ["60"], look);
@@ -45,9 +45,21 @@ test.each([
   expect(findsManager(after)).toBe(false);
 });
 
+test("one that starts with the host is one although it does not run", () => {
+  writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
+  mkdirSync(join(directory, "multi-user.target.wants"));
+  writeFileSync(join(directory, "multi-user.target.wants", "patroni@15-main.service"), "");
+  const check = checkManagers(directory, directory);
+  expect(check.detail).toContain("starts with this host");
+  expect(check.remedy).toContain("disable --now patroni@15-main.service");
+});
+
 test("repmgrd is one for a server that has loaded its library", async () => {
   copyFileSync("/bin/sleep", join(directory, "repmgrd"));
-  const look = () => ["pg_stat_statements", "pg_stat_statements, repmgr"].map(checkManagersLibrary).map(findsManager);
+  const look = () =>
+    ["pg_stat_statements", "pg_stat_statements, repmgr"].map((libraries) =>
+      findsManager(checkManagersLibrary(libraries, directory)),
+    );
   expect(await around("repmgrd", ["60"], look)).toEqual([
     [false, true],
     [false, false],
@@ -69,7 +81,7 @@ test("a program in Python is recognised behind its interpreter", async () => {
   chmodSync(join(directory, "patroni"), 0o755);
   const running = spawn(join(directory, "python3"), [join(directory, "patroni"), "/etc/patroni/config.yml"]);
   await once(running, "spawn");
-  expect(findsManager(checkManagers(directory))).toBe(true);
+  expect(findsManager(checkManagers(directory, directory))).toBe(true);
   running.stdin.end();
   await once(running, "close");
 });

@@ -49,15 +49,16 @@ const MANAGERS: readonly Manager[] = [
 ];
 
 const NAME = "no other manager";
+const UNITS = "/etc/systemd/system";
 
-/** By what a manager leaves in the data directory. */
-export function checkManagers(dataDirectory: string): EngineCheck {
-  return judge(({ files }) => files.some((file) => existsSync(join(dataDirectory, file))));
+/** By what a manager leaves in the data directory. `units` is systemd's directory. */
+export function checkManagers(dataDirectory: string, units = UNITS): EngineCheck {
+  return judge(({ files }) => files.some((file) => existsSync(join(dataDirectory, file))), units);
 }
 
 /** By the libraries that a running server has loaded. */
-export function checkManagersLibrary(libraries: string): EngineCheck {
-  const check = judge(({ library }) => library !== null && libraries.includes(library));
+export function checkManagersLibrary(libraries: string, units = UNITS): EngineCheck {
+  const check = judge(({ library }) => library !== null && libraries.includes(library), units);
   return { ...check, name: `${NAME}'s library` };
 }
 
@@ -72,12 +73,12 @@ export function isManagersUnit(unit: string): boolean {
 }
 
 /** A manager that has ended, and does not start with the host, leaves its files and its library behind. */
-function judge(hasManaged: (manager: Manager) => boolean): EngineCheck {
+function judge(hasManaged: (manager: Manager) => boolean, units: string): EngineCheck {
   const manager = MANAGERS.find(hasManaged);
   if (manager === undefined) return well(NAME, "no trace of one");
   const { title, program, service, remedy } = manager;
   const running = processOf(program);
-  const starting = unitThatStarts(service);
+  const starting = unitThatStarts(service, units);
   const state = running !== null ? "runs" : starting !== null ? "starts with this host" : null;
   if (state === null) return well(NAME, `${title} has managed this server, and does not run any more`);
   const unit = starting ?? (running === null ? null : unitOf(running)) ?? service;
@@ -100,12 +101,10 @@ function titleSeen(pid: number): string {
   }
 }
 
-const UNITS = "/etc/systemd/system";
-
 /** The manager's service that starts with the host; null without one. Services that are enabled are links here. */
-function unitThatStarts(service: string): string | null {
-  const enabled = namesIn(UNITS).filter((name) => name.endsWith(".wants"));
-  const units = enabled.flatMap((name) => namesIn(join(UNITS, name)));
+function unitThatStarts(service: string, directory: string): string | null {
+  const enabled = namesIn(directory).filter((name) => name.endsWith(".wants"));
+  const units = enabled.flatMap((name) => namesIn(join(directory, name)));
   return units.find((unit) => unit.startsWith(service)) ?? null;
 }
 
