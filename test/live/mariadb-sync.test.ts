@@ -222,11 +222,16 @@ async function stopLog(): ReturnType<typeof write> {
 
 // Spec: SYNC-3
 test("a primary whose log has stopped serves readers and acknowledges nothing, not even when it is fenced", async () => {
+  // The last commit then stays in memory, as it does for up to a second on any server.
+  await runAsAgent(members[0] as RealMember, "SET GLOBAL innodb_flush_log_at_timeout = 2700");
+  const last = await write();
+  expect(await last.end).toBe("acknowledged");
   const written = await stopLog();
   expect(await rowsOn(0)).not.toContain(written.id);
   expect(await engines[0].fence(FENCE)).toEqual({ ok: true });
   expect(await written.end).toBe("failed");
   expect(await engines[0].start(STEP_MS)).toEqual({ ok: true });
+  expect(await rowsOn(0)).toContain(last.id);
   expect(await engines[0].promote(5, STEP_MS)).toEqual({ ok: true });
   for (const replica of engines.slice(1)) await follow(replica);
   expect(await (await write()).end).toBe("acknowledged");

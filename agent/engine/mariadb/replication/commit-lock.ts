@@ -40,6 +40,8 @@ export class CommitLock {
       // The lock waits for statements that are under way, and these would be acknowledged.
       await Promise.all([this.#holder.ask("FLUSH TABLES WITH READ LOCK", STEP_MS), this.#endClients()]);
       this.#heldBy = id;
+      // InnoDB leaves it to the binary log to complete its last commits after a crash. Without one it would not start.
+      await this.#holder.ask("FLUSH LOCAL ENGINE LOGS", STEP_MS);
     } finally {
       this.#sessions.connection.discard();
       this.#isBusy = false;
