@@ -33,6 +33,8 @@ class Host {
   readonly polls: ((reply: Reply | null) => void)[] = [];
   nowMs = 0;
   hasRoom = true;
+  /** When the machine wants to look at the time next. */
+  deadlineMs: number | null = null;
   readonly shell: AgentShell;
 
   constructor(make: (event: MemberEvent) => Made) {
@@ -54,7 +56,7 @@ class Host {
     };
     this.shell = new AgentShell(
       {
-        machine: { step, nextDeadlineMs: () => null },
+        machine: { step, nextDeadlineMs: () => this.deadlineMs },
         clocks: () => clocksAt(this.nowMs),
         after: (ms, ring) => {
           const timer = { ms, ring };
@@ -123,6 +125,19 @@ describe("what a step has changed", () => {
     host.tick();
     expect(host.told).toEqual(["tick", "not kept", "guardian", "firewall", "freeze"]);
   });
+});
+
+// Spec: LEASE-1
+test("the machine looks at the time right after its deadline, although nothing else happens", () => {
+  const host = new Host(() => ({}));
+  host.deadlineMs = 5_000;
+  host.tick();
+  host.deadlineMs = 300;
+  host.tick();
+  expect(host.timers.map(({ ms }) => ms)).toEqual([301]);
+  host.told.length = 0;
+  host.timers[0]?.ring();
+  expect(host.told).toContain("tick");
 });
 
 describe("the end of a task", () => {

@@ -52,8 +52,9 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     for (const socket of sockets.splice(0)) socket.destroy();
     server.close();
     await firewall.set({ kind: "none" });
-    if ((await listFirewalls()).includes(table)) throw new Error(`left behind: nftables table inet ${table}`);
+    const isLeft = (await listFirewalls()).includes(table);
     await removeFirewall(table);
+    if (isLeft) throw new Error(`the firewall has not removed nftables table inet ${table}`);
     const left = (await listFirewalls()).filter((name) => name.startsWith(table));
     if (left.length > 0) throw new Error(`left behind: nftables table inet ${left.join(", ")}`);
   });
