@@ -19,6 +19,15 @@ const QUIET: Partial<Scenario> = {
   reignStays: null,
 };
 
+const MARIADB_FAULTS: Scenario["faults"] = [
+  "replay-held",
+  "server-crash",
+  "machine-reboot",
+  "server-partition",
+  "operator-switch",
+  "operator-recover",
+];
+
 /** How each world differs from what the seed determines. */
 export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   [OWN_WORLD]: {},
@@ -143,15 +152,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ...QUIET,
     engine: "mariadb",
     durability: "async",
-    faults: [
-      "written-on-replica",
-      "replay-held",
-      "server-crash",
-      "machine-reboot",
-      "server-partition",
-      "operator-switch",
-      "operator-recover",
-    ],
+    faults: ["written-on-replica", ...MARIADB_FAULTS],
     faultEveryMs: 2_000,
   },
   // A host that loses its power drops what it had received and not applied, unless it acknowledges commits.
@@ -160,14 +161,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     engine: "mariadb",
     durability: "sync",
     syncPolicy: { k: 1, onLoss: "block" },
-    faults: [
-      "replay-held",
-      "server-crash",
-      "machine-reboot",
-      "server-partition",
-      "operator-switch",
-      "operator-recover",
-    ],
+    faults: MARIADB_FAULTS,
     faultEveryMs: 2_000,
   },
   switches: {
