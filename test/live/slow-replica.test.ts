@@ -2,6 +2,7 @@
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { lsnDistance } from "#shared/domain/position.ts";
 import { serverProcesses, signal, titleOf } from "../../agent/engine/host/processes.ts";
 import { until } from "../../harness/until.ts";
 import { moveToDisk, run } from "./disks.ts";
@@ -85,14 +86,16 @@ describe.runIf(process.getuid?.() === 0).each(servers)("PostgreSQL $major", (tes
     signal(receiver, "SIGCONT");
     run("rm", join(primary.member.dataDirectory, "filler"));
     const last = await end();
+    // The log goes on by itself, with a checkpoint or a list of running transactions.
     await untilSeen(replica.engine, "it has all", ({ receiver: { streaming }, position }) => {
-      return streaming && position?.lsn === last;
+      return streaming && position !== null && lsnDistance(position.lsn, last) >= 0n;
     });
     let members = ["db2", "db3"];
     await until("no trouble", LOOK, async () => {
       // In another order than before, so that the slots are looked at without a pause.
       members = members.toReversed();
-      const found = await troublesWith(members, last);
+      const { position } = await replica.engine.observe();
+      const found = await troublesWith(members, position?.lsn ?? null);
       return found.length === 0 ? { found: true } : { missing: found.join() };
     });
     expect(await slots()).toEqual(["interrex_db2", "interrex_db3"]);
