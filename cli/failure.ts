@@ -105,7 +105,7 @@ const BACK_AS_BEFORE = "the primary serves as before";
 
 const OPERATION_REMEDIES: Record<string, string> = {
   "no-candidate": REMEDIES["no-candidate"],
-  "promotion-failed": "see its server's log; in AUTOMATIC another member is tried, else `rex failover`",
+  "promotion-failed": "see its server's log, and `rex ls`: another member may have taken over; if not, `rex failover`",
   "candidates-diverged":
     "the members' logs have diverged: for the member whose writes you give up, type `rex datasource MEMBER shun`, then `rex failover`",
   "loss-exceeds-limit": "bring back a more advanced member, or accept the loss: `rex failover`",
