@@ -1,6 +1,13 @@
 /** Habits and bad days of ordinary servers, on real ones: whoever is healthy serves, and nothing that lies on a disk is forgotten. */
-import { expect } from "vitest";
-import type { CreateOptions, RealCluster } from "../../harness/cluster.ts";
+import { execFile } from "node:child_process";
+import { chmodSync, copyFileSync, mkdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { afterAll, describe, expect } from "vitest";
+import { STATE_DIRECTORY, type HostPlan } from "../../harness/agent-config.ts";
+import { DATASERVICE, type CreateOptions, type RealCluster } from "../../harness/cluster.ts";
+import { RealHost } from "../../harness/host.ts";
+import { anotherMember, emptyDirectory, type Pristine } from "../../harness/pristine.ts";
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
 import type { Stage } from "../../harness/stage.ts";
@@ -121,5 +128,122 @@ test("after a power failure the first to boot does not succeed while another hol
     await Promise.all([db1.startAgent(), db3.startAgent()]);
     await cluster.untilPrimary({ afterEpoch: 1 });
     expect(await ask(cluster.connectorPort, "select n from kept")).toEqual([{ n: 1 }]);
+  });
+});
+
+function serverOf({ name, plan }: RealHost): NonNullable<HostPlan["server"]> {
+  if (!plan.server) throw new Error(`${name} carries no server`);
+  return plan.server;
+}
+
+/** The exit status of a command, and what it prints, in one line. */
+async function typed(cluster: RealCluster, command: string): Promise<{ status: number | null; screen: string }> {
+  const { status, stdout, stderr } = await cluster.rex([...command.split(" "), "--yes"]);
+  return { status, screen: (stdout + stderr).replaceAll(/\s+/g, " ") };
+}
+
+function untilProblem(cluster: RealCluster, wanted: string): Promise<boolean> {
+  return until(wanted, SOON, async () => {
+    const { problems = [] } = await cluster.status();
+    return problems.some(({ code }) => code === wanted) ? { found: true } : { missing: JSON.stringify(problems) };
+  });
+}
+
+/** The members whose rebuild was begun after that event, whether it succeeded or not. */
+async function rebuiltMembers(cluster: RealCluster, after: number): Promise<unknown[]> {
+  const { events } = await cluster.client.events(DATASERVICE, after);
+  return events.filter(({ kind }) => kind === "recovery-rebuilding").map(({ data }) => data["member"]);
+}
+
+/** A host as a copy of its machine boots elsewhere: with the same token, state and data, and without a lease. */
+async function copyMachine(cluster: RealCluster, original: RealHost, pristine: Pristine): Promise<RealHost> {
+  const server = serverOf(original);
+  const member = await anotherMember(cluster.directory, `${original.name}-copy`, pristine);
+  const directory = join(cluster.directory, `${member.name}-agent`);
+  const copy = new RealHost({ ...original.plan, directory, server: { ...server, member, leaseFirewall: "off" } });
+  // The state comes first: data with less log than the state remembers would count as put back.
+  const state = join(STATE_DIRECTORY, "state.json");
+  mkdirSync(join(directory, STATE_DIRECTORY), { mode: 0o700 });
+  copyFileSync(join(original.plan.directory, state), join(directory, state));
+  emptyDirectory(member.dataDirectory);
+  const from = ["-h", server.member.host, "-p", String(server.member.port), "-U", "postgres"];
+  await promisify(execFile)(
+    join(server.binDirectory, "pg_basebackup"),
+    [...from, "-D", member.dataDirectory, "--checkpoint=fast", "--no-sync"],
+    { cwd: member.dataDirectory, env: {}, timeout: SOON.deadlineMs, ...server.account },
+  );
+  return copy;
+}
+
+describe("`recover`", () => {
+  let cluster: RealCluster;
+
+  test.beforeAll(async ({ stage }) => {
+    cluster = await stage.cluster();
+    await cluster.untilOnline();
+    await ask(cluster.connectorPort, "create table kept(n int primary key)");
+  });
+
+  afterAll(() => cluster?.end());
+
+  // Spec: ID-10, ID-13, RECOVER-3
+  test("by force brings a primary back whose machine was copied; `ls` shows the copy until then", async ({ stage }) => {
+    const db1 = cluster.host("db1");
+    await untilWritten(cluster, 1);
+    const copy = await copyMachine(cluster, db1, await stage.pristine());
+    try {
+      await copy.startAgent();
+      await untilProblem(cluster, "second-agent");
+      expect((await typed(cluster, "ls")).screen).toContain("a copy of the machine is running: shut it down");
+      expect(await cluster.status()).toMatchObject({ primary: "db1", epoch: 1 });
+
+      // After this both have been started equally often, and nothing tells which is the member.
+      await db1.endAgent();
+      await db1.startAgent();
+      await untilProblem(cluster, "forked-identity");
+      expect((await typed(cluster, "ls")).screen).toContain("Then type `datasource db1 recover --force`.");
+      expect((await cluster.untilPrimary({ afterEpoch: 1 })).primary).not.toBe("db1");
+      const unforced = await typed(cluster, "datasource db1 recover");
+      expect(unforced).toMatchObject({ status: 1, screen: expect.stringContaining("two agents have reported") });
+    } finally {
+      await copy.crash();
+    }
+    await untilWritten(cluster, 2);
+    expect(await typed(cluster, "datasource db1 recover --force")).toMatchObject({ status: 0 });
+    // Either of the two may have written, and no position shows that.
+    expect(await rebuiltMembers(cluster, 0)).toEqual(["db1"]);
+    await cluster.untilOnline();
+    await untilWritten(cluster, 3);
+    for (const n of [1, 2, 3]) await untilKept(cluster, "db1", n);
+  });
+
+  // Spec: CHOOSE-2
+  test("does not rebuild a replica that died in its promotion and wrote nothing", async () => {
+    const { primary, epoch, datasources } = await cluster.untilOnline();
+    const { last } = await cluster.client.events(DATASERVICE, 0);
+    const [tried = "", other = ""] = datasources.map(({ member }) => member).filter((name) => name !== primary);
+    const { dataDirectory, logFile } = serverOf(cluster.host(tried)).member;
+    await untilWritten(cluster, 4);
+    for (const name of [tried, other]) await untilKept(cluster, name, 4);
+    expect(await typed(cluster, "set policy manual")).toMatchObject({ status: 0 });
+    await cluster.host(primary ?? "").kill();
+    await untilProblem(cluster, "not-automatic");
+
+    // As on a full disk, the server cannot make the first segment of its new timeline.
+    const log = join(dataDirectory, "pg_wal");
+    chmodSync(log, 0o500);
+    try {
+      expect((await typed(cluster, `failover to ${tried}`)).screen).toMatch(/promotion-failed.* may have taken over/);
+      expect(await cluster.untilPrimary({ afterEpoch: epoch + 1 })).toMatchObject({ primary: other });
+    } finally {
+      chmodSync(log, 0o700);
+    }
+    expect(readFileSync(logFile, "utf8")).toMatch(/selected new timeline ID[^]*could not create file/);
+    await untilWritten(cluster, 5);
+
+    expect(await typed(cluster, `datasource ${tried} recover`)).toMatchObject({ status: 0 });
+    await cluster.untilOnline(() => [primary ?? ""]);
+    await untilKept(cluster, tried, 5);
+    expect(await rebuiltMembers(cluster, last)).toEqual([]);
   });
 });
