@@ -3,11 +3,18 @@
  * alone, or not at all: a server that refuses lives.
  */
 import { pino } from "pino";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect } from "vitest";
 import type { EngineOutcome } from "../../agent/engine/engine.ts";
 import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import type { StartServers } from "../../harness/cluster.ts";
+import { type Database, POSTGRES, withClient } from "../../harness/database.ts";
+import { Probe } from "../../harness/probe.ts";
+import { startReadOnly } from "../../harness/server.ts";
+import { openSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
+import { test } from "./fixtures.ts";
 import {
+  configure,
   connect,
   takeWalSenders,
   giveCertificate,
@@ -26,6 +33,7 @@ import { servers } from "./servers.ts";
 /** As long as a coordinator gives, and more on a busy machine. */
 const ASK_MS = 5_000;
 const LOCAL = ["local all all trust", "local replication all trust"];
+const TLS_ALONE = ["hostssl all all 127.0.0.1/32 trust", "hostssl replication all 127.0.0.1/32 trust"];
 
 const WATCH_SQL = "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'replicator'";
 
@@ -62,7 +70,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   test("one whose rules want TLS is asked with it", async () => {
     giveCertificate(primary.member, stage.account);
     await query(primary.member, "ALTER SYSTEM SET ssl = on");
-    await rule("hostssl all all 127.0.0.1/32 trust", "hostssl replication all 127.0.0.1/32 trust");
+    await rule(...TLS_ALONE);
     expect(await ask()).toEqual({ ok: true, value: "writable" });
   });
 
@@ -123,4 +131,73 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
       await engine.close();
     }
   });
+});
+
+const SOON = { deadlineMs: 60_000, everyMs: 50 };
+const OVER_TLS: Database = {
+  ...POSTGRES,
+  open: (port) => openSession(port, { user: "postgres", database: "postgres", ssl: { rejectUnauthorized: false } }),
+};
+
+const startWithTlsAlone: StartServers = (members, pristine) => {
+  for (const member of members) {
+    giveCertificate(member, pristine.account);
+    configure(member, ["ssl = on"]);
+    setLogins(member, [...LOCAL, ...TLS_ALONE]);
+  }
+  return startReadOnly(members, pristine);
+};
+
+// Spec: UPSTREAM-1
+test("where only TLS is let in, nobody succeeds a server that writes without its agent; after its end one does, and it comes back", async ({
+  ownStage,
+}) => {
+  const cluster = await ownStage.cluster({ startServers: startWithTlsAlone, leaseFirewall: "off" });
+  const { epoch } = await cluster.untilOnline();
+  const db1 = cluster.host("db1");
+  const port = db1.plan.server?.member.port ?? 0;
+  const ask = async (at: number, sql: string, database = OVER_TLS) =>
+    (await withClient(database, { port: at, deadlineMs: SOON.deadlineMs }, (client) => client.query(sql))).rows;
+  await expect(ask(port, "SELECT", POSTGRES)).rejects.toThrow("no pg_hba.conf entry");
+
+  const probe = new Probe(cluster.servers, OVER_TLS);
+  const writers = () => [...new Set(probe.acks.map(({ member }) => member))];
+  const untilWrites = (name: string | null) => {
+    const before = probe.acks.length;
+    return until(`a write on ${name}`, SOON, () =>
+      probe.acks.slice(before).some(({ member }) => member === name) ? { found: true } : { missing: "there is none" },
+    );
+  };
+  await probe.start("db1");
+  try {
+    db1.killAgents();
+    const stopped = await until("the end of the failover", SOON, async () => {
+      const status = await cluster.status();
+      const isOver = status.epoch > epoch || status.problems?.some(({ code }) => code === "upstream-writable");
+      return isOver ? { found: status } : { missing: JSON.stringify(status.problems) };
+    });
+    expect(stopped).toMatchObject({ primary: null, epoch });
+    const unforced = await cluster.rex(["failover", "--yes"]);
+    expect(unforced).toMatchObject({ status: 1, stderr: expect.stringContaining("was seen to accept writes") });
+    await untilWrites("db1");
+    expect(writers()).toEqual(["db1"]);
+
+    // The remedy that `ls` names.
+    await db1.kill();
+    expect(await cluster.rex(["failover", "--force", "--yes"])).toMatchObject({ status: 0 });
+    const { primary } = await cluster.untilPrimary({ afterEpoch: epoch });
+    await untilWrites(primary);
+    await db1.startAgent();
+    expect(await cluster.rex(["datasource", "db1", "recover"])).toMatchObject({ status: 0 });
+    await cluster.untilOnline();
+    await ask(cluster.connectorPort, "CREATE TABLE newest ()");
+    await until("the newest table on db1", SOON, async () => {
+      const rows = await ask(port, "SELECT FROM pg_class WHERE relname = 'newest'");
+      return rows.length === 1 ? { found: true } : { missing: "it is not there" };
+    });
+    expect(writers()).toEqual(["db1", primary]);
+    expect(probe.dualWrites()).toEqual([]);
+  } finally {
+    await probe.stop();
+  }
 });
