@@ -19,6 +19,7 @@ import { processSeen, serverProcesses } from "../host/processes.ts";
 import { Refusal } from "../host/refusal.ts";
 import { awaitOldProcess, type FenceLimits, fenceProcess } from "../host/single-process.ts";
 import { type Task, Tasks } from "../host/tasks.ts";
+import { UpstreamWatch } from "../host/upstream-watch.ts";
 import { logFiles } from "./binlog/files.ts";
 import { LogTail } from "./binlog/tail.ts";
 import { codeOf, isServerRefusal, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
@@ -35,7 +36,7 @@ import { CommitLock } from "./replication/commit-lock.ts";
 import { forgetUpstream, freeze } from "./replication/steering.ts";
 import { accountsFor, wakeCommits } from "./replication/sync.ts";
 import { takeTail, type Tail } from "./replication/take-tail.ts";
-import { askUpstream, UpstreamWatch } from "./replication/upstream.ts";
+import { askUpstream } from "./replication/upstream.ts";
 import { readKept } from "./server/kept.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { startServer } from "./server/start.ts";
@@ -85,6 +86,7 @@ export class MariadbEngine implements Engine {
   /** Who streamed when commits that wait were last helped. */
   #helped = "";
   #isClosed = false;
+  #afterPromotion: Promise<void> = Promise.resolve();
 
   /** Throws a RangeError on options that cannot work; touches nothing. */
   constructor(options: MariadbOptions, dialect = MARIADB) {
@@ -113,10 +115,11 @@ export class MariadbEngine implements Engine {
       replicationUser,
       own: () => this.#own(),
     });
-    this.#watch = new UpstreamWatch(
-      (upstream) => this.#remote(upstream),
-      () => this.#hint("upstream-lost"),
-    );
+    this.#watch = new UpstreamWatch({
+      connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream), onEnd),
+      hasReceiverEnded: () => this.#probe.hasReceiverEnded(),
+      onLost: () => this.#hint("upstream-lost"),
+    });
   }
 
   async observe(): Promise<Observation> {
@@ -156,7 +159,7 @@ export class MariadbEngine implements Engine {
       const connect = () => new ServerConnection(this.#local());
       await this.#dialect.promote(control, { timeline, mayOpen, connect });
       this.#watch.watch(null);
-      void this.#finishPromotion(control.isCalledOff);
+      this.#afterPromotion = this.#finishPromotion(control.isCalledOff);
     });
   }
 
@@ -361,6 +364,8 @@ export class MariadbEngine implements Engine {
     this.#sessionBlock.abandon();
     this.#commitLock.release();
     this.#control.discard();
+    // No other agent would start the server's events.
+    await this.#afterPromotion;
     for (const connection of this.#shortConnections) connection.discard();
   }
 

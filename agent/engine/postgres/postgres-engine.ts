@@ -19,6 +19,7 @@ import { archiveReceived } from "./archive/received.ts";
 import { checkServer } from "./check.ts";
 import { configuredConninfo, writeConfiguration } from "./files/configuration.ts";
 import { endpointOfConninfo, keepConninfo, operatorsWords, sourceLogin } from "./connection/conninfo.ts";
+import { UpstreamWatch } from "../host/upstream-watch.ts";
 import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget, type Row } from "./connection/connection.ts";
 import { Deadline, OutOfTime, within } from "../../deadline.ts";
 import { ensureStandbySignal } from "./files/standby-signal.ts";
@@ -53,7 +54,6 @@ import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
 import { askUpstream } from "./replication/upstream-question.ts";
 import { homeOf, loginTo } from "./connection/upstream-login.ts";
 import { tlsOf } from "./connection/tls.ts";
-import { UpstreamWatch } from "./replication/upstream-watch.ts";
 import { majorOfCluster, mustBeKnown } from "./server/version.ts";
 import type { ServerAccount } from "./connection/ways-in.ts";
 
@@ -143,7 +143,10 @@ export class PostgresEngine implements Engine {
       isInUse: (slot) => this.#probe.slot === slot,
     });
     this.#watch = new UpstreamWatch({
-      targetOf: (upstream) => this.#remote(upstream, "watch"),
+      // A replication connection that requests nothing. So it needs no right that the stream does not have, it is no
+      // client backend that a session block would wait for or terminate, it survives a fast stop for as long as the
+      // stream does, and it counts for no sync set.
+      connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream, "watch"), onEnd),
       hasReceiverEnded: () => this.#hasReceiverEnded(),
       onLost: () => {
         this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);

@@ -122,6 +122,12 @@ export class Probe {
     return this.#log.newest.placeBefore(sequence);
   }
 
+  /** Whether the replica has noticed the end of its stream. Also true if the server cannot be asked. */
+  async hasReceiverEnded(): Promise<boolean> {
+    const slave = await replicaStatus((sql) => this.#connection.ask(sql)).catch(() => undefined);
+    return !receiverOf(slave).streaming;
+  }
+
   close(): void {
     this.#connection.discard();
   }

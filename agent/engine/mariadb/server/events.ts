@@ -2,6 +2,7 @@
  * The server's scheduled events. They run on the primary alone: on a replica those of an administrator would write in
  * spite of `read_only`, and end its replication.
  */
+import { setTimeout as pause } from "node:timers/promises";
 import type { Trouble } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../deadline.ts";
 import type { Row, ServerConnection } from "../connection/connection.ts";
@@ -12,6 +13,8 @@ import { isOn, readDefaults } from "./defaults.ts";
 
 const LOOK_EVERY_MS = 30_000;
 const MOST_NAMED = 3;
+/** Reading the option files takes a process. The clients that have waited for a new primary come first, for this long. */
+const CLIENTS_FIRST_MS = 200;
 
 /** Stops the scheduler of a replica, which an operator's start may have begun. */
 export async function stopEvents(control: Control): Promise<void> {
@@ -22,6 +25,7 @@ export async function stopEvents(control: Control): Promise<void> {
 /** Starts the scheduler of a new primary, if the server's option files ask for it. */
 export async function startEvents(options: MariadbOptions, connection: ServerConnection, ms: number): Promise<void> {
   const deadline = new Deadline(ms);
+  await pause(CLIENTS_FIRST_MS);
   const defaults = await readDefaults(options, deadline);
   // A connection that was lost would lead to the server's next life, which is a replica.
   if (isOn(defaults.get("event-scheduler")) && connection.isUp) {

@@ -1,15 +1,10 @@
 /**
  * An idle connection to the upstream's server. When the upstream dies, the kernel closes it within milliseconds, long
  * before any timeout of the stream.
- *
- * It is a replication connection that requests nothing. So it needs no right that the stream does not have, it is no
- * client backend that a session block would wait for or terminate, it survives a fast stop for as long as the stream
- * does, and it counts for no sync set.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
-import { Deadline, within } from "../../../deadline.ts";
+import { Deadline, within } from "../../deadline.ts";
 
 const CONNECT_TIMEOUT_MS = 2_000;
 const BACKOFF_MS = { first: 250, last: 2_000 };
@@ -17,8 +12,14 @@ const BACKOFF_MS = { first: 250, last: 2_000 };
 const SETTLE_MS = 300;
 const SETTLE_EVERY_MS = 5;
 
+interface IdleConnection {
+  connect: () => Promise<unknown>;
+  discard: () => void;
+}
+
 export interface UpstreamWatchOptions {
-  targetOf: (upstream: Endpoint) => ConnectionTarget;
+  /** `onEnd` is to be called when the upstream ends the connection. */
+  connectionTo: (upstream: Endpoint, onEnd: () => void) => IdleConnection;
   /** Whether the local receiver has ended, so that the log it received is final. */
   hasReceiverEnded: () => Promise<boolean>;
   onLost: () => void;
@@ -28,7 +29,7 @@ export interface UpstreamWatchOptions {
 export class UpstreamWatch {
   readonly #options: UpstreamWatchOptions;
   #upstream: Endpoint | null = null;
-  #connection: ServerConnection | null = null;
+  #connection: IdleConnection | null = null;
   #timer: NodeJS.Timeout | null = null;
 
   constructor(options: UpstreamWatchOptions) {
@@ -52,10 +53,7 @@ export class UpstreamWatch {
   }
 
   #connect(upstream: Endpoint, backoffMs: number): void {
-    const connection = new ServerConnection(
-      this.#options.targetOf(upstream),
-      () => void this.#ended(connection, upstream),
-    );
+    const connection = this.#options.connectionTo(upstream, () => void this.#ended(connection, upstream));
     this.#connection = connection;
     within(connection.connect(), CONNECT_TIMEOUT_MS, "the upstream").catch(() => {
       connection.discard();
@@ -71,7 +69,7 @@ export class UpstreamWatch {
     this.#timer.unref();
   }
 
-  async #ended(connection: ServerConnection, upstream: Endpoint): Promise<void> {
+  async #ended(connection: IdleConnection, upstream: Endpoint): Promise<void> {
     if (this.#connection !== connection) return;
     const deadline = new Deadline(SETTLE_MS);
     while (!deadline.isOver && !(await this.#options.hasReceiverEnded())) await pause(SETTLE_EVERY_MS);
