@@ -468,6 +468,8 @@ export class MariadbEngine implements Engine {
 
   /** What no client of a new primary waits for. Once the server is fenced, its next life is left alone. */
   async #finishPromotion(isCalledOff: () => boolean): Promise<void> {
+    // The look that reports the promotion comes first: the server would answer it only after its upstream is forgotten.
+    await this.#probe.observe();
     try {
       await this.#apart(async (connection) => {
         await connection.connect();

@@ -148,6 +148,8 @@ const FOR_ALL = {
   bigNumberStrings: true,
   dateStrings: true,
   connectTimeout: 2_000,
+  // Answers have few rows: compiling a parser for each kind would cost a failover more than it saves.
+  disableEval: true,
 };
 
 /** Other modes change what quotes and backslashes mean, or how the server quotes names. Applications may want them. */
