@@ -29,6 +29,7 @@ import {
 import { engineOf } from "../../harness/server.ts";
 import { server } from "./servers.ts";
 import { killServer } from "./kill-server.ts";
+import { eventually } from "./eventually.ts";
 
 const PROBE_TIMEOUT_MS = 500;
 const STEP_MS = 30_000;
@@ -106,20 +107,6 @@ async function isOpenTo(client: Client): Promise<boolean> {
     () => true,
     () => false,
   );
-}
-
-async function eventually<T>(
-  awaited: string,
-  look: () => Promise<T | null> | T | null,
-  withinMs = STEP_MS,
-): Promise<T> {
-  const endMs = performance.now() + withinMs;
-  for (;;) {
-    const found = await look();
-    if (found !== null && found !== false) return found;
-    if (performance.now() > endMs) throw new Error(`not within ${withinMs} ms: ${awaited}`);
-    await pause(5);
-  }
 }
 
 async function timed<T>(name: string, work: () => Promise<T>): Promise<T> {

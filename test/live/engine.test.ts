@@ -26,6 +26,7 @@ import {
 import { engineOf } from "../../harness/server.ts";
 import { server } from "./servers.ts";
 import { killServer } from "./kill-server.ts";
+import { eventually } from "./eventually.ts";
 
 const PROBE_TIMEOUT_MS = 500;
 const STEP_MS = 30_000;
@@ -123,20 +124,6 @@ async function withClient<T>(of: Node, use: (client: Client) => Promise<T>): Pro
     return await use(client);
   } finally {
     await client.end();
-  }
-}
-
-async function eventually<T>(
-  awaited: string,
-  look: () => Promise<T | null> | T | null,
-  withinMs = STEP_MS,
-): Promise<T> {
-  const endMs = performance.now() + withinMs;
-  for (;;) {
-    const found = await look();
-    if (found !== null && found !== false) return found;
-    if (performance.now() > endMs) throw new Error(`not within ${withinMs} ms: ${awaited}`);
-    await pause(5);
   }
 }
 

@@ -31,6 +31,7 @@ import {
 } from "../../harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { fixedPorts } from "../../harness/ports.ts";
+import { eventually } from "./eventually.ts";
 
 const STEP_MS = 30_000;
 const FENCE = { fastMs: 10_000, killMs: 10_000, deadlineMs: 20_000 };
@@ -95,18 +96,10 @@ async function positionOf(index: number): Promise<Position> {
   return position;
 }
 
-async function until(awaited: string, look: () => Promise<boolean>): Promise<void> {
-  const endMs = performance.now() + STEP_MS;
-  while (!(await look())) {
-    if (performance.now() > endMs) throw new Error(`not in time: ${awaited}`);
-    await pause(10);
-  }
-}
-
 /** Has the other member follow, until both have the same. */
 async function follow(index: number): Promise<void> {
   expect(await engineOf(index).follow(engineOf(1 - index).endpoint, STEP_MS)).toEqual({ ok: true });
-  await until("the replica has all", async () => {
+  await eventually("the replica has all", async () => {
     const { latencyMs, receiver } = await engineOf(index).observe();
     const isLevel = (await positionOf(index)).lsn === (await positionOf(1 - index)).lsn;
     return isLevel && receiver.streaming && latencyMs === 0;
@@ -123,7 +116,7 @@ async function countOn(index: number): Promise<number> {
 
 async function untilReceived(index: number): Promise<void> {
   const { lsn } = await positionOf(1 - index);
-  await until("all is received", async () => (await positionOf(index)).lsn === lsn);
+  await eventually("all is received", async () => (await positionOf(index)).lsn === lsn);
 }
 
 /** The primary dies, the replica takes over, and the dead one comes back as its replica. */
@@ -194,7 +187,7 @@ test("the last transaction is a statement that changes no row, of which the repl
   for (const step of ["STOP SLAVE", "START SLAVE"]) await sql(1, step);
   await changeNothing(0);
   await untilReceived(1);
-  await until("it has nothing left to apply", async () => (await engineOf(1).observe()).latencyMs === 0);
+  await eventually("it has nothing left to apply", async () => (await engineOf(1).observe()).latencyMs === 0);
   const { timeline: last, lsn } = await positionOf(0);
   await failOver(0);
   expect((await positionOf(1)).history.at(-1)).toEqual({ timeline: last, endLsn: lsn });
@@ -377,7 +370,7 @@ test("a switch ends a long transaction, a global lock, and writers who may write
       if (done) acknowledged += 1;
     }
   })();
-  await until("writes", async () => acknowledged > 5);
+  await eventually("writes", async () => acknowledged > 5);
   const backup = await connect(0);
   const locked = backup.query("FLUSH TABLES WITH READ LOCK").catch(() => {});
   expect(await engineOf(0).prepareStop(STEP_MS)).toEqual({ ok: true });
@@ -408,7 +401,7 @@ test("a replica learns that the log it needs was removed", async () => {
   await sql(1, `PURGE BINARY LOGS TO '${String(newest?.["File"])}'`);
   expect(lsnBytes((await engineOf(1).observe()).health.logStart ?? "0/0")).toBeGreaterThan(held);
   expect(await engineOf(0).follow(engineOf(1).endpoint, STEP_MS)).toEqual({ ok: true });
-  await until("it says why it receives nothing", async () => {
+  await eventually("it says why it receives nothing", async () => {
     const { troubles } = (await engineOf(0).observe()).health;
     return troubles.some(({ code, detail }) => code === "not-streaming" && detail.includes("purged"));
   });
@@ -487,7 +480,7 @@ test("a replica whose relay log lies in a folder of its data directory follows a
   }
   expect(readdirSync(folder)).toContain("relay.index");
   await write(1, 3);
-  await until("it has them", async () => (await countOn(0)) === (await countOn(1)));
+  await eventually("it has them", async () => (await countOn(0)) === (await countOn(1)));
 });
 
 test("a server that does not start says why, also where it has a log of its own", async () => {
@@ -516,7 +509,7 @@ test("a former primary that was restarted and opened by hand is named, and promo
   // Before it has written anything.
   expect((await engineOf(1).observe()).health.troubles).toMatchObject([{ code: "server-id-reset" }]);
   await write(1, 3);
-  await until("its replica has them", async () => (await countOn(0)) === (await countOn(1)));
+  await eventually("its replica has them", async () => (await countOn(0)) === (await countOn(1)));
   expect((await positionOf(0)).own).toBe((await positionOf(1)).own);
   await sql(1, "SET GLOBAL read_only = 1");
   await promote(1);
@@ -535,12 +528,12 @@ test("a second GTID domain makes a server's position unknown, and is named", asy
   const { position, health } = await engineOf(primary).observe();
   expect(position).toBeNull();
   expect(health.troubles).toMatchObject([{ code: "several-domains", detail: "it has GTID domains 0 and 7" }]);
-  await until("the replica has it too", async () => (await engineOf(1 - primary).observe()).position === null);
+  await eventually("the replica has it too", async () => (await engineOf(1 - primary).observe()).position === null);
   for (const index of [0, 1]) {
     await sql(index, "FLUSH BINARY LOGS");
     const [newest] = await sql(index, "SHOW MASTER STATUS");
     // A log that a replica is still reading is not purged yet.
-    await until("the domain is removed", async () => {
+    await eventually("the domain is removed", async () => {
       await sql(index, `PURGE BINARY LOGS TO '${String(newest?.["File"])}'`);
       const removed = sql(index, "FLUSH BINARY LOGS DELETE_DOMAIN_ID=(7)");
       return removed.then(
@@ -570,7 +563,7 @@ test("a replica whose log had stopped does not claim what it applied meanwhile",
   await stopLog(replica);
   await sql(primary, `UPDATE ${CLIENT}.kept SET said = 'after' WHERE id = -1`);
   const applied = () => sql(replica, `SELECT 1 FROM ${CLIENT}.kept WHERE said = 'after'`);
-  await until("it has applied the row", async () => (await applied()).length === 1);
+  await eventually("it has applied the row", async () => (await applied()).length === 1);
   expect((await engineOf(replica).observe()).health.troubles).toMatchObject([{ code: "log-stopped" }]);
   await sql(replica, "STOP SLAVE");
   await sql(replica, "RESET SLAVE");

@@ -10,6 +10,7 @@ import type { Observation, TailRange } from "../../../agent/engine/engine.ts";
 import { serverProcesses, signal } from "../../../agent/engine/host/processes.ts";
 import { demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
 import type { Lab, LabSession, Node } from "./lab.ts";
+import { eventually } from "../eventually.ts";
 
 const STEP_MS = 30_000;
 const APPLY_MS = 5_000;
@@ -418,14 +419,4 @@ export function describeContract(name: string, lab: Lab): void {
 
 function hintAfter({ hints }: Node, hint: string, sinceMs: number): true | null {
   return hints.some((entry) => entry.hint === hint && entry.atMs >= sinceMs) || null;
-}
-
-async function eventually<T>(awaited: string, look: () => Promise<T | null> | T | null): Promise<T> {
-  const endMs = performance.now() + STEP_MS;
-  for (;;) {
-    const found = await look();
-    if (found !== null) return found;
-    if (performance.now() > endMs) throw new Error(`not within ${STEP_MS} ms: ${awaited}`);
-    await pause(5);
-  }
 }
