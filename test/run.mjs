@@ -1,6 +1,6 @@
 // Runs the test suites and ends with one plain line of the real counts.
 // Arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`. Without any, everything is run: the tests of
-// real servers, which wait more than they work, and beside them all others, with what those leave of the processors.
+// real servers, and beside them all others, with what those leave of the processors, and then the ones that mostly wait.
 import { spawn } from "node:child_process";
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { setPriority, tmpdir } from "node:os";
@@ -23,6 +23,18 @@ const DEADLINE_MS = 80 * 60_000;
 const NICE = 10;
 /** And so may take its time. */
 const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
+/** Tests of real servers that mostly wait, for a lease or a deadline to end. So they disturb others least. */
+const WAITING = [
+  "alone",
+  "bad-days",
+  "firewall-failover",
+  "guardian",
+  "older-data",
+  "rebuild",
+  "restarted-alone",
+  "troubles-told",
+  "upgrade",
+].map((name) => `test/live/${name}.test.ts`);
 
 const running = new Set();
 for (const signal of ["SIGINT", "SIGTERM"]) {
@@ -34,16 +46,14 @@ for (const signal of ["SIGINT", "SIGTERM"]) {
 }
 
 /** Runs Node to its end, within the deadline, and returns its exit status. `log`: a file for all that it says. */
-function run(args, { log = null } = {}) {
+function run(args, { log = null, givesWay = false } = {}) {
   return new Promise((resolve) => {
     const isBeside = log !== null;
     const output = isBeside ? openSync(log, "w") : null;
     const stdio = isBeside ? ["ignore", output, output] : "inherit";
     const child = spawn(node, args, { cwd: root, env: environment, stdio, detached: isBeside });
-    if (isBeside) {
-      closeSync(output);
-      if (child.pid) giveWay(child.pid);
-    }
+    if (isBeside) closeSync(output);
+    if (givesWay && child.pid) giveWay(child.pid);
     const end = () => {
       try {
         process.kill(isBeside ? -child.pid : child.pid, "SIGKILL");
@@ -82,33 +92,38 @@ function giveWay(pid) {
 function vitest(name, args) {
   const report = join(scratch, `${name}.json`);
   const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${report}`];
-  return { report, args: ["node_modules/vitest/vitest.mjs", "run", ...reporters, ...args] };
+  const log = join(scratch, `${name}.log`);
+  return { report, log, args: ["node_modules/vitest/vitest.mjs", "run", ...reporters, ...args] };
 }
 
 /** So many files are run again at most: where more waits ran out, something is wrong. */
 const MOST_REPEATED = 3;
 
 /**
- * Both at once; what the second says comes after the first has ended. On a busy machine a wait for a real server can run
+ * In two lanes; what the second says comes after the first has ended. On a busy machine a wait for a real server can run
  * out. If nothing else has failed, those files are run once more, when nothing runs beside them.
  */
 async function runEverything() {
-  const live = vitest("live", ["--project", "live"]);
+  const live = vitest("live", ["--project", "live", ...WAITING.map((file) => `--exclude=${file}`)]);
   const others = vitest("others", ["--project", "unit", "--project", "worker", "--project", "package", ...PATIENT]);
-  const log = join(scratch, "others.log");
-  const statuses = await Promise.all([run(live.args), run(others.args, { log })]);
-  process.stdout.write(readFileSync(log));
-  const late = filesOutOfTime(live.report);
-  const isWorthIt = late.length > 0 && late.length <= MOST_REPEATED && statuses[1] === 0;
-  if (!isWorthIt)
-    return { status: Math.max(...statuses), counts: [live, others].map(({ report }) => countsOf(report)) };
+  const waiting = vitest("waiting", ["--project", "live", ...WAITING]);
+  const first = run(live.args);
+  others.status = await run(others.args, { log: others.log, givesWay: true });
+  waiting.status = await run(waiting.args, { log: waiting.log });
+  live.status = await first;
+  for (const { log } of [others, waiting]) process.stdout.write(readFileSync(log));
+  const all = [live, others, waiting];
+  const failed = all.filter(({ status }) => status !== 0);
+  const lateOfEach = failed.map((suite) => (suite === others ? [] : filesOutOfTime(suite.report)));
+  const late = lateOfEach.flat();
+  const isWorthIt = late.length > 0 && late.length <= MOST_REPEATED && lateOfEach.every((files) => files.length > 0);
+  if (!isWorthIt) return { status: failed.length > 0 ? 1 : 0, counts: all.map(({ report }) => countsOf(report)) };
   const again = vitest("again", ["--project", "live", ...late]);
   console.log(`a wait ran out, so these run again: ${late.join(", ")}`);
-  const status = await run(again.args);
   return {
-    status,
-    counts: [countsOf(live.report, late), countsOf(others.report), countsOf(again.report)],
-    repeated: countsOf(live.report).failures,
+    status: await run(again.args),
+    counts: [...all.map(({ report }) => countsOf(report, late)), countsOf(again.report)],
+    repeated: failed.flatMap(({ report }) => countsOf(report).failures),
   };
 }
 
