@@ -18,6 +18,7 @@ import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { comparePositions, lsnBytes, type Position } from "#shared/domain/position.ts";
 import type { TailRange } from "../../agent/engine/engine.ts";
+import { serverProcesses } from "../../agent/engine/host/processes.ts";
 import type { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import {
@@ -100,8 +101,8 @@ async function positionOf(index: number): Promise<Position> {
 async function follow(index: number): Promise<void> {
   expect(await engineOf(index).follow(engineOf(1 - index).endpoint, STEP_MS)).toEqual({ ok: true });
   await eventually("the replica has all", async () => {
-    const { latencyMs, receiver } = await engineOf(index).observe();
-    const isLevel = (await positionOf(index)).lsn === (await positionOf(1 - index)).lsn;
+    const { latencyMs, receiver, position } = await engineOf(index).observe();
+    const isLevel = position?.lsn === (await positionOf(1 - index)).lsn;
     return isLevel && receiver.streaming && latencyMs === 0;
   });
 }
@@ -261,6 +262,26 @@ test("an administrator's event runs on the primary alone, and is named where it 
   await pause(5_000);
   expect((await positionOf(0)).own).toBeUndefined();
   await sql(1, `DROP EVENT ${CLIENT}.e`);
+});
+
+test("a promotion starts the scheduler that the option files ask for, and their reader is not taken for the server", async () => {
+  const member = members[0] as RealMember;
+  const options = readFileSync(optionFileOf(member));
+  appendFileSync(optionFileOf(member), "event_scheduler = ON\n");
+  const scheduler = async () => (await sql(0, "SELECT @@global.event_scheduler AS value"))[0]?.["value"];
+  expect(await scheduler()).toBe("OFF");
+  await untilReceived(0);
+  await failOver(1);
+  const seen = new Set<number>();
+  await eventually("the scheduler runs", async () => {
+    for (const pid of serverProcesses(member.dataDirectory)) seen.add(pid);
+    return (await scheduler()) === "ON";
+  });
+  expect(seen.size).toBe(1);
+  writeFileSync(optionFileOf(member), options);
+  await comeBack(1);
+  await failOver(0);
+  await comeBack(0);
 });
 
 test("a trigger with another account's rights runs once for each row, whichever server is the primary", async () => {

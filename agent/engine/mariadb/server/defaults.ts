@@ -8,11 +8,12 @@ import type { MariadbOptions } from "../options.ts";
 
 /** Every option with its value, by its name with dashes. The last word on an option counts. Fails with `no-defaults`. */
 export async function readDefaults(options: MariadbOptions, deadline: Deadline): Promise<Map<string, string>> {
-  const { configFile, binDirectory, dataDirectory, runAs } = options;
+  const { configFile, binDirectory, runAs } = options;
   const args = [...(configFile === null ? [] : [`--defaults-file=${configFile}`]), "--print-defaults"];
   const end = await run({
     command: () => commandAs(runAs, { path: join(binDirectory, "mariadbd"), args, usual: {}, given: {}, own: {} }),
-    workingDirectory: dataDirectory,
+    // In the data directory it would be taken for the server.
+    workingDirectory: "/",
     deadline,
   });
   if (!end.ok) throw new Refusal("no-defaults", `mariadbd --print-defaults: ${lastWords(end)}`);

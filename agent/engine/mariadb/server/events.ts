@@ -14,7 +14,7 @@ import { isOn, readDefaults } from "./defaults.ts";
 const LOOK_EVERY_MS = 30_000;
 const MOST_NAMED = 3;
 /** Reading the option files takes a process. The clients that have waited for a new primary come first, for this long. */
-const CLIENTS_FIRST_MS = 200;
+const CLIENTS_FIRST_MS = 100;
 
 /** Stops the scheduler of a replica, which an operator's start may have begun. */
 export async function stopEvents(control: Control): Promise<void> {
