@@ -70,10 +70,10 @@ export class UpstreamWatch {
   }
 
   async #ended(connection: IdleConnection, upstream: Endpoint): Promise<void> {
-    if (this.#connection !== connection) return;
+    const isWatched = () => this.#connection === connection;
     const deadline = new Deadline(SETTLE_MS);
-    while (!deadline.isOver && !(await this.#options.hasReceiverEnded())) await pause(SETTLE_EVERY_MS);
-    if (this.#connection !== connection) return;
+    while (isWatched() && !deadline.isOver && !(await this.#options.hasReceiverEnded())) await pause(SETTLE_EVERY_MS);
+    if (!isWatched()) return;
     this.#options.onLost();
     this.#retry(upstream, BACKOFF_MS.first);
   }

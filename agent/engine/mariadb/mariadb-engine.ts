@@ -33,11 +33,11 @@ import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import { accountAt, acknowledgerOf, admit } from "./replication/acknowledgers.ts";
 import { CommitLock } from "./replication/commit-lock.ts";
-import { forgetUpstream, freeze } from "./replication/steering.ts";
+import { freeze } from "./replication/steering.ts";
 import { accountsFor, wakeCommits } from "./replication/sync.ts";
 import { takeTail, type Tail } from "./replication/take-tail.ts";
 import { askUpstream } from "./replication/upstream.ts";
-import { readKept } from "./server/kept.ts";
+import { keep, readKept } from "./server/kept.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { startServer } from "./server/start.ts";
 
@@ -360,12 +360,12 @@ export class MariadbEngine implements Engine {
     this.#copying?.abort();
     this.#listeners.clear();
     this.#watch.close();
-    this.#probe.close();
     this.#sessionBlock.abandon();
     this.#commitLock.release();
     this.#control.discard();
     // No other agent would start the server's events.
     await this.#afterPromotion;
+    this.#probe.close();
     for (const connection of this.#shortConnections) connection.discard();
   }
 
@@ -468,12 +468,13 @@ export class MariadbEngine implements Engine {
 
   /** What no client of a new primary waits for. Once the server is fenced, its next life is left alone. */
   async #finishPromotion(isCalledOff: () => boolean): Promise<void> {
-    // The look that reports the promotion comes first: the server would answer it only after its upstream is forgotten.
-    await this.#probe.observe();
+    // RESET REPLICA waits for the disk several times, and would hold up the look that reports the promotion.
+    const look = this.#probe.observe().catch(() => {});
     try {
+      keep(this.#options.dataDirectory, { upstream: null });
       await this.#apart(async (connection) => {
-        await connection.connect();
-        if (!isCalledOff()) await forgetUpstream(this.#options, connection, AFTERWARDS_MS);
+        await Promise.all([connection.connect(), look]);
+        if (!isCalledOff() && connection.isUp) await connection.ask("RESET REPLICA ALL", AFTERWARDS_MS);
         if (!isCalledOff()) await this.#dialect.afterPromotion(this.#options, connection, AFTERWARDS_MS);
       });
     } catch (error) {

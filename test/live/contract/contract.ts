@@ -238,7 +238,6 @@ export function describeContract(name: string, lab: Lab): void {
       kill(node(0));
       await eventually("its agent knows", () => hintAfter(node(0), "server-lost", killedMs));
       await eventually("its replica's agent knows", () => hintAfter(node(2), "upstream-lost", killedMs));
-      expect((await node(2).engine.observe()).receiver.streaming).toBe(false);
       expect((await node(0).engine.observe()).report).toEqual({ state: "stopped" });
       expect(await node(1).engine.freeze(STEP_MS)).toEqual({ ok: true });
       expect(await node(1).engine.fence(FENCE)).toEqual({ ok: true });

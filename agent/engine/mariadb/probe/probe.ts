@@ -55,6 +55,9 @@ export interface ProbeOptions {
   onLost: () => void;
 }
 
+/** The time for one query about the receiver after the upstream was lost. */
+const RECEIVER_QUESTION_MS = 300;
+
 export class Probe {
   readonly #options: ProbeOptions;
   readonly #connection: ServerConnection;
@@ -124,7 +127,9 @@ export class Probe {
 
   /** Whether the replica has noticed the end of its stream. Also true if the server cannot be asked. */
   async hasReceiverEnded(): Promise<boolean> {
-    const slave = await replicaStatus((sql) => this.#connection.ask(sql)).catch(() => undefined);
+    if (this.isStopping) return true;
+    const answer = replicaStatus((sql) => this.#connection.ask(sql));
+    const slave = await within(answer, RECEIVER_QUESTION_MS, "the server").catch(() => undefined);
     return !receiverOf(slave).streaming;
   }
 

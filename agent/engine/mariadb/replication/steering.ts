@@ -14,7 +14,6 @@ import { tlsIn } from "../connection/tls.ts";
 import { ask, type Control, isReadOnly, mustBeReadOnly, untilNextLook } from "../control.ts";
 import type { Opening } from "../dialect.ts";
 import { stopEvents } from "../server/events.ts";
-import type { MariadbOptions } from "../options.ts";
 import { keep, readKept } from "../server/kept.ts";
 import { clientSessions, endSession } from "../server/sessions.ts";
 import { masterWords } from "./master-words.ts";
@@ -147,19 +146,6 @@ async function logLastApplied(control: Control, opener: ServerConnection): Promi
     "SET SESSION server_id = @@global.server_id",
   ];
   await opener.ask(`BEGIN NOT ATOMIC ${statements.join("; ")}; END`, control.deadline.remainingMs);
-}
-
-/**
- * Forgets the former upstream. That waits for the disk several times, and the clients of the new primary need not: it
- * replicates from nobody as it is.
- */
-export async function forgetUpstream(
-  { dataDirectory }: MariadbOptions,
-  connection: ServerConnection,
-  ms: number,
-): Promise<void> {
-  keep(dataDirectory, { upstream: null });
-  await connection.ask("RESET REPLICA ALL", ms);
 }
 
 /** Makes room on a server that is full of readers, whose sessions end anyway. */
