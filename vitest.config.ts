@@ -40,7 +40,7 @@ export default defineConfig({
         test: {
           name: "live",
           include: ["test/live/**/*.test.ts", "test/worker/selfhost.test.ts"],
-          // Real servers on two cores: one file at a time, so that each has the machine that its deadlines assume.
+          // Real servers on two cores: one file at a time. `test/run.mjs` runs those that mostly wait beside the others.
           fileParallelism: false,
           testTimeout: 120_000,
           hookTimeout: 120_000,

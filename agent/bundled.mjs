@@ -15,7 +15,7 @@ export const SOURCES = join(BUNDLE, "sources.json");
 
 /** Tells two states of a file apart; null without a file. */
 export function stateOf(source) {
-  // Not `join`: for hundreds of sources V8 would optimise it, and its compiler then takes 7 MiB of the agent's memory.
+  // Not `join`: for hundreds of sources V8 would optimise it, and its compiler then takes 5 MiB of the agent's memory.
   const stat = statSync(`${ROOT}/${source}`, { throwIfNoEntry: false });
   return stat ? `${stat.mtimeMs} ${stat.size}` : null;
 }

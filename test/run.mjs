@@ -1,6 +1,6 @@
 // Runs the test suites and ends with one plain line of the real counts.
-// Arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`. Without any, everything is run: the tests of
-// real servers, and beside them all others, with what those leave of the processors, and then the ones that mostly wait.
+// Arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`. Without any, everything is run in two lanes. One
+// has the tests of real servers. The other has all other suites, and after them those tests of real servers that mostly wait.
 import { spawn } from "node:child_process";
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { setPriority, tmpdir } from "node:os";
@@ -26,12 +26,16 @@ const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
 /** Tests of real servers that mostly wait, for a lease or a deadline to end. So they disturb others least. */
 const WAITING = [
   "alone",
+  "archive-backlog",
   "bad-days",
   "firewall-failover",
   "guardian",
   "older-data",
   "rebuild",
+  "replicating",
   "restarted-alone",
+  "slots",
+  "stories/states",
   "troubles-told",
   "upgrade",
 ].map((name) => `test/live/${name}.test.ts`);
