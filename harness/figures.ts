@@ -31,12 +31,13 @@ export interface ReignAck {
 
 /**
  * How long the writing client got no acknowledgement: from the last one before the outage to the first by another
- * server than `oldServer`. Null while no other server has acknowledged anything.
+ * server than `oldServer`. Null while no other server has acknowledged anything. `struckAtMs`: when that server was
+ * killed or frozen. An answer that the client reads later was sent before, and does not shorten the outage.
  */
-export function outageMs(acks: readonly Ack[], oldServer: number): number | null {
+export function outageMs(acks: readonly Ack[], oldServer: number, struckAtMs = Infinity): number | null {
   const first = acks.filter(({ server }) => server !== oldServer).reduce(earliest, null);
   if (!first) return null;
-  const last = acks.filter(({ ackedAtMs }) => ackedAtMs < first.ackedAtMs).reduce(latest, null);
+  const last = acks.filter(({ ackedAtMs }) => ackedAtMs < Math.min(first.ackedAtMs, struckAtMs)).reduce(latest, null);
   return last ? first.ackedAtMs - last.ackedAtMs : null;
 }
 

@@ -130,8 +130,8 @@ export interface Measured<Extras> {
 }
 
 /** How long the client that connects for each write got no acknowledgement while the primary moved. */
-export function movedOutageMs({ clients }: Actors, oldServer: number): number {
-  return tenths(outageMs(clients.perWrite.acks, oldServer) ?? Number.NaN);
+export function movedOutageMs({ clients }: Actors, oldServer: number, struckAtMs?: number): number {
+  return tenths(outageMs(clients.perWrite.acks, oldServer, struckAtMs) ?? Number.NaN);
 }
 
 /** That client's first acknowledged write on another server, for the timeline. */

@@ -64,8 +64,10 @@ export async function measureFault(
     const thaw = direct && (await thawBeside(direct, host));
     const after = await cluster.untilOnline(() => [quiet.primary]);
     const { figures, events, errors } = await conclude(actors, quiet, began);
+    // Without its agents a server goes on answering.
+    const outageMs = movedOutageMs(actors, quiet.server, scenario === "kill-agents" ? undefined : began.atMs);
     return {
-      figures: { outageMs: movedOutageMs(actors, quiet.server), ...figures, ...thaw?.extras, ...tailIn(events) },
+      figures: { outageMs, ...figures, ...thaw?.extras, ...tailIn(events) },
       before: quiet.before,
       after,
       timeline: timelineOf(events, began.wallMs, [

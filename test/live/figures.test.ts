@@ -23,6 +23,7 @@ function probed(member: string, timeline: number, sentAtMs: number, ackedAtMs: n
 
 test("the outage lies between the last acknowledgement and the first of another server, whatever their order in the list", () => {
   expect(outageMs([ack(4, 2, 450), ack(1, 1, 100), ack(2, 1, 110), ack(3, 2, 430)], 1)).toBe(320);
+  expect(outageMs([ack(1, 1, 100), ack(2, 1, 150), ack(3, 2, 430)], 1, 105)).toBe(330);
 });
 
 test("without an acknowledgement by another server there is no outage to tell", () => {
