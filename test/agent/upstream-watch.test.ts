@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { UpstreamWatch } from "../../agent/engine/host/upstream-watch.ts";
 
 /** Ends the watch's connection, and returns how often the receiver was looked at until the loss was reported. */
-async function looksUntilLost(hasEnded: (looks: number) => boolean): Promise<number> {
+async function looksUntilLost(hasEnded: (looks: number) => boolean | Promise<boolean>): Promise<number> {
   const lost = Promise.withResolvers<number>();
   let looks = 0;
   let end = () => {};
@@ -26,4 +26,9 @@ test("the loss of the upstream is reported when the receiver has ended, so that 
 
 test("it is reported also if the receiver goes on", async () => {
   expect(await looksUntilLost(() => false)).toBeGreaterThan(0);
+});
+
+test("and if the server refuses the question, or never answers it", async () => {
+  expect(await looksUntilLost(() => Promise.reject(new Error("refused")))).toBe(1);
+  expect(await looksUntilLost(() => new Promise(() => {}))).toBe(1);
 });

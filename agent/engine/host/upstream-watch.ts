@@ -11,6 +11,8 @@ const BACKOFF_MS = { first: 250, last: 2_000 };
 /** How long the local receiver may outlive this connection before the loss is reported anyway. */
 const SETTLE_MS = 300;
 const SETTLE_EVERY_MS = 5;
+/** The time for one question about the receiver. */
+const QUESTION_MS = 300;
 
 interface IdleConnection {
   connect: () => Promise<unknown>;
@@ -20,7 +22,7 @@ interface IdleConnection {
 export interface UpstreamWatchOptions {
   /** `onEnd` is to be called when the upstream ends the connection. */
   connectionTo: (upstream: Endpoint, onEnd: () => void) => IdleConnection;
-  /** Whether the local receiver has ended, so that the log it received is final. */
+  /** Whether the local receiver has ended, so that the log it received is final. No answer counts as yes. */
   hasReceiverEnded: () => Promise<boolean>;
   onLost: () => void;
 }
@@ -71,8 +73,9 @@ export class UpstreamWatch {
 
   async #ended(connection: IdleConnection, upstream: Endpoint): Promise<void> {
     const isWatched = () => this.#connection === connection;
+    const hasEnded = () => within(this.#options.hasReceiverEnded(), QUESTION_MS, "the server").catch(() => true);
     const deadline = new Deadline(SETTLE_MS);
-    while (isWatched() && !deadline.isOver && !(await this.#options.hasReceiverEnded())) await pause(SETTLE_EVERY_MS);
+    while (isWatched() && !deadline.isOver && !(await hasEnded())) await pause(SETTLE_EVERY_MS);
     if (!isWatched()) return;
     this.#options.onLost();
     this.#retry(upstream, BACKOFF_MS.first);

@@ -21,7 +21,7 @@ import { configuredConninfo, writeConfiguration } from "./files/configuration.ts
 import { endpointOfConninfo, keepConninfo, operatorsWords, sourceLogin } from "./connection/conninfo.ts";
 import { UpstreamWatch } from "../host/upstream-watch.ts";
 import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget, type Row } from "./connection/connection.ts";
-import { Deadline, OutOfTime, within } from "../../deadline.ts";
+import { Deadline, OutOfTime } from "../../deadline.ts";
 import { ensureStandbySignal } from "./files/standby-signal.ts";
 import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "./connection/listening.ts";
@@ -61,8 +61,6 @@ import type { ServerAccount } from "./connection/ways-in.ts";
 const END_PATIENCE_MS = 10_000;
 const END_LOOK_MS = 10;
 const POSITION_PATIENCE_MS = 1_000;
-/** The time for one query about the receiver after the upstream was lost. */
-const RECEIVER_QUESTION_MS = 300;
 /** For this long after a promotion, the clients that waited for it have the disk for themselves. */
 const CHECKPOINT_AFTER_MS = 1_000;
 const CHECKPOINT_DEADLINE_MS = 600_000;
@@ -567,12 +565,8 @@ export class PostgresEngine implements Engine {
   }
 
   async #hasReceiverEnded(): Promise<boolean> {
-    try {
-      const sql = "SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver'";
-      return (await within(this.#control.ask(sql), RECEIVER_QUESTION_MS, "the server")).length === 0;
-    } catch {
-      return true;
-    }
+    const sql = "SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver'";
+    return (await this.#control.ask(sql)).length === 0;
   }
 
   /**

@@ -55,9 +55,6 @@ export interface ProbeOptions {
   onLost: () => void;
 }
 
-/** The time for one query about the receiver after the upstream was lost. */
-const RECEIVER_QUESTION_MS = 300;
-
 export class Probe {
   readonly #options: ProbeOptions;
   readonly #connection: ServerConnection;
@@ -125,11 +122,10 @@ export class Probe {
     return this.#log.newest.placeBefore(sequence);
   }
 
-  /** Whether the replica has noticed the end of its stream. Also true if the server cannot be asked. */
+  /** Whether the replica has noticed the end of its stream. Rejects if the server cannot be asked. */
   async hasReceiverEnded(): Promise<boolean> {
     if (this.isStopping) return true;
-    const answer = replicaStatus((sql) => this.#connection.ask(sql));
-    const slave = await within(answer, RECEIVER_QUESTION_MS, "the server").catch(() => undefined);
+    const slave = await replicaStatus((sql) => this.#connection.ask(sql));
     return !receiverOf(slave).streaming;
   }
 
