@@ -31,7 +31,7 @@ function start(whileReading: string): { started: Promise<void>; logFile: string 
 
 // Spec: OPEN-7
 test("a fence that comes while the options are read leaves no server", async () => {
-  const { started, logFile } = start("touch fenced");
+  const { started, logFile } = start('touch "$(dirname "$0")/fenced"');
   await expect(started).rejects.toMatchObject({ code: "called-off" });
   expect(existsSync(logFile)).toBe(false);
 });
