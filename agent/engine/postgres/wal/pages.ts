@@ -3,8 +3,8 @@ import { closeSync, openSync, readdirSync, readSync } from "node:fs";
 import { join } from "node:path";
 import { HEAD_BYTES, parseHead, parseSegment, type SegmentHead } from "./segments.ts";
 
-/** How much is read at a time, because a walk goes from page to page. */
-const READ_BYTES = 1 << 20;
+/** How much is read at a time: a walk goes from page to page, and in a failover mostly over a few. */
+const READ_BYTES = 64 * 1_024;
 const SHORT_HEADER_BYTES = 24;
 const LONG_HEADER_BYTES = 40;
 const PAGE_SIZE_AT = 36;
