@@ -238,6 +238,16 @@ describe("a poll", () => {
     expect(sent.at(-1)).toEqual({ kind: "replied", clocks: clocksAt(400), sent: clocksAt(0), reply: REPLY });
   });
 
+  test("serves whatever has asked for one before it left", () => {
+    const host = new Host(poll());
+    host.tick();
+    host.shell.pollSoon();
+    host.observations[0]?.();
+    host.polls[0]?.(REPLY);
+    expect(host.polls).toHaveLength(1);
+    expect(host.timers.map(({ ms }) => ms)).toEqual([1_000]);
+  });
+
   test("follows at once on one that was answered when there is news meanwhile, and after a pause on one that was not", () => {
     for (const isAnswered of [true, false]) {
       const host = new Host(poll());

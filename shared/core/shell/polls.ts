@@ -70,7 +70,6 @@ export class Polls {
       return;
     }
     this.#isPolling = true;
-    this.#mustPollAgain = false;
     this.#callOffNext();
     // This poll can then also report what follows from the same event, such as the end of a task after its observation.
     this.#ports.soon(() => this.#afterObservation(() => this.#afterFirewall(() => this.#send())));
@@ -108,6 +107,8 @@ export class Polls {
     const { clocks, hasServer, aboutHost, poll } = this.#ports;
     const occasion = this.#occasion;
     this.#occasion = { hasNews: false, isHinted: false };
+    // Whatever has asked for a poll until now is served by this one.
+    this.#mustPollAgain = false;
     this.#seq += 1;
     const sent = clocks();
     const sending = { seq: this.#seq, clocks: sent, ...aboutHost() };
