@@ -106,6 +106,8 @@ export class PostgresEngine implements Engine {
   #syncCalls = 0;
   #syncing: Promise<unknown> = Promise.resolve();
   #isAwaitingEnd = false;
+  /** The WAL receiver that was seen last after the upstream had ended the watch. */
+  #receiverPid: number | null = null;
   #checkpointTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
@@ -142,8 +144,7 @@ export class PostgresEngine implements Engine {
     });
     this.#watch = new UpstreamWatch({
       // A replication connection that requests nothing. So it needs no right that the stream does not have, it is no
-      // client backend that a session block would wait for or terminate, it survives a fast stop for as long as the
-      // stream does, and it counts for no sync set.
+      // client backend that a session block would wait for or terminate, and it counts for no sync set.
       connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream, "watch"), onEnd),
       hasReceiverEnded: () => this.#hasReceiverEnded(),
       onLost: () => {
@@ -564,9 +565,12 @@ export class PostgresEngine implements Engine {
     }
   }
 
+  /** In a switch this is asked until the primary has stopped. A look at the process costs less than a query. */
   async #hasReceiverEnded(): Promise<boolean> {
-    const sql = "SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver'";
-    return (await this.#control.ask(sql)).length === 0;
+    if (this.#receiverPid !== null && isServerOf(this.#receiverPid, this.#options.dataDirectory)) return false;
+    const [row] = await this.#control.ask("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver'");
+    this.#receiverPid = row ? Number(row["pid"]) : null;
+    return this.#receiverPid === null;
   }
 
   /**

@@ -6,7 +6,7 @@ import { troubleOf } from "../../trouble.ts";
 import { codeOf, isServerRefusal, type Row } from "../connection/connection.ts";
 import { configuredSetting } from "../files/configuration.ts";
 import { requiredSettings } from "../files/required-settings.ts";
-import { livingPostmaster } from "../host/postmaster.ts";
+import { livingPostmaster, readLockFile } from "../host/postmaster.ts";
 
 const TOO_MANY_CONNECTIONS = "53300";
 
@@ -34,7 +34,8 @@ export function refusalTrouble(error: unknown, login: Login, dataDirectory: stri
 /** A server that is being stopped refuses clients, and goes on answering sessions for replication until its last checkpoint. */
 export function stoppingTrouble(dataDirectory: string): Trouble | null {
   try {
-    const isStopping = livingPostmaster(dataDirectory)?.status === "stopping";
+    // The file first: to look at the process costs more, and this is asked with every poll.
+    const isStopping = readLockFile(dataDirectory)?.status === "stopping" && livingPostmaster(dataDirectory) !== null;
     return isStopping ? troubleOf("server-stopping", "it writes its last checkpoint") : null;
   } catch {
     return null;
