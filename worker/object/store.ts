@@ -116,8 +116,8 @@ export class Store {
 
   /** Spec: HOOK-1 */
   appendEvent(event: LoggedEvent, wallMs: number): void {
-    this.#write("INSERT INTO events (wall_ms, body) VALUES (?, ?)", wallMs, JSON.stringify(event));
-    const { id } = this.#sql.exec<{ id: number }>("SELECT max(id) AS id FROM events").one();
+    const insert = "INSERT INTO events (wall_ms, body) VALUES (?, ?) RETURNING id";
+    const { id } = this.#sql.exec<{ id: number }>(insert, wallMs, JSON.stringify(event)).one();
     this.outbox.enqueue({ id, event, wallMs });
     if (id % EVENTS_BATCH === 0) this.#write("DELETE FROM events WHERE id <= ?", id - EVENTS_KEPT);
     this.#onEvent();
