@@ -84,7 +84,7 @@ const HUNTS: Record<keyof typeof MUTANTS, Hunt> = {
   "a lease without an end has one as soon as MAINTENANCE is over": { from: 1, by: ["G1"], scenario: POLICIES },
   "a reopening in MAINTENANCE that fails hands over": { from: 2050, by: ["policy"] },
   "nobody's log is compared with the line that reigns": {
-    from: 5100,
+    from: 3500,
     by: ["G5", "L1"],
     scenario: LIVING_SERVERS["promoted-by-hand"],
   },
