@@ -2,11 +2,10 @@
 
 /** Castagnoli's polynomial, reflected. */
 const POLYNOMIAL = 0x82f63b78;
-const TABLES = makeTables();
+const [T0, T1, T2, T3, T4, T5, T6, T7] = makeTables();
 
 /** The checksum of `bytes`. With `before`, the checksum of earlier bytes, it covers both. */
 export function crc32c(bytes: Uint8Array, before = 0): number {
-  const [t0, t1, t2, t3, t4, t5, t6, t7] = TABLES;
   const end = bytes.length - (bytes.length % 8);
   let rest = ~before;
   let at = 0;
@@ -14,16 +13,16 @@ export function crc32c(bytes: Uint8Array, before = 0): number {
     const low =
       rest ^ (byte(bytes, at) | (byte(bytes, at + 1) << 8) | (byte(bytes, at + 2) << 16) | (byte(bytes, at + 3) << 24));
     rest =
-      entry(t7, low & 0xff) ^
-      entry(t6, (low >>> 8) & 0xff) ^
-      entry(t5, (low >>> 16) & 0xff) ^
-      entry(t4, low >>> 24) ^
-      entry(t3, byte(bytes, at + 4)) ^
-      entry(t2, byte(bytes, at + 5)) ^
-      entry(t1, byte(bytes, at + 6)) ^
-      entry(t0, byte(bytes, at + 7));
+      entry(T7, low & 0xff) ^
+      entry(T6, (low >>> 8) & 0xff) ^
+      entry(T5, (low >>> 16) & 0xff) ^
+      entry(T4, low >>> 24) ^
+      entry(T3, byte(bytes, at + 4)) ^
+      entry(T2, byte(bytes, at + 5)) ^
+      entry(T1, byte(bytes, at + 6)) ^
+      entry(T0, byte(bytes, at + 7));
   }
-  for (; at < bytes.length; at += 1) rest = (rest >>> 8) ^ entry(t0, (rest ^ byte(bytes, at)) & 0xff);
+  for (; at < bytes.length; at += 1) rest = (rest >>> 8) ^ entry(T0, (rest ^ byte(bytes, at)) & 0xff);
   return ~rest >>> 0;
 }
 

@@ -33,6 +33,7 @@ export class LogPages {
   readonly #head: SegmentHead & { magic: number };
   #open: { number: number; fd: number } | null = null;
   #read: { from: number; bytes: Buffer } | null = null;
+  #last: { address: number; page: LogPage | null } | null = null;
 
   private constructor(directory: string, timeline: number, head: SegmentHead & { magic: number; pageBytes: number }) {
     this.#directory = directory;
@@ -57,6 +58,7 @@ export class LogPages {
     if (this.#open) closeSync(this.#open.fd);
     this.#open = null;
     this.#read = null;
+    this.#last = null;
   }
 
   /**
@@ -64,6 +66,12 @@ export class LogPages {
    * later timeline.
    */
   page(address: number): LogPage | null {
+    // A walk asks for the same page for each of its records.
+    if (this.#last?.address !== address) this.#last = { address, page: this.#checkedPage(address) };
+    return this.#last.page;
+  }
+
+  #checkedPage(address: number): LogPage | null {
     const bytes = this.#bytesAt(address);
     if (!bytes || bytes.readUInt16LE(0) !== this.#head.magic) return null;
     const info = bytes.readUInt16LE(2);
