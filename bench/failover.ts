@@ -88,8 +88,7 @@ async function measure(stage: Stage, name: string, scenario: Scenario): Promise<
     await writer.start(serverOf(system, primary));
     await probe.start(primary);
     await pause(randomInt(WARM_UP_MS.least, WARM_UP_MS.most));
-    const beganMs = performance.now();
-    await strike(scenario, system, primary);
+    const beganMs = await strike(scenario, system, primary);
     const struckMs = performance.now();
     await until("the next acknowledged write", { deadlineMs: RECOVERY_MS, everyMs: LOOK_EVERY_MS }, () =>
       (writer.acks.at(-1)?.sentAtMs ?? 0) > struckMs ? { found: true } : { missing: "none yet" },
@@ -103,10 +102,14 @@ async function measure(stage: Stage, name: string, scenario: Scenario): Promise<
     await Promise.all([writer.stop(), probe.stop()]);
     const last = system.servers.find(({ port }) => port === writer.acks.at(-1)?.server);
     if (!last) throw new Error("no server has acknowledged the last write");
+    // An answer that the client reads after the fault was sent before it, and does not shorten the outage.
+    const acks = writer.acks.map((ack) =>
+      ack.sentAtMs < beganMs ? { ...ack, ackedAtMs: Math.min(ack.ackedAtMs, beganMs) } : ack,
+    );
     return {
       system: name,
       scenario,
-      outageMs: tenths(longestGapMs(writer.acks, { sinceMs: beganMs - 100, untilMs: endedMs })),
+      outageMs: tenths(longestGapMs(acks, { sinceMs: beganMs - 100, untilMs: endedMs })),
       acked: writer.acks.length,
       lost: lostNumbers(writer.acks, await writer.present(last)).length,
       secondWriter: dualWrites(byServer(writer.acks)).length + probe.dualWrites().length,
@@ -118,23 +121,25 @@ async function measure(stage: Stage, name: string, scenario: Scenario): Promise<
   }
 }
 
-async function strike(scenario: Scenario, system: System, primary: string): Promise<void> {
-  switch (scenario) {
-    case "server-killed":
-    case "host-crashed":
-      return killAll(system, primary, scenario === "server-killed");
-    case "host-frozen":
-      await freezeAll(`freezing ${primary}`, () => processesOf(system, primary, { serverOnly: false }));
-      return;
-    case "switchover":
-      return system.switchOver(primary, MEMBERS.find((member) => member !== primary) ?? "");
-  }
+/** Returns when the fault began. */
+async function strike(scenario: Scenario, system: System, primary: string): Promise<number> {
+  const victims = () => processesOf(system, primary, { serverOnly: scenario === "server-killed" });
+  // To find them takes several milliseconds, which are no part of the outage.
+  const found = victims();
+  await pause(LOOK_EVERY_MS);
+  const beganMs = performance.now();
+  if (scenario === "switchover") await system.switchOver(primary, MEMBERS.find((member) => member !== primary) ?? "");
+  else if (scenario === "host-frozen") await freezeAll(`freezing ${primary}`, victims);
+  else await killAll(found, victims);
+  return beganMs;
 }
 
-/** The server may have started another process between the look and its end. */
-function killAll(system: System, member: string, serverOnly: boolean): Promise<void> {
-  return until(`killing ${member}`, { deadlineMs: RECOVERY_MS, everyMs: 1 }, () => {
-    const pids = processesOf(system, member, { serverOnly });
+/** The server may have started another process since they were found. */
+async function killAll(found: readonly number[], findAgain: () => number[]): Promise<void> {
+  for (const pid of found) signal(pid, "SIGKILL");
+  await pause(LOOK_EVERY_MS);
+  await until("the end of all processes", { deadlineMs: RECOVERY_MS, everyMs: LOOK_EVERY_MS }, () => {
+    const pids = findAgain();
     for (const pid of pids) signal(pid, "SIGKILL");
     return pids.length === 0 ? { found: undefined } : { missing: pids.join() };
   });

@@ -6,11 +6,12 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { isAlive, signal } from "../../agent/engine/host/processes.ts";
 import { readLockFile } from "../../agent/engine/postgres/host/postmaster.ts";
-import { openSession } from "../../harness/session.ts";
+import { openSession, withSession } from "../../harness/session.ts";
 import { makeServers, serversOf, startReplicated } from "./replicated.ts";
 import type { Plan, System } from "./system.ts";
 
 const LOOK_EVERY_MS = 1;
+const CHECKPOINT_MS = 60_000;
 
 export async function startBare(plan: Plan): Promise<System> {
   const members = await makeServers(plan);
@@ -26,6 +27,8 @@ export async function startBare(plan: Plan): Promise<System> {
     servers: serversOf(members),
     homes: (member) => [join(plan.directory, member)],
     switchOver: async () => {
+      // As the systems do, so that the stop has little left to write.
+      await withSession({ port: primary.port, deadlineMs: CHECKPOINT_MS }, (client) => client.query("CHECKPOINT"));
       signal(pid, "SIGINT");
       await opened;
     },
