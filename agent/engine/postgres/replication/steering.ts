@@ -14,7 +14,7 @@ import { ensureStandbySignal, hasStandbySignal } from "../files/standby-signal.t
 import { mendFork } from "../wal/timeline-fork.ts";
 import { archiveReservedTimelines, reserveTimelines } from "../wal/history.ts";
 import { goAhead } from "../../../priority.ts";
-import { isAlive, isServerOf } from "../../host/processes.ts";
+import { isAlive, isServerOf, signal } from "../../host/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
 import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
 import { lackingRoom } from "./lacking-room.ts";
@@ -28,6 +28,7 @@ const RECEIVER_PATIENCE_MS = 30;
 /** While the startup process is busy, the receiver must have been absent for this long. */
 const ABSENCE_MS = 100;
 const USUAL_PROMOTION_MS = 100;
+const WAKE_EVERY_MS = 25;
 
 /** One query for all that a promotion must know, because clients wait for it. */
 const PROMOTABLE_SQL = `
@@ -87,15 +88,22 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   // one.
   reserveTimelines(dataDirectory, { above: Number(standby["timeline"]), below: timeline });
   if (known && standby["archive_mode"] === "on") markReceived(dataDirectory, known);
-  hurryStartup(dataDirectory, Number(standby["startup"] ?? 0));
+  const withStartup = startupOf(dataDirectory, Number(standby["startup"] ?? 0));
+  withStartup(goAhead);
   await held;
   await mustMay(mayOpen);
   mustNotBeFenced(control);
   if (isLetIn) await trigger(control);
   else promoteByFile(dataDirectory);
   leaveArchiving(dataDirectory);
-  await untilSignalRemoved(control);
-  await untilOpen(control, isLetIn);
+  // If the request comes while the receiver connects, the server sleeps until its next attempt. A reload wakes it.
+  const waking = setInterval(() => withStartup((pid) => signal(pid, "SIGHUP")), WAKE_EVERY_MS);
+  try {
+    await untilSignalRemoved(control);
+    await untilOpen(control, isLetIn);
+  } finally {
+    clearInterval(waking);
+  }
   const mayArchive = standby["archive_mode"] !== "off";
   if (mayArchive) archiveReservedTimelines(dataDirectory);
   return mayArchive;
@@ -117,13 +125,15 @@ async function lookAtStandby(
   }
 }
 
-/** The startup process does the promotion, and ends with it. */
-function hurryStartup(dataDirectory: string, pid: number): void {
-  try {
-    if (pid > 0 && isServerOf(pid, dataDirectory)) goAhead(pid);
-  } catch {
-    // A process that cannot be examined keeps its priority.
-  }
+/** Acts on the startup process while it lives. It does the promotion, and ends with it. */
+function startupOf(dataDirectory: string, pid: number): (act: (pid: number) => unknown) => void {
+  return (act) => {
+    try {
+      if (pid > 0 && isServerOf(pid, dataDirectory)) act(pid);
+    } catch {
+      // The promotion of a process that cannot be reached only takes longer.
+    }
+  };
 }
 
 async function trigger(control: Control): Promise<void> {

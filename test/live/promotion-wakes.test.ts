@@ -1,0 +1,35 @@
+/**
+ * A standby that is promoted between its request for a receiver and the start of that would sleep until its next attempt to
+ * stream. A postmaster that stands still for a moment gets both requests at once.
+ */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { isAlive, signal } from "../../agent/engine/host/processes.ts";
+import { eventually } from "./eventually.ts";
+import { mustSucceed, postmasterOf, query, replicate, setStage, STEP_MS, type Node } from "./members.ts";
+import { servers } from "./servers.ts";
+
+test.each(servers)("PostgreSQL $major opens without waiting for its next attempt to stream", async (tested) => {
+  const stage = await setStage(tested, 2, []);
+  onTestFinished(() => stage.close());
+  await replicate(stage);
+  const [, { member, engine }] = stage.nodes as [Node, Node];
+  const pidOf = async (type: string) =>
+    Number((await query(member, `SELECT pid FROM pg_stat_activity WHERE backend_type = '${type}'`))[0]?.["pid"]);
+  const [startup, receiver] = [await pidOf("startup"), await pidOf("walreceiver")];
+  const postmaster = postmasterOf(member.dataDirectory);
+  await query(member, "ALTER SYSTEM SET wal_retrieve_retry_interval = '1h'");
+  await query(member, "ALTER SYSTEM SET primary_slot_name = 'another'");
+
+  signal(postmaster, "SIGSTOP");
+  onTestFinished(() => signal(postmaster, "SIGCONT"));
+  signal(startup, "SIGHUP");
+  await eventually("the receiver has ended for the new setting", async () => !isAlive(receiver));
+  const promoted = engine.promote(3, STEP_MS);
+  await eventually("the promotion is requested", async () => existsSync(join(member.dataDirectory, "promote")));
+  signal(postmaster, "SIGCONT");
+
+  await mustSucceed(promoted);
+  expect((await engine.observe()).report).toMatchObject({ writable: true });
+});
