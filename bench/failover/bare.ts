@@ -11,7 +11,9 @@ import { makeServers, serversOf, startReplicated } from "./replicated.ts";
 import type { Plan, System } from "./system.ts";
 
 const LOOK_EVERY_MS = 1;
+const WAKE_EVERY_MS = 5;
 const CHECKPOINT_MS = 60_000;
+const STARTUP_SQL = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'";
 
 export async function startBare(plan: Plan): Promise<System> {
   const members = await makeServers(plan);
@@ -22,7 +24,14 @@ export async function startBare(plan: Plan): Promise<System> {
   const session = openSession(successor.port);
   await session.client.connect();
   const over = new AbortController();
-  const opened = promoteAtEnd(pid, () => session.client.query("SELECT pg_promote()"), over.signal);
+  const { rows } = await session.client.query<{ pid: number }>(STARTUP_SQL);
+  const promote = async (): Promise<void> => {
+    const startup = rows[0]?.pid ?? null;
+    // As the agent does: a server that is promoted while its receiver connects would sleep until its next attempt.
+    const waking = setInterval(() => startup !== null && signal(startup, "SIGHUP"), WAKE_EVERY_MS);
+    await session.client.query("SELECT pg_promote()").finally(() => clearInterval(waking));
+  };
+  const opened = promoteAtEnd(pid, promote, over.signal);
   return {
     servers: serversOf(members),
     homes: (member) => [join(plan.directory, member)],
