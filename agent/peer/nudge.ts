@@ -6,7 +6,7 @@ export const NUDGE = { method: "POST", path: "/nudge", body: "" } as const;
 
 export async function answerNudge({ onNudge }: Pick<PeerHandlers, "onNudge">): Promise<PeerAnswer> {
   onNudge();
-  // The poll leaves first: clients may wait for that, and nobody waits for this answer.
+  // A poll that is ready leaves first: clients may wait for that, and nobody waits for this answer.
   await setImmediate();
   return { status: 204 };
 }

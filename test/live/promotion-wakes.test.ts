@@ -5,7 +5,8 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { isAlive, signal } from "../../agent/engine/host/processes.ts";
+import { signal } from "../../agent/engine/host/processes.ts";
+import { isReceiver } from "../../agent/engine/postgres/host/postmaster.ts";
 import { eventually } from "./eventually.ts";
 import { mustSucceed, postmasterOf, query, replicate, setStage, STEP_MS, type Node } from "./members.ts";
 import { servers } from "./servers.ts";
@@ -14,10 +15,16 @@ test.each(servers)("PostgreSQL $major opens without waiting for its next attempt
   const stage = await setStage(tested, 2, []);
   onTestFinished(() => stage.close());
   await replicate(stage);
-  const [, { member, engine }] = stage.nodes as [Node, Node];
+  const [primary, { member, engine }] = stage.nodes as [Node, Node];
+  await query(primary.member, "CREATE TABLE kept (id int)");
+  await eventually("the replica has replayed the new timeline", async () => {
+    const [row] = await query(member, "SELECT to_regclass('kept') AS name");
+    return row?.["name"] === "kept";
+  });
   const pidOf = async (type: string) =>
     Number((await query(member, `SELECT pid FROM pg_stat_activity WHERE backend_type = '${type}'`))[0]?.["pid"]);
   const [startup, receiver] = [await pidOf("startup"), await pidOf("walreceiver")];
+  expect(isReceiver(receiver)).toBe(true);
   const postmaster = postmasterOf(member.dataDirectory);
   await query(member, "ALTER SYSTEM SET wal_retrieve_retry_interval = '1h'");
   await query(member, "ALTER SYSTEM SET primary_slot_name = 'another'");
@@ -25,7 +32,7 @@ test.each(servers)("PostgreSQL $major opens without waiting for its next attempt
   signal(postmaster, "SIGSTOP");
   onTestFinished(() => signal(postmaster, "SIGCONT"));
   signal(startup, "SIGHUP");
-  await eventually("the receiver has ended for the new setting", async () => !isAlive(receiver));
+  await eventually("the receiver has ended for the new setting", async () => !isReceiver(receiver));
   const promoted = engine.promote(3, STEP_MS);
   await eventually("the promotion is requested", async () => existsSync(join(member.dataDirectory, "promote")));
   signal(postmaster, "SIGCONT");

@@ -30,7 +30,7 @@ import { assertOptions, nameFor, socketPathOf, type PostgresOptions } from "./op
 import { makeRoom } from "./replication/make-room.ts";
 import { Probe } from "./probe/probe.ts";
 import { isServerOf } from "../host/processes.ts";
-import { livingPostmaster } from "./host/postmaster.ts";
+import { isReceiver, livingPostmaster } from "./host/postmaster.ts";
 import { provision, type Provisioning } from "./rebuild/provision.ts";
 import { rebuild, rebuildOutcome } from "./rebuild/rebuild.ts";
 import { sessionOptions } from "./connection/session-settings.ts";
@@ -567,7 +567,7 @@ export class PostgresEngine implements Engine {
 
   /** In a switch this is asked until the primary has stopped. A look at the process costs less than a query. */
   async #hasReceiverEnded(): Promise<boolean> {
-    if (this.#receiverPid !== null && isServerOf(this.#receiverPid, this.#options.dataDirectory)) return false;
+    if (this.#receiverPid !== null && isReceiver(this.#receiverPid)) return false;
     const [row] = await this.#control.ask("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver'");
     this.#receiverPid = row ? Number(row["pid"]) : null;
     return this.#receiverPid === null;

@@ -11,6 +11,15 @@ export function hasTitle(pid: number): boolean {
   return titleOf(pid).startsWith("postgres: ");
 }
 
+/** Whether a process is a living WAL receiver. False also when its title cannot be read. */
+export function isReceiver(pid: number): boolean {
+  try {
+    return /^postgres: (?:.*: )?walreceiver\b/.test(titleOf(pid));
+  } catch {
+    return false;
+  }
+}
+
 /** The content of `postmaster.pid`, as far as the server has written it. */
 export interface LockFile {
   pid: number;

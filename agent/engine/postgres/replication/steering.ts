@@ -96,7 +96,7 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   if (isLetIn) await trigger(control);
   else promoteByFile(dataDirectory);
   leaveArchiving(dataDirectory);
-  // If the request comes while the receiver connects, the server sleeps until its next attempt. A reload wakes it.
+  // A server that is asked just as it starts a receiver sleeps until its next attempt. A reload wakes it.
   const waking = setInterval(() => withStartup((pid) => signal(pid, "SIGHUP")), WAKE_EVERY_MS);
   try {
     await untilSignalRemoved(control);
