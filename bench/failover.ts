@@ -57,6 +57,8 @@ const WARM_UP_MS = { least: 2_000, most: 4_000 };
 const RECOVERY_MS = 180_000;
 const AFTER_MS = 3_000;
 const LOOK_EVERY_MS = 20;
+/** A search for processes holds the client up, so it waits until the fast failovers are over. */
+const FIND_AGAIN_MS = 1_000;
 
 const USAGE = `Usage: node bench/failover.ts [--runs N] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE]
                               [--chart FILE.svg]
@@ -124,7 +126,7 @@ async function measure(stage: Stage, name: string, scenario: Scenario): Promise<
 /** Returns when the fault began. */
 async function strike(scenario: Scenario, system: System, primary: string): Promise<number> {
   const victims = () => processesOf(system, primary, { serverOnly: scenario === "server-killed" });
-  // To find them takes several milliseconds, which are no part of the outage.
+  // To find them takes several milliseconds, which would count in the short outage after a kill.
   const found = victims();
   await pause(LOOK_EVERY_MS);
   const beganMs = performance.now();
@@ -137,7 +139,7 @@ async function strike(scenario: Scenario, system: System, primary: string): Prom
 /** The server may have started another process since they were found. */
 async function killAll(found: readonly number[], findAgain: () => number[]): Promise<void> {
   for (const pid of found) signal(pid, "SIGKILL");
-  await pause(LOOK_EVERY_MS);
+  await pause(FIND_AGAIN_MS);
   await until("the end of all processes", { deadlineMs: RECOVERY_MS, everyMs: LOOK_EVERY_MS }, () => {
     const pids = findAgain();
     for (const pid of pids) signal(pid, "SIGKILL");

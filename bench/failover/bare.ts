@@ -27,7 +27,7 @@ export async function startBare(plan: Plan): Promise<System> {
   const { rows } = await session.client.query<{ pid: number }>(STARTUP_SQL);
   const promote = async (): Promise<void> => {
     const startup = rows[0]?.pid ?? null;
-    // As the agent does: a server that is promoted while its receiver connects would sleep until its next attempt.
+    // A server that is promoted just as it starts a receiver would sleep until its next attempt.
     const waking = setInterval(() => startup !== null && signal(startup, "SIGHUP"), WAKE_EVERY_MS);
     await session.client.query("SELECT pg_promote()").finally(() => clearInterval(waking));
   };
