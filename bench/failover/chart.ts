@@ -15,7 +15,7 @@ const VALUE_WIDTH = 60;
 const ROW = 22;
 const HEADING = 34;
 /** The scale is logarithmic: outages differ by factors. */
-const [LEAST_S, MOST_S] = [0.1, 100];
+const [LEAST_S, MOST_S] = [0.01, 100];
 
 const STYLE = `
   text { font: 13px system-ui, sans-serif; fill: #1f2328 }
@@ -38,7 +38,7 @@ export function chartOf(title: string, bars: readonly Bar[]): string {
     parts.push(rowOf(bar, y));
     y += ROW;
   }
-  const lines = [0.1, 1, 10, 100].map((seconds) => {
+  const lines = [0.01, 0.1, 1, 10, 100].map((seconds) => {
     const x = xOf(seconds);
     return `<line class="line" x1="${x}" x2="${x}" y1="${HEADING}" y2="${y}"/><text x="${x}" y="${y + 18}" text-anchor="middle">${seconds} s</text>`;
   });
