@@ -53,7 +53,7 @@ export const QUICK: readonly string[] = [
   "lease-of-any-epoch",
   "granted-while-deposed",
   "released-early",
-  "deposed-at-once",
+  "lease-never-over",
   "epoch-reused",
   "sync-not-op",
   "opened-set-dropped",
