@@ -88,8 +88,8 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   // one.
   reserveTimelines(dataDirectory, { above: Number(standby["timeline"]), below: timeline });
   if (known && standby["archive_mode"] === "on") markReceived(dataDirectory, known);
-  const withStartup = startupOf(dataDirectory, Number(standby["startup"] ?? 0));
-  withStartup(goAhead);
+  const startup = Number(standby["startup"] ?? 0);
+  withStartup(dataDirectory, startup, goAhead);
   await held;
   await mustMay(mayOpen);
   mustNotBeFenced(control);
@@ -97,7 +97,7 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   else promoteByFile(dataDirectory);
   leaveArchiving(dataDirectory);
   // A server that is asked just as it starts a receiver sleeps until its next attempt. A reload wakes it.
-  const waking = setInterval(() => withStartup((pid) => signal(pid, "SIGHUP")), WAKE_EVERY_MS);
+  const waking = setInterval(() => withStartup(dataDirectory, startup, (pid) => signal(pid, "SIGHUP")), WAKE_EVERY_MS);
   try {
     await untilSignalRemoved(control);
     await untilOpen(control, isLetIn);
@@ -126,14 +126,12 @@ async function lookAtStandby(
 }
 
 /** Acts on the startup process while it lives. It does the promotion, and ends with it. */
-function startupOf(dataDirectory: string, pid: number): (act: (pid: number) => unknown) => void {
-  return (act) => {
-    try {
-      if (pid > 0 && isServerOf(pid, dataDirectory)) act(pid);
-    } catch {
-      // The promotion of a process that cannot be reached only takes longer.
-    }
-  };
+function withStartup(dataDirectory: string, pid: number, act: (pid: number) => unknown): void {
+  try {
+    if (pid > 0 && isServerOf(pid, dataDirectory)) act(pid);
+  } catch {
+    // The promotion of a process that cannot be reached only takes longer.
+  }
 }
 
 async function trigger(control: Control): Promise<void> {
