@@ -70,7 +70,8 @@ export interface Client {
   /** The newest hundred, newest first. */
   operations(service: string): Promise<OperationStatus[]>;
   allOperations(service: string): Promise<OperationStatus[]>;
-  operation(service: string, op: number): Promise<OperationStatus>;
+  /** With `waitMs` the answer comes when the operation has ended, or after that time. An older coordinator answers at once. */
+  operation(service: string, op: number, waitMs?: number): Promise<OperationStatus>;
   /** Gives a command, and returns the operation that carries it out. */
   command(service: string, command: CommandRequest): Promise<OperationStatus>;
   create(dataservice: CreateRequest): Promise<Created>;
@@ -122,7 +123,8 @@ export function createClient(settings: Access, signal: AbortSignal): Client {
         const page = checked(zOperations, await get(`${service(name)}/operations${cursor && `?${cursor}`}`));
         return [page.operations, page.next];
       }),
-    operation: async (name, op) => checked(zOperation, await get(`${service(name)}/operations/${op}`)),
+    operation: async (name, op, waitMs) =>
+      checked(zOperation, await get(`${service(name)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
     command: async (name, command) => checked(zAccepted, await post(`${service(name)}/commands`, command)).operation,
     settings: async (name) => checked(zSettingsInForce, await get(`${service(name)}/settings`)),
     changeSettings: async (name, change) =>

@@ -7,10 +7,10 @@ import { startProgress } from "./progress.ts";
 import { plain } from "./render/plain.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "./session.ts";
 
-/** Most operations end within moments. Frequent requests then show each line as it happens. */
-const BRISK_FOR_MS = 2_000;
-const ASK_BRISKLY_EVERY_MS = 25;
-const ASK_EVERY_MS = 100;
+/** The coordinator tells the end at once, and the lines before it this often. More requests would take its time from the operation. */
+const WAIT_MS = 250;
+/** For a coordinator that does not wait, or cannot be reached. */
+const LEAST_INTERVAL_MS = 100;
 
 /**
  * Follows `accepted` to its end, and prints its transcript as it grows (with --json only the operation at its end).
@@ -44,9 +44,8 @@ async function untilEnded(
   accepted: OperationStatus,
   onLines: (lines: string[]) => void,
 ): Promise<OperationStatus> {
-  const startedMs = performance.now();
-  let [seen, current, copiedBytes] = [0, accepted, 0];
-  let deadlineMs = startedMs + session.settings().followMs;
+  let [seen, current, copiedBytes, askedMs] = [0, accepted, 0, Number.NEGATIVE_INFINITY];
+  let deadlineMs = performance.now() + session.settings().followMs;
   const progress = startProgress(session, () => progressOf(current));
   try {
     for (;;) {
@@ -63,8 +62,8 @@ async function untilEnded(
       seen = Math.max(seen, current.transcript.length);
       if (current.state !== "running") return current;
       if (performance.now() >= deadlineMs) throw stillRunning(session, current);
-      const isBrisk = performance.now() - startedMs < BRISK_FOR_MS;
-      await pause(session, current, isBrisk ? ASK_BRISKLY_EVERY_MS : ASK_EVERY_MS);
+      await pause(session, current, Math.max(0, askedMs + LEAST_INTERVAL_MS - performance.now()));
+      askedMs = performance.now();
       current = await ask(session, current);
     }
   } finally {
@@ -79,7 +78,8 @@ function printLines(session: Session, lines: string[]): void {
 /** Asks for the operation. If the coordinator is unreachable for a moment, the caller asks again until its deadline. */
 async function ask(session: Session, current: OperationStatus): Promise<OperationStatus> {
   try {
-    return await clientOf(session).operation(serviceOf(session), current.op);
+    const waitMs = Math.min(WAIT_MS, Math.floor(session.settings().requestTimeoutMs / 2));
+    return await clientOf(session).operation(serviceOf(session), current.op, waitMs);
   } catch (error) {
     if (session.signal.aborted) throw interrupted(current);
     if (error instanceof Failure && error.parts.retryable) return current;

@@ -25,7 +25,7 @@ export interface SwitchExtras {
 }
 
 const SWITCH_MS = 90_000;
-const LOOK_EVERY_MS = 10;
+const WAIT_MS = 1_000;
 
 export async function measureSwitch(actors: Actors): Promise<Measured<SwitchExtras>> {
   const { cluster, clients } = actors;
@@ -58,8 +58,8 @@ export async function measureSwitch(actors: Actors): Promise<Measured<SwitchExtr
 
 /** Throws with the transcript when the switch was rolled back. */
 export function untilSwitched(cluster: RealCluster, op: number): Promise<OperationStatus> {
-  return until("the switch", { deadlineMs: SWITCH_MS, everyMs: LOOK_EVERY_MS }, async () => {
-    const operation = await cluster.client.operation(DATASERVICE, op);
+  return until("the switch", { deadlineMs: SWITCH_MS, everyMs: 0 }, async () => {
+    const operation = await cluster.client.operation(DATASERVICE, op, WAIT_MS);
     if (operation.state === "failed")
       throw new Error(`the switch failed (${operation.code}):\n${operation.transcript.join("\n")}`);
     return operation.state === "succeeded" ? { found: operation } : { missing: operation.transcript.join("; ") };

@@ -212,7 +212,7 @@ describe("failover", () => {
       err: "",
     });
     expect(api.requests[0]).toBe('POST /v1/dataservices/alpha/commands {"command":"failover","to":"db3"}');
-    expect(api.requests.slice(1)).toEqual(Array(2).fill("GET /v1/dataservices/alpha/operations/7"));
+    expect(api.requests.slice(1)).toEqual(Array(2).fill("GET /v1/dataservices/alpha/operations/7?waitMs=250"));
   });
 
   it("asks nobody without a terminal: it refuses, and sends nothing", async () => {

@@ -159,6 +159,18 @@ describe("routes", () => {
     expect(done).toMatchObject({ kind: "switch", state: "succeeded" });
   });
 
+  it("answer a request that waits for an operation when that ends, or when its time is over", async ({ service }) => {
+    const response = await ask(`${ALPHA}/commands`, { body: { command: "datasource-fail", member: "db1" } });
+    const { op } = (await response.json<{ operation: OperationStatus }>()).operation;
+    const after = (waitMs: number) => ask(`${ALPHA}/operations/${op}?waitMs=${waitMs}`);
+    expect(await (await after(20)).json()).toMatchObject({ op, state: "running" });
+    const waiting = after(30_000);
+    await roundsUntil(service, async () => (await (await after(0)).json<OperationStatus>()).state !== "running");
+    expect(await (await waiting).json()).toMatchObject({ op, state: "succeeded" });
+    expect(await (await after(30_000)).json()).toMatchObject({ op, state: "succeeded" });
+    expect(await refusedWith(await after(30_001), "invalid-request")).toContain("waitMs");
+  });
+
   // Spec: PROVISION-1
   it("provision a member whose agent can do it, under a kind of operation that older programs know", async ({
     service,

@@ -6,7 +6,7 @@
 import { refuse, type Refused } from "../answer.ts";
 import type { Caller } from "./token.ts";
 
-/** A console that follows an operation asks 40 times a second at first, then 10 times. */
+/** A console of the first release that follows an operation asks 40 times a second at first, then 10 times. */
 const PER_SECOND = 50;
 const BURST = 500;
 /** After this time a token that was refused may ask again. */

@@ -283,6 +283,15 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return found.ok ? this.#operation(found.value, op) : found;
   }
 
+  /** The operation when it has ended, or as it is after `waitMs`. */
+  async awaitOperation(caller: Caller, op: number, waitMs: number): Promise<Answer<OperationStatus>> {
+    const found = this.#find(caller, "read");
+    if (!found.ok) return found;
+    await found.value.untilEnded(op, waitMs);
+    // The token may have been revoked meanwhile, or the dataservice deleted.
+    return this.operation(caller, op);
+  }
+
   /** Events after `after`, oldest first. */
   events(caller: Caller, after: number, limit: number): Answer<{ events: StoredEvent[]; last: number }> {
     const found = this.#find(caller, "read");

@@ -12,6 +12,7 @@ import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, dueAt } from "./alarm.ts";
 import type { Clock } from "./clock.ts";
 import { StaleInstance, type Instance, type Store } from "./store.ts";
+import { Waits } from "./waits.ts";
 
 export interface DataserviceOptions {
   storage: DurableObjectStorage;
@@ -27,6 +28,7 @@ export class Dataservice {
   readonly #alarm: Alarm;
   readonly #deliverer: Deliverer;
   readonly #instance: Instance;
+  readonly #waits = new Waits();
   #state: ClusterState;
   #isStartLogged = false;
 
@@ -92,9 +94,15 @@ export class Dataservice {
     if (!done.ok) return done;
     const { state, answer } = done.value;
     this.#state = state;
+    this.#waits.check();
     // A refused poll can change the state too: it can reveal a duplicate agent.
     if (answer.kind !== "refused" || state !== before) this.startDue();
     return answer.kind === "refused" ? refuse(answer.refusal.code, answer.refusal.detail) : done;
+  }
+
+  /** Settles when operation `op` is not under way, or after `ms`. */
+  untilEnded(op: number, ms: number): Promise<void> {
+    return this.#waits.until(() => this.#state.durable.operation?.op !== op, ms);
   }
 
   /** Makes a change in which the state machine takes no part. */

@@ -7,6 +7,9 @@ import { coordinator } from "../objects.ts";
 import { valueOf } from "../problems.ts";
 import { json, refused, SECURITY, zNumber, zPage, zPath } from "./parts.ts";
 
+/** Proxies give up on a request that takes much longer. */
+const LONGEST_WAIT_MS = 30_000;
+
 const listOperations = createRoute({
   operationId: "listOperations",
   method: "get",
@@ -23,7 +26,18 @@ const showOperation = createRoute({
   path: "/v1/dataservices/{s}/operations/{op}",
   summary: "One operation with its transcript",
   security: SECURITY,
-  request: { params: zPath.extend({ op: zNumber }) },
+  request: {
+    params: zPath.extend({ op: zNumber }),
+    query: z.object({
+      waitMs: z.coerce
+        .number()
+        .int()
+        .min(0)
+        .max(LONGEST_WAIT_MS)
+        .optional()
+        .describe("answer when the operation has ended, or after so many milliseconds"),
+    }),
+  },
   responses: { 200: json(zOperation, "The operation"), ...refused },
 });
 
@@ -68,8 +82,10 @@ export function serveHistory(app: OpenAPIHono<App>): void {
 
   app.openapi(showOperation, async (c) => {
     const { s, op } = c.req.valid("param");
-    const operation = valueOf(await coordinator(c, s).operation(c.var.caller, op));
-    return c.json(operation, 200);
+    const { waitMs } = c.req.valid("query");
+    const [object, { caller }] = [coordinator(c, s), c.var];
+    const answer = await (waitMs ? object.awaitOperation(caller, op, waitMs) : object.operation(caller, op));
+    return c.json(valueOf(answer), 200);
   });
 
   app.openapi(listEvents, async (c) => {
