@@ -5,6 +5,7 @@
  * So if the kernel has not taken a whole chunk, reading stops until it has.
  */
 import type { Socket } from "node:net";
+import { writeAtOnce } from "./direct-write.ts";
 import { readChunks } from "./kept-buffer.ts";
 
 const NOTHING = Buffer.alloc(0);
@@ -70,7 +71,9 @@ export class Flow {
     if (!this.#mayForward()) return false;
     this.#waiting = null;
     this.#hasForwarded = true;
-    this.#destination.write(chunk);
+    const taken = writeAtOnce(this.#destination, chunk);
+    if (taken === chunk.length) return true;
+    this.#destination.write(chunk.subarray(taken));
     this.#isFlushing = this.#destination.writableLength > 0;
     // The kernel takes most chunks at once. Node would report each of them in a turn of its own.
     if (this.#isFlushing) this.#destination.write(NOTHING, this.#flushed);
