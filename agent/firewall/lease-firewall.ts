@@ -10,6 +10,7 @@ import type { FirewallRule } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { EngineOutcome } from "../engine/engine.ts";
 import { nft, SpareNft } from "./nft.ts";
+import { NftSession } from "./nft-session.ts";
 import { orphansOf } from "./orphans.ts";
 import type { FirewallRecord } from "./record.ts";
 import {
@@ -44,6 +45,7 @@ export class LeaseFirewall implements FirewallPort {
   readonly #record: FirewallRecord | null;
   /** This process's name in its claims. */
   readonly #agent = `agent_${randomBytes(8).toString("hex")}`;
+  readonly #extensions = new NftSession();
   #hasClaimed = false;
   #spare: SpareNft | null = null;
   /** The rule that the kernel enforces, as far as this process knows. */
@@ -126,7 +128,7 @@ export class LeaseFirewall implements FirewallPort {
     if (this.#stands?.kind === "lease") {
       const passage = this.#passageOf(rule);
       if (passage === null) return LEASE_OVER;
-      if ((await nft(refreshScript(this.#target, passage), { deadlineMs: DEADLINE_MS })).ok) return { ok: true };
+      if ((await this.#extensions.carryOut(refreshScript(this.#target, passage), DEADLINE_MS)).ok) return { ok: true };
     }
     return this.#make(() => this.#passageOf(rule));
   }
@@ -174,6 +176,7 @@ export class LeaseFirewall implements FirewallPort {
       if (isOvertaken()) return OVERTAKEN;
       await pause(ORPHANS_LOOK_MS);
     }
+    this.#extensions.end();
     const removed = await nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });
     if (removed.ok) {
       this.#record?.clear();

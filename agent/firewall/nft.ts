@@ -4,7 +4,7 @@ import type { Socket } from "node:net";
 import type { EngineOutcome } from "../engine/engine.ts";
 
 /** `nft` lies in a directory that an unprivileged account's path usually lacks. */
-const PATH = `${process.env["PATH"] ?? ""}:/usr/sbin:/sbin`;
+export const ENVIRONMENT = { PATH: `${process.env["PATH"] ?? ""}:/usr/sbin:/sbin`, LC_ALL: "C" };
 /** The first lines of the error output say enough. */
 const COMPLAINT_CHARACTERS = 400;
 
@@ -27,7 +27,7 @@ export function nft(
     let [answer, complaint] = ["", ""];
     const timer = setTimeout(() => {
       child.kill("SIGKILL");
-      resolve({ ok: false, code: "nft-late", detail: `nft did not end within ${how.deadlineMs} ms` });
+      resolve(late(how.deadlineMs));
     }, how.deadlineMs);
     child.once("error", (error) => {
       clearTimeout(timer);
@@ -35,8 +35,7 @@ export function nft(
     });
     child.once("close", (status) => {
       clearTimeout(timer);
-      if (status === 0) resolve({ ok: true, value: answer });
-      else resolve({ ok: false, code: "nft-refused", detail: complaint.trim().replaceAll(/\s+/g, " ") });
+      resolve(status === 0 ? { ok: true, value: answer } : complaintOf(complaint));
     });
     // If the process could not start for want of open files, it has no streams, and its `error` event follows.
     child.stderr?.setEncoding("utf8").on("data", (text: string) => {
@@ -65,8 +64,8 @@ export class SpareNft {
       const forget = (): void => {
         if (this.#child === child) this.#child = null;
       };
-      child.once("error", forget).once("exit", forget).unref();
-      for (const stream of child.stdio) (stream as Socket | null)?.unref();
+      child.once("error", forget).once("exit", forget);
+      unref(child);
       this.#child = child;
     } catch {
       // The next script reports why no program can be started.
@@ -80,8 +79,22 @@ export class SpareNft {
   }
 }
 
+/** Lets the agent end while `child` waits. */
+export function unref(child: ChildProcess): void {
+  child.unref();
+  for (const stream of child.stdio) (stream as Socket | null)?.unref();
+}
+
+export function late(deadlineMs: number): EngineOutcome {
+  return { ok: false, code: "nft-late", detail: `nft did not end within ${deadlineMs} ms` };
+}
+
+export function complaintOf(text: string): EngineOutcome {
+  return { ok: false, code: "nft-refused", detail: text.slice(0, COMPLAINT_CHARACTERS).trim().replaceAll(/\s+/g, " ") };
+}
+
 function start(args: string[]): ChildProcess {
-  return spawn("nft", args, { cwd: "/", env: { PATH, LC_ALL: "C" }, stdio: ["pipe", "pipe", "pipe"] });
+  return spawn("nft", args, { cwd: "/", env: ENVIRONMENT, stdio: ["pipe", "pipe", "pipe"] });
 }
 
 function notStarted(error: unknown): EngineOutcome {

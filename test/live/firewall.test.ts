@@ -10,6 +10,7 @@ import { readBootId, readClocks } from "../../agent/clocks.ts";
 import { parentOf, titleOf } from "../../agent/engine/host/processes.ts";
 import { LeaseFirewall, listFirewalls, removeFirewall } from "../../agent/firewall/lease-firewall.ts";
 import { nft, SpareNft } from "../../agent/firewall/nft.ts";
+import { NftSession } from "../../agent/firewall/nft-session.ts";
 import { orphansOf } from "../../agent/firewall/orphans.ts";
 import { claimScript, firewallTable, makeScript, refreshScript } from "../../agent/firewall/ruleset.ts";
 import { until } from "../../harness/until.ts";
@@ -30,6 +31,12 @@ const TALKATIVE = `
 
 const trial = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();
 const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
+
+function childrenCalled(title: string): number[] {
+  return readdirSync("/proc")
+    .map(Number)
+    .filter((pid) => pid > 0 && parentOf(pid) === process.pid && titleOf(pid).startsWith(title));
+}
 
 // Spec: KERNEL-1
 describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
@@ -112,10 +119,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   });
 
   test("is asked by an nft that has waited, or by a new one if that was killed", async () => {
-    const waiting = () =>
-      readdirSync("/proc")
-        .map(Number)
-        .filter((pid) => pid > 0 && parentOf(pid) === process.pid && titleOf(pid).startsWith("nft "));
+    const waiting = () => childrenCalled("nft -f");
     const spare = new SpareNft();
     const how = { deadlineMs: DEADLINE_MS, spare };
     const look = { deadlineMs: DEADLINE_MS, everyMs: 5 };
@@ -133,6 +137,75 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     process.kill(killed, "SIGKILL");
     await until("its end", look, () => (parentOf(killed) === null ? { found: true } : { missing: "it is there" }));
     expect(await nft("list tables inet\n", how)).toMatchObject({ ok: true, value: expect.stringContaining(table) });
+  });
+
+  describe("that is extended by an nft that stays", () => {
+    const look = { deadlineMs: DEADLINE_MS, everyMs: 5 };
+    let session: NftSession;
+    const passageOf = (forMs: number) => ({ kind: "timed", forMs, untilWallMs: Date.now() + forMs }) as const;
+    const extend = (forMs: number) => session.carryOut(refreshScript({ table, port }, passageOf(forMs)), DEADLINE_MS);
+    const listed = async () => {
+      const outcome = await nft(`list table inet ${table}\n`, { deadlineMs: DEADLINE_MS });
+      return outcome.ok ? (outcome.value ?? "") : outcome.detail;
+    };
+    /** Only a process that was started for a script has output to return. */
+    const untilItStays = () =>
+      until("an nft that stays", look, async () =>
+        "value" in (await extend(60_000)) ? { missing: "one was started" } : { found: childrenCalled("nft -i")[0]! },
+      );
+
+    beforeEach(async () => {
+      // The longest names make the longest line.
+      table = firewallTable({ dataservice: "d".repeat(63), host: `pid${process.pid}`.padEnd(63, "h"), port });
+      firewall = new LeaseFirewall({ table, port }, readClocks);
+      session = new NftSession();
+      await firewall.set({ kind: "lease", lease: leaseOf(60_000) });
+    });
+    afterEach(() => session.end());
+
+    test("has each new end, and no more rules than before", async () => {
+      const pid = await untilItStays();
+      expect(await extend(30_000)).toEqual({ ok: true });
+      const rules = await listed();
+      expect(rules).toContain("timeout 30s");
+      expect(rules.match(/meta time/g)).toHaveLength(2);
+      expect(childrenCalled("nft -i")).toEqual([pid]);
+    });
+
+    test("is not opened again after its end, and keeps all its rules when the kernel refuses that", async () => {
+      await untilItStays();
+      expect(await extend(1)).toEqual({ ok: true });
+      const closed = await until("the end", look, async () => {
+        const rules = await listed();
+        return rules.includes("elements") ? { missing: rules } : { found: rules };
+      });
+      expect(await extend(60_000)).toMatchObject({ ok: false, code: "nft-refused" });
+      expect(await listed()).toBe(closed);
+    });
+
+    test("is extended by others when that nft was killed", async () => {
+      const pid = await untilItStays();
+      process.kill(pid, "SIGKILL");
+      await until("its end", look, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
+      expect(await extend(30_000)).toMatchObject({ ok: true });
+      expect(await listed()).toContain("timeout 30s");
+    });
+
+    test("does not wait for one that stands still, which can then do nothing late", async () => {
+      const pid = await untilItStays();
+      process.kill(pid, "SIGSTOP");
+      const script = refreshScript({ table, port }, passageOf(90_000));
+      expect(await session.carryOut(script, 50)).toMatchObject({ ok: false, code: "nft-late" });
+      await until("its end", look, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
+      expect(await listed()).toContain("timeout 1m ");
+    });
+
+    test("gets a new one before the history of the old one is large", async () => {
+      const pid = await untilItStays();
+      for (let count = 0; count < 150; count += 1) expect(await extend(60_000)).toMatchObject({ ok: true });
+      await untilItStays();
+      expect(parentOf(pid)).toBeNull();
+    });
   });
 
   test("lets no data of a client in after it either", async () => {
