@@ -4,15 +4,17 @@
  * is: no error can say that a reign is over, only a reply can.
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
-import { Agent as HttpAgent, request as httpRequest, type IncomingMessage } from "node:http";
+import { Agent as HttpAgent, request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
 import { isIP, type LookupFunction, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
+import { urlToHttpOptions } from "node:url";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
 import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
 import { zReply } from "#shared/protocol/wire.ts";
-import { settleAtTheEnd } from "./peer/asking.ts";
+import { Deadline } from "./deadline.ts";
+import { giveUpAfter, settleAtTheEnd } from "./peer/asking.ts";
 import type { Detour } from "./peer/channel.ts";
 import { BadAnswer, causeOf, detailOf, type UnreachableCause } from "./unreachable.ts";
 
@@ -38,6 +40,7 @@ const NEW_CONNECTION_TIMES = 2;
 
 export class CoordinatorClient {
   readonly #url: URL;
+  readonly #address: RequestOptions;
   readonly #token: string;
   readonly #timeoutMs: number;
   readonly #agent: HttpAgent | HttpsAgent;
@@ -53,6 +56,7 @@ export class CoordinatorClient {
   }) {
     const base = options.coordinator.endsWith("/") ? options.coordinator : `${options.coordinator}/`;
     this.#url = new URL(`v1/dataservices/${options.dataservice}/poll`, base);
+    this.#address = urlToHttpOptions(this.#url);
     this.#token = options.token;
     this.#timeoutMs = options.timeoutMs;
     const keep = { keepAlive: true, maxSockets: 2, noDelay: true, lookup: options.lookup };
@@ -111,17 +115,16 @@ export class CoordinatorClient {
       "content-length": Buffer.byteLength(text),
     };
     const isConnected = detour === null && Object.keys(this.#agent.freeSockets).length > 0;
-    const signal = AbortSignal.timeout(this.#timeoutMs * (isConnected ? 1 : NEW_CONNECTION_TIMES));
+    const timeoutMs = this.#timeoutMs * (isConnected ? 1 : NEW_CONNECTION_TIMES);
+    const deadline = new Deadline(timeoutMs);
     // The peer only passes bytes on. With TLS they are encrypted up to the coordinator, and the peer can read none.
-    const socket = detour ? await detour(signal) : null;
+    const socket = detour ? await detour(AbortSignal.timeout(timeoutMs)) : null;
     const way =
       socket === null
         ? { agent: this.#agent }
         : { createConnection: () => (isSecure ? secured(socket, this.#url.hostname) : socket) };
-    return new Promise((resolve, fail) => {
-      // After the timeout every error counts as the timeout.
-      const reject = (error: Error): void => fail(signal.aborted ? signal.reason : error);
-      const request = send(this.#url, { method: "POST", ...way, headers, signal }, (response) => {
+    return new Promise((resolve, reject) => {
+      const request = send({ ...this.#address, method: "POST", ...way, headers }, (response) => {
         const chunks: Buffer[] = [];
         let size = 0;
         response.on("data", (chunk: Buffer) => {
@@ -141,6 +144,7 @@ export class CoordinatorClient {
         resolve(answerOf(response, ""));
       });
       request.on("error", reject);
+      giveUpAfter(request, deadline.remainingMs, reject);
       // Not every end of a connection raises an error, and the agent sends no other poll before this one settles.
       settleAtTheEnd(request, (error) => {
         socket?.destroy();

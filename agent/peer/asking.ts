@@ -43,8 +43,7 @@ export function askPeer(
     "content-length": Buffer.byteLength(body),
   };
   return new Promise((resolve, reject) => {
-    const signal = AbortSignal.timeout(timeoutMs);
-    const outgoing = request({ ...endpoint, method, path, agent, headers, signal }, (response) => {
+    const outgoing = request({ ...endpoint, method, path, agent, headers }, (response) => {
       const chunks: Buffer[] = [];
       let size = 0;
       response.on("data", (chunk: Buffer) => {
@@ -62,9 +61,19 @@ export function askPeer(
       });
     });
     outgoing.once("error", reject);
+    giveUpAfter(outgoing, timeoutMs, reject);
     settleAtTheEnd(outgoing, reject);
     outgoing.end(body);
   });
+}
+
+/** Ends a request whose whole answer has not come after `ms`. An `AbortSignal` would double the processor time of a request. */
+export function giveUpAfter(outgoing: ClientRequest, ms: number, reject: (error: Error) => void): void {
+  const timer = setTimeout(() => {
+    reject(new DOMException("no whole answer in time", "TimeoutError"));
+    outgoing.destroy();
+  }, ms);
+  outgoing.once("close", () => clearTimeout(timer));
 }
 
 /** Not every end of a connection raises an error, and a caller that waits for this request sends no other. */

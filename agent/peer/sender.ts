@@ -3,7 +3,7 @@ import { Agent, request } from "node:http";
 import type { LookupFunction } from "node:net";
 import type { Endpoint, Peer } from "#shared/domain/messages.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { settleAtTheEnd } from "./asking.ts";
+import { giveUpAfter, settleAtTheEnd } from "./asking.ts";
 import { NUDGE } from "./nudge.ts";
 import { sign, SIGNATURE_HEADER } from "./signature.ts";
 
@@ -78,7 +78,6 @@ export class PeerSender {
             "user-agent": USER_AGENT.agent,
             "content-length": NUDGE.body.length,
           },
-          signal: AbortSignal.timeout(TIMEOUT_MS),
         },
         (response) => {
           response.resume();
@@ -89,6 +88,7 @@ export class PeerSender {
         },
       );
       outgoing.once("error", reject);
+      giveUpAfter(outgoing, TIMEOUT_MS, reject);
       settleAtTheEnd(outgoing, reject);
       outgoing.end(NUDGE.body);
     });

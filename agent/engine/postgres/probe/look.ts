@@ -73,6 +73,11 @@ export function factsOf(row: Row, identified: LogPoint | null): LogFacts {
   };
 }
 
+/** Whether the look alone says where the log ends, as that at a primary does. */
+export function namesItsEnd(row: Row): boolean {
+  return row["in_recovery"] === false && textOrNull(row["current_lsn"]) !== null;
+}
+
 /** The answer to `IDENTIFY_SYSTEM`. */
 export function pointOf([row]: Row[]): LogPoint | null {
   const lsn = textOrNull(row?.["xlogpos"]);

@@ -27,7 +27,7 @@ import {
 } from "../wal/end-of-log.ts";
 import { TimelineHistories } from "../wal/history.ts";
 import { LogExtent } from "../wal/extent.ts";
-import { factsOf, numberOrNull, PENDING_SQL, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./look.ts";
+import { factsOf, namesItsEnd, numberOrNull, PENDING_SQL, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./look.ts";
 import { livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { isArchiveShut } from "../archive/restore-command.ts";
 import { diskTroubles } from "../../host/disks.ts";
@@ -196,7 +196,8 @@ export class Probe {
     const [row] = await connection.askOften(PROBE_SQL);
     if (!row) throw new Error("the probe returned no row");
     // Asked after the facts that judge whether the log is complete: an end from before them may be too low.
-    const identified = connection === this.#withReplication ? pointOf(await connection.ask("IDENTIFY_SYSTEM")) : null;
+    const mustIdentify = connection === this.#withReplication && !namesItsEnd(row);
+    const identified = mustIdentify ? pointOf(await connection.ask("IDENTIFY_SYSTEM")) : null;
     const loaded = String(row["loaded"]);
     if (loaded !== this.#waiting.loaded) {
       const [pending] = await connection.ask(PENDING_SQL);

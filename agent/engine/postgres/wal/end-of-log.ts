@@ -17,7 +17,7 @@ export interface LogPoint {
 /** What one probe reads. */
 export interface LogFacts {
   inRecovery: boolean;
-  /** From `IDENTIFY_SYSTEM`; null where the server grants no replication connection. */
+  /** From `IDENTIFY_SYSTEM`; null where the server grants no replication connection, and where `current` is enough. */
   identified: LogPoint | null;
   /** A primary's flushed log. */
   current: LogPoint | null;
