@@ -1,6 +1,8 @@
 /** Interrex as its demo runs it, with the settings of a new dataservice. */
 import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import type { Durability } from "#shared/domain/datasource.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { DATASERVICE } from "../../harness/cluster.ts";
 import type { Stage } from "../../harness/stage.ts";
 import { untilSwitched } from "../../harness/scenarios/switch.ts";
@@ -8,7 +10,8 @@ import type { System } from "./system.ts";
 
 export async function startInterrex(stage: Stage, durability: Durability): Promise<System> {
   const cluster = await stage.cluster({ create: { durability } });
-  await cluster.untilOnline();
+  // A coordinator suspects nobody before it has run for a lease. Others have run for days when a host is lost.
+  await Promise.all([cluster.untilOnline(), pause(durability === "sync" ? DEFAULT_SETTINGS.ttlMs : 0)]);
   return {
     servers: cluster.servers,
     homes: (member) => [join(cluster.directory, member), join(cluster.directory, `${member}-agent`)],
