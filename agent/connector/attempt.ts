@@ -128,9 +128,10 @@ export class Attempt {
 /**
  * Resets a server's socket, so that bytes still buffered for the server are not delivered. Without any it is closed as usual: PostgreSQL
  * logs each reset, and load balancers that check a connector's port only connect and close.
+ * `hasForwarded`: whether a flow has written to it, which the socket does not count.
  * Spec: DOOR-3
  */
-export function resetServer(server: Socket): void {
-  if (server.connecting || server.bytesWritten === 0) server.destroy();
+export function resetServer(server: Socket, hasForwarded = false): void {
+  if (server.connecting || (server.bytesWritten === 0 && !hasForwarded)) server.destroy();
   else if (!server.destroyed) server.resetAndDestroy();
 }

@@ -158,7 +158,7 @@ export class Connection {
 
   /** Ends both sides at once. Spec: DOOR-3 */
   destroy(): void {
-    if (this.#phase.kind === "session") resetServer(this.#phase.server);
+    if (this.#phase.kind === "session") resetServer(this.#phase.server, this.#phase.up.hasForwarded);
     this.#client.destroy();
   }
 

@@ -1,10 +1,11 @@
-/** Writes to a socket past its stream, which makes an object for each write: that takes as long as the kernel needs for a small one. */
+/** Writes straight to a socket's descriptor. Its stream would make an object for each write, which small chunks pay dearly for. */
 import { writeSync } from "node:fs";
 import type { Socket } from "node:net";
 
 /**
  * Gives the kernel as much of `chunk` as it takes at once, and returns how many bytes that was. The rest is for the socket's own `write`,
- * which also reports what is wrong with the connection. Where a later Node keeps the descriptor elsewhere, that is all of the chunk.
+ * which also reports what is wrong with the connection. Returns 0 where a later Node keeps the descriptor elsewhere. The socket's
+ * `bytesWritten` does not count these bytes.
  */
 export function writeAtOnce(socket: Socket, chunk: Buffer): number {
   // Never kept: after the socket's end the number may belong to another file.

@@ -56,3 +56,17 @@ test("tells a driver why its client cannot be served", async () => {
     message: expect.stringContaining("no primary of dataservice 'alpha' is available") as string,
   });
 });
+
+// Spec: DOOR-3
+test("resets a session with a former primary, so that nothing that is buffered reaches it later", async () => {
+  const { server, port: serverPort } = await stage.server((peer) => peer.say(GREETING));
+  const { connector, port } = await stage.connector({ protocol: MYSQL_PROTOCOL });
+  connector.setRoute(route(1, serverPort), 1_000);
+  const client = await stage.client(port);
+  const backend = await server.next();
+  await client.heard(GREETING.length);
+  client.say("COMMIT");
+  await backend.heard(6);
+  connector.setRoute(route(2, (await stage.server()).port), 1_001);
+  expect((await inTime(backend.closed, "the cut at the server")).error).toBe("ECONNRESET");
+});

@@ -241,7 +241,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-3",
     what: "what a session that is cut had sent is still delivered to its old server",
     file: CONNECTION,
-    search: 'if (this.#phase.kind === "session") resetServer(this.#phase.server);',
+    search: 'if (this.#phase.kind === "session") resetServer(this.#phase.server, this.#phase.up.hasForwarded);',
     replace: "",
     ...BY_CONNECTOR,
   },
