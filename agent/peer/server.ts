@@ -10,8 +10,7 @@ const MAX_BODY_BYTES = 65_536;
 const MAX_CONNECTIONS = 256;
 const REQUEST_TIMEOUT_MS = 2_000;
 const IDLE_TIMEOUT_MS = 300_000;
-/** How often requests are checked for their timeout. Each time wakes the process. */
-const CHECK_EVERY_MS = 4_000;
+const CHECK_EVERY_MS = 1_000;
 
 export interface PeerServerOptions {
   /** This host's name: requests for other hosts are refused. */
