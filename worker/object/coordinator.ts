@@ -289,7 +289,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!found.ok) return found;
     await found.value.untilEnded(op, waitMs);
     // The token may have been revoked meanwhile, or the dataservice deleted.
-    return this.operation(caller, op);
+    if (this.#dataservice !== found.value) return this.operation(caller, op);
+    return this.#rights.refuse(caller, "read") ?? this.#operation(found.value, op);
   }
 
   /** Events after `after`, oldest first. */
