@@ -10,7 +10,7 @@ import { parseArgs } from "node:util";
 import { RealCluster } from "../harness/cluster.ts";
 import { preparePristine } from "../harness/pristine.ts";
 import { clearDirectory, makeTempdir } from "../harness/tempdir.ts";
-import { processorSeconds, withDescendants } from "./load/processes.ts";
+import { childrenSeconds, processorSeconds, withDescendants } from "./load/processes.ts";
 
 const { values } = parseArgs({ options: { seconds: { type: "string", default: "60" } } });
 const seconds = Number(values.seconds);
@@ -23,11 +23,11 @@ try {
   // For a while after an operation the agents still poll faster.
   await pause(SETTLE_MS);
   const pids = processes();
-  const [before, rowsBefore] = [pids.map(({ pid }) => processorSeconds(pid)), rows()];
+  const [before, rowsBefore] = [pids.map(({ pid }) => usedBy(pid)), rows()];
   await pause(seconds * 1_000);
   const rowsAfter = rows();
   for (const [index, { name, pid }] of pids.entries()) {
-    const used = ((processorSeconds(pid) - (before[index] ?? 0)) / seconds) * 60;
+    const used = ((usedBy(pid) - (before[index] ?? 0)) / seconds) * 60;
     console.log(
       `${name}: ${(residentKiB(pid) / 1_024).toFixed(0)} MiB resident, ${used.toFixed(2)} s of processor a minute`,
     );
@@ -60,6 +60,11 @@ function processes(): { name: string; pid: number }[] {
     { name: "workerd", pid: coordinator === null ? null : (withDescendants(coordinator).at(-1) ?? null) },
   ];
   return found.flatMap(({ name, pid }) => (pid === null ? [] : [{ name, pid }]));
+}
+
+/** With the `nft` that extends an agent's lease firewall. */
+function usedBy(pid: number): number {
+  return processorSeconds(pid) + childrenSeconds(pid, "nft");
 }
 
 function residentKiB(pid: number): number {
