@@ -7,7 +7,7 @@ import { startProgress } from "./progress.ts";
 import { plain } from "./render/plain.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "./session.ts";
 
-/** The coordinator tells the end at once, and the lines before it this often. More requests would take its time from the operation. */
+/** How long a request waits for the operation's end, and so how often new lines are shown. More requests would slow a switch down. */
 const WAIT_MS = 250;
 /** For a coordinator that does not wait, or cannot be reached. */
 const LEAST_INTERVAL_MS = 100;

@@ -6,7 +6,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import type { EngineOutcome } from "../engine/engine.ts";
 import { complaintOf, ENVIRONMENT, late, nft, unref } from "./nft.ts";
 
-/** `nft` keeps each line in its history, so it is replaced after so many. */
+/** `nft` keeps each line in its history, so it is replaced after so many. One that has failed is not replaced sooner. */
 const MOST_SCRIPTS = 150;
 /** Follows each script. It changes nothing, and its answer of one line says that the script is done. */
 const MARK = "describe meta length\n";

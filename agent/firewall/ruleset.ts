@@ -1,6 +1,6 @@
 /**
  * The rules of the lease firewall: one nftables table for each server, which lets traffic to and from the server's port
- * pass only while a lease runs. This file only writes scripts; `nft.ts` hands them to the kernel.
+ * pass only while a lease runs. This file only writes scripts; `nft.ts` and `nft-session.ts` hand them to the kernel.
  *
  * Two bounds close the port, and the earlier one counts:
  * - The set's element has a timeout, which the kernel counts on its monotonic clock from the transaction on. It is

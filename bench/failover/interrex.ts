@@ -10,7 +10,7 @@ import type { System } from "./system.ts";
 
 export async function startInterrex(stage: Stage, durability: Durability): Promise<System> {
   const cluster = await stage.cluster({ create: { durability } });
-  // A coordinator suspects nobody before it has run for a lease. Others have run for days when a host is lost.
+  // A synchronous failover begins with a suspicion, and a coordinator has none before it has run for a lease. In real use it has.
   await Promise.all([cluster.untilOnline(), pause(durability === "sync" ? DEFAULT_SETTINGS.ttlMs : 0)]);
   return {
     servers: cluster.servers,
