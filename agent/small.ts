@@ -1,5 +1,5 @@
 /** Keeps the agent small, to leave the host's memory to the database, and its garbage out of a failover's way. */
-import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8";
+import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { keepCompiled } from "./compile-cache.ts";
 
@@ -18,11 +18,10 @@ const OPTIMISE_LATE = Number.parseInt(process.versions.node, 10) >= 22 ? ["--inv
 /** Without a connector none of its code is hot. */
 const WITHOUT_CONNECTOR = ["--no-turbofan", ...OPTIMISE_LATE];
 /**
- * Beside a server, all garbage is collected when there may be so much of it: every few minutes, in 15 ms. Left to itself, V8 waits until
- * the memory for it runs out. That happens when much is done at once: in a failover, where it costs 50 ms of the processor.
+ * How often all garbage is collected beside a server, in 15 ms. Left to itself, V8 waits until the memory for it runs out. That happens
+ * when much is done at once: in a failover, where it costs 50 ms of the processor.
  */
-const COLLECT_AT_BYTES = 1_500_000;
-const LOOK_EVERY_MS = 30_000;
+const COLLECT_EVERY_MS = 60_000;
 
 /**
  * Keeps the process small from now on. To be called after the start, which it would slow down. Compiled code is only
@@ -35,22 +34,5 @@ export function staySmall({ hasConnector, hasServer }: { hasConnector: boolean; 
   const collect = runInNewContext("gc") as () => void;
   collect();
   // Alone, a connector has no failover to prepare for, and its sessions would wait for the collection.
-  if (hasServer) collectAsItGrows(collect);
-}
-
-function collectAsItGrows(collect: () => void): void {
-  let leastBytes = oldBytes();
-  setInterval(() => {
-    if (oldBytes() - leastBytes < COLLECT_AT_BYTES) leastBytes = Math.min(leastBytes, oldBytes());
-    else {
-      collect();
-      leastBytes = oldBytes();
-    }
-  }, LOOK_EVERY_MS).unref();
-}
-
-/** The size of the objects that only a full collection frees. */
-function oldBytes(): number {
-  const spaces = getHeapSpaceStatistics().filter(({ space_name: name }) => !name.startsWith("new_"));
-  return spaces.reduce((sum, { space_used_size: bytes }) => sum + bytes, 0);
+  if (hasServer) setInterval(collect, COLLECT_EVERY_MS).unref();
 }
