@@ -2,7 +2,7 @@
  * What a restart of the primary's agent costs: its processor time until it sends its first poll, and at rest its memory
  * beyond an empty Node process's. `npm run -s bench:agent-start -- [--runs N] [--rest SECONDS] [--spinners N]`.
  */
-import { spawn, spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { connect, createServer, type AddressInfo, type Server } from "node:net";
@@ -13,6 +13,7 @@ import { median } from "../harness/figures.ts";
 import type { RealHost } from "../harness/host.ts";
 import { Stage } from "../harness/stage.ts";
 import { until } from "../harness/until.ts";
+import { buildAgent } from "./build-agent.ts";
 
 const { values } = parseArgs({
   options: {
@@ -35,10 +36,7 @@ interface Start {
   wallMs: number;
 }
 
-const built = spawnSync(process.execPath, [new URL("../agent/build.mjs", import.meta.url).pathname], {
-  stdio: "inherit",
-});
-if (built.status !== 0) throw new Error("the agent could not be built");
+buildAgent();
 const stage = await Stage.open(() => {});
 const spin = () => spawn(process.execPath, ["-e", "for (;;);"], { stdio: "ignore", detached: true });
 let spinners: ReturnType<typeof spin>[] = [];

@@ -10,12 +10,14 @@ import { parseArgs } from "node:util";
 import { RealCluster } from "../harness/cluster.ts";
 import { preparePristine } from "../harness/pristine.ts";
 import { clearDirectory, makeTempdir } from "../harness/tempdir.ts";
+import { buildAgent } from "./build-agent.ts";
 import { childrenSeconds, processorSeconds, withDescendants } from "./load/processes.ts";
 
 const { values } = parseArgs({ options: { seconds: { type: "string", default: "60" } } });
 const seconds = Number(values.seconds);
 const SETTLE_MS = 15_000;
 
+buildAgent();
 const tempdir = makeTempdir();
 const cluster = await RealCluster.start(join(tempdir, "run"), await preparePristine(tempdir));
 try {

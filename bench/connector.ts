@@ -9,6 +9,7 @@ import { findPostgres } from "../harness/binaries.ts";
 import { median } from "../harness/figures.ts";
 import { runToEnd } from "../harness/rex.ts";
 import { Stage } from "../harness/stage.ts";
+import { buildAgent } from "./build-agent.ts";
 import { openWays, WAYS, type Way, type WayName } from "./connector/ways.ts";
 
 /** What one turn found. Times are in microseconds; a field that the load does not have is left out. */
@@ -158,6 +159,7 @@ function optionsOf(args: string[]): { runs: number; loads: Load[] } | null {
 }
 
 async function compare({ runs, loads }: { runs: number; loads: Load[] }): Promise<void> {
+  buildAgent();
   const stage = await Stage.open(console.error);
   const end = (): void => void stage.end().then(() => process.exit(1));
   for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, end);

@@ -23,6 +23,7 @@ import { Probe } from "../harness/probe.ts";
 import { Stage } from "../harness/stage.ts";
 import { clearDirectory } from "../harness/tempdir.ts";
 import { until } from "../harness/until.ts";
+import { buildAgent } from "./build-agent.ts";
 import { type Bar, chartOf } from "./failover/chart.ts";
 import { startBare } from "./failover/bare.ts";
 import { startInterrex } from "./failover/interrex.ts";
@@ -257,6 +258,7 @@ const systems = chosen(values.only, Object.keys(SYSTEMS));
 const scenarios = chosen(values.scenario, SCENARIOS);
 // All run the version that Debian's packages of Patroni and repmgr are for.
 process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
+buildAgent();
 const stage = await Stage.open(console.error);
 const figures = values.record ? recorded(values.record) : [];
 const end = (): void => void stage.end().then(() => process.exit(1));
