@@ -191,6 +191,8 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
 // Spec: CHOOSE-8
 test("it is killed while its replicas still apply a transaction that takes longer than a promotion may", async () => {
   expect(await cluster.rex(["set", "promote_ms", "1000"])).toMatchObject({ status: 0 });
+  // A commit that was sent to nobody can be taken only after that transaction (Spec: CHOOSE-10).
+  expect(await cluster.rex(["set", "salvage_ms", "25000"])).toMatchObject({ status: 0 });
   const { epoch, primary } = await cluster.status();
   const member = memberOf(primary);
   const rows = `SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`;
