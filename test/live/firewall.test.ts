@@ -16,6 +16,7 @@ import { claimScript, firewallTable, makeScript, refreshScript } from "../../age
 import { until } from "../../harness/until.ts";
 
 const DEADLINE_MS = 10_000;
+const LOOK = { deadlineMs: DEADLINE_MS, everyMs: 5 };
 const LEASE_MS = 3_000;
 /** The wall clock's bound is a whole second. */
 const SECOND_MS = 1_000;
@@ -36,6 +37,10 @@ function childrenCalled(title: string): number[] {
   return readdirSync("/proc")
     .map(Number)
     .filter((pid) => pid > 0 && parentOf(pid) === process.pid && titleOf(pid).startsWith(title));
+}
+
+function untilGone(pid: number): Promise<boolean> {
+  return until("its end", LOOK, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
 }
 
 // Spec: KERNEL-1
@@ -122,10 +127,9 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     const waiting = () => childrenCalled("nft -f");
     const spare = new SpareNft();
     const how = { deadlineMs: DEADLINE_MS, spare };
-    const look = { deadlineMs: DEADLINE_MS, everyMs: 5 };
     const prepared = () => {
       spare.prepare();
-      return until("a waiting nft", look, () => {
+      return until("a waiting nft", LOOK, () => {
         const [found] = waiting();
         return found === undefined ? { missing: "there is none" } : { found };
       });
@@ -135,12 +139,11 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     expect(parentOf(used)).toBeNull();
     const killed = await prepared();
     process.kill(killed, "SIGKILL");
-    await until("its end", look, () => (parentOf(killed) === null ? { found: true } : { missing: "it is there" }));
+    await untilGone(killed);
     expect(await nft("list tables inet\n", how)).toMatchObject({ ok: true, value: expect.stringContaining(table) });
   });
 
   describe("that is extended by an nft that stays", () => {
-    const look = { deadlineMs: DEADLINE_MS, everyMs: 5 };
     let session: NftSession;
     const passageOf = (forMs: number) => ({ kind: "timed", forMs, untilWallMs: Date.now() + forMs }) as const;
     const extend = (forMs: number) => session.carryOut(refreshScript({ table, port }, passageOf(forMs)), DEADLINE_MS);
@@ -150,7 +153,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     };
     /** Only a process that was started for a script has output to return. */
     const untilItStays = () =>
-      until("an nft that stays", look, async () =>
+      until("an nft that stays", LOOK, async () =>
         "value" in (await extend(60_000)) ? { missing: "one was started" } : { found: childrenCalled("nft -i")[0]! },
       );
 
@@ -175,7 +178,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     test("is not opened again after its end, and keeps all its rules when the kernel refuses that", async () => {
       await untilItStays();
       expect(await extend(1)).toEqual({ ok: true });
-      const closed = await until("the end", look, async () => {
+      const closed = await until("the end", LOOK, async () => {
         const rules = await listed();
         return rules.includes("elements") ? { missing: rules } : { found: rules };
       });
@@ -186,7 +189,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     test("is extended by others when that nft was killed", async () => {
       const pid = await untilItStays();
       process.kill(pid, "SIGKILL");
-      await until("its end", look, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
+      await untilGone(pid);
       expect(await extend(30_000)).toMatchObject({ ok: true });
       expect(await listed()).toContain("timeout 30s");
     });
@@ -196,7 +199,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       process.kill(pid, "SIGSTOP");
       const script = refreshScript({ table, port }, passageOf(90_000));
       expect(await session.carryOut(script, 50)).toMatchObject({ ok: false, code: "nft-late" });
-      await until("its end", look, () => (parentOf(pid) === null ? { found: true } : { missing: "it is there" }));
+      await untilGone(pid);
       expect(await listed()).toContain("timeout 1m ");
     });
 
