@@ -14,6 +14,7 @@ import type { RealHost } from "../harness/host.ts";
 import { Stage } from "../harness/stage.ts";
 import { until } from "../harness/until.ts";
 import { buildAgent } from "./build-agent.ts";
+import { endedChildrenSeconds, TICKS_PER_SECOND } from "./load/processes.ts";
 
 const { values } = parseArgs({
   options: {
@@ -27,8 +28,6 @@ const [runs, restS, spinnerCount] = [Number(values.runs), Number(values.rest), N
 const REPLICA = "db2";
 const BETWEEN_MS = 1_000;
 const GUARDIAN_MS = 30_000;
-/** Linux counts the processor time of children that have ended in hundredths of a second. */
-const MS_PER_TICK = 10;
 
 interface Start {
   ownMs: number;
@@ -97,7 +96,7 @@ async function restart(host: RealHost, relay: Relay): Promise<Start> {
       relay.onFirstBytes = () => {};
       resolve({
         ownMs: processorMs(agentPid),
-        childrenMs: processorMsOfChildren(agentPid),
+        childrenMs: endedChildrenSeconds(agentPid) * 1_000,
         wallMs: performance.now() - beganMs,
       });
     };
@@ -124,7 +123,7 @@ function tellStarts(starts: readonly Start[], guardianMs: number): void {
     `median ${median(all).toFixed(0)} ms, ${Math.min(...all).toFixed(0)} to ${Math.max(...all).toFixed(0)}`;
   console.log(`${starts.length} restarts, ${spinnerCount} spinning processes; until the first poll leaves:`);
   console.log(`  processor time of the agent: ${told(own)}`);
-  console.log(`  of its children (flock, id, nft), in steps of ${MS_PER_TICK} ms: ${told(children)}`);
+  console.log(`  of its children (flock, id, nft), in steps of ${1_000 / TICKS_PER_SECOND} ms: ${told(children)}`);
   console.log(`  time that passed: ${told(wall)}`);
   console.log(`processor time of a guardian until it stands: ${guardianMs.toFixed(0)} ms`);
 }
@@ -153,11 +152,6 @@ function processorMs(pid: number): number {
     Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "ascii").split(" ")[0]),
   );
   return threads.reduce((sum, nanoseconds) => sum + nanoseconds, 0) / 1e6;
-}
-
-function processorMsOfChildren(pid: number): number {
-  const fields = readFileSync(`/proc/${pid}/stat`, "latin1").split(") ")[1]?.split(" ") ?? [];
-  return (Number(fields[13]) + Number(fields[14])) * MS_PER_TICK;
 }
 
 function residentMib(pid: number): number {

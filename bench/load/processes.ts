@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 
 /** Linux counts processor time in hundredths of a second. */
-const TICKS_PER_SECOND = 100;
+export const TICKS_PER_SECOND = 100;
 /** Where the times outside and inside the kernel stand in `/proc/PID/stat`, counted from the process's state. */
 const OWN_TIMES = 11;
 const CHILDREN_TIMES = 13;
@@ -17,10 +17,15 @@ export function processorSeconds(pid: number): number {
   return secondsAt(pid, OWN_TIMES);
 }
 
-/** The same of the children of a process that have ended, and of those that run `program`. */
+/** The same of its children that have ended. */
+export function endedChildrenSeconds(pid: number): number {
+  return secondsAt(pid, CHILDREN_TIMES);
+}
+
+/** The same of those, and of its children that run `program`. */
 export function childrenSeconds(pid: number, program: string): number {
   const running = childrenOf(pid).filter((child) => readFileSync(`/proc/${child}/comm`, "latin1").trim() === program);
-  return running.reduce((sum, child) => sum + processorSeconds(child), secondsAt(pid, CHILDREN_TIMES));
+  return running.reduce((sum, child) => sum + processorSeconds(child), endedChildrenSeconds(pid));
 }
 
 function childrenOf(pid: number): number[] {
