@@ -12,6 +12,7 @@ import { startShell } from "../../agent/shell.ts";
 import type { PeerPort } from "../../agent/peer/port.ts";
 
 const DEADLINE_MS = 5_000;
+const SOON = { timeout: DEADLINE_MS };
 const ENDPOINT = { host: "127.0.0.1", port: 4_321 };
 const CONNECTOR = { pid: 1, state: "online", created: 0, active: 0, targets: [] } as const;
 
@@ -189,14 +190,15 @@ describe("without a coordinator the readers' port", () => {
 
   test("uses what the replicas of the last list say, as long as the primary's agent proves its reign", async () => {
     const asked: unknown[] = [];
-    const { sent, routes } = run(once, {
+    const { routes } = run(once, {
       askRoute: () => Promise.resolve(writers),
       askReader: (member, question) => {
         asked.push([member, question]);
         return Promise.resolve(member === "db2" ? at("db2") : null);
       },
     });
-    await sent(8);
+    // The one that said no is asked again.
+    await expect.poll(() => asked.length, SOON).toBeGreaterThan(2);
     const told = routes.filter(({ service }) => service === "read-only").slice(1);
     expect(told[0]).toEqual({ ...readers, targets: [at("db2")] });
     const question = { primary: "db1", epoch: 2, maxLatencyMs: 700 };
@@ -204,20 +206,19 @@ describe("without a coordinator the readers' port", () => {
       ["db2", question],
       ["db3", question],
     ]);
-    // The one that said no is asked again.
-    expect(asked.length).toBeGreaterThan(2);
   });
 
   test("is told nothing when nobody proves a reign, and by nobody who speaks for another", async () => {
     const alone = run(once, { askReader: (member) => Promise.resolve(at(member)) });
-    await alone.sent(8);
+    const lateMs = performance.now() + readers.validMs;
+    // The second poll after the list has run out: what followed the first one is over then.
+    await expect.poll(() => alone.polls.filter(({ atMs }) => atMs > lateMs).length, SOON).toBeGreaterThan(1);
     expect(alone.routes).toEqual([writers, readers]);
     const misled = run(once, {
       askRoute: () => Promise.resolve(writers),
       askReader: () => Promise.resolve(at("db9")),
     });
-    await misled.sent(8);
-    expect(misled.routes).toContainEqual({ ...readers, targets: [] });
+    await expect.poll(() => misled.routes, SOON).toContainEqual({ ...readers, targets: [] });
     expect(JSON.stringify(misled.routes)).not.toContain("db9");
   });
 });
