@@ -62,10 +62,19 @@ afterAll(async () => {
   if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
 });
 
-async function run(member: RealMember, sql: string): Promise<void> {
+async function rowsOf(member: RealMember, sql: string): Promise<Record<string, unknown>[]> {
   const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
-  await connection.query(sql);
+  const [rows] = await connection.query(sql);
   await connection.end();
+  return Array.isArray(rows) ? (rows as Record<string, unknown>[]) : [];
+}
+
+async function run(member: RealMember, sql: string): Promise<void> {
+  await rowsOf(member, sql);
+}
+
+function sequenceOf(gtid: unknown): number {
+  return Number(String(gtid).split("-").at(-1));
 }
 
 async function untilWritten(): Promise<void> {
@@ -188,16 +197,27 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
   await expectNothingLost();
 });
 
-// Spec: CHOOSE-8
+// Spec: CHOOSE-8, CHOOSE-10
 test("it is killed while its replicas still apply a transaction that takes longer than a promotion may", async () => {
   expect(await cluster.rex(["set", "promote_ms", "1000"])).toMatchObject({ status: 0 });
-  // A commit that was sent to nobody can be taken only after that transaction (Spec: CHOOSE-10).
-  expect(await cluster.rex(["set", "salvage_ms", "25000"])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["set", "salvage_ms", "500"])).toMatchObject({ status: 0 });
   const { epoch, primary } = await cluster.status();
   const member = memberOf(primary);
+  const replicas = ["db1", "db2", "db3"].filter((name) => name !== primary).map(memberOf);
   const rows = `SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`;
   await run(member, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
   await run(member, `INSERT INTO ${CLIENT}.large ${rows}`);
+  const [written] = await rowsOf(member, "SELECT @@gtid_binlog_pos AS gtid");
+  for (const replica of replicas) {
+    await until(`${replica.name} has received it`, LOOK, async () => {
+      const [status] = await rowsOf(replica, "SHOW SLAVE STATUS");
+      const isThere = sequenceOf(status?.["Gtid_IO_Pos"]) >= sequenceOf(written?.["gtid"]);
+      return isThere ? { found: true } : { missing: String(status?.["Gtid_IO_Pos"]) };
+    });
+  }
+  // What is acknowledged from here on is sent to nobody.
+  await Promise.all(replicas.map((replica) => run(replica, "STOP SLAVE IO_THREAD")));
+  await untilWritten();
   await cluster.host(member.name).kill();
   expect(await cluster.untilPrimary({ afterEpoch: epoch })).toMatchObject({ epoch: epoch + 1 });
   await untilWritten();
@@ -207,6 +227,7 @@ test("it is killed while its replicas still apply a transaction that takes longe
 // Spec: SYNC-8
 test("made synchronous, it loses no acknowledged write with the primary's whole host", async () => {
   expect(await cluster.rex(["set", "promote_ms", String(DEFAULT_SETTINGS.promoteMs)])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["set", "salvage_ms", String(DEFAULT_SETTINGS.salvageMs)])).toMatchObject({ status: 0 });
   expect(await cluster.rex(["recover"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   expect(await cluster.rex(["set", "durability", "sync", "1"])).toMatchObject({ status: 0 });

@@ -250,6 +250,38 @@ test("a transaction that was received takes longer to apply than the promotion m
   await comeBack(1);
 });
 
+// Spec: CHOOSE-10
+test.each([
+  {
+    what: "a transaction that takes longer to apply than the fetch may take",
+    before: () => Promise.resolve(),
+    rows: 300_000,
+  },
+  {
+    what: "a transaction that the lock of a backup holds up",
+    before: async () => (await connect(1)).query("FLUSH TABLES WITH READ LOCK"),
+    rows: 1,
+  },
+])("a write that was sent to nobody is taken behind $what", async ({ before, rows }) => {
+  await before();
+  await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
+  await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_${rows}`);
+  await untilReceived(1);
+  expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
+  await write(0, 1);
+  const [end, acknowledged] = [await positionOf(0), await countOn(0)];
+  expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
+  const isLate = (await engineOf(1).observe()).latencyMs !== 0;
+  const fetch = (range: TailRange) => engineOf(0).readTail(range);
+  expect([isLate, await engineOf(1).takeTail(end, fetch, 500)]).toMatchObject([true, { ok: true }]);
+  await promote(1);
+  expect(await countOn(1)).toBe(acknowledged);
+  await sql(1, `DROP TABLE ${CLIENT}.large`);
+  await comeBack(0);
+  await failOver(1);
+  await comeBack(1);
+});
+
 test("an administrator's event runs on the primary alone, and is named where it does not run", async () => {
   await sql(0, "SET GLOBAL event_scheduler = ON");
   // It is due when the failover is over: a row that only the dead primary has would keep that from coming back.

@@ -127,4 +127,21 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     mustBeOk(await replica.engine.promote(4, STEP_MS));
     expect(await cluster.count(replica)).toBe(3_001);
   });
+
+  test("is taken also if its replay takes longer than the fetch may", async () => {
+    mustBeOk(await pair.primary.engine.start(STEP_MS));
+    mustBeOk(await pair.primary.engine.follow(pair.replica.engine.endpoint, STEP_MS));
+    pair = { primary: pair.replica, replica: pair.primary };
+    const { primary, replica } = pair;
+    await untilStreaming();
+    // The replay then takes about two seconds, with a commit every 50 ms.
+    await cluster.sql(replica, "ALTER SYSTEM SET recovery_min_apply_delay = '2s'");
+    await cluster.sql(replica, "SELECT pg_reload_conf()");
+    const commits = "FOR id IN 5001..5050 LOOP INSERT INTO kept VALUES (id); COMMIT; PERFORM pg_sleep(0.05); END LOOP";
+    await killWithTail(`DO $$ BEGIN ${commits}; END $$`);
+    const { tail } = await primary.engine.observe();
+    if (!tail) throw new Error("no tail");
+    expect(await replica.engine.takeTail(tail, fetch, 500)).toMatchObject({ ok: true });
+    expect(await cluster.count(replica)).toBe(3_051);
+  });
 });

@@ -346,7 +346,8 @@ export class MariadbEngine implements Engine {
     let taken = 0;
     const { position: own } = await this.observe();
     const outcome = await this.#exclusively(deadlineMs, async (control) => {
-      taken = await takeTail(control, { receiving: this.#dialect.receiving, own, until, fetch });
+      const connect = () => new ServerConnection(this.#local());
+      taken = await takeTail(control, { receiving: this.#dialect.receiving, connect, own, until, fetch });
     });
     return outcome.ok ? { ...outcome, value: String(taken) } : outcome;
   }

@@ -25,7 +25,7 @@ async function applyFrom(control: Control, file: string, position: number): Prom
   await ask(control, "START REPLICA SQL_THREAD");
 }
 
-async function until(control: Control, isThere: (executed: GtidSet) => boolean, onProgress = () => {}): Promise<void> {
+async function until(control: Control, isThere: (executed: GtidSet) => boolean, onProgress: () => void): Promise<void> {
   while (!isThere(await executedOf(control))) {
     const status = await replicaStatus((sql) => ask(control, sql));
     const error = Number(status?.["Last_SQL_Errno"] ?? 0);
@@ -43,7 +43,7 @@ export async function executedOf(control: Control): Promise<GtidSet> {
 export const RECEIVING: Receiving = {
   applyReceived,
   applyFrom,
-  untilApplied: (control, end) => until(control, (executed) => countOf(executed) >= end),
+  untilApplied: (control, end, onProgress) => until(control, (executed) => countOf(executed) >= end, onProgress),
   // Without LOCAL the statement itself is written to the binary log.
   rotate: "FLUSH LOCAL RELAY LOGS",
 };

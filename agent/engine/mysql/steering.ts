@@ -6,13 +6,9 @@ import { quoted, type ServerConnection, textOf } from "../mariadb/connection/con
 import { tlsIn } from "../mariadb/connection/tls.ts";
 import { ask, type Control, mustBeReadOnly } from "../mariadb/control.ts";
 import type { Opening } from "../mariadb/dialect.ts";
-import {
-  ALREADY_PRIMARY,
-  adopt as adoptPrimary,
-  endOlderSessions,
-  stopReceiving,
-} from "../mariadb/replication/steering.ts";
+import { ALREADY_PRIMARY, adopt as adoptPrimary, stopReceiving } from "../mariadb/replication/steering.ts";
 import { masterWords } from "../mariadb/replication/master-words.ts";
+import { endOlderSessions } from "../mariadb/replication/older-sessions.ts";
 import { keep } from "../mariadb/server/kept.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
 import { RECEIVING } from "./received.ts";

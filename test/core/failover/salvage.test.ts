@@ -133,6 +133,38 @@ describe("the tail of a dead primary's log", () => {
     expect(kindOf(cluster.state.durable.phase)).toBe("reigning-opening");
   });
 
+  /** db3 says after each half of `salvageMs` that it is still at work. */
+  function workFor(cluster: Cluster, ms: number): ClusterStep[] {
+    const patch = answered(cluster, "accepted");
+    return Array.from({ length: (2 * ms) / salvageMs }, () => {
+      pass(cluster, salvageMs / 2);
+      return poll(cluster, "db3", patch);
+    });
+  }
+
+  test("is waited for as long as its fetcher says that it is at work, and for salvageMs after that", () => {
+    const cluster = dead();
+    poll(cluster, "db3", { server: ENDED });
+    workFor(cluster, 2 * DEFAULT_SETTINGS.failoverMs);
+    pass(cluster, salvageMs - 1);
+    send(cluster, { kind: "tick" });
+    expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
+    pass(cluster, 1);
+    const given = send(cluster, { kind: "tick" });
+    expect(given.reasons).toContainEqual(expect.objectContaining({ kind: "tail-lost", code: "not-in-time" }));
+  });
+
+  test("is given up after recoverMs, however long its fetcher is at work", () => {
+    const cluster = dead();
+    const recoverMs = 5 * salvageMs;
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, recoverMs } });
+    poll(cluster, "db3", { server: ENDED });
+    workFor(cluster, recoverMs);
+    expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
+    const reasons = workFor(cluster, salvageMs / 2).flatMap((step) => step.reasons);
+    expect(reasons).toContainEqual(expect.objectContaining({ kind: "tail-lost", code: "not-in-time" }));
+  });
+
   test("is fetched by another when its fetcher has died", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });

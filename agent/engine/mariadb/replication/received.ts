@@ -85,7 +85,7 @@ async function appliedOf(control: Control): Promise<number> {
 }
 
 /** Waits until all up to `end` is applied. Fails with `not-applied` when replication has stopped at an error. */
-async function untilApplied(control: Control, end: number, onProgress = () => {}): Promise<void> {
+async function untilApplied(control: Control, end: number, onProgress: () => void): Promise<void> {
   while ((await appliedOf(control)) < end) {
     const status = await replicaStatus((sql) => ask(control, sql));
     const error = Number(status?.["Last_SQL_Errno"] ?? 0);

@@ -3,20 +3,14 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { mustNotBeFenced, mustMay, Refusal } from "../../host/refusal.ts";
 import { followerIdOf, serverIdOf } from "../binlog/gtid.ts";
 import { optionsOf } from "../connection/passwords.ts";
-import {
-  codeOf,
-  quoted,
-  type ServerConnection,
-  TOO_MANY_CONNECTIONS,
-  UPSTREAM_UNREADABLE,
-} from "../connection/connection.ts";
+import { codeOf, quoted, type ServerConnection, UPSTREAM_UNREADABLE } from "../connection/connection.ts";
 import { tlsIn } from "../connection/tls.ts";
-import { ask, type Control, isReadOnly, mustBeReadOnly, untilNextLook } from "../control.ts";
+import { ask, type Control, isReadOnly, mustBeReadOnly } from "../control.ts";
 import type { Opening } from "../dialect.ts";
 import { stopEvents } from "../server/events.ts";
 import { keep, readKept } from "../server/kept.ts";
-import { clientSessions, endSession } from "../server/sessions.ts";
 import { masterWords } from "./master-words.ts";
+import { endOlderSessions } from "./older-sessions.ts";
 import { applyReceived, lastApplied, startApplying } from "./received.ts";
 import { replicaStatus } from "./replica-status.ts";
 import { waitForReplicas } from "./sync.ts";
@@ -146,38 +140,6 @@ async function logLastApplied(control: Control, opener: ServerConnection): Promi
     "SET SESSION server_id = @@global.server_id",
   ];
   await opener.ask(`BEGIN NOT ATOMIC ${statements.join("; ")}; END`, control.deadline.remainingMs);
-}
-
-/** Makes room on a server that is full of readers, whose sessions end anyway. */
-async function connectInTime(control: Control, opener: ServerConnection): Promise<void> {
-  const { options, deadline, own, connection } = control;
-  const sessions = { connection, replicationUser: options.replicationUser, own };
-  for (;;) {
-    try {
-      return await opener.connect();
-    } catch (error) {
-      if (codeOf(error) !== TOO_MANY_CONNECTIONS || deadline.isOver) throw error;
-      const readers = await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false });
-      for (const { id } of readers) await endSession(sessions, id, deadline.remainingMs);
-      await untilNextLook(control, "room for a session");
-    }
-  }
-}
-
-/** The opener's session is the first with the new server id. */
-export async function endOlderSessions(control: Control, opener: ServerConnection): Promise<void> {
-  const { options, deadline, own } = control;
-  await connectInTime(control, opener);
-  const first = opener.id ?? 0;
-  const sessions = { connection: opener, replicationUser: options.replicationUser, own };
-  for (;;) {
-    const older = (await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false })).filter(
-      ({ id }) => id < first,
-    );
-    if (older.length === 0) return;
-    for (const { id } of older) await endSession(sessions, id, deadline.remainingMs);
-    if (deadline.isOver) throw new Refusal("not-in-time", "sessions of readers did not end in time");
-  }
 }
 
 /** Takes over a running primary without touching its sessions. Fails with `in-recovery`. Spec: OPEN-6 */

@@ -9,7 +9,9 @@ import { writeAll } from "../../../whole-file.ts";
 import type { TailRange } from "../../engine.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { logFiles } from "../binlog/files.ts";
+import type { ServerConnection } from "../connection/connection.ts";
 import { ask, type Control, mustBeReadOnly } from "../control.ts";
+import { endOlderSessions } from "./older-sessions.ts";
 import { findRelayIndex } from "./relay-index.ts";
 import { replicaStatus } from "./replica-status.ts";
 
@@ -27,13 +29,15 @@ export interface Receiving {
   /** Applies a file of the relay log from a position on. */
   applyFrom: (control: Control, file: string, position: number) => Promise<void>;
   /** Waits until all up to a sequence number is applied. */
-  untilApplied: (control: Control, end: number) => Promise<void>;
+  untilApplied: (control: Control, end: number, onProgress: () => void) => Promise<void>;
   /** The statement that begins a new relay log. */
   rotate: string;
 }
 
 export interface Tail {
   receiving: Receiving;
+  /** Makes another connection to the replica. */
+  connect: () => ServerConnection;
   /** How far the replica's own log reaches. */
   own: Position | null;
   until: LogPoint;
@@ -42,11 +46,12 @@ export interface Tail {
 }
 
 /**
- * Takes the tail, waits until it is applied, and returns its length in bytes. Fails with `not-in-recovery`,
- * `another-timeline`, `not-following`, `tail-too-long`, `tail-not-had`, `not-applied`, `not-in-time`.
+ * Takes the tail, waits until it is applied, and returns its length in bytes. The time in which the server applies does not count: a
+ * promotion would wait for that as well. Fails with `not-in-recovery`, `another-timeline`, `not-following`, `tail-too-long`,
+ * `tail-not-had`, `not-applied`, `not-in-time`.
  * Spec: CHOOSE-10
  */
-export async function takeTail(control: Control, { receiving, own, until, fetch }: Tail): Promise<number> {
+export async function takeTail(control: Control, { receiving, connect, own, until, fetch }: Tail): Promise<number> {
   await mustBeReadOnly(control, "the server is a primary");
   if (own?.timeline !== until.timeline) {
     throw new Refusal("another-timeline", `the tail is of timeline ${until.timeline}: follow that one first`);
@@ -55,12 +60,18 @@ export async function takeTail(control: Control, { receiving, own, until, fetch 
   if (!(await replicaStatus((sql) => ask(control, sql))))
     throw new Refusal("not-following", "the replica never had an upstream");
   await ask(control, "STOP REPLICA IO_THREAD");
-  const [tail] = await Promise.all([fetchAll(control, { own, until, fetch }), receiving.applyReceived(control)]);
+  const ending = connect();
+  const [tail] = await Promise.all([
+    fetchAll(control, { own, until, fetch }),
+    endOlderSessions(control, ending),
+  ]).finally(() => ending.discard());
+  const onProgress = (): void => control.deadline.beginAgain();
+  await receiving.applyReceived(control, onProgress);
   await ask(control, "STOP REPLICA");
   const file = await usedRelayLog(control, receiving);
   replaceContent(file, tail);
   await receiving.applyFrom(control, file, FIRST_EVENT);
-  await receiving.untilApplied(control, Number(lsnBytes(until.lsn)));
+  await receiving.untilApplied(control, Number(lsnBytes(until.lsn)), onProgress);
   await ask(control, "STOP REPLICA SQL_THREAD");
   return tail.length;
 }

@@ -147,13 +147,19 @@ function writePart(
   }
 }
 
-async function untilReplayed({ connection, deadline }: Control, until: Lsn): Promise<void> {
+/** The time begins anew while the replay advances: a promotion would wait for that as well. */
+async function untilReplayed({ connection, deadline, isCalledOff }: Control, until: Lsn): Promise<void> {
   let toldMs = Number.NEGATIVE_INFINITY;
+  let before: Lsn | null = null;
   for (;;) {
     const sql = "SELECT pg_last_wal_replay_lsn()::text AS replayed";
     const [row] = await connection.askWithin(sql, deadline.remainingMs);
-    if (lsnBytes(String(row?.["replayed"])) >= lsnBytes(until)) return;
-    if (deadline.isOver) throw new Refusal("not-in-time", `${String(row?.["replayed"])} of ${until} is replayed`);
+    const replayed = String(row?.["replayed"]);
+    if (lsnBytes(replayed) >= lsnBytes(until)) return;
+    mustNotBeFenced({ isCalledOff });
+    if (before !== null && replayed !== before) deadline.beginAgain();
+    before = replayed;
+    if (deadline.isOver) throw new Refusal("not-in-time", `${replayed} of ${until} is replayed`);
     if (performance.now() - toldMs >= TELL_EVERY_MS) {
       toldMs = performance.now();
       await connection.askWithin("SELECT pg_reload_conf()", deadline.remainingMs);

@@ -34,7 +34,7 @@ import { startEpoch } from "./new-epoch.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { isLastAwaited } from "./outage.ts";
 import { whyNobodySucceeds } from "./policy.ts";
-import { beginSalvage, hasLostFetcher, isFetching, emitTailOutcome } from "./salvage.ts";
+import { beginSalvage, hasLostFetcher, isFetcherAtWork, isFetching, emitTailOutcome } from "./salvage.ts";
 import { ownEpochOf } from "../voucher.ts";
 import { ASK_UPSTREAM_MS, type ClusterState, type PhaseOf } from "../state.ts";
 import { isOver, judgeHandover, resultOf, STOP_PATIENCE_MS } from "../operations/switchover.ts";
@@ -63,6 +63,7 @@ export function collect(work: StepContext, given: PhaseOf<"collecting">): void {
   if (phase.inquiry.kind === "asking") return inquire(work, phase);
   if (phase.cause === "switch") return handOver(work, phase);
   if (hasLostFetcher(work, phase)) return setPhase(work, { ...phase, salvage: { kind: "none" } });
+  if (isFetcherAtWork(work, phase)) work.live = { ...work.live, phaseAt: work.live.at };
   if (isFetching(work, phase)) return;
   const eligible = eligibleMembers(work, phase);
   const ready = eligible.filter((name) => notFinal(work, phase, name) === null);

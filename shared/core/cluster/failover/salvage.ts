@@ -1,7 +1,7 @@
 /**
  * The tail of a dead primary's log: acknowledged commits that were sent to no replica. They lie on its disk, and its
- * agent lives. The likely winner fetches them before it is promoted. That takes `salvageMs` at most, because no client
- * can write meanwhile.
+ * agent lives. The likely winner fetches them before it is promoted. That delays its promotion by `salvageMs` at most,
+ * because no client can write meanwhile.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, comparePositions, lsnDistance } from "../../../domain/position.ts";
@@ -27,6 +27,18 @@ export function beginSalvage(work: StepContext, phase: Electing, ready: readonly
 /** Whether the election waits for the tail: the member that fetches it has not answered, and has time left. */
 export function isFetching(state: ClusterState, phase: Electing): boolean {
   return isUnanswered(state, phase) && state.live.at - state.live.phaseAt < state.durable.settings.salvageMs;
+}
+
+/**
+ * Whether the member that fetches the tail says at this moment that it is still at it, for `recoverMs` at most. It goes
+ * on while its server applies log, and gives up by itself after `salvageMs` without that.
+ * Spec: CHOOSE-10
+ */
+export function isFetcherAtWork(state: ClusterState, { salvage, op }: Electing): boolean {
+  const { durable, live } = state;
+  if (salvage.kind !== "fetching" || live.hosts[salvage.winner]?.handledAt !== live.at) return false;
+  const isTaken = resultOf(state, salvage.winner, { kind: "fetch-tail", op })?.outcome === "accepted";
+  return isTaken && live.wallMs - (durable.operation?.startedWallMs ?? 0) < durable.settings.recoverMs;
 }
 
 /** Whether the member that fetches the tail can no longer be elected. The next best candidate may then fetch it. */

@@ -1,0 +1,37 @@
+/** Ends the sessions of readers on a replica that is to be promoted: their locks can hold up what is still to be applied. */
+import { Refusal } from "../../host/refusal.ts";
+import { codeOf, type ServerConnection, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
+import { type Control, untilNextLook } from "../control.ts";
+import { clientSessions, endSession } from "../server/sessions.ts";
+
+/** Connects `opener`, and ends all sessions that began before it. Fails with `not-in-time`. */
+export async function endOlderSessions(control: Control, opener: ServerConnection): Promise<void> {
+  const { options, deadline, own } = control;
+  await connectInTime(control, opener);
+  const first = opener.id ?? 0;
+  const sessions = { connection: opener, replicationUser: options.replicationUser, own };
+  for (;;) {
+    const older = (await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false })).filter(
+      ({ id }) => id < first,
+    );
+    if (older.length === 0) return;
+    for (const { id } of older) await endSession(sessions, id, deadline.remainingMs);
+    if (deadline.isOver) throw new Refusal("not-in-time", "sessions of readers did not end in time");
+  }
+}
+
+/** Makes room on a server that is full of readers, whose sessions end anyway. */
+async function connectInTime(control: Control, opener: ServerConnection): Promise<void> {
+  const { options, deadline, own, connection } = control;
+  const sessions = { connection, replicationUser: options.replicationUser, own };
+  for (;;) {
+    try {
+      return await opener.connect();
+    } catch (error) {
+      if (codeOf(error) !== TOO_MANY_CONNECTIONS || deadline.isOver) throw error;
+      const readers = await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false });
+      for (const { id } of readers) await endSession(sessions, id, deadline.remainingMs);
+      await untilNextLook(control, "room for a session");
+    }
+  }
+}
