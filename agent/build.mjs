@@ -23,6 +23,7 @@ async function build() {
       entryPoints: {
         agent: "agent/main.ts",
         guardian: "agent/guardian/main.ts",
+        carrier: "agent/connector/carrier/thread.ts",
         mariadb: "agent/engine/binlog-engines.ts",
       },
       plugins: [mariadbApart("./mariadb.cjs")],
@@ -33,7 +34,8 @@ async function build() {
     const states = [...BESIDE, ...sources].map((source) => [source, stateOf(source)]);
     // An agent that is started meanwhile finds no list, and runs from the sources.
     rmSync(SOURCES, { force: true });
-    for (const name of ["agent.cjs", "guardian.cjs", "mariadb.cjs"]) renameSync(join(folder, name), join(BUNDLE, name));
+    for (const name of ["agent.cjs", "guardian.cjs", "carrier.cjs", "mariadb.cjs"])
+      renameSync(join(folder, name), join(BUNDLE, name));
     // If a source was changed meanwhile, it is unknown which state was read.
     if (sources.some((source) => statSync(join(ROOT, source)).mtimeMs >= startedMs)) return;
     writeFileSync(join(folder, "sources.json"), JSON.stringify(Object.fromEntries(states)));

@@ -61,6 +61,8 @@ const zConnector = z
      */
     read_only_fallback: z.boolean().default(false),
     hold_timeout_ms: z.int().min(0).max(600_000).default(15_000),
+    /** Whether a thread of its own carries the sessions while there is much traffic. */
+    carrier_thread: z.boolean().default(true),
     /** Whether each connection begins with a PROXY header of version 2, as load balancers send it. Others are refused. */
     accept_proxy: z.boolean().default(false),
     /**

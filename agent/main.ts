@@ -21,6 +21,7 @@ import { breakDown } from "./break-down.ts";
 import { checkAgent } from "./check.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./clocks.ts";
 import { ConfigError, readConfig, type AgentConfig } from "./config.ts";
+import { Carrier } from "./connector/carrier/carrier.ts";
 import { chunkClock } from "./connector/chunk-clock.ts";
 import { Connector } from "./connector/connector.ts";
 import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
@@ -309,6 +310,7 @@ async function startConnector(
     holdTimeoutMs: options.hold_timeout_ms,
     acceptProxy: options.accept_proxy,
     sendProxy: options.send_proxy,
+    carrier: options.carrier_thread ? new Carrier(waiting.log) : null,
     dialTimeoutMs: DIAL_TIMEOUT_MS,
     protocol: options.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
     lookup,

@@ -10,6 +10,7 @@
 import type { LookupFunction, Socket } from "node:net";
 import type { MemberName } from "#shared/domain/names.ts";
 import { Attempt, type AttemptOptions, KEEP_ALIVE_SOON_MS, resetServer } from "./attempt.ts";
+import type { Carrier } from "./carrier/carrier.ts";
 import { Flow } from "./flow.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import { readOnlyStartup } from "./read-only-startup.ts";
@@ -28,12 +29,15 @@ export interface ConnectionContext {
   dialTimeoutMs: number;
   lookup: LookupFunction | undefined;
   sendProxy: SendProxy;
+  carrier: Carrier | null;
   /** Where to dial now, without the members in `tried`; null when there is nothing to dial. */
   nextCourse: (tried: ReadonlySet<MemberName>) => Course | null;
   /** The servers where a session of this port may be open now. */
   reachable: () => Course[];
   /** Whether bytes may pass on this course at this moment. */
   covers: (course: Course) => boolean;
+  /** For how long from now on `covers` is true at least, unless a route arrives. */
+  coveredForMs: (course: Course) => number;
   isSuperseded: (course: Course) => boolean;
   refusal: () => Refusal;
   /** A server could not be reached, or ended a session that its client had not ended. */
@@ -265,8 +269,10 @@ export class Connection {
     server.on("error", ignoreError);
     const mayForward = (): boolean => this.#context.covers(course);
     const first = edit(this.#early.subarray(sent));
-    const up = new Flow({ source: client, destination: server, first, edit, mayForward });
-    const down = new Flow({ source: server, destination: client, first: answer, mayForward });
+    const { carrier, coveredForMs } = this.#context;
+    const rules = { mayForward, lending: carrier && { carrier, provedForMs: () => coveredForMs(course) } };
+    const up = new Flow({ source: client, destination: server, first, ...(edit !== asItIs && { edit }), ...rules });
+    const down = new Flow({ source: server, destination: client, first: answer, ...rules });
     this.#early = Buffer.alloc(0);
     const sinceMs = this.#context.now();
     const session = { kind: "session", course, server, up, down, sinceMs } as const;

@@ -8,8 +8,10 @@
 import type { LookupFunction } from "node:net";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
+import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection.ts";
-import { type ConnectorLog, Listener, type Served } from "./listener.ts";
+import { Listener, type Served } from "./listener.ts";
+import type { ConnectorLog } from "./log.ts";
 import { type FallbackState, READ_ONLY_OR_PRIMARY } from "./read-only-fallback.ts";
 import { POSTGRES_PROTOCOL } from "./protocol/postgres.ts";
 import type { WireProtocol } from "./protocol/wire-protocol.ts";
@@ -40,6 +42,8 @@ export interface ConnectorOptions {
   acceptProxy?: boolean;
   /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
   sendProxy?: SendProxy;
+  /** Takes busy sessions. It counts their proofs down by the boot clock, so `now` must keep pace with that. */
+  carrier?: Carrier | null;
   /** A monotonic clock in ms: the same that gives the sending times for `setRoute`. */
   now: () => number;
   /** A dial failed or a server ended a session: a failover may be under way. Called at most once in 50 ms. */
@@ -63,11 +67,11 @@ export class Connector {
     this.#options = options;
     this.#trouble = new SpacedSignal(TROUBLE_SPACING_MS, options.onTrouble);
     const { listenHost, listenPort, readOnlyPort, dialTimeoutMs, lookup, now, log } = options;
-    const { acceptProxy = false, sendProxy = false, protocol = POSTGRES_PROTOCOL } = options;
+    const { acceptProxy = false, sendProxy = false, protocol = POSTGRES_PROTOCOL, carrier = null } = options;
     const holdTimeoutMs = options.holdTimeoutMs ?? DEFAULT_HOLD_TIMEOUT_MS;
     const onTrouble = (): void => this.#trouble.raise();
-    const proxy = { acceptProxy, sendProxy };
-    const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...proxy, now, onTrouble, log };
+    const passing = { acceptProxy, sendProxy, carrier };
+    const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onTrouble, log };
     this.#readWrite = new Listener({
       ...common,
       service: "read-write",
@@ -160,6 +164,7 @@ export class Connector {
   async close(): Promise<void> {
     this.#trouble.close();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
+    await this.#options.carrier?.close();
   }
 
   #listeners() {

@@ -8,12 +8,16 @@ import type { Socket } from "node:net";
  * `bytesWritten` does not count these bytes.
  */
 export function writeAtOnce(socket: Socket, chunk: Buffer): number {
-  // Never kept: after the socket's end the number may belong to another file.
-  const descriptor = (socket as unknown as { _handle?: { fd?: number } | null })._handle?.fd ?? -1;
+  const descriptor = descriptorOf(socket);
   if (descriptor < 0 || !socket.writable || socket.writableLength > 0) return 0;
   try {
     return writeSync(descriptor, chunk);
   } catch {
     return 0;
   }
+}
+
+/** -1 without one. After the socket's end the number may belong to another file. */
+export function descriptorOf(socket: Socket): number {
+  return (socket as unknown as { _handle?: { fd?: number } | null })._handle?.fd ?? -1;
 }

@@ -3,12 +3,26 @@
  *
  * At most one chunk is under way. Bytes in a stream's queue would be written later without another check of the proof.
  * So if the kernel has not taken a whole chunk, reading stops until it has.
+ *
+ * A flow of small chunks is lent to the carrier, which keeps the same rules.
  */
 import type { Socket } from "node:net";
+import type { Carrier, Loan } from "./carrier/carrier.ts";
 import { writeAtOnce } from "./direct-write.ts";
-import { readChunks } from "./kept-buffer.ts";
+import { KeptBufferSocket, readChunks } from "./kept-buffer.ts";
 
 const NOTHING = Buffer.alloc(0);
+/**
+ * A flow is lent after so many small chunks in a row. A session that ends with its first statement would gain nothing, and large chunks
+ * fill the kernel's buffer, which ends a loan.
+ */
+const LEND_AFTER = { chunks: 8, belowBytes: 16_384 };
+
+export interface Lending {
+  carrier: Carrier;
+  /** For how long from now on `mayForward` is true at least, unless a route arrives. */
+  provedForMs: () => number;
+}
 
 export interface FlowOptions {
   source: Socket;
@@ -18,6 +32,8 @@ export interface FlowOptions {
   /** Changes each chunk before it goes to the destination. */
   edit?: (chunk: Buffer) => Buffer;
   mayForward: () => boolean;
+  /** Of no effect beside `edit`. */
+  lending?: Lending | null;
 }
 
 export class Flow {
@@ -28,9 +44,11 @@ export class Flow {
   #isFlushing = false;
   #hasForwarded = false;
   #sourceEnded: boolean;
+  #smallChunks = 0;
+  #loan: Loan | null = null;
 
   /** Takes over reading a paused `source`; nothing moves before the first `advance`. */
-  constructor({ source, destination, first, edit, mayForward }: FlowOptions) {
+  constructor({ source, destination, first, edit, mayForward, lending }: FlowOptions) {
     this.#source = source;
     this.#destination = destination;
     this.#mayForward = mayForward;
@@ -39,6 +57,8 @@ export class Flow {
     readChunks(source, (chunk) => {
       this.#waiting = edit ? edit(chunk) : chunk;
       this.advance();
+      this.#smallChunks = chunk.length < LEND_AFTER.belowBytes ? this.#smallChunks + 1 : 0;
+      if (lending && !edit && this.#smallChunks >= LEND_AFTER.chunks) this.#lend(lending);
     });
     source.once("end", () => {
       this.#sourceEnded = true;
@@ -56,6 +76,7 @@ export class Flow {
    * Spec: DOOR-2
    */
   advance(): void {
+    if (this.#loan) return this.#loan.renew();
     if (this.#isFlushing) return;
     if (this.#waiting && !this.#forward(this.#waiting)) {
       this.#source.pause();
@@ -79,6 +100,22 @@ export class Flow {
     if (this.#isFlushing) this.#destination.write(NOTHING, this.#flushed);
     return !this.#isFlushing;
   }
+
+  #lend({ carrier, provedForMs }: Lending): void {
+    if (this.#waiting || this.#isFlushing || !carrier.wantsFlows()) return;
+    const [source, destination] = [this.#source, this.#destination];
+    if (!(source instanceof KeptBufferSocket && destination instanceof KeptBufferSocket)) return;
+    this.#smallChunks = 0;
+    this.#loan = carrier.take({ source, destination, provedForMs, onBack: this.#cameBack });
+    if (this.#loan) source.pause();
+  }
+
+  readonly #cameBack = (bytes: Buffer | null): void => {
+    this.#loan = null;
+    this.#waiting = bytes;
+    // A session that is being cut gets no more bytes.
+    if (!this.#source.destroyed && !this.#destination.destroyed) this.advance();
+  };
 
   readonly #flushed = (): void => {
     this.#isFlushing = false;

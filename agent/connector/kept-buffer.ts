@@ -7,7 +7,7 @@ import { Socket, type SocketConstructorOpts } from "node:net";
 /** Only the part that chunks have reached takes memory. */
 const BUFFER_BYTES = 65_536;
 
-/** Allows half-open connections. */
+/** Allows half-open connections. Emits `closing` before it closes its descriptor. */
 export class KeptBufferSocket extends Socket {
   /**
    * Gets each chunk instead of the listeners for `data`. The next chunk overwrites it, so whoever still needs it afterwards must pause
@@ -24,6 +24,11 @@ export class KeptBufferSocket extends Socket {
     };
     super({ ...options, allowHalfOpen: true, onread: { buffer, callback } });
     reader.read = (length) => this.onChunk(buffer.subarray(0, length));
+  }
+
+  override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
+    this.emit("closing");
+    super._destroy(error, callback);
   }
 }
 

@@ -8,20 +8,17 @@ import { createServer, type AddressInfo, type LookupFunction, type Server, type 
 import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { KEEP_ALIVE_MS } from "./attempt.ts";
+import type { Carrier } from "./carrier/carrier.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
 import { withKeptBuffer } from "./kept-buffer.ts";
 import { LetInPace } from "./let-in-pace.ts";
+import type { ConnectorLog } from "./log.ts";
 import type { WireProtocol } from "./protocol/wire-protocol.ts";
 import { receiveProxyHeader } from "./proxied-client.ts";
 import type { Refusal } from "./refusal.ts";
-import type { Course, RouteChange, RouteRules } from "./route-rules.ts";
+import { type Course, coveredForMs, type RouteChange, type RouteRules } from "./route-rules.ts";
 import { SpacedSignal } from "./spaced-signal.ts";
 import { Spread } from "./spread.ts";
-
-export interface ConnectorLog {
-  info(fields: object, message: string): void;
-  warn(fields: object, message: string): void;
-}
 
 export interface ListenerOptions<State, AnyRoute extends Route> {
   /** Named in the log. */
@@ -40,6 +37,7 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   /** Whether each client comes through a load balancer that names it by the PROXY protocol. */
   acceptProxy: boolean;
   sendProxy: SendProxy;
+  carrier: Carrier | null;
   /** `unavailable` is for a client that waited in vain, `offline` for one that finds the connector offline, `unproxied` for one
    * that was to come through a load balancer. */
   refusals: { unavailable: Refusal; offline: Refusal; unproxied: Refusal };
@@ -274,11 +272,12 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   #makeContext(): ConnectionContext {
-    const { protocol, now, dialTimeoutMs, holdTimeoutMs, lookup, sendProxy, rules, refusals } = this.#options;
+    const { protocol, now, dialTimeoutMs, holdTimeoutMs, lookup, sendProxy, carrier, rules, refusals } = this.#options;
     return {
       protocol,
       now,
       sendProxy,
+      carrier,
       holdTimeoutMs,
       dialTimeoutMs,
       lookup,
@@ -288,6 +287,7 @@ export class Listener<State, AnyRoute extends Route> {
       },
       reachable: () => rules.reachable(this.#route, now()),
       covers: (course) => rules.covers(this.#route, course, now()),
+      coveredForMs: (course) => coveredForMs(rules, this.#route, course, now()),
       isSuperseded: (course) => rules.isSuperseded(this.#route, course),
       refusal: () => (this.#isEnabled ? refusals.unavailable : refusals.offline),
       failed: (member, why) => this.#failed(member, why),

@@ -34,6 +34,17 @@ export interface RouteRules<State, AnyRoute extends Route> {
   proofEndsMs: (state: State) => number[];
 }
 
+/** For how long after `nowMs` bytes may pass on `course` at least: until the first proof ends. Spec: DOOR-2 */
+export function coveredForMs<State>(
+  rules: Pick<RouteRules<State, Route>, "covers" | "proofEndsMs">,
+  state: State,
+  course: Course,
+  nowMs: number,
+): number {
+  if (!rules.covers(state, course, nowMs)) return 0;
+  return Math.min(...rules.proofEndsMs(state).filter((endMs) => endMs > nowMs)) - nowMs;
+}
+
 export function sameTarget(a: Upstream, b: Upstream): boolean {
   return a === b || (a.member === b.member && a.host === b.host && a.port === b.port);
 }

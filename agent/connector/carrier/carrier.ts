@@ -1,0 +1,170 @@
+/**
+ * Carries the chunks of a busy connector in a thread that does nothing else. For a small chunk Node's event loop takes half as long as
+ * the kernel does.
+ *
+ * A flow is only lent to the thread. Its sockets stay with the connector, which decides everything about them, and takes over again at
+ * an end, an error, a full buffer or the end of the proof. The thread runs only while there is traffic.
+ */
+import { closeSync } from "node:fs";
+import { constants } from "node:os";
+import { getSystemErrorName } from "node:util";
+import { Worker } from "node:worker_threads";
+import { descriptorOf } from "../direct-write.ts";
+import type { KeptBufferSocket } from "../kept-buffer.ts";
+import type { ConnectorLog } from "../log.ts";
+import { SLOT_COUNT, Slots } from "./slots.ts";
+import { loadSystemCalls, type SystemCalls } from "./system-calls.ts";
+import type { Left, ThreadData, ThreadMessage } from "./thread.ts";
+
+const PROGRAM = new URL(import.meta.url.endsWith(".ts") ? "thread.ts" : "carrier.cjs", import.meta.url);
+
+/** The thread starts when `chunks` have come within `busyMs`, and ends when fewer have come within `quietMs`. */
+export interface Thresholds {
+  chunks: number;
+  busyMs: number;
+  quietMs: number;
+}
+
+const THRESHOLDS: Thresholds = { chunks: 1_000, busyMs: 1_000, quietMs: 60_000 };
+
+/** A flow that has nothing under way. Its source must be paused as soon as it is lent. */
+export interface Offer {
+  source: KeptBufferSocket;
+  destination: KeptBufferSocket;
+  /** For how long from now on bytes may pass. */
+  provedForMs: () => number;
+  /** The flow is the connector's again. `bytes` were read and are still to be written. */
+  onBack: (bytes: Buffer | null) => void;
+}
+
+export interface Loan {
+  /** To be called whenever the flow's proof has changed. */
+  renew: () => void;
+}
+
+interface Thread {
+  worker: Worker;
+  system: SystemCalls;
+  epoll: number;
+  slots: Slots;
+  isReady: boolean;
+}
+
+export class Carrier {
+  readonly #log: ConnectorLog;
+  readonly #thresholds: Thresholds;
+  /** By slot: what ends the loan. */
+  readonly #loans = new Map<number, (left: Left) => void>();
+  /** Slots that were used before. All from `#loans.size + #spareSlots.length` on have never been. */
+  readonly #spareSlots: number[] = [];
+  #thread: Thread | null = null;
+  #isOver = false;
+  #counted = { chunks: 0, sinceMs: performance.now() };
+
+  constructor(log: ConnectorLog, thresholds = THRESHOLDS) {
+    this.#log = log;
+    this.#thresholds = thresholds;
+  }
+
+  /** How many flows the thread has. */
+  get lent(): number {
+    return this.#loans.size;
+  }
+
+  /** Counts a chunk that the connector has carried by itself. Returns whether the thread takes flows. */
+  wantsFlows(): boolean {
+    if (this.#thread) return this.#thread.isReady;
+    const { chunks, busyMs } = this.#thresholds;
+    this.#counted.chunks += 1;
+    if (this.#isOver || this.#counted.chunks < chunks) return false;
+    if (performance.now() - this.#counted.sinceMs <= busyMs) this.#start();
+    this.#counted = { chunks: 0, sinceMs: performance.now() };
+    return false;
+  }
+
+  /** Returns null if the flow stays with the connector. */
+  take({ source, destination, provedForMs, onBack }: Offer): Loan | null {
+    const thread = this.#thread;
+    const [from, to] = [descriptorOf(source), descriptorOf(destination)];
+    const slot = this.#spareSlots.at(-1) ?? this.#loans.size;
+    if (!thread?.isReady || from < 0 || to < 0 || slot >= SLOT_COUNT) return null;
+    const { system, epoll, slots } = thread;
+    if (system.watch(epoll, from, slot) < 0) return null;
+    this.#spareSlots.pop();
+
+    // The clock is read first, so that a pause in between shortens the proof.
+    const renew = (): void => slots.prove(slot, system.bootNowNs() + BigInt(Math.floor(provedForMs() * 1e6)));
+    // Spec: DOOR-3
+    const recall = (): void => {
+      if (this.#thread !== thread || !slots.withdraw(slot)) return;
+      system.unwatch(epoll, from);
+      this.#endLoan(slot, {});
+    };
+    this.#loans.set(slot, ({ bytes, errno }) => {
+      for (const socket of [source, destination]) socket.off("closing", recall);
+      if (errno !== undefined) source.destroy(new Error(`read ${getSystemErrorName(errno)}`));
+      onBack(bytes ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) : null);
+    });
+    for (const socket of [source, destination]) socket.on("closing", recall);
+    renew();
+    slots.lend(slot, from, to);
+    return { renew };
+  }
+
+  /** Ends the thread for good. Sessions that it still has are cut. */
+  async close(): Promise<void> {
+    this.#isOver = true;
+    await this.#thread?.worker.terminate();
+  }
+
+  #start(): void {
+    let epoll = -1;
+    try {
+      const system = loadSystemCalls();
+      epoll = system.createEpoll();
+      if (epoll < 0) throw new Error(`epoll_create1: ${getSystemErrorName(epoll)}`);
+      const slots = new Slots();
+      const { chunks, quietMs } = this.#thresholds;
+      const workerData: ThreadData = { epoll, memory: slots.memory, quiet: { chunks, forMs: quietMs } };
+      const worker = new Worker(PROGRAM, { workerData, resourceLimits: { maxYoungGenerationSizeMb: 2 } });
+      const thread = { worker, system, epoll, slots, isReady: false };
+      worker.on("message", (message: ThreadMessage) => this.#hear(thread, message));
+      worker.on("error", (error) => this.#fail(error));
+      worker.once("exit", (status) => this.#ended(thread, status));
+      worker.unref();
+      this.#thread = thread;
+    } catch (error) {
+      if (epoll >= 0) closeSync(epoll);
+      this.#fail(error);
+    }
+  }
+
+  #hear(thread: Thread, message: ThreadMessage): void {
+    if (message.kind === "given-back") return this.#endLoan(message.slot, message.left);
+    thread.isReady = true;
+    this.#log.info({}, "the carrier thread takes the connector's busy sessions");
+  }
+
+  #endLoan(slot: number, left: Left): void {
+    const end = this.#loans.get(slot);
+    if (!end) return;
+    this.#loans.delete(slot);
+    this.#spareSlots.push(slot);
+    end(left);
+  }
+
+  /** Node has delivered all of the thread's messages before. One that did not end by itself may have dropped a chunk. */
+  #ended({ epoll }: Thread, status: number): void {
+    this.#thread = null;
+    closeSync(epoll);
+    const left = status === 0 ? {} : { errno: -constants.errno.ECONNABORTED };
+    for (const slot of this.#loans.keys()) this.#endLoan(slot, left);
+    if (!this.#isOver) this.#log.info({}, "the carrier thread has ended: there is little traffic");
+  }
+
+  #fail(error: unknown): void {
+    this.#isOver = true;
+    const why = error instanceof Error ? error.message : String(error);
+    this.#log.warn({ why }, "the carrier thread cannot run: the connector goes on without it, a little more slowly");
+  }
+}

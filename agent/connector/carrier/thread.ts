@@ -1,0 +1,70 @@
+/**
+ * The carrier's thread: reads a chunk, checks the proof, and writes the chunk. It gives a flow back to the connector as soon as there is
+ * anything else to do, and ends when there is little traffic.
+ */
+import { constants } from "node:os";
+import { parentPort, workerData } from "node:worker_threads";
+import { Slots } from "./slots.ts";
+import { loadSystemCalls } from "./system-calls.ts";
+
+export interface ThreadData {
+  epoll: number;
+  memory: SharedArrayBuffer;
+  /** The thread ends when fewer than `chunks` have come within `forMs`. */
+  quiet: { chunks: number; forMs: number };
+}
+
+/** What the connector has to deal with when a flow comes back. */
+export interface Left {
+  /** Bytes that were read and not written: the proof has ended, or the kernel has not taken them. */
+  bytes?: Uint8Array;
+  /** The system's number of an error in reading, negative. The kernel reports it only once. */
+  errno?: number;
+}
+
+export type ThreadMessage = { kind: "ready" } | { kind: "given-back"; slot: number; left: Left };
+
+/** The end of the process waits for this thread, which cannot be interrupted in a system call. */
+const WAKE_EVERY_MS = 100;
+
+const { epoll, memory, quiet } = workerData as ThreadData;
+const system = loadSystemCalls();
+const slots = new Slots(memory);
+const chunk = new Uint8Array(65_536);
+let chunks = 0;
+
+/** Passes one chunk on. Returns null if the flow stays here. Spec: DOOR-2 */
+function carry(slot: number): Left | null {
+  const length = system.receive(slots.sourceOf(slot), chunk);
+  if (length === -constants.errno.EAGAIN) return null;
+  // The connector reads an end once more by itself.
+  if (length <= 0) return length === 0 ? {} : { errno: length };
+  const isProved = slots.isProved(slot, system.bootNowNs());
+  const taken = isProved ? Math.max(0, system.send(slots.destinationOf(slot), chunk, length)) : 0;
+  return taken === length ? null : { bytes: chunk.slice(taken, length) };
+}
+
+function onReadable(slot: number): void {
+  if (!slots.acquire(slot)) return;
+  chunks += 1;
+  let left: Left | null = {};
+  try {
+    left = carry(slot);
+    if (left) system.unwatch(epoll, slots.sourceOf(slot));
+  } finally {
+    if (left) slots.giveUp(slot);
+    else slots.release(slot);
+  }
+  if (left) tell({ kind: "given-back", slot, left });
+}
+
+function tell(message: ThreadMessage): void {
+  parentPort?.postMessage(message, []);
+}
+
+tell({ kind: "ready" });
+do {
+  chunks = 0;
+  const endMs = performance.now() + quiet.forMs;
+  while (performance.now() < endMs) system.waitForReadable(epoll, WAKE_EVERY_MS, onReadable);
+} while (chunks >= quiet.chunks);
