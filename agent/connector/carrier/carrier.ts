@@ -18,7 +18,7 @@ import type { Left, ThreadData, ThreadMessage } from "./thread.ts";
 
 const PROGRAM = new URL(import.meta.url.endsWith(".ts") ? "thread.ts" : "carrier.cjs", import.meta.url);
 
-/** The thread starts when `chunks` have come within `busyMs`, and ends when fewer have come within `quietMs`. */
+/** The thread starts when `chunks` have come within `busyMs`, and ends when it has idled for `quietMs` before so many more have come. */
 export interface Thresholds {
   chunks: number;
   busyMs: number;
@@ -93,7 +93,7 @@ export class Carrier {
     this.#spareSlots.pop();
 
     // The clock is read first, so that a pause in between shortens the proof.
-    const renew = (): void => slots.prove(slot, system.bootNowNs() + BigInt(Math.floor(provedForMs() * 1e6)));
+    const renew = (): void => slots.prove(slot, system.bootNowMs() + provedForMs());
     // Spec: DOOR-3
     const recall = (): void => {
       if (this.#thread !== thread || !slots.withdraw(slot)) return;

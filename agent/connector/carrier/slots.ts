@@ -18,41 +18,42 @@ const LOOK_EVERY_MS = 0.05;
 
 export class Slots {
   readonly memory: SharedArrayBuffer;
-  readonly #provedUntilNs: BigInt64Array;
+  /** Read and written without `Atomics`, which has no fractions. On x64 and arm64 that is one instruction. */
+  readonly #provedUntilMs: Float64Array;
   readonly #states: Int32Array;
   readonly #sources: Int32Array;
   readonly #destinations: Int32Array;
 
   constructor(memory = new SharedArrayBuffer(20 * SLOT_COUNT)) {
     this.memory = memory;
-    this.#provedUntilNs = new BigInt64Array(memory, 0, SLOT_COUNT);
+    this.#provedUntilMs = new Float64Array(memory, 0, SLOT_COUNT);
     this.#states = new Int32Array(memory, 8 * SLOT_COUNT, SLOT_COUNT);
     this.#sources = new Int32Array(memory, 12 * SLOT_COUNT, SLOT_COUNT);
     this.#destinations = new Int32Array(memory, 16 * SLOT_COUNT, SLOT_COUNT);
   }
 
   sourceOf(slot: number): number {
-    return Atomics.load(this.#sources, slot);
+    return this.#sources[slot] ?? -1;
   }
 
   destinationOf(slot: number): number {
-    return Atomics.load(this.#destinations, slot);
+    return this.#destinations[slot] ?? -1;
   }
 
-  /** `untilNs`: the first instant of the boot clock at which no bytes may pass. */
-  prove(slot: number, untilNs: bigint): void {
-    Atomics.store(this.#provedUntilNs, slot, untilNs);
+  /** `untilMs`: the first instant of the boot clock at which no bytes may pass. */
+  prove(slot: number, untilMs: number): void {
+    this.#provedUntilMs[slot] = untilMs;
   }
 
   /** Spec: DOOR-2 */
-  isProved(slot: number, nowNs: bigint): boolean {
-    return nowNs < Atomics.load(this.#provedUntilNs, slot);
+  isProved(slot: number, nowMs: number): boolean {
+    return nowMs < (this.#provedUntilMs[slot] ?? 0);
   }
 
   /** For the connector, after `prove`. */
   lend(slot: number, source: number, destination: number): void {
-    Atomics.store(this.#sources, slot, source);
-    Atomics.store(this.#destinations, slot, destination);
+    this.#sources[slot] = source;
+    this.#destinations[slot] = destination;
     Atomics.store(this.#states, slot, LENT);
   }
 

@@ -11,7 +11,9 @@ const EPOLL_CTL_DEL = 2;
 const EPOLLIN = 1;
 const MSG_DONTWAIT = 0x40;
 const MSG_NOSIGNAL = 0x4000;
+const { EINTR } = constants.errno;
 const EVENTS_AT_ONCE = 256;
+const CHUNK_BYTES = 65_536;
 
 /** `struct epoll_event` in words of 32 bits: its length, and where its data begins. On x86-64 it is packed. */
 const EVENT_LAYOUTS: Partial<Record<NodeJS.Architecture, { words: number; dataAt: number }>> = {
@@ -26,14 +28,16 @@ export interface SystemCalls {
   /** `waitForReadable` names the socket by `slot` from now on. */
   watch: (epoll: number, socket: number, slot: number) => number;
   unwatch: (epoll: number, socket: number) => void;
-  /** Waits until sockets have bytes, an end or an error to report, and calls `onReadable` for each. */
-  waitForReadable: (epoll: number, timeoutMs: number, onReadable: (slot: number) => void) => void;
+  /** Waits until sockets have bytes, an end or an error to report, and calls `onReadable` for each. False if the time ran out. */
+  waitForReadable: (epoll: number, timeoutMs: number, onReadable: (slot: number) => void) => boolean;
+  /** What `receive` writes to, and `send` reads from. */
+  chunk: Uint8Array;
   /** Returns the number of bytes; 0 at the end. */
-  receive: (socket: number, into: Uint8Array) => number;
-  /** Returns how many of the first `length` bytes the kernel has taken. */
-  send: (socket: number, bytes: Uint8Array, length: number) => number;
+  receive: (socket: number) => number;
+  /** Returns how many of the chunk's first `length` bytes the kernel has taken. */
+  send: (socket: number, length: number) => number;
   /** By the clock that goes on while the machine sleeps. */
-  bootNowNs: () => bigint;
+  bootNowMs: () => number;
 }
 
 /** Throws where they cannot be had: on another processor, or without the optional package `koffi`. */
@@ -48,12 +52,16 @@ export function loadSystemCalls(): SystemCalls {
 
   const epollCreate = declare("int epoll_create1(int flags)");
   const epollControl = declare("int epoll_ctl(int epoll, int operation, int fd, void *event)");
-  const epollWait = declare("int epoll_wait(int epoll, void *events, int count, int timeout)");
-  const recv = declare("long recv(int fd, void *bytes, size_t length, int flags)");
-  const send = declare("long send(int fd, void *bytes, size_t length, int flags)");
-  const clockGetTime = declare("int clock_gettime(int clock, void *time)");
-  const events = new Int32Array(EVENTS_AT_ONCE * words);
-  const time = new BigInt64Array(2);
+  const epollWait = declare("int epoll_wait(int epoll, uintptr_t events, int count, int timeout)");
+  const recv = declare("int recv(int fd, uintptr_t bytes, size_t length, int flags)");
+  const send = declare("int send(int fd, uintptr_t bytes, size_t length, int flags)");
+  const clockGetTime = declare("int clock_gettime(int clock, uintptr_t time)");
+  // An address is passed faster than an array. The memory of an ArrayBuffer does not move, and the functions below keep it.
+  const events = new Int32Array(new ArrayBuffer(4 * words * EVENTS_AT_ONCE));
+  const chunk = new Uint8Array(new ArrayBuffer(CHUNK_BYTES));
+  /** `struct timespec`: seconds and nanoseconds of 64 bits each, of which the lower halves suffice. */
+  const time = new Uint32Array(new ArrayBuffer(16));
+  const [eventsAt, chunkAt, timeAt] = [events, chunk, time].map((memory) => Number(koffi.address(memory)));
 
   return {
     createEpoll: () => orError(epollCreate(EPOLL_CLOEXEC)),
@@ -65,15 +73,18 @@ export function loadSystemCalls(): SystemCalls {
     },
     unwatch: (epoll, socket) => void epollControl(epoll, EPOLL_CTL_DEL, socket, null),
     waitForReadable: (epoll, timeoutMs, onReadable) => {
-      const count = orError(epollWait(epoll, events, EVENTS_AT_ONCE, timeoutMs));
-      if (count < 0 && count !== -constants.errno.EINTR) throw new Error(`epoll_wait: ${getSystemErrorName(count)}`);
+      const count = orError(epollWait(epoll, eventsAt, EVENTS_AT_ONCE, timeoutMs));
+      if (count < 0 && count !== -EINTR) throw new Error(`epoll_wait: ${getSystemErrorName(count)}`);
       for (let each = 0; each < count; each += 1) onReadable(events[each * words + dataAt] ?? 0);
+      return count !== 0;
     },
-    receive: (socket, into) => orError(recv(socket, into, into.length, MSG_DONTWAIT)),
-    send: (socket, bytes, length) => orError(send(socket, bytes, length, MSG_DONTWAIT | MSG_NOSIGNAL)),
-    bootNowNs: () => {
-      if (clockGetTime(CLOCK_BOOTTIME, time) < 0) throw new Error("the boot clock cannot be read");
-      return (time[0] ?? 0n) * 1_000_000_000n + (time[1] ?? 0n);
+    chunk,
+    receive: (socket) => orError(recv(socket, chunkAt, chunk.length, MSG_DONTWAIT)),
+    send: (socket, length) =>
+      orError(send(socket, chunkAt, Math.min(length, chunk.length), MSG_DONTWAIT | MSG_NOSIGNAL)),
+    bootNowMs: () => {
+      if (clockGetTime(CLOCK_BOOTTIME, timeAt) < 0) throw new Error("the boot clock cannot be read");
+      return (time[0] ?? 0) * 1_000 + (time[2] ?? 0) / 1e6;
     },
   };
 }

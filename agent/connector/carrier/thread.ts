@@ -10,7 +10,7 @@ import { loadSystemCalls } from "./system-calls.ts";
 export interface ThreadData {
   epoll: number;
   memory: SharedArrayBuffer;
-  /** The thread ends when fewer than `chunks` have come within `forMs`. */
+  /** The thread ends when it has idled for `forMs` before `chunks` more have come. */
   quiet: { chunks: number; forMs: number };
 }
 
@@ -26,28 +26,29 @@ export type ThreadMessage = { kind: "ready" } | { kind: "given-back"; slot: numb
 
 /** The end of the process waits for this thread, which cannot be interrupted in a system call. */
 const WAKE_EVERY_MS = 100;
+const NOTHING: Left = {};
+const { EAGAIN } = constants.errno;
 
 const { epoll, memory, quiet } = workerData as ThreadData;
 const system = loadSystemCalls();
 const slots = new Slots(memory);
-const chunk = new Uint8Array(65_536);
 let chunks = 0;
 
 /** Passes one chunk on. Returns null if the flow stays here. Spec: DOOR-2 */
 function carry(slot: number): Left | null {
-  const length = system.receive(slots.sourceOf(slot), chunk);
-  if (length === -constants.errno.EAGAIN) return null;
+  const length = system.receive(slots.sourceOf(slot));
+  if (length === -EAGAIN) return null;
   // The connector reads an end once more by itself.
-  if (length <= 0) return length === 0 ? {} : { errno: length };
-  const isProved = slots.isProved(slot, system.bootNowNs());
-  const taken = isProved ? Math.max(0, system.send(slots.destinationOf(slot), chunk, length)) : 0;
-  return taken === length ? null : { bytes: chunk.slice(taken, length) };
+  if (length <= 0) return length === 0 ? NOTHING : { errno: length };
+  const isProved = slots.isProved(slot, system.bootNowMs());
+  const taken = isProved ? Math.max(0, system.send(slots.destinationOf(slot), length)) : 0;
+  return taken === length ? null : { bytes: system.chunk.slice(taken, length) };
 }
 
 function onReadable(slot: number): void {
   if (!slots.acquire(slot)) return;
   chunks += 1;
-  let left: Left | null = {};
+  let left: Left | null = NOTHING;
   try {
     left = carry(slot);
     if (left) system.unwatch(epoll, slots.sourceOf(slot));
@@ -62,9 +63,12 @@ function tell(message: ThreadMessage): void {
   parentPort?.postMessage(message, []);
 }
 
+function carryUntilQuiet(): void {
+  for (let idledMs = 0; idledMs < quiet.forMs;) {
+    if (!system.waitForReadable(epoll, WAKE_EVERY_MS, onReadable)) idledMs += WAKE_EVERY_MS;
+    if (chunks >= quiet.chunks) [chunks, idledMs] = [0, 0];
+  }
+}
+
 tell({ kind: "ready" });
-do {
-  chunks = 0;
-  const endMs = performance.now() + quiet.forMs;
-  while (performance.now() < endMs) system.waitForReadable(epoll, WAKE_EVERY_MS, onReadable);
-} while (chunks >= quiet.chunks);
+carryUntilQuiet();
