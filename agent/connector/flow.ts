@@ -102,16 +102,17 @@ export class Flow {
   }
 
   #lend({ carrier, provedForMs }: Lending): void {
-    if (this.#waiting || this.#isFlushing || !carrier.wantsFlows()) return;
+    carrier.noteChunk();
+    if (this.#waiting || this.#isFlushing) return;
     const [source, destination] = [this.#source, this.#destination];
     if (!(source instanceof KeptBufferSocket && destination instanceof KeptBufferSocket)) return;
-    this.#smallChunks = 0;
     this.#loan = carrier.take({ source, destination, provedForMs, onBack: this.#cameBack });
     if (this.#loan) source.pause();
   }
 
   readonly #cameBack = (bytes: Buffer | null): void => {
     this.#loan = null;
+    this.#smallChunks = 0;
     this.#waiting = bytes;
     // A session that is being cut gets no more bytes.
     if (!this.#source.destroyed && !this.#destination.destroyed) this.advance();

@@ -9,8 +9,7 @@ import { inTime, type Peer, readers, route, Stage } from "./peers.ts";
 
 const AT_ONCE: Thresholds = { chunks: 1, busyMs: 60_000, quietMs: 60_000 };
 const SOON = { timeout: 10_000, interval: 2 };
-/** Long enough for a thread that would carry a chunk to have done so. */
-const SILENCE_MS = 50;
+const SHORT_PROOF_MS = 50;
 
 let stage: Stage;
 beforeEach(() => {
@@ -119,8 +118,8 @@ describe("a lent session", () => {
     const { client, backend } = await lent(readOnlyPort);
     const counts = () => [backend.count, client.count];
     const [up = 0, down = 0] = counts();
-    connector.setRoute(readers(1, { db2: serverPort }, SILENCE_MS), now());
-    await pause(SILENCE_MS + 5);
+    connector.setRoute(readers(1, { db2: serverPort }, SHORT_PROOF_MS), now());
+    await pause(SHORT_PROOF_MS + 5);
     client.say("COMMIT");
     backend.say("done");
     await expect.poll(() => carrier.lent, SOON).toBe(0);
@@ -133,12 +132,15 @@ describe("a lent session", () => {
 
   test("stays lent while its proof is renewed", async () => {
     const { carrier, connector, serverPort, readOnlyPort, lent } = await busy();
+    // The thread runs, so the next session is lent soon.
+    await lent();
+    const endMs = now() + 1_500;
+    connector.setRoute(readers(1, { db2: serverPort }, 1_500), now());
     const session = await lent(readOnlyPort);
-    connector.setRoute(readers(1, { db2: serverPort }, SILENCE_MS), now());
     connector.setRoute(readers(1, { db2: serverPort }), now());
-    await pause(SILENCE_MS + 5);
+    await pause(endMs - now() + 5);
     await exchange(session);
-    expect(carrier.lent).toBe(2);
+    expect(carrier.lent).toBe(4);
   });
 
   // Spec: DOOR-3
@@ -183,8 +185,8 @@ describe("the thread", () => {
   test("ends when it is quiet, leaves its sessions open, and is started again", async () => {
     const { carrier, lent, untilLent } = await busy({ ...AT_ONCE, quietMs: 300 });
     const session = await lent();
-    await expect.poll(() => stage.logged, SOON).toContain("the carrier thread has ended: there is little traffic");
-    expect(carrier.lent).toBe(0);
+    await expect.poll(() => carrier.lent, SOON).toBe(0);
+    expect(stage.logged).toContain("the carrier thread has ended: there is little traffic");
     await exchange(session, "still there");
     await untilLent(session);
   });

@@ -1,6 +1,6 @@
 /**
- * Carries the chunks of a busy connector in a thread that does nothing else. For a small chunk Node's event loop takes half as long as
- * the kernel does.
+ * Carries the chunks of a busy connector in a thread that does nothing else. For a small chunk Node's event loop adds half again to
+ * the kernel's time.
  *
  * A flow is only lent to the thread. Its sockets stay with the connector, which decides everything about them, and takes over again at
  * an end, an error, a full buffer or the end of the proof. The thread runs only while there is traffic.
@@ -12,9 +12,9 @@ import { Worker } from "node:worker_threads";
 import { descriptorOf } from "../direct-write.ts";
 import type { KeptBufferSocket } from "../kept-buffer.ts";
 import type { ConnectorLog } from "../log.ts";
-import { SLOT_COUNT, Slots } from "./slots.ts";
+import { LAYOUT, SLOT_COUNT, Slots } from "./slots.ts";
 import { loadSystemCalls, type SystemCalls } from "./system-calls.ts";
-import type { Left, ThreadData, ThreadMessage } from "./thread.ts";
+import type { Leftover, ThreadData, ThreadMessage } from "./thread.ts";
 
 const PROGRAM = new URL(import.meta.url.endsWith(".ts") ? "thread.ts" : "carrier.cjs", import.meta.url);
 
@@ -54,7 +54,7 @@ export class Carrier {
   readonly #log: ConnectorLog;
   readonly #thresholds: Thresholds;
   /** By slot: what ends the loan. */
-  readonly #loans = new Map<number, (left: Left) => void>();
+  readonly #loans = new Map<number, (left: Leftover) => void>();
   /** Slots that were used before. All from `#loans.size + #spareSlots.length` on have never been. */
   readonly #spareSlots: number[] = [];
   #thread: Thread | null = null;
@@ -71,23 +71,23 @@ export class Carrier {
     return this.#loans.size;
   }
 
-  /** Counts a chunk that the connector has carried by itself. Returns whether the thread takes flows. */
-  wantsFlows(): boolean {
-    if (this.#thread) return this.#thread.isReady;
+  /** Counts a chunk that the connector has carried by itself, and starts the thread when there are many. */
+  noteChunk(): void {
+    if (this.#thread || this.#isOver) return;
     const { chunks, busyMs } = this.#thresholds;
     this.#counted.chunks += 1;
-    if (this.#isOver || this.#counted.chunks < chunks) return false;
+    if (this.#counted.chunks < chunks) return;
     if (performance.now() - this.#counted.sinceMs <= busyMs) this.#start();
     this.#counted = { chunks: 0, sinceMs: performance.now() };
-    return false;
   }
 
   /** Returns null if the flow stays with the connector. */
   take({ source, destination, provedForMs, onBack }: Offer): Loan | null {
     const thread = this.#thread;
+    if (!thread?.isReady) return null;
     const [from, to] = [descriptorOf(source), descriptorOf(destination)];
     const slot = this.#spareSlots.at(-1) ?? this.#loans.size;
-    if (!thread?.isReady || from < 0 || to < 0 || slot >= SLOT_COUNT) return null;
+    if (from < 0 || to < 0 || slot >= SLOT_COUNT) return null;
     const { system, epoll, slots } = thread;
     if (system.watch(epoll, from, slot) < 0) return null;
     this.#spareSlots.pop();
@@ -96,7 +96,7 @@ export class Carrier {
     const renew = (): void => slots.prove(slot, system.bootNowMs() + provedForMs());
     // Spec: DOOR-3
     const recall = (): void => {
-      if (this.#thread !== thread || !slots.withdraw(slot)) return;
+      if (this.#thread !== thread || !this.#withdraw(thread, slot)) return;
       system.unwatch(epoll, from);
       this.#endLoan(slot, {});
     };
@@ -125,7 +125,7 @@ export class Carrier {
       if (epoll < 0) throw new Error(`epoll_create1: ${getSystemErrorName(epoll)}`);
       const slots = new Slots();
       const { chunks, quietMs } = this.#thresholds;
-      const workerData: ThreadData = { epoll, memory: slots.memory, quiet: { chunks, forMs: quietMs } };
+      const workerData: ThreadData = { layout: LAYOUT, epoll, memory: slots.memory, quiet: { chunks, forMs: quietMs } };
       const worker = new Worker(PROGRAM, { workerData, resourceLimits: { maxYoungGenerationSizeMb: 2 } });
       const thread = { worker, system, epoll, slots, isReady: false };
       worker.on("message", (message: ThreadMessage) => this.#hear(thread, message));
@@ -145,7 +145,19 @@ export class Carrier {
     this.#log.info({}, "the carrier thread takes the connector's busy sessions");
   }
 
-  #endLoan(slot: number, left: Left): void {
+  /** If this throws, the socket that was closing keeps its descriptor for good. That is safe, whatever the thread does later. */
+  #withdraw({ slots, worker }: Thread, slot: number): boolean {
+    try {
+      return slots.withdraw(slot);
+    } catch (error) {
+      slots.prove(slot, 0);
+      this.#fail(error);
+      void worker.terminate();
+      throw error;
+    }
+  }
+
+  #endLoan(slot: number, left: Leftover): void {
     const end = this.#loans.get(slot);
     if (!end) return;
     this.#loans.delete(slot);

@@ -1,9 +1,12 @@
 /**
  * What the connector and its carrier's thread share: for each flow that is lent, two descriptors and the end of its proof.
  *
- * The connector owns the sockets. The thread uses their descriptors only between `acquire` and `release` or `giveUp`, and the connector
+ * The connector owns the sockets. The thread uses their descriptors only between `acquire` and `release` or `giveBack`, and the connector
  * closes none before `withdraw` has returned. So no byte goes to a descriptor whose number has passed to another connection.
  */
+
+/** To be raised with each change of the slots, or of the thread's data and messages: its file can be newer than a running agent. */
+export const LAYOUT = 1;
 
 /** Further flows stay with the connector. */
 export const SLOT_COUNT = 32_768;
@@ -57,7 +60,7 @@ export class Slots {
     Atomics.store(this.#states, slot, LENT);
   }
 
-  /** For the connector: waits for a chunk that is under way, and empties the slot. False if the thread has given it up before. */
+  /** For the connector: waits for a chunk that is under way, and empties the slot. False if the thread has given the flow back before. */
   withdraw(slot: number): boolean {
     for (let waitedMs = 0; waitedMs < LONGEST_USE_MS; waitedMs += LOOK_EVERY_MS) {
       const found = Atomics.compareExchange(this.#states, slot, LENT, EMPTY);
@@ -78,7 +81,7 @@ export class Slots {
   }
 
   /** For the thread, which gives the flow back. */
-  giveUp(slot: number): void {
+  giveBack(slot: number): void {
     Atomics.store(this.#states, slot, EMPTY);
   }
 }
