@@ -24,7 +24,8 @@ const MEANINGS: Record<Key, string> = {
   pollTimeoutMs: "how long an answer to an agent may take; the agents' own timeout is in agent.toml",
   suspicionMs: "with synchronous durability: after so much silence replicas stop acknowledging",
   collectMs: "how long a failover waits for other candidates when one is ready",
-  salvageMs: "how long a successor may fetch what only the dead primary's disk holds; 0: it does not",
+  salvageMs:
+    "how long a successor may fetch what only the dead primary's disk holds, besides applying it; 0: it does not",
   failsafeReturnMs: "how long a primary that lost its lease is waited for",
   failoverMs: "the whole of one failover",
   promoteMs: "the longest promotion, once what was received is applied",

@@ -21,7 +21,7 @@ export interface Settings {
   suspicionMs: number;
   /** How long a failover waits for the positions of the candidates. */
   collectMs: number;
-  /** How long a successor may take to fetch log that only the dead primary's disk holds; 0: it does not try. */
+  /** How long a successor may take to fetch log that only the dead primary's disk holds, besides applying it; 0: never. */
   salvageMs: number;
   /** How long a primary that gave up its lease by itself is waited for before another member takes over. */
   failsafeReturnMs: number;

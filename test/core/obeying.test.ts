@@ -32,6 +32,13 @@ function lastResult({ state }: Member) {
   return state.live.results.at(-1);
 }
 
+// Spec: CHOOSE-10
+test("the fetch of a tail does not go on when a newer command waits for its end", () => {
+  const member = memberPhases["closed-idle"]();
+  give(member, ordered(member, commandOf(member, "fetch-tail")));
+  expect(give(member, ordered(member, commandOf(member, "promote"))).effects).toEqual([{ kind: "cancel-copy" }]);
+});
+
 describe("opening", () => {
   // Spec: OPEN-1
   test("is refused where the server is writable already: nobody knows by whose word", () => {

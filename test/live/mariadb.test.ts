@@ -282,6 +282,36 @@ test.each([
   await comeBack(1);
 });
 
+// Spec: CHOOSE-8, CHOOSE-10
+test("a fetch is called off behind a long transaction, and a backup that comes back does not hold the next up", async () => {
+  await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
+  await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`);
+  await write(0, 1);
+  await untilReceived(1);
+  expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
+  await write(0, 1);
+  const end = await positionOf(0);
+  const fetch = (range: TailRange) => engineOf(0).readTail(range);
+  expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
+  const taking = engineOf(1).takeTail(end, fetch, STEP_MS);
+  engineOf(1).cancelCopy();
+  expect(await taking).toMatchObject({ ok: false, code: "called-off" });
+
+  // Twice, because readers come back when they are ended.
+  const again = engineOf(1).takeTail(end, fetch, STEP_MS);
+  for (let each = 0; each < 2; each += 1) {
+    const backup = await connect(1);
+    const ended = new Promise((resolve) => backup.once("error", resolve));
+    await Promise.race([again, backup.query("FLUSH TABLES WITH READ LOCK").then(() => ended, String)]);
+  }
+  expect(await again).toMatchObject({ ok: true });
+  await promote(1);
+  await sql(1, `DROP TABLE ${CLIENT}.large`);
+  await comeBack(0);
+  await failOver(1);
+  await comeBack(1);
+});
+
 test("an administrator's event runs on the primary alone, and is named where it does not run", async () => {
   await sql(0, "SET GLOBAL event_scheduler = ON");
   // It is due when the failover is over: a row that only the dead primary has would keep that from coming back.

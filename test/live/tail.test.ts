@@ -2,6 +2,7 @@
  * The tail of a killed primary's log: rows that were acknowledged and never sent. Taken by the replica that is to succeed,
  * from the dead server's files, on two versions of PostgreSQL.
  */
+import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, lsnDistance, type Position } from "#shared/domain/position.ts";
 import type { TailRange } from "../../agent/engine/engine.ts";
@@ -128,20 +129,45 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     expect(await cluster.count(replica)).toBe(3_001);
   });
 
-  test("is taken also if its replay takes longer than the fetch may", async () => {
+  /** The dead primary follows the other one again, and they change places. */
+  async function comeBack(): Promise<{ primary: Node; replica: Node }> {
     mustBeOk(await pair.primary.engine.start(STEP_MS));
     mustBeOk(await pair.primary.engine.follow(pair.replica.engine.endpoint, STEP_MS));
     pair = { primary: pair.replica, replica: pair.primary };
-    const { primary, replica } = pair;
     await untilStreaming();
-    // The replay then takes about two seconds, with a commit every 50 ms.
+    return pair;
+  }
+
+  test("is taken also if its replay takes longer than the fetch may", async () => {
+    const { primary, replica } = await comeBack();
+    await killWithTail("INSERT INTO bulk SELECT '' FROM generate_series(1, 100000)", "INSERT INTO kept VALUES (4001)");
+    const { tail } = await primary.engine.observe();
+    const [startup] = await cluster.sql(replica, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'");
+    if (!tail || !startup) throw new Error("no tail, or no replay");
+    // The replay gets a few milliseconds in fifty.
+    const pid = Number(startup["pid"]);
+    const taking = replica.engine.takeTail(tail, fetch, 1_000);
+    do {
+      process.kill(pid, "SIGCONT");
+      await pause(1);
+      process.kill(pid, "SIGSTOP");
+    } while (!(await Promise.race([taking, pause(50, null)])));
+    process.kill(pid, "SIGCONT");
+    expect(await taking).toMatchObject({ ok: true });
+    mustBeOk(await replica.engine.promote(5, STEP_MS));
+    expect(await cluster.count(replica)).toBe(3_002);
+  });
+
+  test("is not waited for behind recovery_min_apply_delay, which the promotion ends", async () => {
+    const { primary, replica } = await comeBack();
     await cluster.sql(replica, "ALTER SYSTEM SET recovery_min_apply_delay = '2s'");
     await cluster.sql(replica, "SELECT pg_reload_conf()");
     const commits = "FOR id IN 5001..5050 LOOP INSERT INTO kept VALUES (id); COMMIT; PERFORM pg_sleep(0.05); END LOOP";
     await killWithTail(`DO $$ BEGIN ${commits}; END $$`);
     const { tail } = await primary.engine.observe();
     if (!tail) throw new Error("no tail");
-    expect(await replica.engine.takeTail(tail, fetch, 500)).toMatchObject({ ok: true });
-    expect(await cluster.count(replica)).toBe(3_051);
+    expect(await replica.engine.takeTail(tail, fetch, 400)).toMatchObject({ code: "not-in-time" });
+    mustBeOk(await replica.engine.promote(6, STEP_MS));
+    expect(await cluster.count(replica)).toBe(3_052);
   });
 });

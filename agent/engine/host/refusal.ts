@@ -18,5 +18,10 @@ export async function mustMay(ask: () => Promise<EngineOutcome>): Promise<void> 
 
 /** Throws once a fence has overtaken the task: what it does must not outlive the server. */
 export function mustNotBeFenced({ isCalledOff }: { isCalledOff: () => boolean }): void {
-  if (isCalledOff()) throw new Refusal("called-off", "the server is being fenced");
+  if (isCalledOff()) throw new Refusal("called-off", "a fence or a newer command has come");
+}
+
+/** The same task, which `signal` calls off as a fence does. */
+export function endedBy<Task extends { isCalledOff: () => boolean }>(signal: AbortSignal, task: Task): Task {
+  return { ...task, isCalledOff: () => signal.aborted || task.isCalledOff() };
 }

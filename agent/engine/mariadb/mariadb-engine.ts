@@ -16,7 +16,7 @@ import type {
 } from "../engine.ts";
 import { always, UNWATCHED } from "../engine.ts";
 import { processSeen, serverProcesses } from "../host/processes.ts";
-import { Refusal } from "../host/refusal.ts";
+import { endedBy, Refusal } from "../host/refusal.ts";
 import { awaitOldProcess, type FenceLimits, fenceProcess } from "../host/single-process.ts";
 import { type Task, Tasks } from "../host/tasks.ts";
 import { UpstreamWatch } from "../host/upstream-watch.ts";
@@ -75,7 +75,7 @@ export class MariadbEngine implements Engine {
   readonly #listeners = new Set<(hint: EngineHint) => void>();
   /** What a successor is reading of the dead server's log. */
   #tail: LogTail | null = null;
-  /** Ends the copy that a rebuild is making. */
+  /** Ends the copy that a rebuild or the fetch of a tail is making. */
   #copying: AbortController | null = null;
   /** Counts the requests for a sync set. Only the newest one counts. */
   #syncCalls = 0;
@@ -344,10 +344,10 @@ export class MariadbEngine implements Engine {
 
   async takeTail(until: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
     let taken = 0;
+    const { signal } = (this.#copying = new AbortController());
     const { position: own } = await this.observe();
     const outcome = await this.#exclusively(deadlineMs, async (control) => {
-      const connect = () => new ServerConnection(this.#local());
-      taken = await takeTail(control, { receiving: this.#dialect.receiving, connect, own, until, fetch });
+      taken = await takeTail(endedBy(signal, control), { receiving: this.#dialect.receiving, own, until, fetch });
     });
     return outcome.ok ? { ...outcome, value: String(taken) } : outcome;
   }

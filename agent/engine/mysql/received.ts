@@ -10,7 +10,7 @@ import type { Receiving } from "../mariadb/replication/take-tail.ts";
 import { countOf, type GtidSet, parseGtidSet, without } from "./gtid.ts";
 
 /** Fails with `not-applied`, `not-in-time`. */
-async function applyReceived(control: Control, onProgress = () => {}): Promise<void> {
+async function applyReceived(control: Control, onProgress = async () => {}): Promise<void> {
   const status = await replicaStatus((sql) => ask(control, sql));
   const received = parseGtidSet(textOf(status?.["Retrieved_Gtid_Set"]));
   if (without(received, await executedOf(control)).size === 0) return;
@@ -25,12 +25,16 @@ async function applyFrom(control: Control, file: string, position: number): Prom
   await ask(control, "START REPLICA SQL_THREAD");
 }
 
-async function until(control: Control, isThere: (executed: GtidSet) => boolean, onProgress: () => void): Promise<void> {
+async function until(
+  control: Control,
+  isThere: (executed: GtidSet) => boolean,
+  onProgress: () => Promise<void>,
+): Promise<void> {
   while (!isThere(await executedOf(control))) {
     const status = await replicaStatus((sql) => ask(control, sql));
     const error = Number(status?.["Last_SQL_Errno"] ?? 0);
     if (error !== 0) throw new Refusal("not-applied", `${error} ${textOf(status?.["Last_SQL_Error"])}`);
-    if (status?.["Slave_SQL_Running"] === "Yes") onProgress();
+    if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
     await untilNextLook(control, "what was received to be applied");
   }
 }

@@ -8,7 +8,7 @@ import { ask, type Control, mustBeReadOnly } from "../mariadb/control.ts";
 import type { Opening } from "../mariadb/dialect.ts";
 import { ALREADY_PRIMARY, adopt as adoptPrimary, stopReceiving } from "../mariadb/replication/steering.ts";
 import { masterWords } from "../mariadb/replication/master-words.ts";
-import { endOlderSessions } from "../mariadb/replication/older-sessions.ts";
+import { endOlderSessions, whileApplying } from "../mariadb/replication/readers.ts";
 import { keep } from "../mariadb/server/kept.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
 import { RECEIVING } from "./received.ts";
@@ -52,7 +52,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
   try {
     // A lock of a reader's can hold up what is still to be applied.
     await endOlderSessions(control, opener);
-    await RECEIVING.applyReceived(control, () => control.deadline.beginAgain());
+    await RECEIVING.applyReceived(control, whileApplying(control, opener));
     await mustMay(mayOpen);
     mustNotBeFenced(control);
     await ask(control, "STOP REPLICA");

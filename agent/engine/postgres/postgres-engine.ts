@@ -40,7 +40,7 @@ import { awaitsSnapshot } from "./server/awaits-snapshot.ts";
 import { restart } from "./server/restart.ts";
 import { startServer } from "./server/start.ts";
 import { writeAhead } from "./server/write-ahead.ts";
-import { Refusal } from "../host/refusal.ts";
+import { endedBy, Refusal } from "../host/refusal.ts";
 import { Tasks } from "../host/tasks.ts";
 import { untilAnswering, type Control } from "./connection/control.ts";
 import { adopt, follow, freeze, leaveSlot, promote } from "./replication/steering.ts";
@@ -100,7 +100,7 @@ export class PostgresEngine implements Engine {
   /** Whether the last reply knew of another member that goes on in the log. */
   #wentOn = false;
   #slotsPause = new Deadline(0);
-  /** Ends the copy that a rebuild is making. */
+  /** Ends the copy that a rebuild or the fetch of a tail is making. */
   #copying: AbortController | null = null;
   /** Grows with every sync set that is requested. Only the newest counts. */
   #syncCalls = 0;
@@ -421,9 +421,10 @@ export class PostgresEngine implements Engine {
 
   async takeTail(until: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
     let taken = 0;
+    const { signal } = (this.#copying = new AbortController());
     const { position: own } = await this.observe();
     const outcome = await this.#exclusively(deadlineMs, async (control) => {
-      taken = await takeTail(control, { own, until, fetch });
+      taken = await takeTail(endedBy(signal, control), { own, until, fetch });
     });
     return outcome.ok ? { ...outcome, value: String(taken) } : outcome;
   }

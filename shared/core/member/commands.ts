@@ -40,7 +40,8 @@ export function obey(work: StepContext, command: Command, lease: HeldLease | nul
 export function perform(work: StepContext, command: Command, lease: HeldLease | null): void {
   const { phase } = work;
   if (phase.kind === "closed" && phase.running !== null) {
-    if (command.kind === "cancel") work.effects.push({ kind: "cancel-copy" });
+    // Spec: CHOOSE-10
+    if (command.kind === "cancel" || phase.running.kind === "fetch-tail") work.effects.push({ kind: "cancel-copy" });
     // Only one command waits: a newer one replaces it.
     if (phase.queued) refuse(work, phase.queued.command, "operation-superseded");
     work.phase = { ...phase, queued: { command, lease } };

@@ -276,7 +276,7 @@ export type MemberEvent =
 
 export type MemberEffect =
   | { kind: "run"; task: Task }
-  /** Ends the copy that a `rebuild` or `provision` is making. Its task then fails. Does nothing if there is none. */
+  /** Ends the copy that a `rebuild`, `provision` or `fetch-tail` is making, if there is one. Its task then fails. */
   | { kind: "cancel-copy" }
   /** Makes the kernel apply the rule. The outcome comes back as `firewall-set` with the same id. */
   | { kind: "firewall"; id: number; rule: FirewallRule }

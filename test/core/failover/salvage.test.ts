@@ -13,6 +13,7 @@ import {
   passWithout,
   poll,
   releasedPatch,
+  ROUTER,
   send,
   setDurable,
   STOPPED,
@@ -142,16 +143,30 @@ describe("the tail of a dead primary's log", () => {
     });
   }
 
-  test("is waited for as long as its fetcher says that it is at work, and for salvageMs after that", () => {
+  test("is waited for as long as its fetcher is at work, also if one of its polls is lost", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
     workFor(cluster, 2 * DEFAULT_SETTINGS.failoverMs);
-    pass(cluster, salvageMs - 1);
+    pass(cluster, salvageMs);
     send(cluster, { kind: "tick" });
-    expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
-    pass(cluster, 1);
-    const given = send(cluster, { kind: "tick" });
-    expect(given.reasons).toContainEqual(expect.objectContaining({ kind: "tail-lost", code: "not-in-time" }));
+    const { reasons } = poll(cluster, "db3", answered(cluster, "done", tailOf(cluster).until.lsn));
+    expect(reasons.map(({ kind }) => kind)).toContain("tail-salvaged");
+  });
+
+  test("is fetched by another when its fetcher falls silent at work", () => {
+    const cluster = dead();
+    poll(cluster, "db3", { server: ENDED });
+    workFor(cluster, salvageMs);
+    passWithout(cluster, DEFAULT_SETTINGS.silentMs + 1_000, ["db1", "db3"]);
+    expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "fetch-tail" });
+  });
+
+  test("takes its fetcher off the list for readers", () => {
+    const cluster = dead();
+    const { answer } = poll(cluster, ROUTER);
+    const routes = answer.kind === "reply" ? answer.reply.routes : [];
+    const listed = routes.flatMap((route) => (route.service === "read-only" ? route.targets : []));
+    expect(listed.map(({ member }) => member)).toEqual(["db4"]);
   });
 
   test("is given up after recoverMs, however long its fetcher is at work", () => {

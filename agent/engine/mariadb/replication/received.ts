@@ -20,7 +20,7 @@ import type { Receiving } from "./take-tail.ts";
  * ok when nothing received is left to apply. `onProgress` is called while the server applies it. Fails with
  * `not-applied`, `not-in-time`, `relay-log-not-found`.
  */
-export async function applyReceived(control: Control, onProgress = () => {}): Promise<void> {
+export async function applyReceived(control: Control, onProgress = async () => {}): Promise<void> {
   const status = await replicaStatus((sql) => ask(control, sql));
   if (status === undefined) return;
   const applied = await appliedOf(control);
@@ -85,12 +85,12 @@ async function appliedOf(control: Control): Promise<number> {
 }
 
 /** Waits until all up to `end` is applied. Fails with `not-applied` when replication has stopped at an error. */
-async function untilApplied(control: Control, end: number, onProgress: () => void): Promise<void> {
+async function untilApplied(control: Control, end: number, onProgress: () => Promise<void>): Promise<void> {
   while ((await appliedOf(control)) < end) {
     const status = await replicaStatus((sql) => ask(control, sql));
     const error = Number(status?.["Last_SQL_Errno"] ?? 0);
     if (error !== 0) throw new Refusal("not-applied", `${error} ${String(status?.["Last_SQL_Error"])}`);
-    if (status?.["Slave_SQL_Running"] === "Yes") onProgress();
+    if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
     await untilNextLook(control, "what was received to be applied");
   }
 }

@@ -10,7 +10,7 @@ import type { Opening } from "../dialect.ts";
 import { stopEvents } from "../server/events.ts";
 import { keep, readKept } from "../server/kept.ts";
 import { masterWords } from "./master-words.ts";
-import { endOlderSessions } from "./older-sessions.ts";
+import { endOlderSessions, whileApplying } from "./readers.ts";
 import { applyReceived, lastApplied, startApplying } from "./received.ts";
 import { replicaStatus } from "./replica-status.ts";
 import { waitForReplicas } from "./sync.ts";
@@ -100,8 +100,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
   try {
     // A lock of a reader's can hold up what is still to be applied.
     await endOlderSessions(control, opener);
-    // That can be one transaction that took minutes. After a restart it would begin anew.
-    await applyReceived(control, () => control.deadline.beginAgain());
+    await applyReceived(control, whileApplying(control, opener));
     await mustMay(mayOpen);
     mustNotBeFenced(control);
     await ask(control, "STOP SLAVE");

@@ -9,9 +9,8 @@ import { writeAll } from "../../../whole-file.ts";
 import type { TailRange } from "../../engine.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { logFiles } from "../binlog/files.ts";
-import type { ServerConnection } from "../connection/connection.ts";
 import { ask, type Control, mustBeReadOnly } from "../control.ts";
-import { endOlderSessions } from "./older-sessions.ts";
+import { whileApplying } from "./readers.ts";
 import { findRelayIndex } from "./relay-index.ts";
 import { replicaStatus } from "./replica-status.ts";
 
@@ -25,19 +24,17 @@ const FIRST_EVENT = 4;
 /** How a server applies its relay log. */
 export interface Receiving {
   /** Resolves when nothing that was received is left to apply. `onProgress` is called while the server applies it. */
-  applyReceived: (control: Control, onProgress?: () => void) => Promise<void>;
+  applyReceived: (control: Control, onProgress?: () => Promise<void>) => Promise<void>;
   /** Applies a file of the relay log from a position on. */
   applyFrom: (control: Control, file: string, position: number) => Promise<void>;
   /** Waits until all up to a sequence number is applied. */
-  untilApplied: (control: Control, end: number, onProgress: () => void) => Promise<void>;
+  untilApplied: (control: Control, end: number, onProgress: () => Promise<void>) => Promise<void>;
   /** The statement that begins a new relay log. */
   rotate: string;
 }
 
 export interface Tail {
   receiving: Receiving;
-  /** Makes another connection to the replica. */
-  connect: () => ServerConnection;
   /** How far the replica's own log reaches. */
   own: Position | null;
   until: LogPoint;
@@ -51,7 +48,7 @@ export interface Tail {
  * `tail-not-had`, `not-applied`, `not-in-time`.
  * Spec: CHOOSE-10
  */
-export async function takeTail(control: Control, { receiving, connect, own, until, fetch }: Tail): Promise<number> {
+export async function takeTail(control: Control, { receiving, own, until, fetch }: Tail): Promise<number> {
   await mustBeReadOnly(control, "the server is a primary");
   if (own?.timeline !== until.timeline) {
     throw new Refusal("another-timeline", `the tail is of timeline ${until.timeline}: follow that one first`);
@@ -60,12 +57,8 @@ export async function takeTail(control: Control, { receiving, connect, own, unti
   if (!(await replicaStatus((sql) => ask(control, sql))))
     throw new Refusal("not-following", "the replica never had an upstream");
   await ask(control, "STOP REPLICA IO_THREAD");
-  const ending = connect();
-  const [tail] = await Promise.all([
-    fetchAll(control, { own, until, fetch }),
-    endOlderSessions(control, ending),
-  ]).finally(() => ending.discard());
-  const onProgress = (): void => control.deadline.beginAgain();
+  const tail = await fetchAll(control, { own, until, fetch });
+  const onProgress = whileApplying(control);
   await receiving.applyReceived(control, onProgress);
   await ask(control, "STOP REPLICA");
   const file = await usedRelayLog(control, receiving);

@@ -32,6 +32,9 @@ const STANDBY_SQL = `
     CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END AS paused,
     EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming') AS streams`;
 
+const REPLAY_SQL = `
+  SELECT pg_last_wal_replay_lsn()::text AS replayed, current_setting('recovery_min_apply_delay') <> '0' AS delayed`;
+
 export interface Tail {
   /** How far the standby's own log reaches. */
   own: Position | null;
@@ -147,17 +150,16 @@ function writePart(
   }
 }
 
-/** The time begins anew while the replay advances: a promotion would wait for that as well. */
+/** The time begins anew while the replay advances, because a promotion would wait for that as well. A delay it would end. */
 async function untilReplayed({ connection, deadline, isCalledOff }: Control, until: Lsn): Promise<void> {
   let toldMs = Number.NEGATIVE_INFINITY;
   let before: Lsn | null = null;
   for (;;) {
-    const sql = "SELECT pg_last_wal_replay_lsn()::text AS replayed";
-    const [row] = await connection.askWithin(sql, deadline.remainingMs);
+    const [row] = await connection.askWithin(REPLAY_SQL, deadline.remainingMs);
     const replayed = String(row?.["replayed"]);
     if (lsnBytes(replayed) >= lsnBytes(until)) return;
     mustNotBeFenced({ isCalledOff });
-    if (before !== null && replayed !== before) deadline.beginAgain();
+    if (before !== null && replayed !== before && row?.["delayed"] === false) deadline.beginAgain();
     before = replayed;
     if (deadline.isOver) throw new Refusal("not-in-time", `${replayed} of ${until} is replayed`);
     if (performance.now() - toldMs >= TELL_EVERY_MS) {

@@ -30,13 +30,13 @@ export function isFetching(state: ClusterState, phase: Electing): boolean {
 }
 
 /**
- * Whether the member that fetches the tail says at this moment that it is still at it, for `recoverMs` at most. It goes
+ * Whether the member that fetches the tail has last said that it is still at it, for `recoverMs` at most. It goes
  * on while its server applies log, and gives up by itself after `salvageMs` without that.
  * Spec: CHOOSE-10
  */
 export function isFetcherAtWork(state: ClusterState, { salvage, op }: Electing): boolean {
   const { durable, live } = state;
-  if (salvage.kind !== "fetching" || live.hosts[salvage.winner]?.handledAt !== live.at) return false;
+  if (salvage.kind !== "fetching") return false;
   const isTaken = resultOf(state, salvage.winner, { kind: "fetch-tail", op })?.outcome === "accepted";
   return isTaken && live.wallMs - (durable.operation?.startedWallMs ?? 0) < durable.settings.recoverMs;
 }

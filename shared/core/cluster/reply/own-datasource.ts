@@ -29,6 +29,8 @@ export function ownDatasource(
 export function isReadable(work: StepContext, { name, role, state }: MemberRecord): boolean {
   const { phase, settings } = work.durable;
   const isPromoted = phase.kind === "reigning" && phase.primary === name;
+  // Readers can hold up what it has to apply first (Spec: CHOOSE-10).
+  if (phase.kind === "collecting" && phase.salvage.kind === "fetching" && phase.salvage.winner === name) return false;
   if (role !== "replica" || state !== "online" || isPromoted) return false;
   if (!isStandby(work.live.hosts[name]?.poll.server?.report)) return false;
   if ((dataAgeMs(work, name) ?? Infinity) > settings.maxLatencyMs) return false;

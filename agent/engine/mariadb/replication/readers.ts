@@ -1,8 +1,30 @@
 /** Ends the sessions of readers on a replica that is to be promoted: their locks can hold up what is still to be applied. */
+import { Deadline } from "../../../deadline.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { codeOf, type ServerConnection, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { type Control, untilNextLook } from "../control.ts";
 import { clientSessions, endSession } from "../server/sessions.ts";
+
+/** How long the server may apply before its readers are suspected of holding it up, and again after each time. */
+const READERS_PATIENCE_MS = 100;
+
+/**
+ * Returns what to call while the server applies what it has received. That may take as long as it goes on, because a single transaction
+ * can take minutes, and would begin anew after a restart. Readers come back, so their sessions are ended again and again.
+ * Spec: CHOOSE-8
+ */
+export function whileApplying(control: Control, connection = control.connection): () => Promise<void> {
+  const { options, deadline, own } = control;
+  const sessions = { connection, replicationUser: options.replicationUser, own };
+  const patience = new Deadline(READERS_PATIENCE_MS);
+  return async () => {
+    deadline.beginAgain();
+    if (!patience.isOver) return;
+    const readers = await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false });
+    for (const { id } of readers) await endSession(sessions, id, deadline.remainingMs);
+    patience.beginAgain();
+  };
+}
 
 /** Connects `opener`, and ends all sessions that began before it. Fails with `not-in-time`. */
 export async function endOlderSessions(control: Control, opener: ServerConnection): Promise<void> {
