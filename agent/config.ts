@@ -61,8 +61,8 @@ const zConnector = z
      */
     read_only_fallback: z.boolean().default(false),
     hold_timeout_ms: z.int().min(0).max(600_000).default(15_000),
-    /** Whether a thread of its own carries the sessions while there is much traffic. */
-    carrier_thread: z.boolean().default(true),
+    /** How many threads may carry the sessions while there is much traffic; with 0 the agent's own does. */
+    carrier_threads: z.int().min(0).max(16).default(2),
     /** Whether each connection begins with a PROXY header of version 2, as load balancers send it. Others are refused. */
     accept_proxy: z.boolean().default(false),
     /**

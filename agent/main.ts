@@ -310,7 +310,7 @@ async function startConnector(
     holdTimeoutMs: options.hold_timeout_ms,
     acceptProxy: options.accept_proxy,
     sendProxy: options.send_proxy,
-    carrier: options.carrier_thread ? new Carrier(waiting.log) : null,
+    carriers: Array.from({ length: options.carrier_threads }, () => new Carrier(waiting.log)),
     dialTimeoutMs: DIAL_TIMEOUT_MS,
     protocol: options.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
     lookup,

@@ -44,6 +44,7 @@ const SCENARIO_TITLES: Readonly<Record<Scenario, string>> = {
 const SYSTEMS: Record<string, (stage: Stage, plan: Plan) => Promise<System>> = {
   interrex: (stage) => startInterrex(stage, "async"),
   "interrex-sync": (stage) => startInterrex(stage, "sync"),
+  "interrex-no-firewall": (stage) => startInterrex(stage, "async", { leaseFirewall: "off" }),
   patroni: (_, plan) => startPatroni(plan, "default"),
   "patroni-fastest": (_, plan) => startPatroni(plan, "fastest"),
   repmgr: (_, plan) => startRepmgr(plan, "default"),

@@ -29,7 +29,8 @@ export interface ConnectionContext {
   dialTimeoutMs: number;
   lookup: LookupFunction | undefined;
   sendProxy: SendProxy;
-  carrier: Carrier | null;
+  /** The carrier to which a new session may be lent; null without one. */
+  nextCarrier: () => Carrier | null;
   /** Where to dial now, without the members in `tried`; null when there is nothing to dial. */
   nextCourse: (tried: ReadonlySet<MemberName>) => Course | null;
   /** The servers where a session of this port may be open now. */
@@ -269,7 +270,8 @@ export class Connection {
     server.on("error", ignoreError);
     const mayForward = (): boolean => this.#context.covers(course);
     const first = edit(this.#early.subarray(sent));
-    const { carrier, coveredForMs } = this.#context;
+    const { nextCarrier, coveredForMs } = this.#context;
+    const carrier = nextCarrier();
     const rules = { mayForward, lending: carrier && { carrier, provedForMs: () => coveredForMs(course) } };
     const up = new Flow({ source: client, destination: server, first, ...(edit !== asItIs && { edit }), ...rules });
     const down = new Flow({ source: server, destination: client, first: answer, ...rules });

@@ -42,8 +42,8 @@ export interface ConnectorOptions {
   acceptProxy?: boolean;
   /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
   sendProxy?: SendProxy;
-  /** Takes busy sessions. It counts their proofs down by the boot clock, so `now` must keep pace with that. */
-  carrier?: Carrier | null;
+  /** They take busy sessions by turns, and count their proofs down by the boot clock, so `now` must keep pace with that. */
+  carriers?: readonly Carrier[];
   /** A monotonic clock in ms: the same that gives the sending times for `setRoute`. */
   now: () => number;
   /** A dial failed or a server ended a session: a failover may be under way. Called at most once in 50 ms. */
@@ -67,10 +67,12 @@ export class Connector {
     this.#options = options;
     this.#trouble = new SpacedSignal(TROUBLE_SPACING_MS, options.onTrouble);
     const { listenHost, listenPort, readOnlyPort, dialTimeoutMs, lookup, now, log } = options;
-    const { acceptProxy = false, sendProxy = false, protocol = POSTGRES_PROTOCOL, carrier = null } = options;
+    const { acceptProxy = false, sendProxy = false, protocol = POSTGRES_PROTOCOL, carriers = [] } = options;
     const holdTimeoutMs = options.holdTimeoutMs ?? DEFAULT_HOLD_TIMEOUT_MS;
     const onTrouble = (): void => this.#trouble.raise();
-    const passing = { acceptProxy, sendProxy, carrier };
+    let sessions = 0;
+    const nextCarrier = (): Carrier | null => carriers[sessions++ % carriers.length] ?? null;
+    const passing = { acceptProxy, sendProxy, nextCarrier };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onTrouble, log };
     this.#readWrite = new Listener({
       ...common,
@@ -164,7 +166,7 @@ export class Connector {
   async close(): Promise<void> {
     this.#trouble.close();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
-    await this.#options.carrier?.close();
+    await Promise.all((this.#options.carriers ?? []).map((carrier) => carrier.close()));
   }
 
   #listeners() {

@@ -8,7 +8,6 @@ import { createServer, type AddressInfo, type LookupFunction, type Server, type 
 import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { KEEP_ALIVE_MS } from "./attempt.ts";
-import type { Carrier } from "./carrier/carrier.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
 import { withKeptBuffer } from "./kept-buffer.ts";
 import { LetInPace } from "./let-in-pace.ts";
@@ -37,7 +36,7 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   /** Whether each client comes through a load balancer that names it by the PROXY protocol. */
   acceptProxy: boolean;
   sendProxy: SendProxy;
-  carrier: Carrier | null;
+  nextCarrier: ConnectionContext["nextCarrier"];
   /** `unavailable` is for a client that waited in vain, `offline` for one that finds the connector offline, `unproxied` for one
    * that was to come through a load balancer. */
   refusals: { unavailable: Refusal; offline: Refusal; unproxied: Refusal };
@@ -272,12 +271,13 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   #makeContext(): ConnectionContext {
-    const { protocol, now, dialTimeoutMs, holdTimeoutMs, lookup, sendProxy, carrier, rules, refusals } = this.#options;
+    const { protocol, now, dialTimeoutMs, holdTimeoutMs, lookup, sendProxy, nextCarrier, rules, refusals } =
+      this.#options;
     return {
       protocol,
       now,
       sendProxy,
-      carrier,
+      nextCarrier,
       holdTimeoutMs,
       dialTimeoutMs,
       lookup,

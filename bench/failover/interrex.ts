@@ -8,8 +8,12 @@ import type { Stage } from "../../harness/stage.ts";
 import { untilSwitched } from "../../harness/scenarios/switch.ts";
 import type { System } from "./system.ts";
 
-export async function startInterrex(stage: Stage, durability: Durability): Promise<System> {
-  const cluster = await stage.cluster({ create: { durability } });
+export async function startInterrex(
+  stage: Stage,
+  durability: Durability,
+  hosts: { leaseFirewall?: "off" } = {},
+): Promise<System> {
+  const cluster = await stage.cluster({ create: { durability }, ...hosts });
   // A synchronous failover begins with a suspicion, and a coordinator has none before it has run for a lease. In real use it has.
   await Promise.all([cluster.untilOnline(), pause(durability === "sync" ? DEFAULT_SETTINGS.ttlMs : 0)]);
   return {

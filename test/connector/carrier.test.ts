@@ -40,7 +40,7 @@ async function busy(thresholds = AT_ONCE) {
   const note = (_fields: object, message: string): void => void stage.logged.push(message);
   const carrier = new Carrier({ info: note, warn: note }, thresholds);
   const { server, port: serverPort } = await stage.server();
-  const { connector, port: readOnlyPort, readWritePort } = await stage.readOnlyConnector({ carrier, now });
+  const { connector, port: readOnlyPort, readWritePort } = await stage.readOnlyConnector({ carriers: [carrier], now });
   connector.setRoutes([route(1, serverPort), readers(1, { db2: serverPort })], now());
   const untilLent = async (session: Session, flows = 2): Promise<void> => {
     await expect.poll(() => exchange(session).then(() => carrier.lent), SOON).toBe(flows);
@@ -173,6 +173,19 @@ test("sessions that are cut in full flow leave no byte to those that get their d
   }
 });
 
+test("two carriers take the sessions by turns", async () => {
+  const carriers = [0, 1].map(() => new Carrier({ info: () => {}, warn: () => {} }, AT_ONCE));
+  const { server, port: serverPort } = await stage.server();
+  const { connector, port } = await stage.connector({ carriers, now });
+  connector.setRoute(route(1, serverPort), now());
+  const sessions = [await stage.session(port, server), await stage.session(port, server)];
+  const lentFlows = async (): Promise<number[]> => {
+    for (const session of sessions) await exchange(session);
+    return carriers.map(({ lent }) => lent);
+  };
+  await expect.poll(lentFlows, SOON).toEqual([2, 2]);
+});
+
 describe("the thread", () => {
   test("is not started for a little traffic", async () => {
     const { carrier, server, readWritePort } = await busy({ ...AT_ONCE, chunks: 4, busyMs: 1 });
@@ -186,7 +199,7 @@ describe("the thread", () => {
     const { carrier, lent, untilLent } = await busy({ ...AT_ONCE, quietMs: 300 });
     const session = await lent();
     await expect.poll(() => carrier.lent, SOON).toBe(0);
-    expect(stage.logged).toContain("the carrier thread has ended: there is little traffic");
+    expect(stage.logged).toContain("a carrier thread has ended: there is little traffic");
     await exchange(session, "still there");
     await untilLent(session);
   });

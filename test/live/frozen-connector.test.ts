@@ -27,9 +27,8 @@ describe.each(["quiet", "busy"])("of a %s connector", (load) => {
       const keepBusy = async (): Promise<void> => {
         for (let each = 0; each < 300; each += 1) await Promise.all([early.query(""), late.query("")]);
       };
-      const hasThread = () =>
-        readFileSync(join(connector.plan.directory, "agent.log"), "utf8").includes("thread takes");
-      await eventually("the carrier's thread runs", () => keepBusy().then(hasThread));
+      const log = () => readFileSync(join(connector.plan.directory, "agent.log"), "utf8");
+      await eventually("both carrier threads run", () => keepBusy().then(() => /(thread takes.*){2}/s.test(log())));
       await keepBusy();
     }
     await direct.query("CREATE TABLE kept (n int); SELECT pg_advisory_lock(1)");

@@ -142,7 +142,7 @@ export class Carrier {
   #hear(thread: Thread, message: ThreadMessage): void {
     if (message.kind === "given-back") return this.#endLoan(message.slot, message.left);
     thread.isReady = true;
-    this.#log.info({}, "the carrier thread takes the connector's busy sessions");
+    this.#log.info({}, "a carrier thread takes busy sessions of the connector");
   }
 
   /** If this throws, the socket that was closing keeps its descriptor for good. That is safe, whatever the thread does later. */
@@ -171,12 +171,12 @@ export class Carrier {
     closeSync(epoll);
     const left = status === 0 ? {} : { errno: -constants.errno.ECONNABORTED };
     for (const slot of this.#loans.keys()) this.#endLoan(slot, left);
-    if (!this.#isOver) this.#log.info({}, "the carrier thread has ended: there is little traffic");
+    if (!this.#isOver) this.#log.info({}, "a carrier thread has ended: there is little traffic");
   }
 
   #fail(error: unknown): void {
     this.#isOver = true;
     const why = error instanceof Error ? error.message : String(error);
-    this.#log.warn({ why }, "the carrier thread cannot run: the connector goes on without it, a little more slowly");
+    this.#log.warn({ why }, "a carrier thread cannot run: the connector goes on without it, a little more slowly");
   }
 }
