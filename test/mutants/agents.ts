@@ -7,6 +7,8 @@ const CONNECTION = "agent/connector/connection.ts";
 const CONNECTOR = "agent/connector/connector.ts";
 const LISTENER = "agent/connector/listener.ts";
 const FLOW = "agent/connector/flow.ts";
+const CARRIER = "agent/connector/carrier/carrier.ts";
+const CARRIER_THREAD = "agent/connector/carrier/thread.ts";
 const ATTEMPT = "agent/connector/attempt.ts";
 const FIRST_PACKET = "agent/connector/first-packet.ts";
 const FIRST_ANSWER = "agent/connector/first-answer.ts";
@@ -40,6 +42,7 @@ const BY_LEASE_FIREWALL = {
 } as const;
 const BY_CONNECTOR = { tests: ["test/connector/connector.test.ts"] } as const;
 const BY_FLOW = { tests: ["test/connector/flow.test.ts", "test/connector/proof-property.test.ts"] } as const;
+const BY_CARRIER = { tests: ["test/connector/carrier.test.ts"] } as const;
 const BY_ROUTE_PROOF = { tests: ["test/connector/route-proof.test.ts"] } as const;
 const BY_READ_ONLY = { tests: ["test/connector/read-only-proof.test.ts"] } as const;
 const BY_WIRE = { tests: ["test/connector/wire.test.ts"] } as const;
@@ -316,6 +319,33 @@ export const AGENT_FAULTS: readonly Fault[] = [
     search: "if (!this.#mayForward()) return false;",
     replace: "if (!this.#hasForwarded && !this.#mayForward()) return false;",
     ...BY_FLOW,
+  },
+  {
+    id: "carried-unproved",
+    rule: "DOOR-2",
+    what: "a carrier's thread passes chunks on after the proof has run out",
+    file: CARRIER_THREAD,
+    search: "slots.isProved(slot, system.bootNowMs())",
+    replace: "true",
+    ...BY_CARRIER,
+  },
+  {
+    id: "carried-under-an-older-proof",
+    rule: "DOOR-2",
+    what: "a carrier is not told of a new proof, which can be shorter",
+    file: FLOW,
+    search: "if (this.#loan) return this.#loan.renew();",
+    replace: "if (this.#loan) return;",
+    ...BY_CARRIER,
+  },
+  {
+    id: "carried-after-the-cut",
+    rule: "DOOR-3",
+    what: "a carrier keeps the descriptors of a session that is cut",
+    file: CARRIER,
+    search: 'for (const socket of [source, destination]) socket.on("closing", recall);',
+    replace: "",
+    ...BY_CARRIER,
   },
   {
     id: "chunks-queued",

@@ -1543,6 +1543,14 @@ export const FAULTS: readonly Fault[] = [
     replace: "return isUnanswered(state, phase);",
   },
   {
+    id: "tail-given-up-behind-a-backlog",
+    rule: "CHOOSE-10",
+    what: "a tail is given up while its fetcher still applies what it had received",
+    file: SALVAGE,
+    search: '?.outcome === "accepted";',
+    replace: '?.outcome === "refused";',
+  },
+  {
     id: "tail-awaited-after-failure",
     rule: "CHOOSE-10",
     what: "a tail is waited for though its fetcher has failed",

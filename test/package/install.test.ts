@@ -23,6 +23,7 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Created, Status } from "#shared/protocol/api.ts";
+import { LAYOUT } from "../../agent/connector/carrier/slots.ts";
 import { until } from "../../harness/until.ts";
 
 const ROOT = join(import.meta.dirname, "..", "..");
@@ -191,6 +192,17 @@ describe.each(MAJORS)("on Node %i, under an account that may not write there,", 
       expect(said).not.toMatch(/not-installed|Error: /);
       expect(said).not.toBe("");
     }
+  });
+
+  test("a carrier's thread finds its native package", async () => {
+    // With no time to idle, it ends as soon as it is ready.
+    const workerData = { layout: LAYOUT, epoll: -1, quiet: { chunks: 1, forMs: 0 } };
+    const program = `
+      new worker_threads.Worker(process.argv[1], { workerData: JSON.parse(process.argv[2]) })
+        .on("message", ({ kind }) => console.log(kind))`;
+    const words = ["--eval", program, join(packed, "dist", "agent", "carrier.cjs"), JSON.stringify(workerData)];
+    const { stdout } = await promisify(execFile)(nodeOf(major), words, { ...options(), timeout: COMMAND_MS });
+    expect(stdout).toBe("ready\n");
   });
 
   test("a coordinator creates a dataservice, and an agent reports to it, with a guardian beside it", async () => {
