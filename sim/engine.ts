@@ -23,7 +23,7 @@ const NEEDS_CONNECTION: ReadonlySet<Task["kind"]> = new Set([
   "reopen",
   "sync",
 ]);
-const COPIES: ReadonlySet<Task["kind"]> = new Set(["rebuild", "provision"]);
+const COPIES: ReadonlySet<Task["kind"]> = new Set(["rebuild", "provision", "fetch-tail"]);
 /** Tasks that work while the server's disk stands still. */
 const NEEDS_NO_DISK: ReadonlySet<Task["kind"]> = new Set(["fence", "settle", "start", "ask-upstream"]);
 
@@ -79,7 +79,7 @@ export class Engine {
     return this.#running.some(({ task, deeds }) => task.kind === "promote" && deeds.some((deed) => deed.act !== null));
   }
 
-  /** An operator has cancelled the copy under way. */
+  /** An operator has cancelled the copy under way, or a newer command the fetch of a tail. */
   cancelCopy(): void {
     const copying = this.#running.filter(({ task, end }) => COPIES.has(task.kind) && end?.act);
     for (const running of copying) {

@@ -144,7 +144,7 @@ export interface Engine {
    * was changed), or `clone-stuck`.
    */
   provision(upstream: Endpoint, deadlineMs: number, copying?: Copying): Promise<EngineOutcome>;
-  /** Ends the copy that a `provision`, `rebuild` or `takeTail` is making, which then fails with `called-off`. */
+  /** Ends the copy that a `provision`, `rebuild` or `takeTail` is making, or the wait of a `follow`. That fails with `called-off`. */
   cancelCopy(): void;
   /** Stops a read-only server in good order, and starts it again; ok when it accepts connections in recovery. */
   restart(deadlineMs: number): Promise<EngineOutcome>;

@@ -11,7 +11,7 @@ import { test } from "./fixtures.ts";
 describe.each(["quiet", "busy"])("of a %s connector", (load) => {
   test("neither a write nor an acknowledgement that waited in it gets through", async ({ ownStage }) => {
     // Nothing but the connector keeps its clients from the old primary.
-    const cluster = await ownStage.cluster({ leaseFirewall: "off" });
+    const cluster = await ownStage.cluster({ leaseFirewall: "off", connector: { carrier_threads: "1" } });
     const { primary, epoch } = await cluster.untilOnline();
     const [server, connector] = [cluster.host(String(primary)), cluster.host("app1")];
     const connect = async (port = cluster.connectorPort) => {
@@ -28,7 +28,7 @@ describe.each(["quiet", "busy"])("of a %s connector", (load) => {
         for (let each = 0; each < 300; each += 1) await Promise.all([early.query(""), late.query("")]);
       };
       const log = () => readFileSync(join(connector.plan.directory, "agent.log"), "utf8");
-      await eventually("both carrier threads run", () => keepBusy().then(() => /(thread takes.*){2}/s.test(log())));
+      await eventually("the carrier's thread runs", () => keepBusy().then(() => log().includes("thread takes")));
       await keepBusy();
     }
     await direct.query("CREATE TABLE kept (n int); SELECT pg_advisory_lock(1)");

@@ -200,7 +200,7 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
 // Spec: CHOOSE-8, CHOOSE-10
 test("it is killed while its replicas still apply a transaction that takes longer than a promotion may", async () => {
   expect(await cluster.rex(["set", "promote_ms", "1000"])).toMatchObject({ status: 0 });
-  expect(await cluster.rex(["set", "salvage_ms", "500"])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["set", "salvage_ms", "1000"])).toMatchObject({ status: 0 });
   const { epoch, primary } = await cluster.status();
   const member = memberOf(primary);
   const replicas = ["db1", "db2", "db3"].filter((name) => name !== primary).map(memberOf);

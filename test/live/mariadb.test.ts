@@ -282,8 +282,8 @@ test.each([
   await comeBack(1);
 });
 
-// Spec: CHOOSE-8, CHOOSE-10
-test("a fetch is called off behind a long transaction, and a backup that comes back does not hold the next up", async () => {
+// Spec: CHOOSE-10
+test("a fetch and a follow are called off behind a long transaction, and a backup that comes back holds nothing up", async () => {
   await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
   await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`);
   await write(0, 1);
@@ -296,14 +296,19 @@ test("a fetch is called off behind a long transaction, and a backup that comes b
   const taking = engineOf(1).takeTail(end, fetch, STEP_MS);
   engineOf(1).cancelCopy();
   expect(await taking).toMatchObject({ ok: false, code: "called-off" });
+  const following = engineOf(1).follow(engineOf(0).endpoint, STEP_MS);
+  engineOf(1).cancelCopy();
+  expect(await following).toMatchObject({ ok: false, code: "called-off" });
 
   // Twice, because readers come back when they are ended.
   const again = engineOf(1).takeTail(end, fetch, STEP_MS);
-  for (let each = 0; each < 2; each += 1) {
+  const lockUntilEnded = async (): Promise<void> => {
     const backup = await connect(1);
     const ended = new Promise((resolve) => backup.once("error", resolve));
-    await Promise.race([again, backup.query("FLUSH TABLES WITH READ LOCK").then(() => ended, String)]);
-  }
+    await backup.query("FLUSH TABLES WITH READ LOCK");
+    await ended;
+  };
+  for (let each = 0; each < 2; each += 1) await Promise.race([again, lockUntilEnded().catch(String)]);
   expect(await again).toMatchObject({ ok: true });
   await promote(1);
   await sql(1, `DROP TABLE ${CLIENT}.large`);

@@ -75,7 +75,7 @@ export class MariadbEngine implements Engine {
   readonly #listeners = new Set<(hint: EngineHint) => void>();
   /** What a successor is reading of the dead server's log. */
   #tail: LogTail | null = null;
-  /** Ends the copy that a rebuild or the fetch of a tail is making. */
+  /** Ends the copy that a rebuild or the fetch of a tail is making, or the wait of a `follow` for its backlog. */
   #copying: AbortController | null = null;
   /** Counts the requests for a sync set. Only the newest one counts. */
   #syncCalls = 0;
@@ -164,8 +164,9 @@ export class MariadbEngine implements Engine {
   }
 
   follow(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
+    const { signal } = (this.#copying = new AbortController());
     return this.#exclusively(deadlineMs, async (control) =>
-      this.#dialect.follow(control, upstream, await this.#accountAt(upstream)),
+      this.#dialect.follow(endedBy(signal, control), upstream, await this.#accountAt(upstream)),
     );
   }
 

@@ -6,7 +6,7 @@ import type { Command, CommandResult } from "../../domain/messages.ts";
 import { mayOpenWith, needsFirewall } from "./lease-firewall.ts";
 import { remainingMs } from "./lease.ts";
 import { isBound } from "./promises.ts";
-import type { HeldLease, RefusalCode } from "./state.ts";
+import type { HeldLease, RefusalCode, Running } from "./state.ts";
 import {
   answer,
   beFounded,
@@ -36,12 +36,19 @@ export function obey(work: StepContext, command: Command, lease: HeldLease | nul
   perform(work, command, lease);
 }
 
+const OF_A_FAILOVER: ReadonlySet<Command["kind"]> = new Set(["ask-upstream", "freeze", "fetch-tail", "promote"]);
+
+/** Whether a command ends the task under way. A fetch, and a `follow` on MariaDB and MySQL, wait for a backlog. Spec: CHOOSE-10 */
+function callsOff(command: Command, running: Running): boolean {
+  if (command.kind === "cancel" || running.kind === "fetch-tail") return true;
+  return running.kind === "follow" && OF_A_FAILOVER.has(command.kind);
+}
+
 /** Carries out a command, or lets it wait for the task under way. */
 export function perform(work: StepContext, command: Command, lease: HeldLease | null): void {
   const { phase } = work;
   if (phase.kind === "closed" && phase.running !== null) {
-    // Spec: CHOOSE-10
-    if (command.kind === "cancel" || phase.running.kind === "fetch-tail") work.effects.push({ kind: "cancel-copy" });
+    if (callsOff(command, phase.running)) work.effects.push({ kind: "cancel-copy" });
     // Only one command waits: a newer one replaces it.
     if (phase.queued) refuse(work, phase.queued.command, "operation-superseded");
     work.phase = { ...phase, queued: { command, lease } };

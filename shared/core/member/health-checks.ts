@@ -61,7 +61,8 @@ export function checkReplica(state: MemberState, known: CoordinatorView, mostLag
   if (!isHeard && !isStreaming(state)) {
     return no("cut-off", `${host} hears neither the coordinator nor a primary: its data grows old`);
   }
-  if (isHeard && datasource?.isReadable === false) return no("too-old", `the data of ${host} is too old for readers`);
+  if (isHeard && datasource?.isReadable === false)
+    return no("too-old", `the data of ${host} is too old for readers, or it is about to be promoted`);
   return checkLag(state, datasource, mostLag);
 }
 

@@ -276,7 +276,7 @@ export type MemberEvent =
 
 export type MemberEffect =
   | { kind: "run"; task: Task }
-  /** Ends the copy that a `rebuild`, `provision` or `fetch-tail` is making, if there is one. Its task then fails. */
+  /** Ends the copy of a `rebuild`, `provision` or `fetch-tail`, or the wait of a `follow` for its backlog. That task then fails. */
   | { kind: "cancel-copy" }
   /** Makes the kernel apply the rule. The outcome comes back as `firewall-set` with the same id. */
   | { kind: "firewall"; id: number; rule: FirewallRule }

@@ -7,7 +7,7 @@
  * Spec: SYNC-3
  */
 import type { ServerConnection } from "../connection/connection.ts";
-import { clientSessions, endSession, type Sessions } from "../server/sessions.ts";
+import { endClients, type Sessions } from "../server/sessions.ts";
 
 const STEP_MS = 30_000;
 
@@ -38,7 +38,10 @@ export class CommitLock {
       const { id } = this.#holder;
       if (id === null || id === this.#heldBy) return;
       // The lock waits for statements that are under way, and these would be acknowledged.
-      await Promise.all([this.#holder.ask("FLUSH TABLES WITH READ LOCK", STEP_MS), this.#endClients()]);
+      await Promise.all([
+        this.#holder.ask("FLUSH TABLES WITH READ LOCK", STEP_MS),
+        endClients(this.#sessions, STEP_MS),
+      ]);
       this.#heldBy = id;
       // InnoDB leaves it to the binary log to complete its last commits after a crash. Without one it would not start.
       await this.#holder.ask("FLUSH LOCAL ENGINE LOGS", STEP_MS);
@@ -52,10 +55,5 @@ export class CommitLock {
     this.#heldBy = null;
     this.#holder.discard();
     this.#sessions.connection.discard();
-  }
-
-  async #endClients(): Promise<void> {
-    const clients = await clientSessions(this.#sessions, { ms: STEP_MS, asksTransactions: false });
-    for (const { id } of clients) await endSession(this.#sessions, id, STEP_MS);
   }
 }

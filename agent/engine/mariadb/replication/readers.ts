@@ -3,7 +3,7 @@ import { Deadline } from "../../../deadline.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { codeOf, type ServerConnection, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { type Control, untilNextLook } from "../control.ts";
-import { clientSessions, endSession } from "../server/sessions.ts";
+import { clientSessions, endClients, endSession } from "../server/sessions.ts";
 
 /** How long the server may apply before its readers are suspected of holding it up, and again after each time. */
 const READERS_PATIENCE_MS = 100;
@@ -20,8 +20,7 @@ export function whileApplying(control: Control, connection = control.connection)
   return async () => {
     deadline.beginAgain();
     if (!patience.isOver) return;
-    const readers = await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false });
-    for (const { id } of readers) await endSession(sessions, id, deadline.remainingMs);
+    await endClients(sessions, deadline.remainingMs);
     patience.beginAgain();
   };
 }
@@ -51,8 +50,7 @@ async function connectInTime(control: Control, opener: ServerConnection): Promis
       return await opener.connect();
     } catch (error) {
       if (codeOf(error) !== TOO_MANY_CONNECTIONS || deadline.isOver) throw error;
-      const readers = await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false });
-      for (const { id } of readers) await endSession(sessions, id, deadline.remainingMs);
+      await endClients(sessions, deadline.remainingMs);
       await untilNextLook(control, "room for a session");
     }
   }

@@ -7,7 +7,7 @@ import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
 import { writeAll } from "../../../whole-file.ts";
 import type { TailRange } from "../../engine.ts";
-import { Refusal } from "../../host/refusal.ts";
+import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
 import { logFiles } from "../binlog/files.ts";
 import { ask, type Control, mustBeReadOnly } from "../control.ts";
 import { whileApplying } from "./readers.ts";
@@ -60,6 +60,8 @@ export async function takeTail(control: Control, { receiving, own, until, fetch 
   const tail = await fetchAll(control, { own, until, fetch });
   const onProgress = whileApplying(control);
   await receiving.applyReceived(control, onProgress);
+  // A newer command may be to follow a primary that lacks the tail.
+  mustNotBeFenced(control);
   await ask(control, "STOP REPLICA");
   const file = await usedRelayLog(control, receiving);
   replaceContent(file, tail);

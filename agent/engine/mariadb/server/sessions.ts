@@ -62,3 +62,9 @@ export async function endSession({ connection }: Pick<Sessions, "connection">, i
     if (codeOf(error) !== NO_SUCH_THREAD) throw error;
   }
 }
+
+/** Ends all client sessions, and does not wait until they are gone. */
+export async function endClients(sessions: Sessions, ms: number): Promise<void> {
+  for (const { id } of await clientSessions(sessions, { ms, asksTransactions: false }))
+    await endSession(sessions, id, ms);
+}

@@ -150,7 +150,10 @@ function writePart(
   }
 }
 
-/** The time begins anew while the replay advances, because a promotion would wait for that as well. A delay it would end. */
+/**
+ * The time begins anew while the replay advances, because a promotion would wait for that as well. A delayed replay does not count,
+ * because a promotion ends the delay.
+ */
 async function untilReplayed({ connection, deadline, isCalledOff }: Control, until: Lsn): Promise<void> {
   let toldMs = Number.NEGATIVE_INFINITY;
   let before: Lsn | null = null;

@@ -1,7 +1,7 @@
 /**
  * The tail of a dead primary's log: acknowledged commits that were sent to no replica. They lie on its disk, and its
- * agent lives. The likely winner fetches them before it is promoted. That delays its promotion by `salvageMs` at most,
- * because no client can write meanwhile.
+ * agent lives. The likely winner fetches them before it is promoted. No client can write meanwhile, so it is
+ * given up after `salvageMs` without progress.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, comparePositions, lsnDistance } from "../../../domain/position.ts";
