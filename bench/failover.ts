@@ -220,6 +220,7 @@ function titleOf(system: string): string {
   return system
     .replace("interrex", "Interrex")
     .replace("patroni", "Patroni")
+    .replace("-no-firewall", ", no lease firewall")
     .replace("-sync", ", synchronous")
     .replace("-fastest", ", fastest settings")
     .replace("bare", "PostgreSQL alone");
