@@ -1,10 +1,11 @@
 /** Other managers of a server are a danger while they run, and not by what they leave behind. */
-import { spawn } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { titleOf } from "../../agent/engine/host/processes.ts";
 import {
   checkManagers,
   checkManagersLibrary,
@@ -18,10 +19,15 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(directory, { recursive: true }));
 
+/** Node reports a start before the kernel has given the process its new name and words. */
+async function untilNamed({ pid }: ChildProcess, name: string): Promise<void> {
+  await expect.poll(() => titleOf(pid ?? 0), { timeout: 5_000, interval: 2 }).toContain(name);
+}
+
 /** What `look` finds while a program of this name runs, and after it has ended. */
 async function around<T>(program: string, args: string[], look: () => T): Promise<[during: T, after: T]> {
   const running = spawn(join(directory, program), args, { stdio: "ignore" });
-  await once(running, "spawn");
+  await untilNamed(running, program);
   const during = look();
   const ended = once(running, "close");
   running.kill("SIGKILL");
@@ -80,7 +86,7 @@ test("a program in Python is recognised behind its interpreter", async () => {
   writeFileSync(join(directory, "patroni"), "read line\n");
   chmodSync(join(directory, "patroni"), 0o755);
   const running = spawn(join(directory, "python3"), [join(directory, "patroni"), "/etc/patroni/config.yml"]);
-  await once(running, "spawn");
+  await untilNamed(running, "python3");
   expect(findsManager(checkManagers(directory, directory))).toBe(true);
   running.stdin.end();
   await once(running, "close");
