@@ -8,6 +8,13 @@ import * as esbuild from "esbuild";
 import { FOR_NODE, mariadbApart } from "../bundle.mjs";
 import { BUNDLE, isBundleFresh, ROOT, SOURCES, stateOf } from "./bundled.mjs";
 
+/** The source of each bundle, by its name. */
+const ENTRY_POINTS = {
+  agent: "agent/main.ts",
+  guardian: "agent/guardian/main.ts",
+  carrier: "agent/connector/carrier/thread.ts",
+  mariadb: "agent/engine/binlog-engines.ts",
+};
 /** Other files that shape the bundle. The last one changes with whatever npm installs. */
 const BESIDE = ["agent/build.mjs", "bundle.mjs", "package.json", "node_modules/.package-lock.json"];
 /** How far a file's time may lag behind the clock. */
@@ -20,12 +27,7 @@ async function build() {
   try {
     const { metafile } = await esbuild.build({
       ...FOR_NODE,
-      entryPoints: {
-        agent: "agent/main.ts",
-        guardian: "agent/guardian/main.ts",
-        carrier: "agent/connector/carrier/thread.ts",
-        mariadb: "agent/engine/binlog-engines.ts",
-      },
+      entryPoints: ENTRY_POINTS,
       plugins: [mariadbApart("./mariadb.cjs")],
       outdir: folder,
       metafile: true,
@@ -34,8 +36,7 @@ async function build() {
     const states = [...BESIDE, ...sources].map((source) => [source, stateOf(source)]);
     // An agent that is started meanwhile finds no list, and runs from the sources.
     rmSync(SOURCES, { force: true });
-    for (const name of ["agent.cjs", "guardian.cjs", "carrier.cjs", "mariadb.cjs"])
-      renameSync(join(folder, name), join(BUNDLE, name));
+    for (const name of Object.keys(ENTRY_POINTS)) renameSync(join(folder, `${name}.cjs`), join(BUNDLE, `${name}.cjs`));
     // If a source was changed meanwhile, it is unknown which state was read.
     if (sources.some((source) => statSync(join(ROOT, source)).mtimeMs >= startedMs)) return;
     writeFileSync(join(folder, "sources.json"), JSON.stringify(Object.fromEntries(states)));

@@ -9,6 +9,7 @@ import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { readClocks } from "../../agent/clocks.ts";
+import { lastOf, parseGtids } from "../../agent/engine/mariadb/binlog/gtid.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import { LeaseFirewall } from "../../agent/firewall/lease-firewall.ts";
 import { WritingClients } from "../../harness/clients.ts";
@@ -74,7 +75,7 @@ async function run(member: RealMember, sql: string): Promise<void> {
 }
 
 function sequenceOf(gtid: unknown): number {
-  return Number(String(gtid).split("-").at(-1));
+  return lastOf(parseGtids(String(gtid)))?.sequence ?? Number.NaN;
 }
 
 async function untilWritten(): Promise<void> {

@@ -111,6 +111,12 @@ async function write(index: number, count: number): Promise<void> {
   for (let each = 0; each < count; each += 1) await sql(index, `INSERT INTO ${CLIENT}.kept (said) VALUES ('it')`);
 }
 
+/** A new table on db1, filled in one transaction. Its keys make that slow to apply. */
+async function writeLarge(rows: number): Promise<void> {
+  await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
+  await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_${rows}`);
+}
+
 async function countOn(index: number): Promise<number> {
   return Number((await sql(index, `SELECT COUNT(*) AS n FROM ${CLIENT}.kept`))[0]?.["n"]);
 }
@@ -235,8 +241,7 @@ test("a reader holds up the DDL that is still to be applied", async () => {
 
 // Spec: CHOOSE-8
 test("a transaction that was received takes longer to apply than the promotion may take", async () => {
-  await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
-  await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`);
+  await writeLarge(300_000);
   await untilReceived(1);
   expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
   expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
@@ -264,8 +269,7 @@ test.each([
   },
 ])("a write that was sent to nobody is taken behind $what", async ({ before, rows }) => {
   await before();
-  await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
-  await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_${rows}`);
+  await writeLarge(rows);
   await untilReceived(1);
   expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
   await write(0, 1);
@@ -284,8 +288,7 @@ test.each([
 
 // Spec: CHOOSE-10
 test("a fetch and a follow are called off behind a long transaction, and a backup that comes back holds nothing up", async () => {
-  await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
-  await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`);
+  await writeLarge(300_000);
   await write(0, 1);
   await untilReceived(1);
   expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });

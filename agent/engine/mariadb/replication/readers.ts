@@ -3,7 +3,7 @@ import { Deadline } from "../../../deadline.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { codeOf, type ServerConnection, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { type Control, untilNextLook } from "../control.ts";
-import { clientSessions, endClients, endSession } from "../server/sessions.ts";
+import { clientSessions, endClients, endSession, type Sessions } from "../server/sessions.ts";
 
 /** How long the server may apply before its readers are suspected of holding it up, and again after each time. */
 const READERS_PATIENCE_MS = 100;
@@ -14,8 +14,8 @@ const READERS_PATIENCE_MS = 100;
  * Spec: CHOOSE-8
  */
 export function whileApplying(control: Control, connection = control.connection): () => Promise<void> {
-  const { options, deadline, own } = control;
-  const sessions = { connection, replicationUser: options.replicationUser, own };
+  const { deadline } = control;
+  const sessions = sessionsOf(control, connection);
   const patience = new Deadline(READERS_PATIENCE_MS);
   return async () => {
     deadline.beginAgain();
@@ -27,10 +27,10 @@ export function whileApplying(control: Control, connection = control.connection)
 
 /** Connects `opener`, and ends all sessions that began before it. Fails with `not-in-time`. */
 export async function endOlderSessions(control: Control, opener: ServerConnection): Promise<void> {
-  const { options, deadline, own } = control;
+  const { deadline } = control;
   await connectInTime(control, opener);
   const first = opener.id ?? 0;
-  const sessions = { connection: opener, replicationUser: options.replicationUser, own };
+  const sessions = sessionsOf(control, opener);
   for (;;) {
     const older = (await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false })).filter(
       ({ id }) => id < first,
@@ -43,8 +43,8 @@ export async function endOlderSessions(control: Control, opener: ServerConnectio
 
 /** Makes room on a server that is full of readers, whose sessions end anyway. */
 async function connectInTime(control: Control, opener: ServerConnection): Promise<void> {
-  const { options, deadline, own, connection } = control;
-  const sessions = { connection, replicationUser: options.replicationUser, own };
+  const { deadline, connection } = control;
+  const sessions = sessionsOf(control, connection);
   for (;;) {
     try {
       return await opener.connect();
@@ -54,4 +54,8 @@ async function connectInTime(control: Control, opener: ServerConnection): Promis
       await untilNextLook(control, "room for a session");
     }
   }
+}
+
+function sessionsOf({ options, own }: Control, connection: ServerConnection): Sessions {
+  return { connection, replicationUser: options.replicationUser, own };
 }
