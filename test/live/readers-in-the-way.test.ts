@@ -45,11 +45,13 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     });
   }
 
-  test.each([
-    // Spec: CHOOSE-8
+  const CONFLICTS: [string, string[]][] = [
     ["the rows that it reads are cleaned up", ["DELETE FROM kept WHERE n > 500", "VACUUM kept"]],
     ["the table that it reads is changed", ["DELETE FROM kept WHERE n > 500", "ALTER TABLE kept ADD COLUMN more int"]],
-  ])("where %s", async (_, statements) => {
+  ];
+
+  // Spec: CHOOSE-8
+  test.each(CONFLICTS)("where %s", async (_, statements) => {
     const inTheWay = await read("kept");
     const idle = await cluster.connect(replica);
     for (const statement of statements) await cluster.sql(primary, statement);
@@ -60,5 +62,19 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     expect(await replica.engine.promote(3, STEP_MS)).toEqual({ ok: true });
     expect(await cluster.count(replica)).toBe(510);
     expect(await Promise.all([inTheWay, idle, later].map(isAlive))).toEqual([false, true, true]);
+  });
+
+  // Spec: CHOOSE-10
+  test.each(CONFLICTS)("it takes the tail of a dead primary's log, in which %s", async (_, statements) => {
+    const inTheWay = await read("kept");
+    const idle = await cluster.connect(replica);
+    await cluster.killWithTail({ primary, replica }, [...statements, "INSERT INTO kept VALUES (1)"]);
+    const { tail, position } = await primary.engine.observe();
+    if (!tail) throw new Error("no tail");
+    const outcome = await replica.engine.takeTail(tail, (range) => primary.engine.readTail(range), 2_000);
+    expect(outcome).toMatchObject({ ok: true });
+    expect((await replica.engine.observe()).position).toEqual(position);
+    expect(await cluster.count(replica)).toBe(501);
+    expect(await Promise.all([inTheWay, idle].map(isAlive))).toEqual([false, true]);
   });
 });

@@ -125,6 +125,21 @@ export class Replicated {
     await this.eventually("its end", () => serverProcesses(dataDirectory).length === 0);
   }
 
+  /** The sender stands still, so that what `statements` write is sent to nobody; then every process is killed. */
+  async killWithTail({ primary, replica }: { primary: Node; replica: Node }, statements: string[]): Promise<void> {
+    const [sender] = await this.sql(
+      primary,
+      `SELECT pid FROM pg_stat_activity WHERE backend_type = 'walsender' AND application_name = '${replica.member.name}'`,
+    );
+    if (!sender) throw new Error("nothing is sent to the replica");
+    // As its agent does with each poll.
+    await primary.engine.observe();
+    process.kill(Number(sender["pid"]), "SIGSTOP");
+    for (const statement of statements) await this.sql(primary, statement);
+    await this.kill(primary);
+    await this.eventually("the end of the stream", async () => !(await replica.engine.observe()).receiver.streaming);
+  }
+
   async fence(node: Node, limits = FENCE): Promise<EngineOutcome> {
     this.remember(node);
     return node.engine.fence(limits);

@@ -37,20 +37,7 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     });
   }
 
-  /** The sender stands still, so that what is written now is sent to nobody; then every process is killed. */
-  async function killWithTail(...statements: string[]): Promise<void> {
-    const { primary, replica } = pair;
-    const [sender] = await cluster.sql(
-      primary,
-      `SELECT pid FROM pg_stat_activity WHERE backend_type = 'walsender' AND application_name = '${replica.member.name}'`,
-    );
-    if (!sender) throw new Error("nothing is sent to the replica");
-    process.kill(Number(sender["pid"]), "SIGSTOP");
-    for (const statement of statements) await cluster.sql(primary, statement);
-    await cluster.kill(primary);
-    await cluster.eventually("the end of the stream", async () => !(await replica.engine.observe()).receiver.streaming);
-  }
-
+  const killWithTail = (...statements: string[]) => cluster.killWithTail(pair, statements);
   const fetch = (range: TailRange) => pair.primary.engine.readTail(range);
 
   test("is refused while the replica streams, and when it is another log's", async () => {

@@ -49,7 +49,7 @@ import { StreamCheck } from "./replication/stream-check.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { applySyncSet } from "./replication/sync.ts";
 import { followUnasked, freezeUnasked, syncUnasked } from "./replication/unasked.ts";
-import { takeTail, type Tail } from "./wal/take-tail.ts";
+import { takeTail, type Tail } from "./replication/take-tail.ts";
 import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
 import { askUpstream } from "./replication/upstream-question.ts";
 import { homeOf, loginTo } from "./connection/upstream-login.ts";

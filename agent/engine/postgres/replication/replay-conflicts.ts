@@ -39,7 +39,7 @@ const CONFLICT_SQL = `
     END AS in_the_way
   FROM startup`;
 
-/** Terminates the sessions that delay one promotion, step by step with each `look`. Spec: CHOOSE-8 */
+/** Terminates the sessions that delay one promotion or one tail, step by step with each `look`. Spec: CHOOSE-8, CHOOSE-10 */
 export class ReplayConflicts {
   readonly #control: Control;
   #nextLookMs = performance.now() + FIRST_LOOK_MS;

@@ -13,9 +13,10 @@ import { lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/positio
 import { writeAll, syncDirectory } from "../../../whole-file.ts";
 import type { TailRange } from "../../engine.ts";
 import { handToOwner } from "../../host/durable-file.ts";
-import { LogPages, segmentFile } from "./pages.ts";
+import { LogPages, segmentFile } from "../wal/pages.ts";
 import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
 import type { Control } from "../connection/control.ts";
+import { ReplayConflicts } from "./replay-conflicts.ts";
 
 /** How much is requested at a time. */
 const PIECE_BYTES = 4 * 1_024 * 1_024;
@@ -152,9 +153,11 @@ function writePart(
 
 /**
  * The time begins anew while the replay advances, because a promotion would wait for that as well. A delayed replay does not count,
- * because a promotion ends the delay.
+ * because a promotion ends the delay. Readers that hold the replay up are terminated, as by a promotion.
  */
-async function untilReplayed({ connection, deadline, isCalledOff }: Control, until: Lsn): Promise<void> {
+async function untilReplayed(control: Control, until: Lsn): Promise<void> {
+  const { connection, deadline, isCalledOff } = control;
+  const conflicts = new ReplayConflicts(control);
   let toldMs = Number.NEGATIVE_INFINITY;
   let before: Lsn | null = null;
   for (;;) {
@@ -169,6 +172,7 @@ async function untilReplayed({ connection, deadline, isCalledOff }: Control, unt
       toldMs = performance.now();
       await connection.askWithin("SELECT pg_reload_conf()", deadline.remainingMs);
     }
+    await conflicts.look();
     await pause(LOOK_EVERY_MS);
   }
 }
