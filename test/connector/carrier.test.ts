@@ -1,7 +1,9 @@
 /** Sessions that are lent to the carrier's thread behave like all others. Here the connector's clock is the real one. */
 import { randomBytes } from "node:crypto";
+import { once } from "node:events";
 import { readdirSync, readSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
+import type { Worker } from "node:worker_threads";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { Carrier, type Thresholds } from "../../agent/connector/carrier/carrier.ts";
 import { descriptorOf } from "../../agent/connector/direct-write.ts";
@@ -202,6 +204,19 @@ describe("the thread", () => {
     expect(stage.logged).toContain("a carrier thread has ended: there is little traffic");
     await exchange(session, "still there");
     await untilLent(session);
+  });
+
+  test("that dies cuts its sessions, which may lack a chunk, and new ones are served", async () => {
+    const started = once(process, "worker") as Promise<[Worker]>;
+    const { carrier, lent } = await busy();
+    const sessions = [await lent(), await lent()];
+    const [worker] = await started;
+    await worker.terminate();
+    for (const peer of sessions.flatMap(({ client, backend }) => [client, backend])) {
+      await inTime(Promise.race([peer.ended, peer.closed]), "the end of a session");
+    }
+    expect(carrier.lent).toBe(0);
+    await exchange(await lent(), "again");
   });
 });
 
