@@ -3,7 +3,7 @@
  * primary, db2 and db3 follow it.
  */
 import { setTimeout as pause } from "node:timers/promises";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { comparePositions, coversPosition, type Position } from "#shared/domain/position.ts";
 import { parseBlockResult } from "#shared/domain/session-block.ts";
 import type { Observation, TailRange } from "../../../agent/engine/engine.ts";
@@ -68,6 +68,15 @@ export function describeContract(name: string, lab: Lab): void {
           acknowledged.add(lastId);
         }
       });
+    }
+
+    /** The replica applies nothing more until the session of its reader is ended. */
+    async function holdUpByReader(replica: Node, primary: Node): Promise<void> {
+      const reader = await lab.connect(replica.member);
+      onTestFinished(() => reader.close());
+      await reader.begin();
+      await reader.rows();
+      await withSession(primary, (session) => session.alter());
     }
 
     /** What was acknowledged and is not there. A replica may still be applying what it has received. */
@@ -200,19 +209,22 @@ export function describeContract(name: string, lab: Lab): void {
 
     // Spec: CHOOSE-10
     test.each([
-      ["killed", (primary: Node) => Promise.resolve(kill(primary))],
-      ["stopped in good order", async ({ engine }: Node) => expect(await engine.fence(FENCE)).toEqual({ ok: true })],
-    ])("gives a replica the end of the log of a primary that was %s, which can follow it then", async (_, end) => {
+      { how: "was killed", isKilled: true, isHeldUp: false },
+      { how: "was stopped in good order", isKilled: false, isHeldUp: false },
+      { how: "was killed while a reader held the replica up", isKilled: true, isHeldUp: true },
+    ])("gives a replica the end of the log of a primary that $how, which can follow it then", async (ending) => {
       const [primary, replica] = [node(0), node(2)];
+      if (ending.isHeldUp) await holdUpByReader(replica, primary);
       await write(primary, 3);
       await untilReceived(replica, primary);
       expect(await replica.engine.freeze(STEP_MS)).toEqual({ ok: true });
       await write(primary, 20);
-      await end(primary);
+      if (ending.isKilled) kill(primary);
+      else expect(await primary.engine.fence(FENCE)).toEqual({ ok: true });
       await untilGone(primary);
       const tail = await eventually("its log is read", async () => (await primary.engine.observe()).tail);
       const fetch = (range: TailRange) => primary.engine.readTail(range);
-      const outcome = await replica.engine.takeTail(tail, fetch, STEP_MS);
+      const outcome = await replica.engine.takeTail(tail, fetch, APPLY_MS);
       expect(outcome).toMatchObject({ ok: true });
       expect(Number(outcome.ok && outcome.value)).toBeGreaterThan(100);
       expect((await positionOf(replica)).lsn).toBe(tail.lsn);

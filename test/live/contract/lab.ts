@@ -8,6 +8,8 @@ export interface LabSession {
   write: (id: number) => Promise<void>;
   begin: () => Promise<void>;
   commit: () => Promise<void>;
+  /** Changes the table under a lock that waits for its readers. */
+  alter: () => Promise<void>;
   /** The ids of all rows. */
   rows: () => Promise<number[]>;
   close: () => void;

@@ -20,6 +20,7 @@ export async function connect({ host, port }: RealMember): Promise<LabSession> {
     write: async (id) => void (await connection.query(`INSERT INTO kept VALUES (${id})`)),
     begin: async () => void (await connection.query("BEGIN")),
     commit: async () => void (await connection.query("COMMIT")),
+    alter: async () => void (await connection.query("ALTER TABLE kept ALTER COLUMN id SET DEFAULT 0")),
     rows: async () => {
       const [rows] = await connection.query("SELECT id FROM kept");
       return (rows as { id: number }[]).map(({ id }) => id);

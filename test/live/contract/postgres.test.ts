@@ -33,6 +33,7 @@ async function connect(member: RealMember): Promise<LabSession> {
     write: async (id) => void (await client.query(`INSERT INTO kept VALUES (${id})`)),
     begin: async () => void (await client.query("BEGIN")),
     commit: async () => void (await client.query("COMMIT")),
+    alter: async () => void (await client.query("ALTER TABLE kept ALTER COLUMN id SET DEFAULT 0")),
     rows: async () => (await client.query<{ id: number }>("SELECT id FROM kept")).rows.map(({ id }) => id),
     close: () => void client.end().catch(() => {}),
   };
