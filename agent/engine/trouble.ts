@@ -5,3 +5,9 @@ import { MOST_TROUBLES, type Trouble } from "#shared/domain/messages.ts";
 export function troubleOf(code: string, detail: string): Trouble {
   return { code, detail: detail.slice(0, MOST_TROUBLES.detail) };
 }
+
+/** A delayed replica turns to another upstream only after its delay. */
+export const AWAITS_ITS_DELAY = troubleOf(
+  "not-streaming",
+  "it is a delayed replica, and goes on by itself when it has applied what it has received",
+);

@@ -5,10 +5,13 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import {
   configuredConninfo,
+  configuredSetting,
+  endDelay,
   FIXED_SETTINGS,
   parseSettings,
   settle,
   writeConfiguration,
+  writeSetting,
 } from "../../agent/engine/postgres/files/configuration.ts";
 import { endpointOfConninfo, primaryConninfo } from "../../agent/engine/postgres/connection/conninfo.ts";
 import { endOfLog, isLogWhole, type LogFacts } from "../../agent/engine/postgres/wal/end-of-log.ts";
@@ -68,6 +71,25 @@ describe("postgresql.auto.conf", () => {
     const withoutOne = settle(settle([], { kind: "frozen" }), { kind: "stream", conninfo: "host=a" });
     expect(withoutOne.filter(({ name }) => name.includes("restore_command"))).toEqual([]);
   });
+
+  // Spec: CHOOSE-10
+  test.each([
+    { own: null, meanwhile: null, after: null },
+    { own: "1h", meanwhile: null, after: "1h" },
+    { own: "1h", meanwhile: "2h", after: "2h" },
+  ])(
+    "a delay of $own in this file is ended for a tail, and is $after at the next start",
+    ({ own, meanwhile, after }) => {
+      const name = "recovery_min_apply_delay";
+      if (own) writeSetting(directory, { name, value: own });
+      for (let each = 0; each < 2; each += 1) endDelay(directory);
+      writeConfiguration(directory, { kind: "none" });
+      expect(configuredSetting(directory, name)).toBe("0");
+      if (meanwhile) writeSetting(directory, { name, value: meanwhile });
+      writeConfiguration(directory, { kind: "unchanged" });
+      expect([name, `interrex.${name}`].map((each) => configuredSetting(directory, each))).toEqual([after, null]);
+    },
+  );
 });
 
 describe("timeline histories", () => {

@@ -144,19 +144,4 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     mustBeOk(await replica.engine.promote(5, STEP_MS));
     expect(await cluster.count(replica)).toBe(3_002);
   });
-
-  test("is not waited for behind recovery_min_apply_delay, which the promotion ends", async () => {
-    const { primary, replica } = await comeBack();
-    const beganMs = Date.now();
-    const commits = "FOR id IN 5001..5050 LOOP INSERT INTO kept VALUES (id); COMMIT; PERFORM pg_sleep(0.05); END LOOP";
-    await killWithTail(`DO $$ BEGIN ${commits}; END $$`);
-    const { tail } = await primary.engine.observe();
-    if (!tail) throw new Error("no tail");
-    // From now on the commits become due, one every 50 ms.
-    await cluster.sql(replica, `ALTER SYSTEM SET recovery_min_apply_delay = ${Date.now() - beganMs}`);
-    await cluster.sql(replica, "SELECT pg_reload_conf()");
-    expect(await replica.engine.takeTail(tail, fetch, 400)).toMatchObject({ code: "not-in-time" });
-    mustBeOk(await replica.engine.promote(6, STEP_MS));
-    expect(await cluster.count(replica)).toBe(3_052);
-  });
 });

@@ -5,6 +5,7 @@ import { basename } from "node:path";
 import { Refusal } from "../host/refusal.ts";
 import { quoted, textOf } from "../mariadb/connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../mariadb/control.ts";
+import { delayWords, stopDelayed } from "../mariadb/replication/delay.ts";
 import { replicaStatus } from "../mariadb/replication/replica-status.ts";
 import type { Receiving } from "../mariadb/replication/take-tail.ts";
 import { countOf, type GtidSet, parseGtidSet, without } from "./gtid.ts";
@@ -21,8 +22,15 @@ async function applyReceived(control: Control, onProgress = async () => {}): Pro
 /** Applies a relay log from the event that begins at `position`. */
 async function applyFrom(control: Control, file: string, position: number): Promise<void> {
   const place = `RELAY_LOG_FILE = ${quoted(basename(file))}, RELAY_LOG_POS = ${position}`;
-  await ask(control, `CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, ${place}`);
+  const { ended } = delayWords(control, "SOURCE_DELAY");
+  await ask(control, `CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, ${place}${ended}`);
   await ask(control, "START REPLICA SQL_THREAD");
+}
+
+/** The server skips what it has applied already. */
+async function endDelay(control: Control): Promise<void> {
+  const status = await stopDelayed(control);
+  if (status) await applyFrom(control, textOf(status["Relay_Log_File"]), Number(status["Relay_Log_Pos"]));
 }
 
 async function until(
@@ -45,6 +53,7 @@ export async function executedOf(control: Control): Promise<GtidSet> {
 }
 
 export const RECEIVING: Receiving = {
+  endDelay,
   applyReceived,
   applyFrom,
   untilApplied: (control, end, onProgress) => until(control, (executed) => countOf(executed) >= end, onProgress),

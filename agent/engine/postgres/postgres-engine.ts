@@ -135,6 +135,7 @@ export class PostgresEngine implements Engine {
     this.#streamCheck = new StreamCheck({
       targetOf: (upstream) => this.#remote(upstream, "check"),
       logFile: options.logFile,
+      isReplayDelayed: () => this.#probe.isReplayDelayed,
       onSlotLacking: () => void this.#exclusively(SLOTS_MS, leaveSlot),
     });
     this.#slots = new SlotKeeper({ options, withServer: (work) => this.#withSlots(work) });

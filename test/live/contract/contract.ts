@@ -14,7 +14,9 @@ import { eventually } from "../eventually.ts";
 
 const STEP_MS = 30_000;
 const APPLY_MS = 5_000;
+const DELAY_S = 3_600;
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 20_000 };
+const PATIENT_FENCE = { ...FENCE, fastMs: 10_000, killMs: 10_000 };
 const READ_ONLY = { state: "running", inRecovery: true, writable: false };
 const WRITABLE = { state: "running", inRecovery: false, writable: true };
 
@@ -115,6 +117,15 @@ export function describeContract(name: string, lab: Lab): void {
       await untilCaughtUp(replica, primary);
     }
 
+    async function freeze({ engine }: Node): Promise<void> {
+      expect(await engine.freeze(STEP_MS)).toEqual({ ok: true });
+    }
+
+    /** In good order, so that replicas that stream get all of its log. */
+    async function stop({ engine }: Node): Promise<void> {
+      expect(await engine.fence(PATIENT_FENCE)).toEqual({ ok: true });
+    }
+
     function kill({ member }: Node): void {
       for (const pid of serverProcesses(member.dataDirectory)) signal(pid, "SIGKILL");
     }
@@ -198,7 +209,7 @@ export function describeContract(name: string, lab: Lab): void {
       await lab.holdReplay(replica.member);
       await write(node(0), 20);
       await untilReceived(replica, node(0));
-      expect(await replica.engine.freeze(STEP_MS)).toEqual({ ok: true });
+      await freeze(replica);
       kill(replica);
       await untilGone(replica);
       expect(await replica.engine.start(STEP_MS)).toEqual({ ok: true });
@@ -206,6 +217,29 @@ export function describeContract(name: string, lab: Lab): void {
       await follow(replica, node(0));
       expect(await missingOn(replica)).toEqual([]);
     });
+
+    async function takeTail(replica: Node, primary: Node): Promise<void> {
+      await untilGone(primary);
+      const tail = await eventually("its log is read", async () => (await primary.engine.observe()).tail);
+      const fetch = (range: TailRange) => primary.engine.readTail(range);
+      const outcome = await replica.engine.takeTail(tail, fetch, APPLY_MS);
+      expect(outcome).toMatchObject({ ok: true });
+      expect(Number(outcome.ok && outcome.value)).toBeGreaterThan(100);
+      expect((await positionOf(replica)).lsn).toBe(tail.lsn);
+    }
+
+    /** The replica is promoted with all writes, and the primary follows it. Then each gets its former role back. */
+    async function succeedAndReturn(replica: Node, primary: Node): Promise<void> {
+      await promote(replica);
+      expect(await missingOn(replica)).toEqual([]);
+      expect(await primary.engine.start(STEP_MS)).toEqual({ ok: true });
+      await follow(primary, replica);
+      expect(await replica.engine.fence(FENCE)).toEqual({ ok: true });
+      await promote(primary);
+      expect(await replica.engine.start(STEP_MS)).toEqual({ ok: true });
+      expect(await replica.engine.follow(primary.engine.endpoint, STEP_MS)).toEqual({ ok: true });
+      await follow(node(1), primary);
+    }
 
     // Spec: CHOOSE-10
     test.each([
@@ -217,26 +251,50 @@ export function describeContract(name: string, lab: Lab): void {
       if (ending.isHeldUp) await holdUpByReader(replica, primary);
       await write(primary, 3);
       await untilReceived(replica, primary);
-      expect(await replica.engine.freeze(STEP_MS)).toEqual({ ok: true });
+      await freeze(replica);
       await write(primary, 20);
       if (ending.isKilled) kill(primary);
-      else expect(await primary.engine.fence(FENCE)).toEqual({ ok: true });
-      await untilGone(primary);
-      const tail = await eventually("its log is read", async () => (await primary.engine.observe()).tail);
-      const fetch = (range: TailRange) => primary.engine.readTail(range);
-      const outcome = await replica.engine.takeTail(tail, fetch, APPLY_MS);
-      expect(outcome).toMatchObject({ ok: true });
-      expect(Number(outcome.ok && outcome.value)).toBeGreaterThan(100);
-      expect((await positionOf(replica)).lsn).toBe(tail.lsn);
-      await promote(replica);
-      expect(await missingOn(replica)).toEqual([]);
-      expect(await primary.engine.start(STEP_MS)).toEqual({ ok: true });
-      await follow(primary, replica);
-      // Back to where the tests before have left them.
-      expect(await replica.engine.fence(FENCE)).toEqual({ ok: true });
-      await promote(primary);
-      expect(await replica.engine.start(STEP_MS)).toEqual({ ok: true });
-      for (const each of [replica, node(1)]) await follow(each, primary);
+      else await stop(primary);
+      await takeTail(replica, primary);
+      await succeedAndReturn(replica, primary);
+      await untilCaughtUp(replica, primary);
+    });
+
+    // Spec: CHOOSE-8, CHOOSE-10
+    test.each([
+      { what: "what it has received", hasTail: false },
+      { what: "the end of its primary's log", hasTail: true },
+    ])("promotes a delayed replica at once with $what, and has it follow with its delay again", async ({ hasTail }) => {
+      const [primary, replica] = [node(0), node(2)];
+      await lab.setDelay(replica.member, DELAY_S);
+      await write(primary, 3);
+      await untilReceived(replica, primary);
+      if (hasTail) {
+        await freeze(replica);
+        await write(primary, 20);
+      }
+      await stop(primary);
+      if (hasTail) await takeTail(replica, primary);
+      await succeedAndReturn(replica, primary);
+      expect(await lab.delayOf(replica.member)).toBe(DELAY_S);
+      await lab.setDelay(replica.member, 0);
+      await untilCaughtUp(replica, primary);
+    });
+
+    test("says why a delayed replica does not follow at once, and keeps its delay", async () => {
+      const [primary, replica] = [node(0), node(2)];
+      await lab.setDelay(replica.member, DELAY_S);
+      await write(primary);
+      await untilReceived(replica, primary);
+      await freeze(replica);
+      await replica.engine.follow(primary.engine.endpoint, 500);
+      await eventually("the reason", async () => {
+        const { health } = await replica.engine.observe();
+        return health.troubles.some(({ detail }) => detail.includes("delayed replica"));
+      });
+      expect(await withSession(replica, (session) => session.rows())).not.toContain(lastId);
+      await lab.setDelay(replica.member, 0);
+      await follow(replica, primary);
     });
 
     // Spec: FREEZE-1

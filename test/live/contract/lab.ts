@@ -24,6 +24,9 @@ export interface Lab {
   createTable: (member: RealMember) => Promise<void>;
   /** Has a replica receive and not apply, until it is restarted. */
   holdReplay: (member: RealMember) => Promise<void>;
+  /** Has a replica that streams apply each transaction only so many seconds after its commit. */
+  setDelay: (member: RealMember, seconds: number) => Promise<void>;
+  delayOf: (member: RealMember) => Promise<number>;
   /** Starts a server as its package would, without an agent; resolves when it answers. */
   startByHand: (member: RealMember) => Promise<void>;
   /** Writes as an administrator whom a read-only server does not refuse; null where there is none. */

@@ -9,7 +9,7 @@ import {
   mariadbEngineOf,
 } from "../../../harness/mariadb.ts";
 import { describeContract } from "./contract.ts";
-import { connect, runAsAgent } from "./mysql-clients.ts";
+import { connect, delayOf, runAsAgent } from "./mysql-clients.ts";
 
 const binDirectory = mariadbDirectory();
 const account = await demoAccount();
@@ -24,6 +24,9 @@ describeContract("MariaDB", {
   connect,
   createTable: (member) => runAsAgent(member, `CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY)`),
   holdReplay: (member) => runAsAgent(member, "STOP SLAVE SQL_THREAD"),
+  setDelay: (member, seconds) =>
+    runAsAgent(member, "STOP REPLICA", `CHANGE MASTER TO master_delay = ${seconds}`, "START REPLICA"),
+  delayOf,
   startByHand: (member) => launchMariadb(member, { binDirectory, account }),
   writeAsAdministrator: (member, id) => runAsAgent(member, `INSERT INTO ${CLIENT}.kept VALUES (${id})`),
   copiesByItself: false,

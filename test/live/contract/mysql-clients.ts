@@ -1,15 +1,26 @@
 /** Clients of the servers that speak MySQL's protocol, for the contract's tests. */
-import { createConnection } from "mysql2/promise";
+import { type Connection, createConnection, type RowDataPacket } from "mysql2/promise";
 import { socketPathOf } from "../../../agent/engine/mariadb/options.ts";
 import { AGENT, CLIENT } from "../../../harness/mariadb.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
 import type { LabSession } from "./lab.ts";
 
+function asAgent(member: RealMember): Promise<Connection> {
+  return createConnection({ socketPath: socketPathOf(member), user: AGENT });
+}
+
 /** Runs statements as an administrator. */
 export async function runAsAgent(member: RealMember, ...statements: string[]): Promise<void> {
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await asAgent(member);
   for (const sql of statements) await connection.query(sql);
   await connection.end();
+}
+
+export async function delayOf(member: RealMember): Promise<number> {
+  const connection = await asAgent(member);
+  const [[status]] = await connection.query<RowDataPacket[]>("SHOW REPLICA STATUS");
+  await connection.end();
+  return Number(status?.["SQL_Delay"]);
 }
 
 export async function connect({ host, port }: RealMember): Promise<LabSession> {

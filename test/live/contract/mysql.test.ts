@@ -4,7 +4,7 @@ import { launchMysql, MYSQL, mysqlDirectory, mysqlEngineOf } from "../../../harn
 import { demoAccount } from "../../../harness/postgres.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
 import { describeContract } from "./contract.ts";
-import { connect, runAsAgent } from "./mysql-clients.ts";
+import { connect, delayOf, runAsAgent } from "./mysql-clients.ts";
 
 const binDirectory = mysqlDirectory();
 const account = await demoAccount();
@@ -19,6 +19,9 @@ describeContract("MySQL", {
   connect,
   createTable: (member) => runAsAgent(member, `CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY)`),
   holdReplay: (member) => runAsAgent(member, "STOP REPLICA SQL_THREAD"),
+  setDelay: (member, seconds) =>
+    runAsAgent(member, "STOP REPLICA", `CHANGE REPLICATION SOURCE TO SOURCE_DELAY = ${seconds}`, "START REPLICA"),
+  delayOf,
   startByHand: (member) => launchMysql(member, { binDirectory, account }),
   writeAsAdministrator: (member, id) =>
     runAsAgent(member, "SET GLOBAL super_read_only = 0", `INSERT INTO ${CLIENT}.kept VALUES (${id})`),

@@ -4,6 +4,7 @@ import { demoAccount, createCluster, removeLeftovers, sharedMemoryOf } from "../
 import { fixedPorts } from "../../../harness/ports.ts";
 import type { RealMember, SharedMemory } from "../../../harness/postgres.ts";
 import { engineOf, launchServer } from "../../../harness/server.ts";
+import { eventually } from "../eventually.ts";
 import { server } from "../servers.ts";
 import { describeContract } from "./contract.ts";
 import type { LabSession } from "./lab.ts";
@@ -24,6 +25,19 @@ async function run(member: RealMember, sql: string): Promise<void> {
   const client = await asSuperuser(member);
   await client.query(sql);
   await client.end();
+}
+
+async function delayOf(member: RealMember): Promise<number> {
+  const client = await asSuperuser(member);
+  const { rows } = await client.query("SELECT setting FROM pg_settings WHERE name = 'recovery_min_apply_delay'");
+  await client.end();
+  return Number(rows[0].setting) / 1_000;
+}
+
+async function setDelay(member: RealMember, seconds: number): Promise<void> {
+  await run(member, `ALTER SYSTEM SET recovery_min_apply_delay = '${seconds}s'`);
+  await run(member, "SELECT pg_reload_conf()");
+  await eventually("the delay", async () => (await delayOf(member)) === seconds);
 }
 
 async function connect(member: RealMember): Promise<LabSession> {
@@ -49,6 +63,8 @@ describeContract("PostgreSQL", {
   connect,
   createTable: (member) => run(member, "CREATE TABLE kept (id int PRIMARY KEY)"),
   holdReplay: (member) => run(member, "SELECT pg_wal_replay_pause()"),
+  setDelay,
+  delayOf,
   startByHand: (member) => launchServer(member, { binDirectory, account }),
   writeAsAdministrator: null,
   copiesByItself: false,

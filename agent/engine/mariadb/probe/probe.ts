@@ -6,7 +6,7 @@ import { OutOfTime, within } from "../../../deadline.ts";
 import type { Observation } from "../../engine.ts";
 import { diskTroubles } from "../../host/disks.ts";
 import { serverProcesses } from "../../host/processes.ts";
-import { troubleOf } from "../../trouble.ts";
+import { AWAITS_ITS_DELAY, troubleOf } from "../../trouble.ts";
 import { isLogClosed, LogStart, stateOfLog } from "../binlog/files.ts";
 import type { Place } from "../binlog/newest-file.ts";
 import { CommitWatch } from "./commit-watch.ts";
@@ -360,6 +360,7 @@ const UNREACHABLE = new Set([2_002, 2_003, 2_013]);
 const UNREACHABLE_MS = 3_000;
 
 function troublesOf(slave: Row): Trouble[] {
+  if (slave["Slave_IO_Running"] === "No" && Number(slave["SQL_Remaining_Delay"]) > 0) return [AWAITS_ITS_DELAY];
   const [ioError, sqlError] = [Number(slave["Last_IO_Errno"]), Number(slave["Last_SQL_Errno"])];
   return [
     ...(sqlError > 0 ? [troubleOf("replay-failed", `${sqlError} ${textOf(slave["Last_SQL_Error"])}`)] : []),

@@ -12,6 +12,7 @@ import { unloggedIn } from "../binlog/unlogged.ts";
 import { receivedAfter } from "../binlog/files.ts";
 import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../control.ts";
+import { delayWords, stopDelayed } from "./delay.ts";
 import { findRelayIndex, relayLogOf } from "./relay-index.ts";
 import { replicaStatus } from "./replica-status.ts";
 import type { Receiving } from "./take-tail.ts";
@@ -55,7 +56,7 @@ function notFound(status: Row): Refusal {
 /** Applies a relay log from the event that begins at `position`. */
 async function applyFrom(control: Control, file: string, position: number): Promise<void> {
   const place = `relay_log_file=${quoted(basename(file))}, relay_log_pos=${position}`;
-  await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}`);
+  await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}${delayWords(control, "master_delay").ended}`);
   await startApplying(control, "START SLAVE SQL_THREAD");
 }
 
@@ -95,4 +96,10 @@ async function untilApplied(control: Control, end: number, onProgress: () => Pro
   }
 }
 
-export const RECEIVING: Receiving = { applyReceived, applyFrom, untilApplied, rotate: "FLUSH RELAY LOGS" };
+export const RECEIVING: Receiving = {
+  endDelay: stopDelayed,
+  applyReceived,
+  applyFrom,
+  untilApplied,
+  rotate: "FLUSH RELAY LOGS",
+};

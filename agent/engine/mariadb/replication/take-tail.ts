@@ -23,6 +23,8 @@ const FIRST_EVENT = 4;
 
 /** How a server applies its relay log. */
 export interface Receiving {
+  /** From then on, what was received is applied without the replica's delay. */
+  endDelay: (control: Control) => Promise<unknown>;
   /** Resolves when nothing that was received is left to apply. `onProgress` is called while the server applies it. */
   applyReceived: (control: Control, onProgress?: () => Promise<void>) => Promise<void>;
   /** Applies a file of the relay log from a position on. */
@@ -58,6 +60,7 @@ export async function takeTail(control: Control, { receiving, own, until, fetch 
     throw new Refusal("not-following", "the replica never had an upstream");
   await ask(control, "STOP REPLICA IO_THREAD");
   const tail = await fetchAll(control, { own, until, fetch });
+  await receiving.endDelay(control);
   const onProgress = whileApplying(control);
   await receiving.applyReceived(control, onProgress);
   // A newer command may be to follow a primary that lacks the tail.

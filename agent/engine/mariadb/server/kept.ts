@@ -20,6 +20,8 @@ export interface Kept {
   purged: string;
   /** Whether it went on applying after its binary log had stopped, and has not begun to follow since. */
   hasLogGap: boolean;
+  /** The replica's delay in seconds, from when it was ended for a promotion until the server follows again; else 0. */
+  endedDelayS: number;
 }
 
 const FILE = "interrex.json";
@@ -31,6 +33,7 @@ const NOTHING: Kept = {
   relayIndex: null,
   purged: "",
   hasLogGap: false,
+  endedDelayS: 0,
 };
 
 /** An unreadable file counts as none: the coordinator then says whom to follow. */

@@ -26,6 +26,10 @@ export const FIXED_SETTINGS: Record<string, string> = {
 /** Holds the operator's `restore_command` while a freeze has it switched off. */
 export const KEPT_RESTORE_COMMAND = "interrex.restore_command";
 
+const DELAY = "recovery_min_apply_delay";
+/** Set while the delay is ended for a failover. Holds the operator's own line of this file; empty if there was none. */
+const KEPT_DELAY = `interrex.${DELAY}`;
+
 /** Where a member receives its log from. */
 export type Feed =
   /**
@@ -80,6 +84,7 @@ export function settle(before: Setting[], feed: Feed): Setting[] {
   switch (feed.kind) {
     case "unchanged":
       restoreRestoreCommand(settings);
+      restoreDelay(settings);
       break;
     case "none":
       settings.set("primary_conninfo", "");
@@ -93,6 +98,7 @@ export function settle(before: Setting[], feed: Feed): Setting[] {
       if (feed.slot !== null) settings.set("primary_slot_name", feed.slot ?? "");
       if (feed.copiesSlots === true) settings.set("hot_standby_feedback", "on");
       restoreRestoreCommand(settings);
+      restoreDelay(settings);
       break;
   }
   return listOf(settings);
@@ -117,6 +123,24 @@ function restoreRestoreCommand(settings: Map<string, string>): void {
   settings.delete(KEPT_RESTORE_COMMAND);
   if (kept !== undefined) settings.set("restore_command", kept);
   else if (settings.get("restore_command") === "") settings.delete("restore_command");
+}
+
+/** Has a standby replay without its delay, from its next reload until it follows or starts again. Spec: CHOOSE-10 */
+export function endDelay(dataDirectory: string): void {
+  rewrite(dataDirectory, (before) => {
+    const settings = mapOf(before);
+    if (!settings.has(KEPT_DELAY)) settings.set(KEPT_DELAY, settings.get(DELAY) ?? "");
+    return listOf(settings.set(DELAY, "0"));
+  });
+}
+
+/** A delay that the operator has set meanwhile stays. */
+function restoreDelay(settings: Map<string, string>): void {
+  const kept = settings.get(KEPT_DELAY);
+  settings.delete(KEPT_DELAY);
+  if (kept === undefined || settings.get(DELAY) !== "0") return;
+  if (kept === "") settings.delete(DELAY);
+  else settings.set(DELAY, kept);
 }
 
 /** Whether a freeze has hidden the operator's `restore_command` in the file. */

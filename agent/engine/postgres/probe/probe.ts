@@ -59,6 +59,7 @@ export class Probe {
   #last: Observation | null = null;
   #hbaFile: string | null = null;
   #slot = "";
+  #isReplayDelayed = false;
   #conninfo = "";
   /** Both stay true while the connection lives, because not every look finds the startup process waiting. */
   #hasReadItsLog = false;
@@ -113,6 +114,11 @@ export class Probe {
   /** Whether the replay was paused when the server last answered; null when it never has. */
   get isReplayPaused(): boolean | null {
     return this.#last && this.#last.health.troubles.some(({ code }) => code === "replay-paused");
+  }
+
+  /** Whether the replay waited for `recovery_min_apply_delay` when the server last answered. */
+  get isReplayDelayed(): boolean {
+    return this.#isReplayDelayed;
   }
 
   /** The replication slot in the server's configuration; empty for none. */
@@ -227,6 +233,7 @@ export class Probe {
     const facts = { ...seen, controlTimeline: Math.max(seen.controlTimeline, this.#streamedTimeline) };
     this.#hbaFile = textOrNull(row["hba_file"]);
     this.#slot = textOrNull(row["slot"]) ?? "";
+    this.#isReplayDelayed = facts.startupWaitsFor === "RecoveryApplyDelay";
     this.#hasReadItsLog ||= hasReadItsLog(facts);
     this.#hasReachedTheEnd ||= waitsAtTheEnd(facts.startupWaitsFor);
     const end = this.#hasReadItsLog ? endOfLog(facts) : null;

@@ -8,7 +8,7 @@ import type { Observation } from "../../engine.ts";
 import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
 import { Deadline } from "../../../deadline.ts";
 import { pointOf } from "../probe/look.ts";
-import { troubleOf } from "../../trouble.ts";
+import { AWAITS_ITS_DELAY, troubleOf } from "../../trouble.ts";
 
 /** A receiver that merely restarts is back by then. */
 const PATIENCE_MS = 3_000;
@@ -25,6 +25,8 @@ export interface StreamCheckOptions {
   targetOf: (upstream: Endpoint) => ConnectionTarget;
   /** The file with the complaints of the server's own receiver. */
   logFile: string;
+  /** Whether the replay waits for `recovery_min_apply_delay`. Meanwhile the server starts no receiver. */
+  isReplayDelayed: () => boolean;
   /** Called when the upstream does not have the slot that the server asks for. */
   onSlotLacking: () => void;
 }
@@ -75,6 +77,10 @@ export class StreamCheck {
     connection.discard();
     if (this.#connection !== connection) return;
     this.#connection = null;
+    if (why === null && this.#options.isReplayDelayed()) {
+      this.#found = AWAITS_ITS_DELAY;
+      return;
+    }
     const from = `${upstream.host}:${upstream.port}`;
     const detail = why ?? `${from} would let it stream; its own log says why it does not: ${this.#options.logFile}`;
     this.#found = why === "" ? null : troubleOf("not-streaming", why === null ? detail : `${from}: ${detail}`);

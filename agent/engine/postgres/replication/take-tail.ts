@@ -13,6 +13,7 @@ import { lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/positio
 import { writeAll, syncDirectory } from "../../../whole-file.ts";
 import type { TailRange } from "../../engine.ts";
 import { handToOwner } from "../../host/durable-file.ts";
+import { endDelay } from "../files/configuration.ts";
 import { LogPages, segmentFile } from "../wal/pages.ts";
 import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
 import type { Control } from "../connection/control.ts";
@@ -31,10 +32,10 @@ const TEMPORARY = "xlogtemp.interrex";
 const STANDBY_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
     CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END AS paused,
-    EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming') AS streams`;
+    EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming') AS streams,
+    current_setting('recovery_min_apply_delay') <> '0' AS delayed`;
 
-const REPLAY_SQL = `
-  SELECT pg_last_wal_replay_lsn()::text AS replayed, current_setting('recovery_min_apply_delay') <> '0' AS delayed`;
+const REPLAY_SQL = "SELECT pg_last_wal_replay_lsn()::text AS replayed";
 
 export interface Tail {
   /** How far the standby's own log reaches. */
@@ -51,7 +52,7 @@ export interface Tail {
  * Spec: CHOOSE-10
  */
 export async function takeTail(control: Control, { own, until, fetch }: Tail): Promise<number> {
-  await mustTake(control);
+  const { isDelayed } = await mustTake(control);
   if (own?.timeline !== until.timeline) {
     throw new Refusal("another-timeline", `the tail is of timeline ${until.timeline}: follow that one first`);
   }
@@ -71,15 +72,18 @@ export async function takeTail(control: Control, { own, until, fetch }: Tail): P
   } finally {
     pages.close();
   }
+  // A promotion would end it too, but the tail counts only when the server has read it.
+  if (isDelayed) endDelay(control.options.dataDirectory);
   await untilReplayed(control, until.lsn);
   return end - from;
 }
 
-async function mustTake({ connection, deadline }: Control): Promise<void> {
+async function mustTake({ connection, deadline }: Control): Promise<{ isDelayed: boolean }> {
   const [row] = await connection.askWithin(STANDBY_SQL, deadline.remainingMs);
   if (row?.["in_recovery"] !== true) throw new Refusal("not-in-recovery", "the server is a primary");
   if (row["paused"] === true) throw new Refusal("replay-paused", "run pg_wal_replay_resume() first");
   if (row["streams"] === true) throw new Refusal("still-receiving", "the server streams: freeze it first");
+  return { isDelayed: row["delayed"] === true };
 }
 
 async function fetchAll(
@@ -152,8 +156,8 @@ function writePart(
 }
 
 /**
- * The time begins anew while the replay advances, because a promotion would wait for that as well. A delayed replay does not count,
- * because a promotion ends the delay. Readers that hold the replay up are terminated, as by a promotion.
+ * The time begins anew while the replay advances, because a promotion would wait for that as well. Readers that hold the replay up
+ * are terminated, as by a promotion.
  */
 async function untilReplayed(control: Control, until: Lsn): Promise<void> {
   const { connection, deadline, isCalledOff } = control;
@@ -165,7 +169,7 @@ async function untilReplayed(control: Control, until: Lsn): Promise<void> {
     const replayed = String(row?.["replayed"]);
     if (lsnBytes(replayed) >= lsnBytes(until)) return;
     mustNotBeFenced({ isCalledOff });
-    if (before !== null && replayed !== before && row?.["delayed"] === false) deadline.beginAgain();
+    if (before !== null && replayed !== before) deadline.beginAgain();
     before = replayed;
     if (deadline.isOver) throw new Refusal("not-in-time", `${replayed} of ${until} is replayed`);
     if (performance.now() - toldMs >= TELL_EVERY_MS) {

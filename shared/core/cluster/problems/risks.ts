@@ -52,7 +52,7 @@ function lateReplays(state: ClusterState, primary: MemberName): ProblemView[] {
       member,
       code: "replay-late",
       detail: `${member} has much log that it has not applied: as the next primary it would open late.`,
-      remedy: `Look for a long query there, recovery_min_apply_delay or a slow disk.`,
+      remedy: `Look for a long query there, a configured delay or a slow disk.`,
     }));
 }
 
