@@ -9,5 +9,5 @@ export function troubleOf(code: string, detail: string): Trouble {
 /** A delayed replica turns to another upstream only after its delay. */
 export const AWAITS_ITS_DELAY = troubleOf(
   "not-streaming",
-  "it is a delayed replica, and goes on by itself when it has applied what it has received",
+  "it is a delayed replica, and first applies what it has received",
 );

@@ -15,6 +15,8 @@ export interface Control {
   isCalledOff: () => boolean;
   /** The sessions of the agent itself. */
   own: () => number[];
+  /** Lends another connection, which is among these. */
+  apart: <T>(use: (connection: ServerConnection) => Promise<T>) => Promise<T>;
 }
 
 export function ask({ connection, deadline }: Control, sql: string): Promise<Row[]> {

@@ -441,7 +441,13 @@ export class MariadbEngine implements Engine {
 
   #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
     return this.#tasks.run(deadlineMs, (task: Task) =>
-      work({ ...task, options: this.#options, connection: this.#control, own: () => this.#own() }),
+      work({
+        ...task,
+        options: this.#options,
+        connection: this.#control,
+        own: () => this.#own(),
+        apart: (use) => this.#apart(use),
+      }),
     );
   }
 

@@ -3,15 +3,15 @@
  */
 import { basename } from "node:path";
 import { Refusal } from "../host/refusal.ts";
-import { quoted, textOf } from "../mariadb/connection/connection.ts";
+import { isServerRefusal, quoted, textOf } from "../mariadb/connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../mariadb/control.ts";
-import { delayWords, stopDelayed } from "../mariadb/replication/delay.ts";
+import { stopIfDelayed } from "../mariadb/replication/delay.ts";
 import { replicaStatus } from "../mariadb/replication/replica-status.ts";
-import type { Receiving } from "../mariadb/replication/take-tail.ts";
+import type { Receiving, RelayPlace } from "../mariadb/replication/take-tail.ts";
 import { countOf, type GtidSet, parseGtidSet, without } from "./gtid.ts";
 
 /** Fails with `not-applied`, `not-in-time`. */
-async function applyReceived(control: Control, onProgress = async () => {}): Promise<void> {
+export async function applyReceived(control: Control, onProgress = async () => {}): Promise<void> {
   const status = await replicaStatus((sql) => ask(control, sql));
   const received = parseGtidSet(textOf(status?.["Retrieved_Gtid_Set"]));
   if (without(received, await executedOf(control)).size === 0) return;
@@ -19,18 +19,23 @@ async function applyReceived(control: Control, onProgress = async () => {}): Pro
   await until(control, (executed) => without(received, executed).size === 0, onProgress);
 }
 
-/** Applies a relay log from the event that begins at `position`. */
-async function applyFrom(control: Control, file: string, position: number): Promise<void> {
-  const place = `RELAY_LOG_FILE = ${quoted(basename(file))}, RELAY_LOG_POS = ${position}`;
-  const { ended } = delayWords(control, "SOURCE_DELAY");
-  await ask(control, `CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, ${place}${ended}`);
-  await ask(control, "START REPLICA SQL_THREAD");
+/** As `applyReceived`, and without the replica's delay. The server skips what it has applied already. */
+export async function applyAtOnce(control: Control, onProgress: () => Promise<void>): Promise<void> {
+  if (await stopIfDelayed(control, onProgress)) {
+    const status = await replicaStatus((sql) => ask(control, sql));
+    const place = { file: textOf(status?.["Relay_Log_File"]), position: Number(status?.["Relay_Log_Pos"]) };
+    await applyFrom(control, place).catch((error: unknown) => {
+      // A server with `GTID_ONLY` takes no place. Its delay is waited out.
+      if (!isServerRefusal(error)) throw error;
+    });
+  }
+  await applyReceived(control, onProgress);
 }
 
-/** The server skips what it has applied already. */
-async function endDelay(control: Control): Promise<void> {
-  const status = await stopDelayed(control);
-  if (status) await applyFrom(control, textOf(status["Relay_Log_File"]), Number(status["Relay_Log_Pos"]));
+async function applyFrom(control: Control, { file, position }: RelayPlace): Promise<void> {
+  const place = `RELAY_LOG_FILE = ${quoted(basename(file))}, RELAY_LOG_POS = ${position}`;
+  await ask(control, `CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, SOURCE_DELAY = 0, ${place}`);
+  await ask(control, "START REPLICA SQL_THREAD");
 }
 
 async function until(
@@ -53,8 +58,7 @@ export async function executedOf(control: Control): Promise<GtidSet> {
 }
 
 export const RECEIVING: Receiving = {
-  endDelay,
-  applyReceived,
+  applyAtOnce,
   applyFrom,
   untilApplied: (control, end, onProgress) => until(control, (executed) => countOf(executed) >= end, onProgress),
   // Without LOCAL the statement itself is written to the binary log.

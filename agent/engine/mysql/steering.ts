@@ -7,12 +7,12 @@ import { tlsIn } from "../mariadb/connection/tls.ts";
 import { ask, type Control, mustBeReadOnly } from "../mariadb/control.ts";
 import type { Opening } from "../mariadb/dialect.ts";
 import { ALREADY_PRIMARY, adopt as adoptPrimary, stopReceiving } from "../mariadb/replication/steering.ts";
-import { delayWords } from "../mariadb/replication/delay.ts";
+import { restoreDelay } from "../mariadb/replication/delay.ts";
 import { masterWords } from "../mariadb/replication/master-words.ts";
 import { endOlderSessions, whileApplying } from "../mariadb/replication/readers.ts";
 import { keep } from "../mariadb/server/kept.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
-import { RECEIVING } from "./received.ts";
+import { applyAtOnce, applyReceived } from "./received.ts";
 
 /** How soon a replica tries its upstream again, and how long silence may last before it asks. */
 const RETRY_S = 1;
@@ -24,21 +24,20 @@ export async function follow(control: Control, upstream: Endpoint, account: stri
   const { passwordFile, dataDirectory, replicationUser } = control.options;
   await stopReceiving(control);
   // Another upstream makes the server discard what it has received.
-  await RECEIVING.applyReceived(control);
+  await applyReceived(control);
   keep(dataDirectory, { upstream });
   const options = optionsOf(passwordFile, replicationUser);
   // MySQL has the same words, but for their beginning.
   const tls = masterWords(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
-  const { restored } = delayWords(control, "SOURCE_DELAY");
   await ask(control, "STOP REPLICA");
   await ask(
     control,
     `CHANGE REPLICATION SOURCE TO SOURCE_HOST = ${quoted(upstream.host)}, SOURCE_PORT = ${upstream.port},
        SOURCE_USER = ${quoted(account)}, SOURCE_PASSWORD = ${quoted(options.get("password") ?? "")},
        SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = ${RETRY_S}, SOURCE_RETRY_COUNT = 0,
-       SOURCE_HEARTBEAT_PERIOD = ${HEARTBEAT_S}, GET_SOURCE_PUBLIC_KEY = 1${tls}${restored}`,
+       SOURCE_HEARTBEAT_PERIOD = ${HEARTBEAT_S}, GET_SOURCE_PUBLIC_KEY = 1${tls}`,
   );
-  keep(dataDirectory, { endedDelayS: 0 });
+  await restoreDelay(control, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY =");
   await ask(control, "START REPLICA");
   await startReadOnly((sql) => ask(control, sql));
 }
@@ -55,8 +54,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
   try {
     // A lock of a reader's can hold up what is still to be applied.
     await endOlderSessions(control, opener);
-    await RECEIVING.endDelay(control);
-    await RECEIVING.applyReceived(control, whileApplying(control, opener));
+    await applyAtOnce(control, whileApplying(control, opener));
     await mustMay(mayOpen);
     mustNotBeFenced(control);
     await ask(control, "STOP REPLICA");

@@ -243,12 +243,16 @@ export function describeContract(name: string, lab: Lab): void {
 
     // Spec: CHOOSE-10
     test.each([
-      { how: "was killed", isKilled: true, isHeldUp: false },
-      { how: "was stopped in good order", isKilled: false, isHeldUp: false },
-      { how: "was killed while a reader held the replica up", isKilled: true, isHeldUp: true },
+      { how: "was killed", isKilled: true, isHeldUp: false, delayS: 0 },
+      { how: "was stopped in good order", isKilled: false, isHeldUp: false, delayS: 0 },
+      { how: "was killed while a reader held the replica up", isKilled: true, isHeldUp: true, delayS: 0 },
+      { how: "was killed while a reader held a delayed replica up", isKilled: true, isHeldUp: true, delayS: 1 },
     ])("gives a replica the end of the log of a primary that $how, which can follow it then", async (ending) => {
       const [primary, replica] = [node(0), node(2)];
+      if (ending.delayS > 0) await lab.setDelay(replica.member, ending.delayS);
       if (ending.isHeldUp) await holdUpByReader(replica, primary);
+      // Until the statement is due. The servers count in whole seconds.
+      await pause(2_000 * ending.delayS);
       await write(primary, 3);
       await untilReceived(replica, primary);
       await freeze(replica);
@@ -257,6 +261,8 @@ export function describeContract(name: string, lab: Lab): void {
       else await stop(primary);
       await takeTail(replica, primary);
       await succeedAndReturn(replica, primary);
+      expect(await lab.delayOf(replica.member)).toBe(ending.delayS);
+      if (ending.delayS > 0) await lab.setDelay(replica.member, 0);
       await untilCaughtUp(replica, primary);
     });
 

@@ -360,8 +360,10 @@ const UNREACHABLE = new Set([2_002, 2_003, 2_013]);
 const UNREACHABLE_MS = 3_000;
 
 function troublesOf(slave: Row): Trouble[] {
-  if (slave["Slave_IO_Running"] === "No" && Number(slave["SQL_Remaining_Delay"]) > 0) return [AWAITS_ITS_DELAY];
   const [ioError, sqlError] = [Number(slave["Last_IO_Errno"]), Number(slave["Last_SQL_Errno"])];
+  // The error of a stream from the former primary stays when the receiver is stopped.
+  const isStopped = slave["Slave_IO_Running"] === "No" && (ioError === 0 || UNREACHABLE.has(ioError));
+  if (isStopped && Number(slave["SQL_Remaining_Delay"]) > 0) return [AWAITS_ITS_DELAY];
   return [
     ...(sqlError > 0 ? [troubleOf("replay-failed", `${sqlError} ${textOf(slave["Last_SQL_Error"])}`)] : []),
     ...(ioError > 0 ? [troubleOf("not-streaming", `${ioError} ${textOf(slave["Last_IO_Error"])}`)] : []),

@@ -1,29 +1,52 @@
 /**
- * The delay of a replica (`MASTER_DELAY`, `SOURCE_DELAY`). Clients wait for a replica that is to be promoted, so its delay ends. It gets
- * it back when it follows again.
+ * The delay of a replica (`MASTER_DELAY`, `SOURCE_DELAY`). Clients wait for a replica that is to be promoted, so it applies without its
+ * delay. It gets that back when it follows again.
  */
-import type { Row } from "../connection/connection.ts";
+import { setTimeout as pause } from "node:timers/promises";
+import { mustNotBeFenced } from "../../host/refusal.ts";
 import { ask, type Control } from "../control.ts";
 import { keep, readKept } from "../server/kept.ts";
+import { connectInTime } from "./readers.ts";
 import { replicaStatus } from "./replica-status.ts";
 
+/** A stop waits for the statement that is being applied. The coordinator calls the task off before this, by default. */
+const LONGEST_STOP_MS = 2 * 3_600_000;
+const LOOK_EVERY_MS = 20;
+
 /**
- * Stops a delayed replica, and returns its status then; null for any other. A change of the delay alone would discard the relay log,
- * so that is left to the statement that says from where to apply.
+ * Stops a delayed replica and notes its delay; false for any other. `onProgress` is called until it has stopped. The delay is not
+ * changed here: without a place from which to apply, that would discard the relay log.
  * Spec: CHOOSE-8
  */
-export async function stopDelayed(control: Control): Promise<Row | null> {
-  const status = () => replicaStatus((sql) => ask(control, sql));
-  const endedDelayS = Number((await status())?.["SQL_Delay"] ?? 0);
-  if (endedDelayS === 0) return null;
+export async function stopIfDelayed(control: Control, onProgress: () => Promise<void>): Promise<boolean> {
+  const endedDelayS = await delayOf(control);
+  if (endedDelayS === 0) return false;
   keep(control.options.dataDirectory, { endedDelayS });
-  await ask(control, "STOP REPLICA");
-  return (await status()) ?? null;
+  await control.apart(async (connection) => {
+    await connectInTime(control, connection);
+    const stopped = connection.ask("STOP REPLICA", LONGEST_STOP_MS);
+    while (!(await Promise.race([stopped, pause(LOOK_EVERY_MS, null)]))) {
+      mustNotBeFenced(control);
+      await onProgress();
+    }
+  });
+  control.deadline.beginAgain();
+  return true;
 }
 
-/** To be added to a `CHANGE MASTER` whose word for the delay is `word`. Both are empty unless a delay was ended. */
-export function delayWords({ options }: Control, word: string): { ended: string; restored: string } {
-  const { endedDelayS } = readKept(options.dataDirectory);
-  if (endedDelayS === 0) return { ended: "", restored: "" };
-  return { ended: `, ${word} = 0`, restored: `, ${word} = ${endedDelayS}` };
+/**
+ * For a stopped replica whose relay log is applied. `statement` sets the delay if a number follows it. A delay that the operator has
+ * set meanwhile stays.
+ */
+export async function restoreDelay(control: Control, statement: string): Promise<void> {
+  const { dataDirectory } = control.options;
+  const { endedDelayS } = readKept(dataDirectory);
+  if (endedDelayS === 0) return;
+  if ((await delayOf(control)) === 0) await ask(control, `${statement} ${endedDelayS}`);
+  keep(dataDirectory, { endedDelayS: 0 });
+}
+
+async function delayOf(control: Control): Promise<number> {
+  const status = await replicaStatus((sql) => ask(control, sql));
+  return Number(status?.["SQL_Delay"] ?? 0);
 }

@@ -42,7 +42,7 @@ export async function endOlderSessions(control: Control, opener: ServerConnectio
 }
 
 /** Makes room on a server that is full of readers, whose sessions end anyway. */
-async function connectInTime(control: Control, opener: ServerConnection): Promise<void> {
+export async function connectInTime(control: Control, opener: ServerConnection): Promise<void> {
   const { deadline, connection } = control;
   const sessions = sessionsOf(control, connection);
   for (;;) {

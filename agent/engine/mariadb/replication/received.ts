@@ -12,16 +12,25 @@ import { unloggedIn } from "../binlog/unlogged.ts";
 import { receivedAfter } from "../binlog/files.ts";
 import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../control.ts";
-import { delayWords, stopDelayed } from "./delay.ts";
+import { stopIfDelayed } from "./delay.ts";
 import { findRelayIndex, relayLogOf } from "./relay-index.ts";
 import { replicaStatus } from "./replica-status.ts";
-import type { Receiving } from "./take-tail.ts";
+import type { Receiving, RelayPlace } from "./take-tail.ts";
+
+/** As `applyReceived`, and without the replica's delay. */
+export async function applyAtOnce(control: Control, onProgress: () => Promise<void>): Promise<void> {
+  await stopIfDelayed(control, onProgress);
+  await applyReceived(control, { onProgress, keepsDelay: false });
+}
 
 /**
- * ok when nothing received is left to apply. `onProgress` is called while the server applies it. Fails with
- * `not-applied`, `not-in-time`, `relay-log-not-found`.
+ * ok when nothing received is left to apply. `onProgress` is called while the server applies it. Fails
+ * with `not-applied`, `not-in-time`, `relay-log-not-found`.
  */
-export async function applyReceived(control: Control, onProgress = async () => {}): Promise<void> {
+export async function applyReceived(
+  control: Control,
+  { onProgress, keepsDelay } = { onProgress: async () => {}, keepsDelay: true },
+): Promise<void> {
   const status = await replicaStatus((sql) => ask(control, sql));
   if (status === undefined) return;
   const applied = await appliedOf(control);
@@ -38,7 +47,7 @@ export async function applyReceived(control: Control, onProgress = async () => {
   if (first === null) return;
   if (status["Slave_SQL_Running"] !== "Yes") {
     await ask(control, "STOP SLAVE");
-    await applyFrom(control, first.file, first.from).catch((error: unknown) => {
+    await applyFrom(control, { file: first.file, position: first.from }, { keepsDelay }).catch((error: unknown) => {
       throw codeOf(error) === UPSTREAM_UNREADABLE ? notFound(status) : error;
     });
   }
@@ -54,9 +63,13 @@ function notFound(status: Row): Refusal {
 }
 
 /** Applies a relay log from the event that begins at `position`. */
-async function applyFrom(control: Control, file: string, position: number): Promise<void> {
+async function applyFrom(
+  control: Control,
+  { file, position }: RelayPlace,
+  { keepsDelay } = { keepsDelay: false },
+): Promise<void> {
   const place = `relay_log_file=${quoted(basename(file))}, relay_log_pos=${position}`;
-  await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}${delayWords(control, "master_delay").ended}`);
+  await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}${keepsDelay ? "" : ", master_delay=0"}`);
   await startApplying(control, "START SLAVE SQL_THREAD");
 }
 
@@ -96,10 +109,4 @@ async function untilApplied(control: Control, end: number, onProgress: () => Pro
   }
 }
 
-export const RECEIVING: Receiving = {
-  endDelay: stopDelayed,
-  applyReceived,
-  applyFrom,
-  untilApplied,
-  rotate: "FLUSH RELAY LOGS",
-};
+export const RECEIVING: Receiving = { applyAtOnce, applyFrom, untilApplied, rotate: "FLUSH RELAY LOGS" };

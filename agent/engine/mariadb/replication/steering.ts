@@ -9,10 +9,10 @@ import { ask, type Control, isReadOnly, mustBeReadOnly } from "../control.ts";
 import type { Opening } from "../dialect.ts";
 import { stopEvents } from "../server/events.ts";
 import { keep, readKept } from "../server/kept.ts";
-import { delayWords, stopDelayed } from "./delay.ts";
+import { restoreDelay } from "./delay.ts";
 import { masterWords } from "./master-words.ts";
 import { endOlderSessions, whileApplying } from "./readers.ts";
-import { applyReceived, lastApplied, startApplying } from "./received.ts";
+import { applyAtOnce, applyReceived, lastApplied, startApplying } from "./received.ts";
 import { replicaStatus } from "./replica-status.ts";
 import { waitForReplicas } from "./sync.ts";
 
@@ -44,14 +44,13 @@ export async function follow(control: Control, upstream: Endpoint, account: stri
   await ask(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
   keep(dataDirectory, { hasLogGap: false });
   const options = optionsOf(passwordFile, replicationUser);
-  const words = masterWords(tlsIn(options)) + delayWords(control, "master_delay").restored;
   await changeMaster(
     control,
     `CHANGE MASTER TO master_host=${quoted(upstream.host)}, master_port=${upstream.port},
        master_user=${quoted(account)}, master_password=${quoted(options.get("password") ?? "")},
-       master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${words}`,
+       master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${masterWords(tlsIn(options))}`,
   );
-  keep(dataDirectory, { endedDelayS: 0 });
+  await restoreDelay(control, "CHANGE MASTER TO master_delay =");
   await ask(control, `SET GLOBAL rpl_semi_sync_slave_enabled = ${acknowledges ? 1 : 0}`);
   // What it acknowledges must outlive a crash of its host.
   await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : USUAL_SYNC}`);
@@ -103,8 +102,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
   try {
     // A lock of a reader's can hold up what is still to be applied.
     await endOlderSessions(control, opener);
-    await stopDelayed(control);
-    await applyReceived(control, whileApplying(control, opener));
+    await applyAtOnce(control, whileApplying(control, opener));
     await mustMay(mayOpen);
     mustNotBeFenced(control);
     await ask(control, "STOP SLAVE");

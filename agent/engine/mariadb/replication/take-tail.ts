@@ -21,14 +21,18 @@ const LONGEST_TAIL_BYTES = 256 * 1_024 * 1_024;
 /** Behind the four bytes by which a log begins. */
 const FIRST_EVENT = 4;
 
+/** Where an event of the relay log begins. */
+export interface RelayPlace {
+  file: string;
+  position: number;
+}
+
 /** How a server applies its relay log. */
 export interface Receiving {
-  /** From then on, what was received is applied without the replica's delay. */
-  endDelay: (control: Control) => Promise<unknown>;
-  /** Resolves when nothing that was received is left to apply. `onProgress` is called while the server applies it. */
-  applyReceived: (control: Control, onProgress?: () => Promise<void>) => Promise<void>;
-  /** Applies a file of the relay log from a position on. */
-  applyFrom: (control: Control, file: string, position: number) => Promise<void>;
+  /** Applies all that was received, without the replica's delay. `onProgress` is called meanwhile. */
+  applyAtOnce: (control: Control, onProgress: () => Promise<void>) => Promise<void>;
+  /** Begins to apply the relay log from a place on, without the replica's delay. */
+  applyFrom: (control: Control, place: RelayPlace) => Promise<void>;
   /** Waits until all up to a sequence number is applied. */
   untilApplied: (control: Control, end: number, onProgress: () => Promise<void>) => Promise<void>;
   /** The statement that begins a new relay log. */
@@ -60,15 +64,14 @@ export async function takeTail(control: Control, { receiving, own, until, fetch 
     throw new Refusal("not-following", "the replica never had an upstream");
   await ask(control, "STOP REPLICA IO_THREAD");
   const tail = await fetchAll(control, { own, until, fetch });
-  await receiving.endDelay(control);
   const onProgress = whileApplying(control);
-  await receiving.applyReceived(control, onProgress);
+  await receiving.applyAtOnce(control, onProgress);
   // A newer command may be to follow a primary that lacks the tail.
   mustNotBeFenced(control);
   await ask(control, "STOP REPLICA");
   const file = await usedRelayLog(control, receiving);
   replaceContent(file, tail);
-  await receiving.applyFrom(control, file, FIRST_EVENT);
+  await receiving.applyFrom(control, { file, position: FIRST_EVENT });
   await receiving.untilApplied(control, Number(lsnBytes(until.lsn)), onProgress);
   await ask(control, "STOP REPLICA SQL_THREAD");
   return tail.length;

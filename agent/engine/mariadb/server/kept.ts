@@ -20,7 +20,7 @@ export interface Kept {
   purged: string;
   /** Whether it went on applying after its binary log had stopped, and has not begun to follow since. */
   hasLogGap: boolean;
-  /** The replica's delay in seconds, from when it was ended for a promotion until the server follows again; else 0. */
+  /** The replica's delay in seconds, from when it was ended for a failover until the server follows again; else 0. */
   endedDelayS: number;
 }
 
