@@ -1,6 +1,6 @@
 /**
  * Measures what a dataservice costs while nothing happens: memory and processor time of each agent and of the
- * coordinator, and the rows that the coordinator writes. `node bench/at-rest.ts [--seconds N]`.
+ * coordinator, and the rows that the coordinator writes. `node bench/at-rest.ts [--seconds N] [--after-seconds N]`.
  */
 import { copyFileSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -13,17 +13,18 @@ import { clearDirectory, makeTempdir } from "../harness/tempdir.ts";
 import { buildAgent } from "./build-agent.ts";
 import { childrenSeconds, processorSeconds, withDescendants } from "./load/processes.ts";
 
-const { values } = parseArgs({ options: { seconds: { type: "string", default: "60" } } });
+const { values } = parseArgs({
+  options: { seconds: { type: "string", default: "60" }, "after-seconds": { type: "string", default: "15" } },
+});
 const seconds = Number(values.seconds);
-const SETTLE_MS = 15_000;
 
 buildAgent();
 const tempdir = makeTempdir();
 const cluster = await RealCluster.start(join(tempdir, "run"), await preparePristine(tempdir));
 try {
   await cluster.untilOnline();
-  // For a while after an operation the agents still poll faster.
-  await pause(SETTLE_MS);
+  // For a while after an operation the agents still poll faster. And V8 optimises their code only after an hour (`agent/small.ts`).
+  await pause(Number(values["after-seconds"]) * 1_000);
   const pids = processes();
   const [before, rowsBefore] = [pids.map(({ pid }) => usedBy(pid)), rows()];
   await pause(seconds * 1_000);
