@@ -19,6 +19,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { comparePositions, lsnBytes, type Position } from "#shared/domain/position.ts";
 import type { TailRange } from "../../agent/engine/engine.ts";
 import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { ServerConnection } from "../../agent/engine/mariadb/connection/connection.ts";
 import type { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import {
@@ -149,6 +150,28 @@ async function fill(index: number): Promise<Connection[]> {
   }
   return taken;
 }
+
+test("a statement ends when its connection is given up, and leaves the next connection alone", async () => {
+  const at = { socketPath: socketPathOf(members[0] as RealMember) };
+  const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
+  await connection.connect();
+  const asleep = connection.ask("SELECT SLEEP(2)", STEP_MS);
+  await eventually("it sleeps", async () =>
+    (await sql(0, "SHOW PROCESSLIST")).some(({ State }) => State === "User sleep"),
+  );
+  connection.discard();
+  const next = connection.ask("SELECT 1 AS one", STEP_MS);
+  await expect(asleep).rejects.toThrow("given up");
+  expect(await next).toEqual([{ one: 1 }]);
+  connection.discard();
+
+  const unsent = connection.ask("CREATE DATABASE unsent", STEP_MS);
+  const opened = connection.connect();
+  connection.discard();
+  await expect(unsent).rejects.toThrow("given up");
+  await opened;
+  expect(await sql(0, "SHOW DATABASES LIKE 'unsent'")).toEqual([]);
+});
 
 // Spec: FREEZE-1
 test("transactions that lie across files of the relay log outlive a restart of the replica", async () => {

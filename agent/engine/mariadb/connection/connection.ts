@@ -1,7 +1,7 @@
 /** One connection to a MariaDB server, opened when it is first used, and again after it was lost. */
 import { createConnection, type Connection } from "mysql2";
 import type { PeerCertificate, TLSSocket } from "node:tls";
-import { Deadline, within } from "../../../deadline.ts";
+import { within } from "../../../deadline.ts";
 import { clientTls, strangerAt, type TlsWords } from "./tls.ts";
 
 export type Row = Record<string, unknown>;
@@ -35,6 +35,8 @@ export class ServerConnection {
   #opening: Promise<Connection> | null = null;
   #connection: Connection | null = null;
   #id: number | null = null;
+  /** Ends each statement that waits for its answer. The driver may never end one whose connection it has destroyed. */
+  readonly #waiting = new Set<(error: Error) => void>();
 
   /** `onLost` is called when the server ends a connection that was open. */
   constructor(target: ConnectionTarget, onLost: () => void = () => {}) {
@@ -58,13 +60,24 @@ export class ServerConnection {
 
   /** Rejects with the server's error, or when no answer comes in time: the connection is then given up. */
   async ask(sql: string, ms = PATIENCE_MS): Promise<Row[]> {
-    const deadline = new Deadline(ms);
+    const opening = this.#open();
+    let giveUp!: (error: Error) => void;
+    const answer = new Promise<Row[]>((resolve, reject) => {
+      giveUp = reject;
+      // A statement that was given up while the connection was being opened is not sent.
+      const send = (connection: Connection) =>
+        this.#opening === opening ? query(connection, sql) : Promise.reject(givenUp());
+      opening.then(send).then(resolve, reject);
+    });
+    this.#waiting.add(giveUp);
     try {
-      const connection = await within(this.#open(), deadline.remainingMs, "the server");
-      return await within(query(connection, sql), deadline.remainingMs, "the server");
+      return await within(answer, ms, "the server");
     } catch (error) {
-      if (!isServerRefusal(error)) this.discard();
+      // Another connection may have been opened meanwhile.
+      if (!isServerRefusal(error) && this.#opening === opening) this.discard();
       throw error;
+    } finally {
+      this.#waiting.delete(giveUp);
     }
   }
 
@@ -74,7 +87,9 @@ export class ServerConnection {
     return row;
   }
 
+  /** Closes the connection in whatever state it is. Statements that wait are rejected. */
   discard(): void {
+    for (const giveUp of this.#waiting) giveUp(givenUp());
     const connection = this.#connection;
     const opening = this.#opening;
     this.#forget();
@@ -135,6 +150,10 @@ export class ServerConnection {
     });
     return opening;
   }
+}
+
+function givenUp(): Error {
+  return new Error("the connection was given up");
 }
 
 /** That of the server at the other end of a connection with TLS. */
