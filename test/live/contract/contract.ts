@@ -180,7 +180,7 @@ export function describeContract(name: string, lab: Lab): void {
     // Spec: FREEZE-2
     test("freezes a replica, also across a restart", async () => {
       const frozen = node(2);
-      expect(await frozen.engine.freeze(STEP_MS)).toEqual({ ok: true });
+      await freeze(frozen);
       const before = await positionOf(frozen);
       await write(node(0));
       await untilCaughtUp(node(1), node(0));
@@ -315,7 +315,7 @@ export function describeContract(name: string, lab: Lab): void {
       await eventually("its agent knows", () => hintAfter(node(0), "server-lost", killedMs));
       await eventually("its replica's agent knows", () => hintAfter(node(2), "upstream-lost", killedMs));
       expect((await node(0).engine.observe()).report).toEqual({ state: "stopped" });
-      expect(await node(1).engine.freeze(STEP_MS)).toEqual({ ok: true });
+      await freeze(node(1));
       expect(await node(1).engine.fence(FENCE)).toEqual({ ok: true });
       expect(await node(1).engine.start(STEP_MS)).toEqual({ ok: true });
       await promote(node(1));
@@ -325,7 +325,7 @@ export function describeContract(name: string, lab: Lab): void {
 
     // Spec: CHOOSE-4
     test("tells two promotions from one position apart", async () => {
-      expect(await node(2).engine.freeze(STEP_MS)).toEqual({ ok: true });
+      await freeze(node(2));
       const fork = await positionOf(node(2));
       const reigning = await positionOf(node(1));
       expect(comparePositions(reigning, fork)).toBe("covers");

@@ -66,7 +66,7 @@ function notFound(status: Row): Refusal {
 async function applyFrom(
   control: Control,
   { file, position }: RelayPlace,
-  { keepsDelay } = { keepsDelay: false },
+  { keepsDelay }: { keepsDelay: boolean },
 ): Promise<void> {
   const place = `relay_log_file=${quoted(basename(file))}, relay_log_pos=${position}`;
   await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}${keepsDelay ? "" : ", master_delay=0"}`);
@@ -109,4 +109,9 @@ async function untilApplied(control: Control, end: number, onProgress: () => Pro
   }
 }
 
-export const RECEIVING: Receiving = { applyAtOnce, applyFrom, untilApplied, rotate: "FLUSH RELAY LOGS" };
+export const RECEIVING: Receiving = {
+  applyAtOnce,
+  applyFrom: (control, place) => applyFrom(control, place, { keepsDelay: false }),
+  untilApplied,
+  rotate: "FLUSH RELAY LOGS",
+};
