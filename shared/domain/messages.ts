@@ -120,6 +120,27 @@ export interface Trouble {
   code: string;
   /** What was observed, for people; the server's own message if there is one. */
   detail: string;
+  /** What to type or do, where only the agent knows that; protocol version 3. */
+  remedy?: string | undefined;
+  /** The guarantees that do not hold while it lasts; protocol version 3. */
+  breaks?: Guarantee[] | undefined;
+}
+
+/** The guarantees of the specification that rest on a server's settings. */
+export const GUARANTEES = ["G1", "G2", "G3", "G4", "G5", "G6", "G7"] as const;
+export type Guarantee = (typeof GUARANTEES)[number];
+
+/** A condition that was changed behind the agent's back, and that the agent has restored. */
+export interface Repair {
+  /** Counts the repairs since the agent's start, from 1. */
+  seq: number;
+  code: string;
+  /** What was found and what was done, for people. */
+  detail: string;
+  /** The guarantees that did not hold meanwhile. */
+  breaks: Guarantee[];
+  /** For how long at most: from the last time that the condition was seen to hold. */
+  gapMs: number;
 }
 
 /** What an agent knows about its server besides state and position. */
@@ -133,6 +154,8 @@ export interface ServerHealth {
   paddingBytes: number;
   /** Where these bytes end, if records follow them; those between them count as following. Otherwise the position. */
   paddingEnd?: Lsn | undefined;
+  /** The latest repairs, oldest first; protocol version 3. */
+  repairs?: Repair[] | undefined;
 }
 
 export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;
@@ -147,7 +170,7 @@ export function paddingOf(known: Padding | null | undefined): Padding {
 export const NOTHING_SAID: ServerHealth = { troubles: [], commitWaitMs: null, logStart: null, paddingBytes: 0 };
 
 /** How many troubles a poll can report, and the longest `detail` of each, in characters. */
-export const MOST_TROUBLES = { count: 16, detail: 500 } as const;
+export const MOST_TROUBLES = { count: 16, detail: 500, repairs: 4 } as const;
 
 export interface MemberServerReport {
   phase: MemberPhase;

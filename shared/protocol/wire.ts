@@ -6,6 +6,7 @@
  */
 import * as z from "zod";
 import {
+  GUARANTEES,
   MOST_TOLD,
   MOST_TROUBLES,
   NOTHING_SAID,
@@ -113,15 +114,28 @@ export const zConnectorReport = z.strictObject({
   targets: z.array(z.strictObject({ member: zName, created: zCount, active: zCount })).max(100),
 });
 
+const zFinding = { code: z.string().max(64), detail: z.string().max(MOST_TROUBLES.detail) };
+const zGuarantees = z.array(z.enum(GUARANTEES)).max(GUARANTEES.length);
+
 /** What an agent knows about its server besides state and position; protocol version 2. */
 export const zHealth = z.strictObject({
   troubles: z
-    .array(z.strictObject({ code: z.string().max(64), detail: z.string().max(MOST_TROUBLES.detail) }))
+    .array(
+      z.strictObject({
+        ...zFinding,
+        remedy: z.string().max(MOST_TROUBLES.detail).optional(),
+        breaks: zGuarantees.optional(),
+      }),
+    )
     .max(MOST_TROUBLES.count),
   commitWaitMs: z.number().min(0).nullable(),
   logStart: zLsn.nullable(),
   paddingBytes: zCount,
   paddingEnd: zLsn.optional(),
+  repairs: z
+    .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))
+    .max(MOST_TROUBLES.repairs)
+    .optional(),
 });
 
 /** A promise that this member has given and that still binds it. */

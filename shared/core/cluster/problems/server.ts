@@ -27,9 +27,9 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
     if (code === "server-id-reset") return state.durable.phase.kind !== "founding";
     return code !== "not-streaming" || livingPrimary(state) !== null;
   });
-  const reported = troubles.map(({ code, detail }): ProblemView => {
+  const reported = troubles.map(({ code, detail, remedy = "" }): ProblemView => {
     const words = wordsOf(state, { member, code, detail });
-    return { member, code, detail: words?.detail ?? `${member}: ${detail}`, remedy: words?.remedy ?? "" };
+    return { member, code, detail: words?.detail ?? `${member}: ${detail}`, remedy: words?.remedy ?? remedy };
   });
   const isStalled = livingPrimary(state) === member && (health.commitWaitMs ?? 0) >= COMMIT_MS;
   return isStalled ? [stalled(state, member), ...reported] : reported;
