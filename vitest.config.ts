@@ -42,8 +42,10 @@ export default defineConfig({
           include: ["test/live/**/*.test.ts", "test/worker/selfhost.test.ts"],
           // Real servers on two cores: one file at a time. `test/run.mjs` runs those that mostly wait beside the others.
           fileParallelism: false,
-          testTimeout: 120_000,
-          hookTimeout: 120_000,
+          setupFiles: ["test/live/tell-failures.ts"],
+          // Longer than any wait in a test, which says better what is missing.
+          testTimeout: 300_000,
+          hookTimeout: 300_000,
         },
       },
     ],

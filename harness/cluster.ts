@@ -5,6 +5,7 @@ import type { Status } from "#shared/protocol/api.ts";
 import type { Client } from "../cli/client.ts";
 import type { FirewallMode } from "./agent-config.ts";
 import { clientFor, RealCoordinator } from "./coordinator.ts";
+import { addWitness } from "./evidence.ts";
 import { RealHost } from "./host.ts";
 import { fixedPorts } from "./ports.ts";
 import type { RealMember, SharedMemory } from "./postgres.ts";
@@ -24,11 +25,13 @@ export const HOLD_TIMEOUT_MS = 15_000;
 /** A visitor may cause more failovers than the default budget allows. */
 const BUDGET = 1_000;
 const CREATE_MS = 30_000;
-const ONLINE_MS = 60_000;
+const ONLINE_MS = 120_000;
 const LOOK_EVERY_MS = 50;
 const NOTE_EVERY_MS = 1_000;
 /** A command may wait for a whole switch or recovery. */
-const REX_MS = 120_000;
+const REX_MS = 180_000;
+/** How many of the last events a failure prints. */
+const EVENTS_TOLD = 60;
 
 /** Starts the servers, in whatever state the agents are to find them. */
 export type StartServers = (members: readonly RealMember[], pristine: Pristine) => Promise<void>;
@@ -86,6 +89,8 @@ export class RealCluster {
     this.client = clientFor(parts.coordinator.url, parts.coordinator.adminToken, this.#ended.signal);
     // A server's shared memory can only be listed while it lives, and a run may kill it at any time.
     this.#notes = setInterval(() => this.#noteSharedMemory(), NOTE_EVERY_MS);
+    const forget = addWitness(`the events of ${this.directory}`, () => this.#lastEvents());
+    this.#ended.signal.addEventListener("abort", forget);
   }
 
   /**
@@ -269,6 +274,14 @@ export class RealCluster {
         return { missing: (error as Error).message };
       }
     });
+  }
+
+  async #lastEvents(): Promise<string> {
+    const { last } = await this.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
+    const { events } = await this.client.events(DATASERVICE, Math.max(0, last - EVENTS_TOLD));
+    return events
+      .map(({ wallMs, kind, data }) => `${new Date(wallMs).toISOString()} ${kind} ${JSON.stringify(data)}`)
+      .join("\n");
   }
 
   #noteSharedMemory(): void {

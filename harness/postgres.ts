@@ -9,6 +9,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { serverProcesses } from "../agent/engine/host/processes.ts";
+import { watchLogsIn } from "./evidence.ts";
 import { makeMembers } from "./members.ts";
 
 const run = promisify(execFile);
@@ -40,6 +41,7 @@ export async function demoAccount(): Promise<Account> {
 export async function demoDirectory(prefix: string): Promise<string> {
   const directory = await realpath(await mkdtemp(join(tmpdir(), prefix)));
   await chmod(directory, 0o711);
+  watchLogsIn(directory);
   return directory;
 }
 

@@ -18,6 +18,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { signal } from "../agent/engine/host/processes.ts";
 import { isTraversable } from "./binaries.ts";
+import { watchLogsIn } from "./evidence.ts";
 import { firewallTablesOf, removeFirewalls } from "./firewalls.ts";
 import { removeLeftovers, sharedMemoryOf, type SharedMemory } from "./postgres.ts";
 import { until } from "./until.ts";
@@ -31,6 +32,7 @@ export function makeTempdir(): string {
   const base = temporaryBase();
   const directory = mkdtempSync(join(base, `interrex-demo-${process.pid}-${startTimeOf(process.pid) ?? 0}-`));
   chmodSync(directory, 0o711);
+  watchLogsIn(directory);
   return directory;
 }
 

@@ -6,30 +6,16 @@ import { stripVTControlCharacters } from "node:util";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 
-/** What a wait says that has run out (`harness/until.ts`), and what vitest says of a test. */
-const OUT_OF_TIME = /: not within [\d.]+ s: |: (Test|Hook) timed out in /;
-
-/**
- * How many passed, failed and were skipped, and which failed, in all files but `except`. A suite that left no report has
- * failed.
- */
-export function countsOf(report, except = []) {
+/** How many passed, failed and were skipped, and which failed. A suite that left no report has failed. */
+export function countsOf(report) {
   const files = filesOf(report);
   if (files === null) {
     return { passed: 0, failed: 1, skipped: 0, failures: [`${basename(report, ".json")}: ended without a report`] };
   }
-  const counted = files.filter(({ name }) => !except.includes(relative(root, name)));
-  const tests = counted.flatMap(({ assertionResults }) => assertionResults);
+  const tests = files.flatMap(({ assertionResults }) => assertionResults);
   const count = (...states) => tests.filter(({ status }) => states.includes(status)).length;
-  const failures = counted.flatMap(failuresOf);
+  const failures = files.flatMap(failuresOf);
   return { passed: count("passed"), failed: failures.length, skipped: count("pending", "skipped", "todo"), failures };
-}
-
-/** The files that failed, if each failure is a wait that ran out; else none. */
-export function filesOutOfTime(report) {
-  const failed = (filesOf(report) ?? []).filter(({ status }) => status === "failed");
-  const isLate = (file) => failuresOf(file).every((failure) => OUT_OF_TIME.test(failure));
-  return failed.every(isLate) ? failed.map(({ name }) => relative(root, name)) : [];
 }
 
 function filesOf(report) {

@@ -7,7 +7,7 @@ import { setPriority, tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { nodeForSources } from "../node.mjs";
-import { countsOf, filesOutOfTime } from "./report.mjs";
+import { countsOf } from "./report.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const { node, flags } = nodeForSources();
@@ -100,13 +100,7 @@ function vitest(name, args) {
   return { report, log, args: ["node_modules/vitest/vitest.mjs", "run", ...reporters, ...args] };
 }
 
-/** So many files are run again at most: where more waits ran out, something is wrong. */
-const MOST_REPEATED = 3;
-
-/**
- * In two lanes; what the second says comes after the first has ended. On a busy machine a wait for a real server can run
- * out. If nothing else has failed, those files are run once more, when nothing runs beside them.
- */
+/** In two lanes; what the second says comes after the first has ended. */
 async function runEverything() {
   const live = vitest("live", ["--project", "live", ...WAITING.map((file) => `--exclude=${file}`)]);
   const others = vitest("others", ["--project", "unit", "--project", "worker", "--project", "package", ...PATIENT]);
@@ -117,18 +111,7 @@ async function runEverything() {
   live.status = await first;
   for (const { log } of [others, waiting]) process.stdout.write(readFileSync(log));
   const all = [live, others, waiting];
-  const failed = all.filter(({ status }) => status !== 0);
-  const lateOfEach = failed.map((suite) => (suite === others ? [] : filesOutOfTime(suite.report)));
-  const late = lateOfEach.flat();
-  const isWorthIt = late.length > 0 && late.length <= MOST_REPEATED && lateOfEach.every((files) => files.length > 0);
-  if (!isWorthIt) return { status: failed.length > 0 ? 1 : 0, counts: all.map(({ report }) => countsOf(report)) };
-  const again = vitest("again", ["--project", "live", ...late]);
-  console.log(`a wait ran out, so these run again: ${late.join(", ")}`);
-  return {
-    status: await run(again.args),
-    counts: [...all.map(({ report }) => countsOf(report, late)), countsOf(again.report)],
-    repeated: failed.flatMap(({ report }) => countsOf(report).failures),
-  };
+  return { status: all.some(({ status }) => status !== 0) ? 1 : 0, counts: all.map(({ report }) => countsOf(report)) };
 }
 
 async function runSome(args) {
@@ -138,13 +121,11 @@ async function runSome(args) {
 
 const asked = process.argv.slice(2);
 let status = (await run(["worker/build.mjs"])) || (await run(["agent/build.mjs"]));
-let repeated = [];
 let all = [{ passed: 0, failed: 1, skipped: 0, failures: ["the Worker or the agent cannot be built"] }];
 if (status === 0) {
   const done = await (asked.length === 0 ? runEverything() : runSome(asked));
   status = done.status;
   all = done.counts;
-  repeated = done.repeated ?? [];
 }
 rmSync(scratch, { recursive: true, force: true });
 const sum = (key) => all.reduce((total, counts) => total + counts[key], 0);
@@ -154,7 +135,6 @@ if (process.env.CI === "true" && skipped > 0) {
   status = 1;
 }
 // Of a long output often only the end is kept: what failed stands there, by name.
-for (const line of repeated) console.log(`run again: ${line}`);
 for (const line of all.flatMap(({ failures }) => failures)) console.log(`failed: ${line}`);
 if (failed > 0 || all.some((counts) => counts.passed === 0)) status = 1;
 console.log(`${passed} passed, ${failed} failed${skipped > 0 ? `, ${skipped} skipped` : ""}`);

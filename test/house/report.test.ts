@@ -1,9 +1,9 @@
-/** Which tests of real servers `npm test` runs again. */
+/** How `npm test` counts. */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { countsOf, filesOutOfTime } from "../report.mjs";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { countsOf } from "../report.mjs";
 
 let directory: string;
 
@@ -29,23 +29,15 @@ function reportOf(files: Record<string, string[]>): string {
   return path;
 }
 
-const LATE = "Error: it streams: not within 30 s: nobody\n    at until";
-const TIMED_OUT = "Error: Test timed out in 120000ms.";
-const LOST = "AssertionError: expected [ 7 ] to deeply equal []";
-
-describe("is run again", () => {
-  test("a file in which nothing failed but waits that ran out", () => {
-    const report = reportOf({ "a.test.ts": [LATE, TIMED_OUT], "b.test.ts": [], "c.test.ts": [TIMED_OUT] });
-    expect(filesOutOfTime(report)).toEqual(["a.test.ts", "c.test.ts"]);
-    expect(countsOf(report)).toMatchObject({ passed: 3, failed: 3 });
-    expect(countsOf(report, ["a.test.ts"])).toMatchObject({ passed: 2, failed: 1 });
+test("a wait that ran out is a failure, named by its first line", () => {
+  const late = "WaitRanOut: it streams: not within 60 s: nobody\n--- the events";
+  expect(countsOf(reportOf({ "a.test.ts": [late], "b.test.ts": [] }))).toMatchObject({
+    passed: 2,
+    failed: 1,
+    failures: ["a.test.ts > it fails over: WaitRanOut: it streams: not within 60 s: nobody"],
   });
+});
 
-  test("nothing where another result is wrong, or all passed, or no report was left", () => {
-    expect(filesOutOfTime(reportOf({ "a.test.ts": [LATE], "b.test.ts": [LOST] }))).toEqual([]);
-    expect(filesOutOfTime(reportOf({ "a.test.ts": [LATE, LOST] }))).toEqual([]);
-    expect(filesOutOfTime(reportOf({ "a.test.ts": [] }))).toEqual([]);
-    expect(filesOutOfTime(join(directory, "none.json"))).toEqual([]);
-    expect(countsOf(join(directory, "none.json"))).toMatchObject({ failed: 1 });
-  });
+test("a suite that left no report has failed", () => {
+  expect(countsOf(join(directory, "none.json"))).toMatchObject({ passed: 0, failed: 1 });
 });
