@@ -147,7 +147,7 @@ test("a guardian that is killed is replaced at once, and the server goes on", as
   const { host, epoch } = await primary();
   const [postmaster, before] = [postmasterOf(host), host.guardianPid];
   host.killGuardian();
-  const limits = { deadlineMs: LEASE_MS, everyMs: LOOK_EVERY_MS };
+  const limits = { deadlineMs: LEASE_MS, everyMs: LOOK_EVERY_MS, isExact: true };
   await until("another guardian", limits, () =>
     host.guardianPid !== null && host.guardianPid !== before ? { found: true } : { missing: "there is none" },
   );

@@ -28,12 +28,8 @@ test("readers go to the primary while there is no replica for them, and cannot w
       const port = await server().catch((error: Error) => error.message);
       return ports.some((wanted) => wanted === port) ? { found: port } : { missing: `they are led to ${port}` };
     });
-  // A coordinator that has just started refuses until it has heard the members.
-  const order = (...words: string[]) =>
-    until(words.join(" "), { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
-      const { status, stderr } = await cluster.rex([...words, "--yes"]);
-      return status === 0 ? { found: status } : { missing: stderr };
-    });
+  const order = async (...words: string[]) =>
+    expect(await cluster.rex([...words, "--yes"])).toMatchObject({ status: 0 });
 
   await untilReadFrom(replicas.map(({ port }) => port));
   // In AUTOMATIC they would come back by themselves.
@@ -50,6 +46,11 @@ test("readers go to the primary while there is no replica for them, and cannot w
       await kept.query("select 1");
     }
     await cluster.coordinator.start();
+    // A coordinator that has just started refuses until it has heard the members.
+    await until("every agent is heard", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
+      const silent = (await cluster.status()).datasources.filter(({ manager }) => manager.state !== "online");
+      return silent.length === 0 ? { found: true } : { missing: silent.map(({ member }) => member).join(", ") };
+    });
 
     for (const { member } of replicas) await order("datasource", member, "online");
     await untilReadFrom(replicas.map(({ port }) => port));
