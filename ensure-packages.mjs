@@ -1,7 +1,7 @@
-// Installs the packages when the lockfile is newer than what is installed. Plain JavaScript: any Node from 20 on runs
+// Installs the packages when the lockfile names others than are installed. Plain JavaScript: any Node from 20 on runs
 // it. Everything npm says goes to stderr, so that scripts can print JSON on stdout.
 import { execFileSync } from "node:child_process";
-import { existsSync, lstatSync, statSync } from "node:fs";
+import { existsSync, lstatSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
@@ -18,7 +18,7 @@ if (lstatSync(join(root, "node_modules"), { throwIfNoEntry: false })?.isSymbolic
 }
 const installed = join(root, "node_modules", ".package-lock.json");
 const lock = join(root, "package-lock.json");
-if (!existsSync(installed) || statSync(lock).mtimeMs > statSync(installed).mtimeMs) {
+if (!existsSync(installed) || !isAsLocked()) {
   process.stderr.write("Installing packages (npm ci) ...\n");
   try {
     execFileSync("npm", ["ci", "--no-audit", "--no-fund", "--loglevel=error"], {
@@ -32,4 +32,15 @@ if (!existsSync(installed) || statSync(lock).mtimeMs > statSync(installed).mtime
     );
     process.exit(1);
   }
+}
+
+/** Optional packages are for some platforms only. */
+function isAsLocked() {
+  const [wanted, there] = [lock, installed].map((path) => JSON.parse(readFileSync(path, "utf8")).packages);
+  return (
+    Object.keys(there).every((path) => path in wanted) &&
+    Object.entries(wanted).every(
+      ([path, { version, optional }]) => path === "" || (path in there ? there[path].version === version : optional),
+    )
+  );
 }
