@@ -1,31 +1,24 @@
 /**
- * Agents of the first released version under today's coordinator: alone, and after some of them were upgraded. They refuse a
+ * Agents of each released version under today's coordinator: alone, and after some of them were upgraded. They refuse a
  * reply that holds anything they do not know, and without replies no primary gets a lease.
  * Spec: POLL-8
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect } from "vitest";
+import { describe, expect } from "vitest";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
+import { commitOf, RELEASED } from "../fixtures/released/read.ts";
 import { checkOutAgent } from "./released-code.ts";
 import { test } from "./fixtures.ts";
 
-const RELEASED_COMMIT = "e3c551748b1ff7072f5345e566a42e434f7b8013";
 const CLONE_COMMAND =
   'pg_basebackup -h "$INTERREX_SOURCE_HOST" -p "$INTERREX_SOURCE_PORT" -U "$INTERREX_SOURCE_USER" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast';
 const LOOK = { deadlineMs: 30_000, everyMs: 20 };
 const ANSWER_MS = 20_000;
 
 let cluster: RealCluster;
-
-test.beforeAll(async ({ stage }) => {
-  const agentRex = checkOutAgent(RELEASED_COMMIT, join(stage.tempdir, "released"));
-  // It has no clone command of its own.
-  cluster = await stage.cluster({ agentRex, server: { clone_command: CLONE_COMMAND } });
-  await untilOnline();
-});
 
 async function untilOnline(): Promise<void> {
   try {
@@ -73,16 +66,30 @@ async function upgrade(name: string): Promise<void> {
 
 const BACK_AGAIN = [FIRST_PRIMARY, expect.stringMatching(/^db[23]$/), FIRST_PRIMARY];
 
-test("released agents fail over, recover the old primary and switch back", async () => {
-  expect(await failOverAndBack()).toEqual(BACK_AGAIN);
-  await withSession({ port: cluster.connectorPort, deadlineMs: ANSWER_MS }, (client) =>
-    client.query("create table written(n int)"),
-  );
-});
+describe.each(RELEASED)("version %s", (version) => {
+  test.beforeAll(async ({ stage }) => {
+    const agentRex = checkOutAgent(commitOf(version), join(stage.tempdir, `released-${version}`));
+    // Version 1 has no clone command of its own.
+    cluster = await stage.cluster({ agentRex, server: version === "1" ? { clone_command: CLONE_COMMAND } : {} });
+    await untilOnline();
+  });
 
-test("so do a released primary and two replicas whose agents were upgraded", async () => {
-  await upgrade("db2");
-  await upgrade("db3");
-  await untilOnline();
-  expect(await failOverAndBack()).toEqual(BACK_AGAIN);
+  test.afterAll(async () => {
+    const left = await cluster.end();
+    if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
+  });
+
+  test("released agents fail over, recover the old primary and switch back", async () => {
+    expect(await failOverAndBack()).toEqual(BACK_AGAIN);
+    await withSession({ port: cluster.connectorPort, deadlineMs: ANSWER_MS }, (client) =>
+      client.query("create table written(n int)"),
+    );
+  });
+
+  test("so do a released primary and two replicas whose agents were upgraded", async () => {
+    await upgrade("db2");
+    await upgrade("db3");
+    await untilOnline();
+    expect(await failOverAndBack()).toEqual(BACK_AGAIN);
+  });
 });
