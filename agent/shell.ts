@@ -11,6 +11,7 @@ import type { PollOutcome } from "./coordinator-client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { carryOut, type Means } from "./engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "./engine/engine.ts";
+import { ordersOf } from "./engine/orders.ts";
 import type { PeerPort } from "./peer/port.ts";
 import { Routes } from "./routes.ts";
 import { StateFileError } from "./state-file.ts";
@@ -45,6 +46,7 @@ export interface HostPorts {
 /** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
 export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
   const { engine, firewall, connectorReport } = ports;
+  const orders = () => ordersOf(shell.state);
   const shell: AgentShell = new AgentShell(
     {
       machine: { step, nextDeadlineMs },
@@ -57,7 +59,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       keep: (durable, fsync) => isKept(ports, durable, fsync),
       guard: ports.guard,
       hasServer: engine !== null,
-      observe: (then) => void engine?.observe({ mayRestart: mayRestart(shell.state) }).then(then),
+      observe: (then) => void engine?.observe({ mayRestart: mayRestart(shell.state), orders }).then(then),
       run: (task, { mayOpen, mayReplace, onProgress }, then) =>
         void run(ports, task, {
           mayOpen: () => new Promise(mayOpen),

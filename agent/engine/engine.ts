@@ -7,9 +7,16 @@ import type { ServerView } from "#shared/core/member/state.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
+import type { OrdersNow } from "./orders.ts";
 
 /** What the engine sees of its server at one moment. The member's state machine takes it in as it is. */
 export type Observation = ServerView;
+
+/** What an engine may do by itself when it observes. */
+export interface Rights {
+  mayRestart: boolean;
+  orders?: OrdersNow;
+}
 
 /** An event after which the server should be observed at once. */
 export type EngineHint =
@@ -77,9 +84,9 @@ export interface Engine {
   /**
    * Looks at the server. Answers within the probe timeout: a server that does not is `unresponsive`. One probe at a
    * time. `mayRestart`: whether a standby that does not replay because its settings are too low may be restarted with
-   * higher ones.
+   * higher ones. With `orders` the server is also compared with the engine's conditions (`conditions.ts`).
    */
-  observe(rights?: { mayRestart: boolean }): Promise<Observation>;
+  observe(rights?: Rights): Promise<Observation>;
   /** Calls `listener` on every hint, until `close`. */
   onHint(listener: (hint: EngineHint) => void): void;
   /**
