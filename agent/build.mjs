@@ -12,6 +12,7 @@ import { BUNDLE, isBundleFresh, ROOT, SOURCES, stateOf } from "./bundled.mjs";
 const ENTRY_POINTS = {
   agent: "agent/main.ts",
   guardian: "agent/guardian/main.ts",
+  check: "agent/check/main.ts",
   carrier: "agent/connector/carrier/thread.ts",
   mariadb: "agent/engine/binlog-engines.ts",
 };

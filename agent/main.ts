@@ -2,6 +2,7 @@
 import { isAhead } from "./first.ts";
 import { randomUUID } from "node:crypto";
 import type { LookupFunction } from "node:net";
+import { resolve as resolvePath } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { pino, type Logger } from "pino";
 import { begin } from "#shared/core/member/step.ts";
@@ -19,6 +20,7 @@ import {
 import { mayGiveTail } from "#shared/core/member/tail.ts";
 import { breakDown } from "./break-down.ts";
 import { checkAgent } from "./check.ts";
+import { CheckRunner } from "./check/on-request.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./clocks.ts";
 import { ConfigError, readConfig, type AgentConfig } from "./config.ts";
 import { Carrier } from "./connector/carrier/carrier.ts";
@@ -65,7 +67,7 @@ export async function agentMain(argv: { config: string; check: boolean; json: bo
     const config = readConfig(argv.config);
     if (argv.check) return await checkAgent(config, { json: argv.json });
     // Connections that are still open must not keep the process alive.
-    process.exit(await runAgent(config));
+    process.exit(await runAgent(config, resolvePath(argv.config)));
   } catch (error) {
     if (!(error instanceof ConfigError) && !(error instanceof StateFileError)) throw error;
     process.stderr.write(`${error.message}\n`);
@@ -74,15 +76,15 @@ export async function agentMain(argv: { config: string; check: boolean; json: bo
 }
 
 /** Spec: LOG-1 */
-async function runAgent(config: AgentConfig): Promise<number> {
+async function runAgent(config: AgentConfig, configPath: string): Promise<number> {
   const stream = new LogStream(stderrOut(), (lines) => log.warn({ lines }, "nobody read the log: lines were dropped"));
   const log: Logger = pino({ level: config.log_level, base: { host: config.host } }, stream);
-  const status = await runLogged(config, log);
+  const status = await runLogged(config, configPath, log);
   await stream.flush(FLUSH_PATIENCE_MS);
   return status;
 }
 
-async function runLogged(config: AgentConfig, log: Logger): Promise<number> {
+async function runLogged(config: AgentConfig, configPath: string, log: Logger): Promise<number> {
   makeStateDirectory(config.state_directory);
   if (!(await lockDirectories(config, log))) return 0;
   const onKeepFailure = tellOfChange((message) => log.error(message));
@@ -97,7 +99,8 @@ async function runLogged(config: AgentConfig, log: Logger): Promise<number> {
   const live = { ...liveFor(config, engine, view), leaseFirewall: firewall?.asFound ?? NO_LEASE_FIREWALL };
   const first = begin(durable, live, readClocks());
   if (first.state.durable !== durable) file.write(first.state.durable, first.fsync);
-  return serve({ config, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
+  const checks = new CheckRunner({ config, configPath, isAhead }, log);
+  return serve({ config, checks, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
 }
 
 function makeStateDirectory(path: string): void {
@@ -191,6 +194,7 @@ function liveFor(config: AgentConfig, engine: Engine | null, view: ServerView): 
 /** Spec: PEER-3 */
 async function serve(parts: {
   config: AgentConfig;
+  checks: CheckRunner;
   log: Logger;
   file: StateFile;
   onKeepFailure: (error: StateFileError) => void;
@@ -198,7 +202,7 @@ async function serve(parts: {
   firewall: FirewallPort | null;
   first: ReturnType<typeof begin>;
 }): Promise<number> {
-  const { config, log, file, onKeepFailure, engine, firewall, first } = parts;
+  const { config, checks, log, file, onKeepFailure, engine, firewall, first } = parts;
   const names = nameService(log);
   const { lookup } = names;
   const client = new CoordinatorClient({ ...config, timeoutMs: config.poll_timeout_ms, lookup });
@@ -251,6 +255,7 @@ async function serve(parts: {
       onPollOutcome: (outcome) => {
         tell(outcome);
         monitoring?.recordPoll(outcome);
+        if (outcome.kind === "reply") checks.obey(outcome.reply.check);
         // What the reply asks for comes first.
         if (!hasPolled) setImmediate(() => staySmall({ hasConnector: connector !== null, hasServer: engine !== null }));
         hasPolled = true;
@@ -276,6 +281,7 @@ async function serve(parts: {
   const status = await ended;
   ending.abort();
   shell.stop();
+  checks.obey(undefined);
   monitoring?.close();
   guardian?.stop();
   client.close();

@@ -65,6 +65,8 @@ export type CommandRequest = z.input<typeof zOperatorCommand>;
 export interface Client {
   status(service: string): Promise<Status>;
   readiness(service: string): Promise<Readiness>;
+  /** Has every host checked again; `readiness` shows when they have reported. */
+  requestChecks(service: string): Promise<void>;
   /** The next events after the one numbered `after`, at most one page. `last` is the newest number there is. */
   events(service: string, after: number): Promise<Events>;
   /** The newest hundred, newest first. */
@@ -115,6 +117,7 @@ export function createClient(settings: Access, signal: AbortSignal): Client {
   return {
     status: async (name) => checked(zStatus, await get(service(name))),
     readiness: async (name) => checked(zReadiness, await get(`${service(name)}/readiness`)),
+    requestChecks: async (name) => void (await post(`${service(name)}/checks`, {})),
     events: async (name, after) =>
       checked(zEvents, await get(`${service(name)}/events?after=${after}&limit=${EVENTS_PAGE}`)),
     operations: async (name) => checked(zOperations, await get(`${service(name)}/operations`)).operations,

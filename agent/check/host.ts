@@ -11,6 +11,7 @@ import { StateFile } from "../state-file.ts";
 /** Room for the agent's state, of which there are two copies while it is written. */
 const FEWEST_BYTES = 1_048_576;
 const CAP_SYS_NICE = 23n;
+export const PRIORITY = "priority of the agent";
 
 export function hostChecks(config: AgentConfig): EngineCheck[] {
   return [...checkPrograms(config), checkPriority(), checkState(config)];
@@ -31,10 +32,9 @@ function checkPrograms({ server }: AgentConfig): EngineCheck[] {
 
 /** A lease must be renewed even when the host is busiest. */
 function checkPriority(): EngineCheck {
-  const name = "priority of the agent";
-  if (mayHurry()) return well(name, "it comes before other processes");
+  if (mayHurry()) return well(PRIORITY, "it comes before other processes");
   const found = "this account may not put it before other processes: on a busy host a lease may run out";
-  return warning(name, found, "run it as root, or with AmbientCapabilities=CAP_SYS_NICE in its unit");
+  return warning(PRIORITY, found, "run it as root, or with AmbientCapabilities=CAP_SYS_NICE in its unit");
 }
 
 /** This process has a raised priority, or the right to raise it. */

@@ -1,6 +1,8 @@
 /** `why` and `validate`: what a failover would do now, and what would stop or hurt it. */
+import type { Readiness } from "#shared/protocol/readiness.ts";
 import { certificateFinding } from "../certificate.ts";
 import { failure, usageFailure } from "../failure.ts";
+import { freshReadiness } from "../fresh-readiness.ts";
 import { withProgress } from "../progress.ts";
 import { renderOutlook, renderReadiness } from "../render/readiness.ts";
 import { clientOf, serviceOf, writeJson } from "../session.ts";
@@ -21,7 +23,8 @@ export const WHY: CommandSpec = {
     if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after 'why ${typed}'`, usageOf(WHY));
     const name = typed === undefined ? null : parseName(typed, "the member");
     const asked = clientOf(session).readiness(serviceOf(session));
-    const { findings: _, ready: __, ...outlook } = await withProgress(session, "asking the coordinator", asked);
+    const told = await withProgress(session, "asking the coordinator", asked);
+    const { findings: _, ready: __, warnings: _warnings, checks: _checks, ...outlook } = told;
     const members = outlook.members.filter(({ member }) => name === null || member === name);
     if (name !== null && members.length === 0 && outlook.members.length > 0) {
       const known = outlook.members.map(({ member }) => member).join(", ");
@@ -32,6 +35,15 @@ export const WHY: CommandSpec = {
   },
 };
 
+/** The agents warn of its end as well. */
+const CERTIFICATE = "coordinator's certificate";
+const UNCHECKED: Readiness["findings"][number] = {
+  member: null,
+  code: "check-unsupported",
+  detail: "No host was checked: coordinators before version 0.3 collect no checks.",
+  remedy: "Run `rex agent --check` on each host.",
+};
+
 /** Lists everything that would stop or hurt a failover. Its exit status is 0 only if nothing would. */
 export const VALIDATE: CommandSpec = {
   ...ORDINARY,
@@ -39,18 +51,21 @@ export const VALIDATE: CommandSpec = {
   summary: "list what would stop or hurt a failover now, each with its remedy",
   details: [
     "The exit status is 0 if nothing would, otherwise 1. A script stops there.",
-    "`rex agent --check` on a host looks at its server, disks and network more closely.",
+    "Every agent first runs `rex agent --check` on its host. Its warnings are shown, and do not change the exit status.",
   ],
+  options: [{ flags: "--cached", summary: "use the hosts' last checks, and ask for no new ones" }],
   example: "validate",
   run: async (call, session) => {
     expectNoOperands(call, VALIDATE);
-    const asked = Promise.all([
-      clientOf(session).readiness(serviceOf(session)),
+    const [told, certificate] = await Promise.all([
+      call.options["cached"] === true
+        ? withProgress(session, "asking the coordinator", clientOf(session).readiness(serviceOf(session)))
+        : freshReadiness(session),
       certificateFinding(session.settings(), session.signal),
     ]);
-    const [told, certificate] = await withProgress(session, "asking the coordinator", asked);
     const findings = certificate === null ? told.findings : [...told.findings, certificate];
-    const readiness = { ...told, ready: findings.length === 0, findings };
+    const warnings = (told.warnings ?? [UNCHECKED]).filter(({ check }) => !certificate || check !== CERTIFICATE);
+    const readiness = { ...told, ready: findings.length === 0, findings, warnings };
     if (session.json) writeJson(session, readiness);
     else session.screen.write(renderReadiness(readiness, session.screen.width()));
     return readiness.ready ? 0 : 1;

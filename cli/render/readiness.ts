@@ -11,8 +11,18 @@ export function renderOutlook({ detail, remedy, members }: Outlook, width: numbe
   return [...summary, ...(members.length === 0 ? [] : [""]), ...bulleted(members, width), ""].join("\n");
 }
 
-/** The findings, or that there are none. */
-export function renderReadiness({ dataservice, detail, findings }: Readiness, width: number): string {
-  if (findings.length === 0) return `${plain(dataservice)} is ready for a failover. ${plain(detail)}\n`;
-  return [...bulleted(findings, width), ""].join("\n");
+/** The findings, or that there are none, and then the warnings. */
+export function renderReadiness({ dataservice, detail, findings, warnings = [] }: Readiness, width: number): string {
+  const ready = `${plain(dataservice)} is ready for a failover. ${plain(detail)}`;
+  const verdict = findings.length === 0 ? [ready] : linesOf(findings, width);
+  return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
+}
+
+/** The remedy of a host's check is printed as `rex agent --check` prints it: on one line, so that it can be copied. */
+function linesOf(findings: Readiness["findings"], width: number): string[] {
+  return findings.flatMap(({ check, detail, remedy }) =>
+    check === undefined || remedy === ""
+      ? bulleted([{ detail, remedy }], width)
+      : [...bulleted([{ detail, remedy: "" }], width), `  -> ${plain(remedy)}`],
+  );
 }

@@ -419,6 +419,8 @@ export interface Reply {
   routes: Route[];
   /** Absent for agents of protocol version 1, and while nothing is ordered. */
   connector?: ConnectorOrders | undefined;
+  /** The id of the check that the agent is to run (`host-check.ts`); without it, it runs none. Protocol version 3. */
+  check?: string | undefined;
   /** The hosts to nudge if this poll has brought news: those that hold up the operation, or must react at once. */
   call: HostName[];
   /** The other agents that can be reached, and the key that all of them share. */

@@ -9,6 +9,7 @@
  *   (`ConnectorOrders`). Agents know the commands `provision`, `restart` and `cancel`. Names may be longer, and have dots.
  * - 3: a `Trouble` can bring its remedy and name the guarantees that it breaks, and a poll says what the agent has
  *   restored (`Repair`).
+ *   A reply can ask for a check of the host (`Reply.check`).
  */
 export const PROTOCOL_VERSION = 3;
 export const OLDEST_PROTOCOL_VERSION = 1;

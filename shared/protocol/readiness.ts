@@ -1,5 +1,6 @@
 /** `GET /v1/dataservices/{s}/readiness`: whether a failover would succeed now, and what it would do. */
 import * as z from "zod";
+import { MAX_CHECK } from "../domain/host-check.ts";
 import { zName } from "./wire.ts";
 
 const zFinding = z.strictObject({
@@ -9,6 +10,8 @@ const zFinding = z.strictObject({
   code: z.string(),
   detail: z.string(),
   remedy: z.string(),
+  /** With the code `host-check`: the name of that line in `rex agent --check`. */
+  check: z.string().optional(),
 });
 
 export const zReadiness = z.strictObject({
@@ -33,6 +36,34 @@ export const zReadiness = z.strictObject({
   ),
   /** The most urgent first. */
   findings: z.array(zFinding),
+  /** The warnings of the hosts' checks, and whose check is old or missing. Both are absent before version 0.3. */
+  warnings: z.array(zFinding).optional(),
+  checks: z
+    .array(
+      z.strictObject({
+        host: zName,
+        /** Since its last check began; null if there is none. */
+        ageMs: z.number().nullable(),
+        /** Whether a check that was asked for is still to come. */
+        isPending: z.boolean(),
+      }),
+    )
+    .optional(),
+});
+
+/** `PUT /v1/dataservices/{s}/hosts/{host}/check`: what a host's check has found. */
+export const zCheckReport = z.strictObject({
+  id: z.string().min(1).max(100),
+  results: z
+    .array(
+      z.strictObject({
+        name: z.string().max(MAX_CHECK.name),
+        level: z.enum(["fail", "warning"]),
+        found: z.string().max(MAX_CHECK.text),
+        remedy: z.string().max(MAX_CHECK.text),
+      }),
+    )
+    .max(MAX_CHECK.results),
 });
 
 export type Readiness = z.infer<typeof zReadiness>;

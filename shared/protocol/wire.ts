@@ -352,6 +352,8 @@ export const zReply = z.strictObject({
   connector: z
     .strictObject({ order: z.enum(["online", "drain", "offline"]), draining: z.array(zName).max(100) })
     .optional(),
+  /** The id of the check of its host that the agent is to run; protocol version 3. */
+  check: zId.optional(),
   /** The hosts to nudge if the poll brought news; the other agents that can be reached; and the key that all share. */
   call: z.array(zName).max(200),
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(200),

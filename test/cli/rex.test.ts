@@ -749,6 +749,7 @@ describe("why and validate", () => {
       { ...FINDING, verdict: "excluded" },
     ],
     findings: [],
+    warnings: [],
   };
 
   function answer(readiness: Readiness): void {
@@ -784,6 +785,14 @@ describe("why and validate", () => {
     });
     const { status, out } = await run(["validate", "--json"]);
     expect([status, JSON.parse(out)]).toMatchObject([1, { ready: false, findings: [FINDING] }]);
+  });
+
+  it("say that an older coordinator knows nothing of the hosts' checks", async () => {
+    answer({ ...READINESS, warnings: undefined });
+    expect(await run(["validate"])).toMatchObject({
+      status: 0,
+      out: expect.stringContaining("\nWARNINGS:\n* No host was checked"),
+    });
   });
 });
 

@@ -231,6 +231,8 @@ describe("routes", () => {
       "/v1/dataservices/{s}/policy",
       "/v1/dataservices/{s}/durability",
       "/v1/dataservices/{s}/readiness",
+      "/v1/dataservices/{s}/checks",
+      "/v1/dataservices/{s}/hosts/{host}/check",
       "/v1/dataservices/{s}/settings",
       "/v1/dataservices/{s}/operations",
       "/v1/dataservices/{s}/operations/{op}",

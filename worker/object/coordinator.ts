@@ -8,12 +8,14 @@
  * does, each transaction also checks that no other instance has started.
  */
 import { DurableObject } from "cloudflare:workers";
+import { NO_CHECKS, recordCheck, requestChecks, scheduleCheck } from "#shared/core/cluster/host-checks.ts";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import { type Measures, measuresOf } from "#shared/core/cluster/measures.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import { settingsInForce } from "#shared/core/cluster/settings.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
+import type { CheckReport } from "#shared/domain/host-check.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type {
   Create,
@@ -84,6 +86,9 @@ export interface CoordinatorEnv {
   ALLOW_INSECURE_WEBHOOKS?: string;
 }
 
+/** A token that may only read must not keep the hosts busy with checks. */
+const VIEWER_CHECK_GAP_MS = 10_000;
+
 /** What can be asked for with an `Idempotency-Key`. */
 export type ChangeName =
   | "create"
@@ -109,6 +114,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   readonly #answered: AnsweredRequests;
   /** Null until the dataservice is created, and after it is deleted. */
   #dataservice: Dataservice | null = null;
+  #checks = NO_CHECKS;
 
   constructor(ctx: DurableObjectState, env: CoordinatorEnv) {
     super(ctx, env);
@@ -175,7 +181,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (answer.kind !== "reply") return refuse("internal", `a poll was answered with '${answer.kind}'`);
     const { state } = done.value;
     this.#observe(state);
-    return { ok: true, value: signedReply(this.#macs, poll.dataservice, answer.reply) };
+    this.#checks = scheduleCheck(state, this.#checks, poll.host);
+    const check = this.#checks.get(poll.host)?.running?.id;
+    const reply = check === undefined ? answer.reply : { ...answer.reply, check };
+    return { ok: true, value: signedReply(this.#macs, poll.dataservice, reply) };
   }
 
   /** For the charts of the status page. No poll may fail because of them. */
@@ -236,7 +245,26 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const done = found.value.step({ kind: "tick", ...this.#clock.read() });
     if (!done.ok) return done;
     const { state } = done.value;
-    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state)) };
+    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), this.#checks) };
+  }
+
+  /** Has every host checked again. `readiness` shows when they have reported. */
+  requestChecks(caller: Caller): Answer<null> {
+    const found = this.#find(caller, "read");
+    if (!found.ok) return found;
+    this.#checks = requestChecks(found.value.state, this.#checks, mayManage(caller) ? 0 : VIEWER_CHECK_GAP_MS);
+    return { ok: true, value: null };
+  }
+
+  /** Takes what a host's check has found. False if that check is no longer waited for. */
+  reportCheck(caller: Caller, host: string, report: CheckReport): Answer<boolean> {
+    const found = this.#find(caller, "poll");
+    if (!found.ok) return found;
+    const refused = this.#rights.refuseHost(caller, host);
+    if (refused) return refused;
+    const recorded = recordCheck(this.#checks, host, report);
+    this.#checks = recorded ?? this.#checks;
+    return { ok: true, value: recorded !== null };
   }
 
   settings(caller: Caller): Answer<SettingsInForce> {
@@ -376,6 +404,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!closed.ok) return closed;
     this.#dataservice = null;
     this.#samples.clear();
+    this.#checks = NO_CHECKS;
     this.#streams.end();
     await this.ctx.storage.deleteAlarm();
     await this.ctx.storage.deleteAll();

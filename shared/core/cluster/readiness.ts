@@ -1,27 +1,34 @@
 /** Whether a failover would succeed now: everything that would stop or hurt it, and what it would do. */
 import { livingPrimary } from "./datasources.ts";
+import { type HostChecks, NO_CHECKS } from "./host-checks.ts";
 import { type Outlook, outlookOf } from "./outlook.ts";
 import { problemsOf } from "./problems.ts";
+import { type CheckedProblem, checkedOf, type CheckedView } from "./problems/host-checks.ts";
 import type { FailedRecovery } from "./problems/recovery.ts";
 import { risksOf } from "./problems/risks.ts";
-import type { ProblemView } from "./problems/view.ts";
 import type { ClusterState } from "./state.ts";
 
-export interface ReadinessView extends Outlook {
+export interface ReadinessView extends Outlook, Omit<CheckedView, "failures"> {
   dataservice: string;
   /** Whether there are no findings. */
   ready: boolean;
-  /** The present problems and risks, the most urgent first. */
-  findings: ProblemView[];
+  /** The present problems and risks, the most urgent first, and what fails the hosts' checks. */
+  findings: CheckedProblem[];
 }
 
 /** `failures` are the last failed recoveries, newest first. */
-export function readinessOf(state: ClusterState, failures: readonly FailedRecovery[] = []): ReadinessView {
+export function readinessOf(
+  state: ClusterState,
+  failures: readonly FailedRecovery[] = [],
+  checks: HostChecks = NO_CHECKS,
+): ReadinessView {
   const problems = problemsOf(state, failures);
   const outlook = outlookOf(state, problems);
   const { code, detail, remedy } = outlook;
   // Without a primary the problems say why already.
   const isNews = code !== "" && livingPrimary(state) !== null;
-  const findings = [...problems, ...(isNews ? [{ member: null, code, detail, remedy }] : []), ...risksOf(state)];
-  return { dataservice: state.durable.dataservice, ready: findings.length === 0, ...outlook, findings };
+  const known = [...problems, ...(isNews ? [{ member: null, code, detail, remedy }] : []), ...risksOf(state)];
+  const { failures: failed, ...checked } = checkedOf(state, checks, known);
+  const findings = [...known, ...failed];
+  return { dataservice: state.durable.dataservice, ready: findings.length === 0, ...outlook, findings, ...checked };
 }

@@ -1,10 +1,11 @@
-/** `/v1/dataservices/{s}/readiness` */
-import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
-import { zReadiness } from "#shared/protocol/readiness.ts";
+/** `/v1/dataservices/{s}/readiness`, and the checks of the hosts that it rests on. */
+import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
+import { zCheckReport, zReadiness } from "#shared/protocol/readiness.ts";
+import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { valueOf } from "../problems.ts";
-import { json, refused, SECURITY, zPath } from "./parts.ts";
+import { body, json, refused, SECURITY, zPath } from "./parts.ts";
 
 const showReadiness = createRoute({
   operationId: "showReadiness",
@@ -17,9 +18,44 @@ const showReadiness = createRoute({
   responses: { 200: json(zReadiness, "What `validate` and `why` show"), ...refused },
 });
 
+const requestChecks = createRoute({
+  operationId: "requestChecks",
+  method: "post",
+  path: "/v1/dataservices/{s}/checks",
+  summary: "Have every host checked again",
+  description:
+    "Each agent runs what `rex agent --check` does. Its results are in `readiness` when `isPending` is false there. Changes nothing, so a viewer may ask.",
+  security: SECURITY,
+  request: { params: zPath },
+  responses: { 202: json(z.object({}), "The agents are asked with their next poll"), ...refused },
+});
+
+const reportCheck = createRoute({
+  operationId: "reportCheck",
+  method: "put",
+  path: "/v1/dataservices/{s}/hosts/{host}/check",
+  summary: "What an agent's check of its host has found",
+  description: "Needs the token of that host's agent. `id` is the `check` of the reply to its poll.",
+  security: SECURITY,
+  request: { params: zPath.extend({ host: zName.describe("whom the token speaks for") }), body: body(zCheckReport) },
+  responses: { 200: json(z.object({ isTaken: z.boolean() }), "Not taken if it was cancelled, or is late"), ...refused },
+});
+
 export function serveReadiness(app: OpenAPIHono<App>): void {
   app.openapi(showReadiness, async (c) => {
     const { s } = c.req.valid("param");
     return c.json(valueOf(await coordinator(c, s).readiness(c.var.caller)), 200);
+  });
+
+  app.openapi(requestChecks, async (c) => {
+    const { s } = c.req.valid("param");
+    valueOf(await coordinator(c, s).requestChecks(c.var.caller));
+    return c.json({}, 202);
+  });
+
+  app.openapi(reportCheck, async (c) => {
+    const { s, host } = c.req.valid("param");
+    const isTaken = valueOf(await coordinator(c, s).reportCheck(c.var.caller, host, c.req.valid("json")));
+    return c.json({ isTaken }, 200);
   });
 }

@@ -21,7 +21,8 @@ export async function startChecks(options: PostgresOptions): Promise<EngineCheck
     path: join(binDirectory, "postgres"),
     args: ["-D", dataDirectory, ...operatorArguments(options), "-C", "config_file"],
     owner: options,
-    workingDirectory: dataDirectory,
+    // In the data directory it would be taken for the server.
+    workingDirectory: "/",
     deadline: new Deadline(LOOK_MS),
   });
   const name = "start by the agent";

@@ -1,0 +1,59 @@
+/** The failures and warnings that a running agent reports about its host. */
+import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
+import { agentChecks } from "../check.ts";
+import { ConfigError, readConfig, type AgentConfig } from "../config.ts";
+import type { EngineCheck } from "../engine/engine.ts";
+import { failing, failingOf, levelOf, warning } from "../engine/finding.ts";
+import { PRIORITY } from "./host.ts";
+import type { CheckOrder } from "./on-request.ts";
+
+const FILE = "configuration file";
+const RESTART = "systemctl restart interrex-agent";
+
+/** Spec: VALIDATE-2 */
+export async function checkResults({ config, configPath, isAhead }: CheckOrder): Promise<CheckResult[]> {
+  const checks = await checksOfBoth(config, configPath);
+  const results = checks.filter(({ name }) => name !== PRIORITY || !isAhead).flatMap((check) => resultOf(check));
+  return results.toSorted((a, b) => a.level.localeCompare(b.level)).slice(0, MAX_CHECK.results);
+}
+
+/** The file counts at the agent's next start, and until then what the agent read at its last. */
+async function checksOfBoth(running: AgentConfig, path: string): Promise<EngineCheck[]> {
+  let written: AgentConfig;
+  try {
+    written = readConfig(path);
+  } catch (error) {
+    return [...refused(error), ...(await checksOf(running))];
+  }
+  if (textOf(written) === textOf(running)) return checksOf(written);
+  const [next, now] = await Promise.all([checksOf(written), checksOf(running)]);
+  const fixed = now.filter((old) => !old.ok && !next.some(({ name, ok }) => !ok && name === old.name));
+  const found = `${path} or the token has changed since the agent started`;
+  if (fixed.length === 0) return [...next, warning(FILE, found, RESTART)];
+  const still = `${found}, and what it runs with fails (${fixed.map(({ name }) => name).join(", ")})`;
+  return [...next, failing(FILE, still, RESTART)];
+}
+
+/** Warnings are about the file, and end without a restart. */
+function textOf(config: AgentConfig): string {
+  return JSON.stringify({ ...config, warnings: [] });
+}
+
+function checksOf(config: AgentConfig): Promise<EngineCheck[]> {
+  return agentChecks(config).catch(refused);
+}
+
+function refused(error: unknown): EngineCheck[] {
+  if (!(error instanceof ConfigError)) throw error;
+  return error.lines.map((line) => failingOf(FILE, `the agent would not start again: ${line}`));
+}
+
+function resultOf(check: EngineCheck): CheckResult[] {
+  const { name, detail, remedy = "" } = check;
+  const level = levelOf(check);
+  if (level === "ok") return [];
+  const found = remedy !== "" && detail.endsWith(`: ${remedy}`) ? detail.slice(0, -remedy.length - 2) : detail;
+  // Half a command must not be typed.
+  const whole = remedy.length <= MAX_CHECK.text ? remedy : "rex agent --check";
+  return [{ name: name.slice(0, MAX_CHECK.name), level, found: found.slice(0, MAX_CHECK.text), remedy: whole }];
+}

@@ -1,0 +1,149 @@
+/** What the hosts' own checks add to the problems, and whose check is old or missing. `validate` prints it. */
+import { CHECK_TIMEOUT_MS, type CheckResult } from "../../../domain/host-check.ts";
+import type { HostName } from "../../../domain/names.ts";
+import { isHeard } from "../datasources.ts";
+import { basisOf, canCheck, CHECK_EVERY_MS, isBusy, type HostCheck, type HostChecks } from "../host-checks.ts";
+import type { ClusterState } from "../state.ts";
+import { listed, type ProblemView } from "./view.ts";
+
+export interface CheckedProblem extends ProblemView {
+  /** The name of the line in `rex agent --check`, if it comes from one. */
+  check?: string;
+}
+
+export interface CheckedView {
+  failures: CheckedProblem[];
+  warnings: CheckedProblem[];
+  /** `ageMs`: since its last check began. `isPending`: one that an operator has asked for is still to come. */
+  checks: { host: HostName; ageMs: number | null; isPending: boolean }[];
+}
+
+type Result = CheckResult & { host: HostName };
+
+/** `problems`: what is said already, and not said again. Spec: VALIDATE-2 */
+export function checkedOf(state: ClusterState, checks: HostChecks, problems: readonly ProblemView[]): CheckedView {
+  const hosts = Object.keys(state.durable.identities);
+  const all = hosts.flatMap((host) => (checks.get(host)?.last?.results ?? []).map((result) => onHost(host, result)));
+  const news = all.filter((result) => !isSaid(result, problems) && !isSeenFromTheOtherSide(result, all));
+  const gaps = hosts.flatMap((host) => gapOf(state, host, checks.get(host)));
+  const ofLevel = (level: Result["level"]): CheckedProblem[] => [
+    ...merged(news.filter((result) => result.level === level).map(lineOf)),
+    ...merged(gaps.filter((gap) => gap.level === level)),
+  ];
+  return {
+    failures: ofLevel("fail"),
+    warnings: ofLevel("warning"),
+    checks: hosts.map((host) => {
+      const { last = null, isRequested = false, running = null } = checks.get(host) ?? {};
+      const isServed = isHeard(state, host) && canCheck(state, host) && !isBusy(state, host);
+      const isPending = isServed && (isRequested || running?.isRequested === true);
+      return { host, ageMs: last && state.live.at - last.at, isPending };
+    }),
+  };
+}
+
+/** Something that is said of one host. */
+interface Line extends Omit<CheckedProblem, "member"> {
+  host: HostName;
+  level: Result["level"];
+}
+
+function onHost(host: HostName, result: CheckResult): Result {
+  return { ...result, host };
+}
+
+function lineOf({ host, name, level, found, remedy }: Result): Line {
+  return { host, level, code: "host-check", check: name, detail: `${name}: ${found}`, remedy };
+}
+
+/** One problem for all hosts of which the same is said. */
+function merged(lines: readonly Line[]): CheckedProblem[] {
+  const groups = new Map<string, { line: Line; hosts: HostName[] }>();
+  for (const line of lines) {
+    const key = JSON.stringify([line.detail, line.remedy]);
+    groups.set(key, { line, hosts: [...(groups.get(key)?.hosts ?? []), line.host] });
+  }
+  return Array.from(groups.values(), ({ line, hosts }) => {
+    const { host, level: _, detail, ...rest } = line;
+    return { member: hosts.length === 1 ? host : null, detail: `${listed(hosts)}: ${detail}`, ...rest };
+  });
+}
+
+const BY_HAND = "Run `rex agent --check` there.";
+const TIMED_OUT = { code: "check-timed-out", remedy: BY_HAND };
+const UNSUPPORTED = "check-unsupported";
+
+/** Why a host's word is missing or old. Only an agent that should have answered makes `validate` fail. */
+function gapOf(state: ClusterState, host: HostName, check: HostCheck | undefined): Line[] {
+  const level = "warning";
+  const gap = (code: string, detail: string, remedy = ""): Line[] => [{ host, level, code, detail, remedy }];
+  const last = check?.last ?? null;
+  const said = last === null ? "not checked" : `last checked ${ageText(state.live.at - last.at)} ago`;
+  const code = last === null ? "check-missing" : "check-old";
+  if (!isHeard(state, host)) return gap(code, `${said}: no report can come while the agent is silent.`);
+  if (!canCheck(state, host)) return gap(UNSUPPORTED, `${said}: agents before version 0.3 report no checks.`, BY_HAND);
+  if (check !== undefined && check.timedOutAt !== null) {
+    const detail = `${said}: the agent's check did not report within ${CHECK_TIMEOUT_MS / 1_000} s.`;
+    return [{ host, level: "fail", ...TIMED_OUT, detail }];
+  }
+  if (isBusy(state, host)) return gap(code, `${said}: no check runs during a failover, a switch or its recovery.`);
+  const again = "Type `validate`, which asks for a check.";
+  if (last === null) return gap(code, "not checked yet.", again);
+  if (last.basis !== basisOf(state, host)) return gap(code, `${said}, before the last change.`, again);
+  return state.live.at - last.at > 2 * CHECK_EVERY_MS ? gap(code, `${said}.`, again) : [];
+}
+
+function ageText(ms: number): string {
+  if (ms < 120_000) return `${Math.round(ms / 1_000)} s`;
+  return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`;
+}
+
+const SERVER_DOWN = new Set(["dataserver-stopped", "server-stopping", "needs-provision", "provisioning"]);
+const AGENT_DOWN = new Set(["agent-silent", "manager-stopped", "primary-silent"]);
+const NOT_ASKED = [...SERVER_DOWN, "login-refused", "no-connection-free"];
+
+/** The problems of a member that say the same as a line of its own check. */
+const SAME = new Map<string, readonly string[]>([
+  ["server answers", NOT_ASKED],
+  ["server", NOT_ASKED],
+  ["data directory", ["needs-provision", "provisioning"]],
+  ["superuser", ["question-refused"]],
+  ["synchronous_standby_names", ["own-standby-names"]],
+  ["server certificate", ["certificate-ends"]],
+  ["room for WAL", ["disk-low", "disk-full"]],
+  ["max_replication_slots", ["slot-refused"]],
+  ["log_bin", ["log-incomplete"]],
+  ["log_slave_updates", ["log-incomplete"]],
+  ["clock against the coordinator", ["clock-differs"]],
+]);
+
+/** A failure under this name is news all the same: a pending restart does not say that the server would not start. */
+const SAME_WARNING = new Map<string, readonly string[]>([["configuration of the server", ["restart-pending"]]]);
+
+function isSaid({ host, name, level, remedy }: Result, problems: readonly ProblemView[]): boolean {
+  return problems.some((problem) => {
+    const { member, code } = problem;
+    if (level === "warning" && member !== null && echoesOf(member, code).includes(name)) return true;
+    if (member !== host) return false;
+    const same = SAME.get(name) ?? (level === "warning" ? SAME_WARNING.get(name) : undefined) ?? [];
+    return name === code || same.includes(code) || (remedy !== "" && remedy === problem.remedy);
+  });
+}
+
+/** The warnings that a member's problem causes in the checks of the other hosts. */
+function echoesOf(member: string, code: string): string[] {
+  const ofServer = [`streaming from ${member}`, `rewinding from ${member}`];
+  if (SERVER_DOWN.has(code)) return ofServer;
+  if (AGENT_DOWN.has(code)) return [...ofServer, `agent of ${member}`];
+  return code === "clock-differs" ? [`clock against ${member}`] : [];
+}
+
+/** A server's rules foretell what the other member has found by trying. */
+function isSeenFromTheOtherSide({ host, name }: Result, all: readonly Result[]): boolean {
+  return all.some(
+    (other) =>
+      other.level === "fail" &&
+      other.name === `streaming from ${host}` &&
+      name === `${other.host} may stream from here`,
+  );
+}

@@ -1,0 +1,195 @@
+/** When hosts check themselves, and what `validate` makes of their reports. */
+import { describe, expect, test } from "vitest";
+import {
+  CHECK_EVERY_MS,
+  CHECK_SETTLE_MS,
+  NO_CHECKS,
+  recordCheck,
+  requestChecks,
+  scheduleCheck,
+} from "#shared/core/cluster/host-checks.ts";
+import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import type { ClusterState } from "#shared/core/cluster/state.ts";
+import { CHECK_TIMEOUT_MS, type CheckResult } from "#shared/domain/host-check.ts";
+import type { Poll } from "#shared/domain/messages.ts";
+import { ask, clocksAt, MEMBERS, ROUTER, runningCluster } from "./builders.ts";
+import { killServer, live, liveUntil } from "./living.ts";
+
+const HOSTS = [...MEMBERS, ROUTER];
+const FSYNC: CheckResult = { name: "fsync", level: "fail", found: "off", remedy: "turn it on" };
+const UNLOGGED: CheckResult = { name: "unlogged tables", level: "warning", found: "2", remedy: "" };
+
+/** A healthy dataservice, with the checks that its coordinator keeps beside it. */
+class Checked {
+  readonly cluster = runningCluster();
+  checks = NO_CHECKS;
+  /** Time that has passed without any change. */
+  #skippedMs = 0;
+  /** The host whose agent is of version 2. */
+  released = "";
+
+  constructor() {
+    live(this.cluster, 2_000);
+    this.poll();
+  }
+
+  get state(): ClusterState {
+    const { state, atMs } = this.cluster;
+    const hosts = Object.entries(state.live.hosts).map(([name, host]) => [
+      name,
+      {
+        ...host,
+        poll: { ...host.poll, protocol: name === this.released ? 2 : 3 },
+        handledAt: host.handledAt + this.#skippedMs,
+      },
+    ]);
+    const times = { at: state.live.at + this.#skippedMs, wallMs: clocksAt(atMs).wallMs };
+    return { ...state, live: { ...state.live, ...times, hosts: Object.fromEntries(hosts) } };
+  }
+
+  /** Every host polls; returns those whose replies ask for a check. */
+  poll(afterMs = 0): string[] {
+    this.#skippedMs += afterMs;
+    for (const host of HOSTS) this.checks = scheduleCheck(this.state, this.checks, host);
+    return [...this.checks].filter(([, { running }]) => running !== null).map(([host]) => host);
+  }
+
+  request(gapMs = 0): void {
+    this.checks = requestChecks(this.state, this.checks, gapMs);
+  }
+
+  report(results: Record<string, CheckResult[]> = {}): void {
+    for (const [host, { running }] of this.checks) {
+      if (running) this.checks = recordCheck(this.checks, host, { id: running.id, results: results[host] ?? [] })!;
+    }
+  }
+
+  validate(results?: Record<string, CheckResult[]>) {
+    this.request();
+    this.poll(1);
+    this.report(results);
+    return this.readiness;
+  }
+
+  get readiness() {
+    return readinessOf(this.state, [], this.checks);
+  }
+
+  change(host: string, change: (poll: Poll) => Poll): void {
+    const { state } = this.cluster;
+    const known = state.live.hosts[host]!;
+    const hosts = { ...state.live.hosts, [host]: { ...known, poll: change(known.poll) } };
+    this.cluster.state = { ...state, live: { ...state.live, hosts } };
+  }
+}
+
+// Spec: VALIDATE-1
+describe("a check", () => {
+  test("follows a start, one host at a time, and then comes once an hour", () => {
+    const it = new Checked();
+    expect(it.poll(CHECK_SETTLE_MS - 1)).toEqual([]);
+    for (const host of HOSTS) {
+      expect(it.poll(1)).toEqual([host]);
+      it.report();
+    }
+    expect(it.poll(CHECK_EVERY_MS - 1_000)).toEqual([]);
+    expect(it.poll(1_000)).toEqual(["db1"]);
+  });
+
+  test("follows a change, and until then the last one is called old", () => {
+    const it = new Checked();
+    expect(it.validate()).toMatchObject({ ready: true, warnings: [] });
+    it.change("db2", (poll) => ({ ...poll, startCount: poll.startCount + 1 }));
+    expect(it.poll(CHECK_SETTLE_MS)).toEqual([]);
+    expect(it.readiness).toMatchObject({ ready: true, warnings: [{ member: "db2", code: "check-old" }] });
+    expect(it.poll(CHECK_SETTLE_MS)).toEqual(["db2"]);
+  });
+
+  test("that began before a request does not answer it", () => {
+    const it = new Checked();
+    it.poll(CHECK_SETTLE_MS);
+    it.request();
+    it.poll(1);
+    it.report();
+    expect(it.readiness.checks.filter(({ isPending }) => isPending)).toMatchObject([{ host: "db1" }]);
+    expect(it.poll(1)).toEqual(["db1"]);
+  });
+
+  test("that a viewer asks for keeps its distance from the last", () => {
+    const it = new Checked();
+    it.validate();
+    it.request(10_000);
+    expect(it.poll(9_000)).toEqual([]);
+    expect(it.readiness.checks[0]?.isPending).toBe(true);
+    expect(it.poll(1_000)).toContain("db1");
+  });
+
+  test.each([
+    ["failover", (it: Checked) => killServer(it.cluster, "db1")],
+    ["switch", (it: Checked) => ask(it.cluster, { kind: "switch", to: "db2" })],
+  ])("is cancelled by a %s, and none begins meanwhile", (_, begin) => {
+    const it = new Checked();
+    it.request();
+    expect(it.poll()).toContain("db3");
+    const id = it.checks.get("db3")?.running?.id ?? "";
+    begin(it);
+    liveUntil(it.cluster, () => it.cluster.state.durable.operation !== null);
+    it.request();
+    expect(it.poll()).toEqual([]);
+    expect(recordCheck(it.checks, "db3", { id, results: [] })).toBeNull();
+    expect(it.readiness.checks.filter(({ isPending }) => isPending)).toEqual([]);
+    expect(it.readiness.warnings.at(-1)?.detail).toContain("no check runs during a failover");
+  });
+});
+
+// Spec: VALIDATE-2
+describe("readiness", () => {
+  test("fails by a failure, and not by a warning; what several hosts say is said once", () => {
+    const it = new Checked();
+    expect(it.validate({ db1: [UNLOGGED], db2: [FSYNC, UNLOGGED] })).toMatchObject({
+      ready: false,
+      findings: [
+        { member: "db2", code: "host-check", check: "fsync", detail: "db2: fsync: off", remedy: "turn it on" },
+      ],
+      warnings: [{ member: null, detail: "db1 and db2: unlogged tables: 2" }],
+    });
+    expect(it.validate({ db1: [UNLOGGED] })).toMatchObject({ ready: true, warnings: [{ member: "db1" }] });
+  });
+
+  test("does not repeat a problem, nor what both ends of a connection find", () => {
+    const it = new Checked();
+    const troubles = [{ code: "login-refused", detail: "no entry" }];
+    it.change("db2", (poll) => ({
+      ...poll,
+      server: { ...poll.server!, health: { ...poll.server!.health, troubles } },
+    }));
+    const { findings } = it.validate({
+      db1: [{ ...FSYNC, name: "db3 may stream from here" }],
+      db2: [{ ...FSYNC, name: "server answers" }],
+      db3: [{ ...FSYNC, name: "streaming from db1" }],
+      db4: [{ ...FSYNC, name: "server answers" }],
+    });
+    expect(findings.map(({ member, check, code }) => [member, check ?? code])).toEqual([
+      ["db2", "login-refused"],
+      ["db3", "streaming from db1"],
+      ["db4", "server answers"],
+    ]);
+  });
+
+  test("warns of an agent of a released version, whose reply asks for nothing", () => {
+    const it = new Checked();
+    it.released = "db3";
+    expect(it.validate()).toMatchObject({ ready: true, warnings: [{ member: "db3", code: "check-unsupported" }] });
+    expect(it.checks.get("db3")?.last ?? null).toBeNull();
+  });
+
+  test("fails while an agent that was asked has not reported", () => {
+    const it = new Checked();
+    expect(it.readiness).toMatchObject({ ready: true, warnings: [{ code: "check-missing" }] });
+    it.request();
+    it.poll();
+    expect(it.poll(CHECK_TIMEOUT_MS)).toEqual([]);
+    expect(it.readiness).toMatchObject({ ready: false, findings: [{ code: "check-timed-out" }] });
+    expect(it.validate().ready).toBe(true);
+  });
+});
