@@ -151,3 +151,14 @@ export function exactFork(fork: Position | null, primary: Position): Position | 
   if (!fork || !last || primary.timeline === fork.timeline) return fork;
   return { ...fork, timeline: last.timeline, lsn: last.endLsn, history: primary.history.slice(0, -1) };
 }
+
+/** A reign whose member was seen open at `position`. It may have received more log after it was elected. */
+export function seenOpen(entry: Reign, position: Position | null): Reign {
+  if (!position) return { ...entry, opened: true };
+  return {
+    ...entry,
+    opened: true,
+    timeline: Math.max(entry.timeline, position.timeline),
+    fork: exactFork(entry.fork, position),
+  };
+}

@@ -8,14 +8,19 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { voucherText } from "#shared/domain/voucher.ts";
 import {
   ask,
+  expiredCluster,
+  frozenPatch,
+  IN_RECOVERY,
   MEMBERS,
   openPatch,
   pass,
   poll,
   position,
   releasedPatch,
+  REPLICAS,
   runningCluster,
   secondReign,
+  setDurable,
   streamingPatch,
   WAIT_MS,
   type Cluster,
@@ -97,6 +102,30 @@ describe("a coordinator restored to the past", () => {
     const reign = cluster.state.durable.reigns.at(-1);
     expect(reign).toMatchObject({ epoch: 2, member: "db2", parent: 1, proof: "restated", timeline: 2, opened: true });
     expect(reign?.fork).toMatchObject({ timeline: 1, lsn: "0/3000000" });
+  });
+
+  test("takes the fork from the primary's history, if the copy was made between its election and its opening", () => {
+    const now = expiredCluster();
+    for (const host of REPLICAS) poll(now, host);
+    for (const host of ["db3", "db4", "db2"]) poll(now, host, frozenPatch(now));
+    const copy = now.state;
+    expect(copy.durable.reigns.at(-1)).toMatchObject({ member: "db2", opened: false, fork: { lsn: "0/3000000" } });
+    // The old primary's last record reaches everybody after the election.
+    const end = position("0/3000078");
+    const promoted = position("0/3000100", 2, [[1, end.lsn]]);
+    poll(now, "db2");
+    poll(now, "db2", { ...openPatch(2), server: { ...openPatch(2).server, position: promoted } });
+    poll(now, "db1", { ...releasedPatch(1), server: { phase: "closed", report: IN_RECOVERY, position: end } });
+    poll(now, "db3", { server: { position: end } });
+
+    const cluster = restored(now, copy);
+    setDurable(cluster, { autoRejoin: true });
+    everybodyReports(cluster);
+    expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ opened: true, fork: { lsn: end.lsn } });
+    ask(cluster, { kind: "set-policy", policy: "automatic" });
+    everybodyReports(cluster);
+    expect(cluster.state.durable.members["db3"]?.reason.kind).not.toBe("diverged");
+    expect(cluster.state.durable.plan).toMatchObject({ kind: "recover", member: "db1" });
   });
 
   test("believes the member that opened an epoch, if the copy had given that epoch to another", () => {

@@ -9,8 +9,8 @@
  */
 import { isStandby } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasReached, isPageBorder, type Position } from "../../../domain/position.ts";
-import { type Reign, exactFork } from "../../../domain/reign.ts";
+import { hasReached, isPageBorder } from "../../../domain/position.ts";
+import { seenOpen } from "../../../domain/reign.ts";
 import { heldBackMs } from "./budget.ts";
 import { hasToApply } from "./candidates.ts";
 import { collect, inquiryMs, patienceMs } from "./election.ts";
@@ -265,16 +265,6 @@ function promoteInstead(work: StepContext, phase: PhaseOf<"reigning">): void {
   const reigns = work.durable.reigns.map((entry) => (entry.epoch === phase.epoch ? { ...entry, timeline } : entry));
   work.durable = { ...work.durable, reigns };
   setPhase(work, { ...phase, how: "promote", timeline });
-}
-
-function seenOpen(entry: Reign, position: Position | null): Reign {
-  if (!position) return { ...entry, opened: true };
-  return {
-    ...entry,
-    opened: true,
-    timeline: Math.max(entry.timeline, position.timeline),
-    fork: exactFork(entry.fork, position),
-  };
 }
 
 /**

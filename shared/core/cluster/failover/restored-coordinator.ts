@@ -12,7 +12,7 @@ import { isSetByOperator } from "../../../domain/datasource.ts";
 import { type Poll, paddingOf } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Position, withoutOwn } from "../../../domain/position.ts";
-import type { Epoch, Reign } from "../../../domain/reign.ts";
+import { type Epoch, type Reign, seenOpen } from "../../../domain/reign.ts";
 import { expiryWaitMs, MOST_PROMISE_MS } from "../../../domain/settings.ts";
 import type { Exclusion, Voucher } from "../../../domain/voucher.ts";
 import { type Answer, refused, setAtOnce } from "../responses.ts";
@@ -277,7 +277,11 @@ function noteOpened(work: StepContext, seen: { epoch: Epoch; member: MemberName;
   const before = work.durable.reigns;
   const restated = (reign: Reign): Reign => {
     if (reign.epoch !== epoch) return reign;
-    if (reign.proof !== "restated" && reign.member === name) return { ...reign, opened: true };
+    if (reign.proof !== "restated" && reign.member === name) {
+      // A copy from before the opening has only the position that the member was elected with.
+      const isPromoted = !reign.opened && position !== null && position.timeline >= reign.timeline;
+      return seenOpen(reign, isPromoted ? position : null);
+    }
     const known = { ...reign, member: name, proof: "restated", opened: true } as const;
     if (!position) return known;
     const last = position.history.at(-1);
