@@ -101,8 +101,7 @@ export function operationRemedy(code: string, op: number): string {
   return known ?? `see \`rex operations ${op}\` and \`rex events\` for what led to it`;
 }
 
-const BACK_AS_BEFORE = "the primary serves as before";
-
+/** A code does not say whether a primary serves now. The transcript of a failed switch does. */
 const OPERATION_REMEDIES: Record<string, string> = {
   "no-candidate": REMEDIES["no-candidate"],
   "promotion-failed": "see its server's log, and `rex ls`: another member may have taken over; if not, `rex failover`",
@@ -122,14 +121,14 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "operator-went-first": "it is begun again by itself; `rex datasource MEMBER recover` does it now",
   "members-awaited":
     "all members were away at once, and the failover waits for those that may have newer writes; to go on without them, `rex failover`",
-  "catch-up-timed-out": `${BACK_AS_BEFORE}; switch again when less is written`,
-  "target-lost": `${BACK_AS_BEFORE}; see \`rex ls\` for the target, or name another`,
+  "catch-up-timed-out": "switch again when less is written",
+  "target-lost": "see `rex ls` for the target, or name another",
   "primary-lost": "see `rex ls`: its failure is handled as the policy says",
-  "prepare-failed": `${BACK_AS_BEFORE}; \`events\` and the log of its agent say why no checkpoint was written in time`,
-  "hold-timed-out": `${BACK_AS_BEFORE}; see \`rex ls\` for connectors that do not answer`,
-  "drain-failed": `${BACK_AS_BEFORE}; end the sessions that are still open in a transaction, and switch again`,
-  "flush-timed-out": `${BACK_AS_BEFORE}; the target applies too slowly: switch again when less is written`,
-  "switch-timed-out": `${BACK_AS_BEFORE}; switch again, and see \`rex events\` for what took so long`,
+  "prepare-failed": "`events` and the log of its agent say why no checkpoint was written in time",
+  "hold-timed-out": "see `rex ls` for connectors that do not answer",
+  "drain-failed": "end the sessions that are still open in a transaction, and switch again",
+  "flush-timed-out": "the target applies too slowly: switch again when less is written",
+  "switch-timed-out": "switch again, and see `rex events` for what took so long",
   "stop-not-clean": "see `rex ls` for who is the primary, and its agent's log for why it did not stop in good order",
   "target-incomplete": "see `rex ls` for who is the primary; switch again when the target keeps up",
   "too-few-replicas": "see `rex ls` for the replica that has gone: recover it, then ask again, or ask for fewer",

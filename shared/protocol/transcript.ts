@@ -38,6 +38,7 @@ export type TranscriptEvent =
   | { kind: "failover-aborted"; deposed: MemberName; code: string; members: MemberName[] }
   | { kind: "prior-primary-returning" | "prior-primary-not-back" | "switch-completed"; member: MemberName }
   | { kind: "switch-rolled-back"; member: MemberName; step: string; code: string }
+  | { kind: "switch-undone"; member: MemberName; serving: MemberName | null }
   | { kind: "service-recovering" | "no-active-primary" }
   | { kind: "service-recovered"; count: number }
   | { kind: "recovery-found" | "recovery-started" | "recovery-verifying" | "recovery-verified"; member: MemberName }
@@ -183,6 +184,10 @@ const WORDS: Words = {
   ],
   "switch-completed": ({ member }, { dataservice: s }) => [`SWITCH TO '${member}@${s}' WAS SUCCESSFUL`],
   "switch-rolled-back": (reason, telling) => [rolledBack(reason, telling)],
+  "switch-undone": ({ member, serving }, { dataservice: s }) => {
+    if (serving === null) return [`NO MASTER OF '${s}' WAS SEEN TO SERVE SINCE THE SWITCH FAILED: ls SHOWS WHY`];
+    return [`THE MASTER '${serving}@${s}' SERVES ${serving === member ? "AS BEFORE" : `INSTEAD OF '${member}@${s}'`}`];
+  },
   "service-recovering": (_, { dataservice: s }) => [`RECOVERING DATASERVICE '${s}'`],
   "no-active-primary": (_, { dataservice: s }) => [`DATA SERVICE '${s}' DOES NOT HAVE AN ACTIVE PRIMARY`],
   "service-recovered": ({ count }, { dataservice: s }) => [`RECOVERED ${count} DATA SOURCES IN SERVICE '${s}'`],
@@ -318,7 +323,7 @@ function rolledBack(
   const why = `THE SWITCH WAS ROLLED BACK WHILE ${step.toUpperCase()}: ${spelled(code)}`;
   if (code === "primary-lost") return `${why}. THE MASTER '${member}@${s}' HAS FAILED MEANWHILE`;
   const isStopped = step === "stopping";
-  return `${why}. '${member}@${s}' ${isStopped ? "IS MADE THE MASTER AGAIN" : "IS STILL THE MASTER"}`;
+  return `${why}. '${member}@${s}' ${isStopped ? "IS TO BE MADE THE MASTER AGAIN" : "IS STILL THE MASTER"}`;
 }
 
 /** `96 BYTES` */

@@ -188,10 +188,18 @@ describe("a switch that is rolled back", () => {
       { kind: "primary-opened", epoch: 2, member: "db1", op: 2 },
     ];
     expect(told(reasons, { operation: "switch" })).toEqual([
-      "THE SWITCH WAS ROLLED BACK WHILE STOPPING: STOP NOT CLEAN. 'db1@alpha' IS MADE THE MASTER AGAIN",
+      "THE SWITCH WAS ROLLED BACK WHILE STOPPING: STOP NOT CLEAN. 'db1@alpha' IS TO BE MADE THE MASTER AGAIN",
       "SELECTED SLAVE: db1@alpha",
       "PUT THE MASTER 'db1@alpha' ONLINE AGAIN",
     ]);
+  });
+
+  it.each([
+    ["db1", "THE MASTER 'db1@alpha' SERVES AS BEFORE"],
+    ["db3", "THE MASTER 'db3@alpha' SERVES INSTEAD OF 'db1@alpha'"],
+    [null, "NO MASTER OF 'alpha' WAS SEEN TO SERVE SINCE THE SWITCH FAILED: ls SHOWS WHY"],
+  ])("ends with who was seen to serve: %s", (serving, line) => {
+    expect(told([{ kind: "switch-undone", op: 2, member: "db1", serving }])).toEqual([line]);
   });
 
   it("because the master itself has failed claims nothing about it", () => {

@@ -78,6 +78,7 @@ const KINDS: Record<LoggedEvent["kind"], true> = {
   "prior-primary-not-back": true,
   "switch-completed": true,
   "switch-rolled-back": true,
+  "switch-undone": true,
   "replicator-frozen": true,
   "catching-up": true,
   "most-advanced": true,

@@ -201,6 +201,8 @@ export type LogEvent =
   | { kind: "prior-primary-not-back"; op: number; member: MemberName }
   | { kind: "switch-completed"; op: number; member: MemberName }
   | { kind: "switch-rolled-back"; op: number; member: MemberName; step: string; code: SwitchFailure }
+  /** The end of a failed switch of `member`. `serving` was seen to serve clients since it failed; null if none was. */
+  | { kind: "switch-undone"; op: number; member: MemberName; serving: MemberName | null }
   | { kind: "replicator-frozen"; op: number; member: MemberName }
   | { kind: "catching-up"; op: number; member: MemberName; upstream: MemberName }
   | { kind: "most-advanced"; op: number; member: MemberName }

@@ -116,8 +116,8 @@ export type SwitchStep =
   | { kind: "stopping" }
   /** The target reigns. The old primary comes back as a replica. */
   | { kind: "returning" }
-  /** The switch has failed: the primary's session block is being lifted. */
-  | { kind: "undoing"; code: SwitchFailure };
+  /** The switch has failed: the primary's session block is being lifted. `isOpen`: there was none, so no client waits. */
+  | { kind: "undoing"; code: SwitchFailure; isOpen?: true };
 
 export interface RecoverPlan {
   kind: "recover";
@@ -434,6 +434,8 @@ export interface LiveState {
   nonceCounter: number;
   /** The newest nonce when the last reign ended. What was observed after a later nonce was observed after that end. */
   endNonce: number;
+  /** The same for the beginning of the plan's present step. */
+  stepNonce: number;
   hosts: Record<HostName, LiveHost>;
   /** Commands to start a stopped server: how many in a row, and when the next may be given. */
   restarts: Record<MemberName, { attempts: number; notBefore: number }>;
@@ -682,6 +684,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
     // Counted from the wall clock: restored storage has had this generation, and its nonces, before.
     nonceCounter: Math.floor(wallMs),
     endNonce: Math.floor(wallMs),
+    stepNonce: Math.floor(wallMs),
     hosts: {},
     restarts: {},
     awayUntil: null,
