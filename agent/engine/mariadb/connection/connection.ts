@@ -2,6 +2,7 @@
 import { createConnection, type Connection } from "mysql2";
 import type { PeerCertificate, TLSSocket } from "node:tls";
 import { within } from "../../../deadline.ts";
+import { SESSION_SQL } from "./session-settings.ts";
 import { clientTls, strangerAt, type TlsWords } from "./tls.ts";
 
 export type Row = Record<string, unknown>;
@@ -171,9 +172,6 @@ const FOR_ALL = {
   disableEval: true,
 };
 
-/** Other modes change what quotes and backslashes mean, or how the server quotes names. Applications may want them. */
-const SESSION_SQL = "SET SESSION sql_mode = 'TRADITIONAL', sql_quote_show_create = 1";
-
 function query(connection: Connection, sql: string): Promise<Row[]> {
   return new Promise((resolve, reject) => {
     connection.query(sql, (error, rows) => {
@@ -195,7 +193,7 @@ export function isServerRefusal(error: unknown): boolean {
   return errno !== undefined && errno > 0 && sqlState !== undefined;
 }
 
-/** Text in a statement, for sessions with the modes of this file. */
+/** Text in a statement, for sessions with the agent's `sql_mode`. */
 export function quoted(text: string): string {
   return `'${text.replaceAll("\\", "\\\\").replaceAll("'", "''")}'`;
 }

@@ -1,6 +1,7 @@
 /**
  * Settings for the agent's own sessions, whatever is set for a database or a role: a time limit or another default for
- * clients must not end a promotion, a checkpoint or a look.
+ * clients must not end a promotion, a checkpoint or a probe, nor change an answer. None needs a superuser, because the
+ * replication role uses them too.
  */
 
 const SETTINGS: { name: string; value: string; since?: number }[] = [
@@ -16,6 +17,24 @@ const SETTINGS: { name: string; value: string; since?: number }[] = [
   { name: "client_encoding", value: "UTF8" },
   { name: "role", value: "none" },
   { name: "synchronous_commit", value: "local" },
+  // What a statement means.
+  { name: "standard_conforming_strings", value: "on" },
+  { name: "array_nulls", value: "on" },
+  { name: "transform_null_equals", value: "off" },
+  // How an answer is written.
+  { name: "DateStyle", value: "ISO,MDY" },
+  { name: "IntervalStyle", value: "postgres" },
+  { name: "bytea_output", value: "hex" },
+  { name: "extra_float_digits", value: "1" },
+  { name: "quote_all_identifiers", value: "off" },
+  { name: "client_min_messages", value: "notice" },
+  // The agent expects some errors, and keeps its session after them.
+  { name: "exit_on_error", value: "off" },
+  // With low cost limits each probe would be compiled, or start a worker.
+  { name: "jit", value: "off" },
+  { name: "max_parallel_workers_per_gather", value: "0" },
+  // With less, a query of the catalogs needs temporary files, which a limit or a full disk refuses.
+  { name: "work_mem", value: "4MB" },
 ];
 
 /**
