@@ -12,6 +12,7 @@ import { hasReached, isPageBorder, lsnDistance, type Position } from "#shared/do
 import type { Host } from "./host.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Server, Write } from "./server.ts";
+import { UndoneSwitches } from "./undone-switches.ts";
 import type { World } from "./world.ts";
 
 export interface Violation {
@@ -67,6 +68,7 @@ export class Checkers {
   #openers = new Map<number, string>();
   #commands = new Map<string, Command>();
   #servers = new Map<string, Server>();
+  readonly #undone = new UndoneSwitches((what) => this.fail("switch", what));
   #answered = new WeakSet<ReplyBody>();
   /** The furthest log position that each agent had stored when its data directory was replaced by an older copy. */
   #putBack = new Map<string, Position>();
@@ -180,6 +182,7 @@ export class Checkers {
 
   /** The coordinator's storage was restored to the past, so it may use the numbers of later epochs again. */
   restored({ epoch }: DurableState): void {
+    this.#undone.restored();
     for (const opened of this.#openers.keys()) if (opened > epoch) this.#openers.delete(opened);
   }
 
@@ -193,6 +196,7 @@ export class Checkers {
    */
   serverChanged(host: Host): void {
     const { server, name } = host;
+    this.#undone.serverChanged(server);
     const was = this.#accepting.has(name);
     // A person who opens a server by hand answers for its writes until it is fenced.
     const accepts = server.accepts && !server.isByHand;
@@ -311,6 +315,7 @@ export class Checkers {
       if (reason.kind !== "command-taken") continue;
       const command = this.#commands.get(reason.id);
       if (!command) continue;
+      this.#undone.taken(host.name, command);
       const { synced } = host.disk;
       if (command.op < bound.opSeen || command.epoch < bound.epochSeen) {
         this.fail(
@@ -386,6 +391,7 @@ export class Checkers {
   /** The target of a switch opens with everything that the stopped primary ever acknowledged. Spec: POLICY-3, SWITCH-4 */
   #judgeSuccession(before: DurableState, reason: LogEvent): void {
     const { plan } = before;
+    this.#undone.stored(reason, (member) => this.#imagesOf(member));
     if (reason.kind === "tail-salvaged") this.#judgeSalvage(reason);
     // A copied machine holds what the original had when it was copied.
     if (reason.kind === "log-lost" && !this.#putBack.has(reason.member) && this.#imagesOf(reason.member).length === 1)

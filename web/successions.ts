@@ -43,6 +43,8 @@ export function successionsOf(events: readonly EventLine[]): Succession[] {
       found.push(begun([...ending, event], event.data["command"], primary));
     } else if (current) {
       goOn(current, event);
+    } else if (last && event.kind === "switch-undone") {
+      goOn(last, event);
     } else if (event.kind === "failover-started") {
       found.push(begun([...ending, event], "failover", word(event.data["deposed"])));
     } else if (event.kind === "savepoint-created" && event.data["operation"] === "switch") {
@@ -107,9 +109,13 @@ function goOn(succession: Succession, event: EventLine): void {
     succession.withoutPrimaryMs = atMs - (succession.closedAtMs ?? 0);
   }
   succession.state = ENDS[kind] ?? succession.state;
-  const isClosed = succession.closedAtMs !== null && succession.to === null && kind !== "switch-rolled-back";
-  const writes = isClosed ? "impossible" : "possible";
-  if (text !== null) succession.steps.push({ atMs, text, writes });
+  if (text !== null) succession.steps.push({ atMs, text, writes: writesAfter(succession, event) });
+}
+
+function writesAfter({ closedAtMs, to }: Succession, { kind, data }: EventLine): Step["writes"] {
+  if (kind === "switch-undone") return data["serving"] ? "possible" : "unknown";
+  if (closedAtMs !== null && to === null) return "impossible";
+  return kind === "switch-rolled-back" ? "unknown" : "possible";
 }
 
 /** From the first of these on, clients cannot write. */
@@ -198,7 +204,9 @@ function textOf({ kind, data }: EventLine): string | null {
     case "failover-aborted":
       return `Nobody could take over: ${word(data["code"])}`;
     case "switch-rolled-back":
-      return `The switch was undone: ${word(data["code"])}`;
+      return `The switch has failed: ${word(data["code"])}`;
+    case "switch-undone":
+      return data["serving"] ? `${word(data["serving"])} serves clients` : "No primary was seen to serve clients";
     default:
       return null;
   }

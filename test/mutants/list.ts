@@ -3,6 +3,7 @@ import { DURABILITY_FAULTS } from "./durability.ts";
 import { AGENT_FAULTS } from "./agents.ts";
 import type { Fault } from "./fault.ts";
 import { LIVING_FAULTS } from "./living.ts";
+import { OPERATION_FAULTS } from "./operations.ts";
 import { RENEWAL_FAULTS } from "./renewals.ts";
 import { SHELL_FAULTS } from "./shell.ts";
 
@@ -1999,6 +2000,7 @@ export const FAULTS: readonly Fault[] = [
     tests: ["test/core/failover/bootstrap.test.ts"],
   },
   ...LIVING_FAULTS,
+  ...OPERATION_FAULTS,
   ...RENEWAL_FAULTS,
   ...SHELL_FAULTS,
   ...AGENT_FAULTS,

@@ -128,6 +128,19 @@ describe("a succession", () => {
     expect(failover?.steps.map(({ atMs }) => atMs)).toEqual([0, 0, 100, 100, 300]);
   });
 
+  it.each([
+    ["db1", "db1 serves clients", "possible"],
+    [null, "No primary was seen to serve clients", "unknown"],
+  ])("that has failed says that clients can write only if a primary was seen to serve: %s", (serving, text, writes) => {
+    const events = [
+      { kind: "operator-command", data: { command: "switch", by: "admin" } },
+      { kind: "sessions-purging", data: { member: "db1" } },
+      { kind: "switch-rolled-back", data: { member: "db1", code: "target-lost" } },
+      { kind: "switch-undone", data: { member: "db1", serving } },
+    ].map(({ kind, data }, id) => ({ id, wallMs: id, kind, data }));
+    expect(successionsOf(events)[0]?.steps.slice(-2)).toMatchObject([{ writes: "impossible" }, { text, writes }]);
+  });
+
   it("can be undone, and another can be under way", () => {
     expect(histories[4]?.map(({ state, to }) => [state, to])).toEqual([
       ["running", null],

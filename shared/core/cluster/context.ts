@@ -149,16 +149,18 @@ export function setPlan(work: StepContext, plan: Plan): void {
 /** Begins the plan's next step, and its time. */
 export function setStep(work: StepContext, plan: Plan): void {
   work.durable = { ...work.durable, plan };
-  work.live = { ...work.live, stepAt: work.live.at, copiedBytes: 0 };
+  work.live = { ...work.live, stepAt: work.live.at, stepNonce: work.live.nonceCounter, copiedBytes: 0 };
 }
 
 /**
  * Ends the plan and its operation. Members have obeyed the plan's number, so later commands of this reign carry at
- * least that number.
+ * least that number. `serving` is the primary that was seen to serve after a switch had failed.
  */
-export function endPlan(work: StepContext, code: OperationCode): void {
+export function endPlan(work: StepContext, code: OperationCode, serving: MemberName | null = null): void {
   const { plan, phase } = work.durable;
   if (!plan) return;
+  if (plan.kind === "switch" && plan.step.kind === "undoing")
+    emit(work, { kind: "switch-undone", op: plan.op, member: plan.primary, serving }, plan.op);
   work.durable = { ...work.durable, plan: null };
   if (phase.kind !== "founding" && phase.op < plan.op) {
     work.durable = { ...work.durable, phase: { ...phase, op: plan.op } };

@@ -5,10 +5,11 @@
 import { describe, expect, test } from "vitest";
 import type { SwitchFailure } from "#shared/core/cluster/events.ts";
 import type { DurableState } from "#shared/core/cluster/state.ts";
-import type { Command } from "#shared/domain/messages.ts";
+import { type Command, NOTHING_SAID } from "#shared/domain/messages.ts";
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
+  answeredPatch,
   ask,
   begunPatch,
   pass,
@@ -236,6 +237,94 @@ describe("a switch is undone when", () => {
       live(cluster, 500);
       expect(leftOf(cluster, told, before)).toEqual(nothingBut("switch-timed-out"));
     });
+  });
+});
+
+// Spec: SWITCH-9
+describe("the end of a switch that has failed", () => {
+  const servingOf = (told: Told) => reasonsOf(told, "switch-undone").map(({ serving }) => serving);
+  const loseTarget = (cluster: Cluster) => poll(cluster, "db3", { server: { receiver: { state: "none" } } });
+
+  test("waits for a `shut` that is on its way to the primary, and lifts it", () => {
+    const cluster = switchRows["switch-draining"]();
+    const told = listen(cluster);
+    poll(cluster, "db2");
+    const shut = cluster.state.durable.commands["db2"] as Command;
+    expect(shut.kind).toBe("shut");
+    loseTarget(cluster);
+    expect(standing(cluster).isBusy).toBe(true);
+    expect(routeOf(cluster, "read-write").hold).toBe(true);
+
+    say(cluster, "db2", { ...accepted(shut), server: { door: "shut" } });
+    live(cluster, 1_000, never("reopen"));
+    expect(standing(cluster).isBusy).toBe(true);
+    poll(cluster, "db2", { ...answeredPatch(cluster, "db2"), server: { door: "open" } });
+    expect(givenTo(told, "db2").at(-1)).toBe("reopen");
+    expect(standing(cluster).isBusy).toBe(false);
+    expect(servingOf(told)).toEqual(["db2"]);
+  });
+
+  test("lifts a `shut` that no poll has listed", () => {
+    const cluster = switchRows["switch-draining"]();
+    poll(cluster, "db2");
+    const told = listen(cluster);
+    loseTarget(cluster);
+    live(cluster, 500);
+    expect(givenTo(told, "db2")).toEqual(["reopen"]);
+    expect(servingOf(told)).toEqual(["db2"]);
+  });
+
+  test("lets no client wait if no session was blocked", () => {
+    const cluster = switchRows["switch-preparing"]();
+    loseTarget(cluster);
+    expect(standing(cluster).isBusy).toBe(true);
+    expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db2" } });
+  });
+
+  test("does not say that the primary serves if the target has lost its stream because that host died", () => {
+    const cluster = switchRows["switch-preparing"]();
+    const told = listen(cluster);
+    loseTarget(cluster);
+    liveUntil(cluster, () => endOf(told, "switch") === "target-lost", { silent: ["db2"] });
+    expect(servingOf(told)).toEqual([null]);
+  });
+
+  test.each([
+    ["does not answer", { report: { state: "unresponsive" } }],
+    ["waits for the lost target alone", { sync: { version: 1, k: 1, members: ["db3"] } }],
+    ["is being stopped", { health: { ...NOTHING_SAID, troubles: [{ code: "server-stopping", detail: "" }] } }],
+  ] as [string, NonNullable<PollPatch["server"]>][])("does not say that a primary serves that %s", (_, server) => {
+    const cluster = switchRows["switch-preparing"]();
+    const told = listen(cluster);
+    loseTarget(cluster);
+    say(cluster, "db2", { server });
+    live(cluster, 500);
+    expect(servingOf(told)).toEqual([null]);
+  });
+
+  test("does not say that a primary serves when every promotion fails", () => {
+    const cluster = switchRows["switch-flushing"]();
+    const told = listen(cluster);
+    const obey: Fault["obey"] = (_, command) => {
+      if (command.kind !== "promote") return undefined;
+      const { epoch } = command;
+      return { ...failing(command), attempted: epoch, released: epoch, releaseCause: "promotion-failed" };
+    };
+    liveUntil(cluster, () => servingOf(told).length > 0, { obey });
+    expect(servingOf(told)).toEqual([null]);
+  });
+
+  // Spec: SWITCH-2
+  test("leaves the next switch no connector that only was on hold", () => {
+    const cluster = switchRows["switch-draining"]();
+    ask(cluster, { kind: "cancel" });
+    liveUntil(cluster, () => !standing(cluster).isBusy, { silent: [ROUTER] });
+    const connector = { pid: 7, state: "on-hold" as const, created: 0, active: 0, targets: [] };
+    // The reply to this poll ends the hold.
+    poll(cluster, ROUTER, { connector });
+    ask(cluster, { kind: "switch", to: "db3" });
+    live(cluster, 500, { silent: [ROUTER] });
+    expect(cluster.state.durable.plan?.step.kind).toBe("holding");
   });
 });
 

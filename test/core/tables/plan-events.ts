@@ -71,6 +71,7 @@ export const switchRows: Record<SwitchRow, () => Cluster> = {
   },
   "switch-settling": () => {
     const cluster = switchRows["switch-holding"]();
+    poll(cluster, ROUTER);
     poll(cluster, ROUTER, onHold(cluster));
     return later(cluster);
   },
@@ -273,7 +274,7 @@ export const switchEvents: Record<SwitchEventKind, (cluster: Cluster) => Cluster
   "target-refuses": (cluster) => [
     poll(cluster, "db3", { released: epochOf(cluster), releaseCause: "promotion-failed" }),
   ],
-  "connector-holds": (cluster) => [poll(cluster, ROUTER, onHold(cluster))],
+  "connector-holds": (cluster) => [poll(cluster, ROUTER), poll(cluster, ROUTER, onHold(cluster))],
   "connector-does-not-hold": (cluster) => passWithout(cluster, 4_500, []),
   "connector-silent": (cluster) => passWithout(cluster, 4_000, [ROUTER]),
   "switch-takes-long": (cluster) => {

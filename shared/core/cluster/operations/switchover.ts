@@ -20,9 +20,10 @@ import {
 import type { CommandResult, ConnectorReport, MemberServerReport } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
-import { isHeard, isOnline, isPossibleSuccessor, streamsFrom } from "../datasources.ts";
+import { isHeard, isOnline, isPossibleSuccessor, livingPrimary, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
+import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
 import { emit, endPlan, setPhase, setPlan, setState, setStep, type StepContext } from "../context.ts";
 
 /** How long connections that were let in just before the hold have for their first bytes. */
@@ -115,8 +116,9 @@ export function switchDeadlines({ durable, live }: ClusterState, { step }: Switc
 }
 
 /** Whether connectors let new connections wait at this step. */
-export function isHolding({ kind }: SwitchStep): boolean {
-  return kind !== "preparing" && kind !== "returning";
+export function isHolding(step: SwitchStep): boolean {
+  if (step.kind === "undoing") return step.isOpen !== true;
+  return step.kind !== "preparing" && step.kind !== "returning";
 }
 
 /** How long the primary may block sessions before the block ends by itself. All steps up to the stop must fit in. */
@@ -133,23 +135,27 @@ export function isUndoable({ kind }: SwitchStep): boolean {
 export function rollBack(work: StepContext, plan: SwitchPlan, code: SwitchFailure): void {
   const { op, primary, step } = plan;
   emit(work, { kind: "switch-rolled-back", op, member: primary, step: step.kind, code }, op);
-  setStep(work, { ...plan, step: { kind: "undoing", code } });
+  const isOpen = !mayBeBlocked(work, plan);
+  setStep(work, { ...plan, step: { kind: "undoing", code, ...(isOpen && { isOpen }) } });
 }
 
-/** Ends an undone switch once the session block is lifted. Without a report, the block has ended by itself in time. */
+/**
+ * Ends an undone switch once the session block is lifted, and the primary was probed again. Without such a report the
+ * block has ended by itself in time, and no primary is said to serve.
+ * Spec: SWITCH-9
+ */
 function awaitUnblocked(
   work: StepContext,
   plan: SwitchPlan,
   { code, waited }: { code: SwitchFailure; waited: number },
 ): void {
-  const { phase } = work.durable;
+  const primary = livingPrimary(work);
   // After a stop, the switch ends only when the next reign has opened.
-  if (phase.kind !== "reigning" || !phase.opened) return;
-  const host = work.live.hosts[plan.primary];
-  const isShut = phase.primary === plan.primary && (!host || host.poll.server?.door === "shut");
-  if (isShut && waited < blockForMs(work.durable.settings)) return;
+  if (primary === null) return;
+  const isSeen = wasProbedInStep(work, primary) && !(primary === plan.primary && mayBeBlocked(work, plan));
+  if (!isSeen && waited < blockForMs(work.durable.settings)) return;
   emit(work, { kind: "operation-unlocked", op: plan.op, policy: work.durable.policy }, plan.op);
-  endPlan(work, code);
+  endPlan(work, code, isSeen ? servingPrimary(work, plan, code) : null);
 }
 
 /** Whether the target cannot take over. One that a new instance of the coordinator has not heard yet is not lost. */
@@ -189,8 +195,13 @@ function hold(work: StepContext, plan: SwitchPlan, waited: number): void {
   rollBack(work, plan, "hold-timed-out");
 }
 
-/** An operator may have put a connector online again since it reported that it is offline. */
-function mayLetIn({ durable }: StepContext, host: HostName, state: ConnectorReport["state"] | undefined): boolean {
+/** Since its report an operator may have put a connector online again, or a reply may have ended an earlier hold. */
+function mayLetIn(
+  { durable, live }: StepContext,
+  host: HostName,
+  state: ConnectorReport["state"] | undefined,
+): boolean {
+  if (state === "on-hold") return live.hosts[host]?.writersRoute?.hold === false;
   return state === "online" || (state === "offline" && durable.identities[host]?.connectorOrder === "online");
 }
 

@@ -23,6 +23,7 @@ import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
 import { isOldAgent } from "../operations/old-agents.ts";
 import { isOver, resultOf, blockForMs, STOP_PATIENCE_MS } from "../operations/switchover.ts";
+import { mayBeBlocked } from "../operations/undo-switch.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
@@ -114,14 +115,11 @@ function plannedGoal(work: StepContext, name: MemberName, server: MemberServerRe
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || !plan) return "none";
   if (plan.kind === "recover") return plan.member === name ? recoveryGoal(work, plan, name, server) : "none";
   if (plan.primary !== name) return "none";
-  return switchGoal(work, plan, server) ?? "none";
+  return switchGoal(work, plan) ?? "none";
 }
 
-function switchGoal(
-  work: StepContext,
-  { step, op, primary, target }: SwitchPlan,
-  server: MemberServerReport,
-): Goal | null {
+function switchGoal(work: StepContext, plan: SwitchPlan): Goal | null {
+  const { step, op, primary, target } = plan;
   const { settings } = work.durable;
   switch (step.kind) {
     case "preparing":
@@ -130,7 +128,7 @@ function switchGoal(
       if (isOver(resultOf(work, primary, { kind: "shut", op }))) return null;
       return { kind: "shut", drainMs: settings.drainMs, heir: target };
     case "undoing":
-      return server.door === "shut" ? { kind: "reopen" } : null;
+      return mayBeBlocked(work, plan) ? { kind: "reopen" } : null;
     case "holding":
     case "settling":
     case "flushing":

@@ -1,0 +1,44 @@
+/**
+ * The end of a switch that has failed. A poll says nothing about a command that was still on its way, nor about what has
+ * happened to its server since. So the undoing waits for the answers to all that was sent, and for a newer probe.
+ */
+import type { MemberName } from "../../../domain/names.ts";
+import { isOnline, livingPrimary } from "../datasources.ts";
+import type { SwitchFailure } from "../events.ts";
+import { counterOf } from "../identity/duplicate-agents.ts";
+import type { ClusterState, SwitchPlan } from "../state.ts";
+
+/**
+ * Whether the primary may block sessions: it says so, or it was told to and has not confirmed a `reopen` since.
+ * Spec: SWITCH-9
+ */
+export function mayBeBlocked({ durable, live }: ClusterState, { primary, op }: SwitchPlan): boolean {
+  const poll = live.hosts[primary]?.poll;
+  if (poll?.server?.door === "shut") return true;
+  if (poll && poll.server?.phase !== "open") return false;
+  const command = durable.commands[primary];
+  if (!command || command.op < op || command.epoch !== durable.epoch) return false;
+  if (command.kind === "shut") return true;
+  return command.kind === "reopen" && !poll?.results.some(({ id, outcome }) => id === command.id && outcome === "done");
+}
+
+/** Whether a member's report rests on a probe that began after the plan's present step. Spec: SWITCH-9 */
+export function wasProbedInStep({ live }: ClusterState, name: MemberName): boolean {
+  const poll = live.hosts[name]?.poll;
+  // Agents of protocol version 1 do not say when they have probed.
+  const counter = counterOf(live, poll?.server?.lookedAfter ?? poll?.nonce ?? null);
+  return counter !== null && counter > live.stepNonce;
+}
+
+/** The member whose last report says that clients can connect and commit; null if there is none. Spec: SWITCH-9 */
+export function servingPrimary(state: ClusterState, { target }: SwitchPlan, code: SwitchFailure): MemberName | null {
+  const primary = livingPrimary(state);
+  const server = primary === null ? null : state.live.hosts[primary]?.poll.server;
+  if (server?.phase !== "open" || server.report.state !== "running" || !server.report.writable) return null;
+  if (server.health.troubles.some((trouble) => KEEPS_CLIENTS_OUT.has(trouble.code))) return null;
+  const { k = 0, members = [] } = server.sync ?? {};
+  const left = members.filter((name) => isOnline(state, name) && (name !== target || code !== "target-lost"));
+  return left.length >= k ? primary : null;
+}
+
+const KEEPS_CLIENTS_OUT: ReadonlySet<string> = new Set(["server-stopping", "not-accepting"]);
