@@ -1,5 +1,6 @@
 /** Finds out whether this host can have a lease firewall, and in which firewall state the agent starts. */
 import { readlinkSync, statSync } from "node:fs";
+import { dirname, resolve } from "node:path";
 import type { Logger } from "pino";
 import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../clocks.ts";
@@ -8,6 +9,7 @@ import type { EngineCheck } from "../engine/engine.ts";
 import { socketDirectoriesOf } from "../engine/make.ts";
 import { processSeen } from "../engine/host/processes.ts";
 import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
+import { OtherPorts, unixListeners } from "./listeners.ts";
 import { hasNeighbour } from "./neighbours.ts";
 import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
@@ -28,8 +30,7 @@ export async function findFirewall(
   server: ServerConfig,
   { lease, log }: { lease: HeldLease | null; log: Logger },
 ): Promise<FoundFirewall> {
-  const firewall = firewallOf(config, server);
-  const { why, canWork } = await judge(firewall, config, server);
+  const { firewall, why, canWork } = await judge(config, server);
   const isRequired = server.kernel_door === "require";
   if (why !== null && isRequired) throw new ConfigError([`server.kernel_door = "require": ${why}`]);
   if (why !== null && server.kernel_door === "auto") log.warn({ why }, "no lease firewall: going on without");
@@ -52,18 +53,13 @@ const LEFT_BEHIND =
 /** A line of `--check`. */
 export async function checkFirewall(config: AgentConfig, server: ServerConfig): Promise<EngineCheck> {
   const name = "lease firewall";
-  const firewall = firewallOf(config, server);
   const table = `table inet ${tableOf(config, server)}`;
   if (server.kernel_door === "off") return { name, ok: true, detail: `switched off by server.kernel_door` };
-  const { why } = await judge(firewall, config, server);
-  if (why === null) return { name, ok: true, detail: `${table} closes the server's port when the lease ends` };
+  const { why, ports } = await judge(config, server);
+  const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
+  if (why === null) return { name, ok: true, detail: `${table} closes the server's ${closed} when the lease ends` };
   const without = "going on without, a failover from a silent host waits for the fence, fence_ms";
   return { name, ok: server.kernel_door === "auto", detail: `none, ${without}: ${why}` };
-}
-
-function firewallOf(config: AgentConfig, server: ServerConfig): LeaseFirewall {
-  const target = { table: tableOf(config, server), port: server.port };
-  return new LeaseFirewall(target, readClocks, recordOf(config, server));
 }
 
 function recordOf(config: AgentConfig, server: ServerConfig): FirewallRecord {
@@ -76,13 +72,24 @@ function tableOf(config: AgentConfig, { port }: ServerConfig): string {
 
 /** `why`: the reason not to count on a firewall, or null; `canWork`: whether there can be one at all. Spec: KERNEL-5 */
 async function judge(
-  firewall: LeaseFirewall,
   config: AgentConfig,
   server: ServerConfig,
-): Promise<{ why: string | null; canWork: boolean }> {
+): Promise<{ firewall: LeaseFirewall; ports: number[]; why: string | null; canWork: boolean }> {
+  const target = { table: tableOf(config, server), port: server.port };
+  const otherPorts = new OtherPorts(server.port, server.data_directory);
+  const firewall = new LeaseFirewall(target, readClocks, recordOf(config, server), otherPorts);
+  const ports = [server.port];
   const outcome = await firewall.probe();
-  if (!outcome.ok) return { why: whyRefused(outcome), canWork: false };
-  return { why: whySocketOpen(server) ?? whyElsewhere(server) ?? whyShared(config, server), canWork: true };
+  if (!outcome.ok) return { firewall, ports, why: whyRefused(outcome), canWork: false };
+  let why = whySocketOpen(server) ?? whyElsewhere(server);
+  try {
+    ports.push(...otherPorts.current());
+    why ??= whyOtherSocket(server);
+  } catch (error) {
+    why ??= `what the server listens on cannot be seen (${String(error)}): run the agent as root`;
+  }
+  for (const port of ports) why ??= whyShared(config, server, port);
+  return { firewall, ports, why, canWork: true };
 }
 
 function whyRefused({ code, detail }: { code: string; detail: string }): string {
@@ -116,8 +123,22 @@ function whyOpen(directory: string, { data_directory, socket_directory }: Server
   }
 }
 
+/** Such as that of MySQL's X protocol. PostgreSQL has none beside those of its socket directories. */
+function whyOtherSocket(server: ServerConfig): string | null {
+  if (server.engine === "postgres") return null;
+  const open = unixListeners(server.data_directory).find(
+    (path) => whyOpen(path.startsWith("@") ? path : dirname(resolve(server.data_directory, path)), server) !== null,
+  );
+  if (open === undefined) return null;
+  return `the server also listens on ${open}, where others would bypass it: move that socket to ${server.socket_directory}, or switch it off`;
+}
+
 /** The rules close the port at every address of the host. Whoever requires a firewall accepts that. */
-function whyShared({ connector }: AgentConfig, { port, data_directory, kernel_door }: ServerConfig): string | null {
+function whyShared(
+  { connector }: AgentConfig,
+  { data_directory, kernel_door }: ServerConfig,
+  port: number,
+): string | null {
   if (kernel_door === "require") return null;
   const isConnectors = connector?.port === port || connector?.read_only_port === port;
   if (!isConnectors && !hasNeighbour(port, data_directory)) return null;

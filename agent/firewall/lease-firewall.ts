@@ -9,6 +9,7 @@ import { remainingMs } from "#shared/core/member/lease.ts";
 import type { FirewallRule } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { EngineOutcome } from "../engine/engine.ts";
+import type { OtherPorts } from "./listeners.ts";
 import { nft, SpareNft } from "./nft.ts";
 import { NftSession } from "./nft-session.ts";
 import { orphansOf } from "./orphans.ts";
@@ -40,7 +41,9 @@ export interface FirewallPort {
 }
 
 export class LeaseFirewall implements FirewallPort {
-  readonly #target: FirewallTarget;
+  /** With the other ports that the rules were last made for. */
+  #target: FirewallTarget;
+  readonly #otherPorts: OtherPorts | null;
   readonly #now: () => Clocks;
   readonly #record: FirewallRecord | null;
   /** This process's name in its claims. */
@@ -53,14 +56,21 @@ export class LeaseFirewall implements FirewallPort {
   #requests = 0;
   #tail: Promise<unknown> = Promise.resolve();
 
-  constructor(target: FirewallTarget, now: () => Clocks, record: FirewallRecord | null = null) {
+  constructor(
+    target: FirewallTarget,
+    now: () => Clocks,
+    record: FirewallRecord | null = null,
+    otherPorts: OtherPorts | null = null,
+  ) {
     this.#target = target;
+    this.#otherPorts = otherPorts;
     this.#now = now;
     this.#record = record;
   }
 
   /** For a server that is opened behind this firewall: while it has none, an `nft` waits to make it. */
   keepReady(): void {
+    if (this.#spare === null) this.#otherPorts?.watch();
     this.#spare ??= new SpareNft();
   }
 
@@ -123,14 +133,18 @@ export class LeaseFirewall implements FirewallPort {
     }
   }
 
-  /** Extends the firewall, or makes it anew if it has run out or was removed. */
+  /** Extends the firewall, or makes it anew if it has run out, was removed, or lacks a port. */
   async #openFor(rule: Extract<FirewallRule, { kind: "lease" }>): Promise<EngineOutcome> {
-    if (this.#stands?.kind === "lease") {
+    if (this.#stands?.kind === "lease" && this.#coversAllPorts()) {
       const passage = this.#passageOf(rule);
       if (passage === null) return LEASE_OVER;
       if ((await this.#extensions.carryOut(refreshScript(this.#target, passage), DEADLINE_MS)).ok) return { ok: true };
     }
     return this.#make(() => this.#passageOf(rule));
+  }
+
+  #coversAllPorts(): boolean {
+    return (this.#otherPorts?.current() ?? []).every((port) => this.#target.otherPorts?.includes(port));
   }
 
   /** What is left of the lease now; null when it is over. Spec: KERNEL-1 */
@@ -144,21 +158,27 @@ export class LeaseFirewall implements FirewallPort {
    * again, and replaces what is there.
    */
   async #make(passageNow: () => Passage | null): Promise<EngineOutcome> {
-    const made = await this.#tryMake(passageNow(), { isNew: this.#stands?.kind === "none" });
+    const otherPorts = this.#otherPorts?.current() ?? [];
+    const made = await this.#tryMake(passageNow(), { otherPorts, isNew: this.#stands?.kind === "none" });
     if (made.ok || made.code !== "nft-refused") return made;
     const claimed = await this.#claim();
-    return claimed.ok ? this.#tryMake(passageNow(), { isNew: false }) : claimed;
+    return claimed.ok ? this.#tryMake(passageNow(), { otherPorts, isNew: false }) : claimed;
   }
 
-  async #tryMake(passage: Passage | null, how: { isNew: boolean }): Promise<EngineOutcome> {
+  async #tryMake(
+    passage: Passage | null,
+    how: { otherPorts: readonly number[]; isNew: boolean },
+  ): Promise<EngineOutcome> {
     if (passage === null) return LEASE_OVER;
     const isRecorded = this.#record === null || this.#record.mayStand === true;
     if (!isRecorded) this.#record?.keep();
-    const made = await nft(makeScript(this.#target, this.#agent, passage, how), {
+    const target = { ...this.#target, otherPorts: how.otherPorts };
+    const made = await nft(makeScript(target, this.#agent, passage, how), {
       deadlineMs: DEADLINE_MS,
       spare: this.#spare,
     });
     // Only a late transaction may have been carried out all the same.
+    if (made.ok || made.code === "nft-late") this.#target = target;
     if (!isRecorded && !made.ok && made.code !== "nft-late") this.#record?.clear();
     return made;
   }
@@ -170,9 +190,10 @@ export class LeaseFirewall implements FirewallPort {
    */
   async #remove(isOvertaken: () => boolean): Promise<EngineOutcome> {
     const endMs = performance.now() + ORPHANS_MS;
+    const ports = [this.#target.port, ...(this.#target.otherPorts ?? [])];
     await pause(REMOVE_AFTER_MS);
     if (isOvertaken()) return OVERTAKEN;
-    while (!this.#isOpen() && orphansOf(this.#target.port) > 0 && performance.now() < endMs) {
+    while (!this.#isOpen() && ports.some((port) => orphansOf(port) > 0) && performance.now() < endMs) {
       if (isOvertaken()) return OVERTAKEN;
       await pause(ORPHANS_LOOK_MS);
     }

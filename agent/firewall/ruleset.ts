@@ -1,5 +1,5 @@
 /**
- * The rules of the lease firewall: one nftables table for each server, which lets traffic to and from the server's port
+ * The rules of the lease firewall: one nftables table for each server, which lets traffic to and from the server's ports
  * pass only while a lease runs. This file only writes scripts; `nft.ts` and `nft-session.ts` hand them to the kernel.
  *
  * Two bounds close the port, and the earlier one counts:
@@ -21,6 +21,8 @@ export interface FirewallTarget {
   table: string;
   /** The server's TCP port. */
   port: number;
+  /** Further TCP ports on which the server listens. */
+  otherPorts?: readonly number[];
 }
 
 /** How long the firewall lets traffic pass. */
@@ -60,12 +62,15 @@ export function claimScript({ table }: FirewallTarget, agent: string): string {
  * Spec: KERNEL-1, KERNEL-2
  */
 export function makeScript(
-  { table, port }: FirewallTarget,
+  { table, port, otherPorts = [] }: FirewallTarget,
   agent: string,
   passage: Passage,
   { isNew } = { isNew: false },
 ): string {
-  const element = passage.kind === "timed" ? `elements = { ${elementOf(port, passage.forMs)} };` : "";
+  const ports = [port, ...otherPorts];
+  const element = passage.kind === "timed" ? `elements = { ${elementsOf(ports, passage.forMs)} };` : "";
+  const inward = ports.map((each) => `tcp dport ${each} tcp flags & rst != rst jump lease_in;`).join(" ");
+  const outward = ports.map((each) => `tcp sport ${each} jump lease_out;`).join(" ");
   return [
     `flush chain inet ${claimTable(table)} ${agent}`,
     ...(isNew ? [`create table inet ${table}`] : [`add table inet ${table}`, `delete table inet ${table}`]),
@@ -73,8 +78,8 @@ export function makeScript(
     `  set lease { type inet_service; flags timeout; ${element} }`,
     `  chain lease_in { }`,
     `  chain lease_out { }`,
-    `  chain input { type filter hook input priority raw; policy accept; tcp dport ${port} tcp flags & rst != rst jump lease_in; }`,
-    `  chain output { type filter hook output priority raw; policy accept; tcp sport ${port} jump lease_out; }`,
+    `  chain input { type filter hook input priority raw; policy accept; ${inward} }`,
+    `  chain output { type filter hook output priority raw; policy accept; ${outward} }`,
     `}`,
     ...rules(table, passage),
     "",
@@ -85,10 +90,14 @@ export function makeScript(
  * Gives an existing firewall another passage. The kernel refuses the whole script if the element has run out or the
  * table is gone. So an agent that does not know that the port has closed cannot open it.
  */
-export function refreshScript({ table, port }: FirewallTarget, passage: Extract<Passage, { kind: "timed" }>): string {
+export function refreshScript(
+  { table, port, otherPorts = [] }: FirewallTarget,
+  passage: Extract<Passage, { kind: "timed" }>,
+): string {
+  const ports = [port, ...otherPorts];
   return [
-    `delete element inet ${table} lease { ${port} }`,
-    `add element inet ${table} lease { ${elementOf(port, passage.forMs)} }`,
+    `delete element inet ${table} lease { ${ports.join()} }`,
+    `add element inet ${table} lease { ${elementsOf(ports, passage.forMs)} }`,
     `flush chain inet ${table} lease_in`,
     `flush chain inet ${table} lease_out`,
     ...rules(table, passage),
@@ -106,9 +115,9 @@ export function eraseScript({ table, port }: FirewallTarget): string {
   return removeScript({ table, port }) + removeScript({ table: claimTable(table), port });
 }
 
-function elementOf(port: number, forMs: number): string {
+function elementsOf(ports: readonly number[], forMs: number): string {
   const ms = Math.max(1, Math.floor(forMs));
-  return `${port} timeout ${Math.floor(ms / 1_000)}s${ms % 1_000}ms`;
+  return ports.map((port) => `${port} timeout ${Math.floor(ms / 1_000)}s${ms % 1_000}ms`).join();
 }
 
 function rules(table: string, passage: Passage): string[] {
