@@ -1,6 +1,7 @@
 /** Who must acknowledge a commit, changed while others stream, and while every connection waits for a replica that is gone. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { stopServer } from "../../harness/server.ts";
+import { eventually } from "./eventually.ts";
 import {
   connect,
   mustSucceed,
@@ -48,6 +49,24 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     await mustSucceed(primary.engine.sync({ version: 3, k: 1, members: MEMBERS }, STEP_MS));
   });
 
+  // Spec: SYNC-3
+  test("a set comes into force beside a WAL sender that hangs, which acknowledges nothing afterwards", async () => {
+    await query(primary.member, "INSERT INTO kept VALUES (1)");
+    const sender = Number(pidOf(await streams(), "db2"));
+    process.kill(sender, "SIGSTOP");
+    try {
+      await mustSucceed(primary.engine.sync({ version: 4, k: 1, members: ["db3"] }, STEP_MS));
+    } finally {
+      process.kill(sender, "SIGCONT");
+    }
+    await eventually(
+      "a new stream",
+      async () => ![sender, undefined].includes(pidOf(await streams(), "db2") as number),
+    );
+    const sql = "SELECT sync_priority AS priority FROM pg_stat_replication WHERE application_name = 'db2'";
+    expect(await query(primary.member, sql)).toEqual([{ priority: 0 }]);
+  });
+
   test("writers are freed, though all of them wait and no connection is free", async () => {
     await stopServer(replica.member, "fast");
     const writers = await takeConnections(primary.member);
@@ -55,7 +74,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     await untilSeen(primary.engine, "no free connection", ({ health }) => {
       return health.troubles.some(({ code }) => code === "no-connection-free");
     });
-    await mustSucceed(primary.engine.sync({ version: 4, k: 0, members: [] }, STEP_MS));
+    await mustSucceed(primary.engine.sync({ version: 5, k: 0, members: [] }, STEP_MS));
     const results = await Promise.all(written);
     expect(results.map(({ rowCount }) => rowCount)).toEqual(writers.map(() => 1));
     for (const writer of writers) await writer.end();

@@ -153,7 +153,8 @@ export type LogEvent =
   | { kind: "sync-set-told"; member: MemberName; version: number; k: number; members: MemberName[] }
   | { kind: "sync-set-taken"; member: MemberName; version: number }
   | { kind: "sync-sets-covered"; version: number; retired: number[] }
-  | { kind: "sync-degraded"; member: MemberName; k: number; available: number }
+  /** Only `available` of the `k` replicas asked for can acknowledge. With `block` commits wait. Absent in old events. */
+  | { kind: "sync-degraded"; member: MemberName; k: number; available: number; onLoss?: "block" | "degrade" }
   /** The durability is being changed; `k` members are to acknowledge. */
   | { kind: "durability-changing"; op: number; from: Durability; to: Durability; k: number }
   | { kind: "durability-changed"; op: number; to: Durability }

@@ -9,6 +9,7 @@ import { missingQuorums, isProtected } from "#shared/core/cluster/durability/syn
 import {
   ask,
   clocksAt,
+  createdCluster,
   frozenPatch,
   MEMBERS,
   pass,
@@ -21,6 +22,7 @@ import {
   type Cluster,
   phaseOf,
   WAIT_MS,
+  WRITABLE,
   endedPatch,
   IN_RECOVERY,
   openPatch,
@@ -28,11 +30,23 @@ import {
 } from "../builders.ts";
 import { restartCoordinator, live } from "../living.ts";
 import { endStreams, round, setsOf, synchronous, talk } from "../synchronous.ts";
+import { step } from "#shared/core/cluster/step.ts";
 import { freshLive, type ClusterState } from "#shared/core/cluster/state.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { refusalOf, routeOf } from "../listening.ts";
 
 const ALL = { k: 1, members: REPLICAS, isTaken: true };
+
+/** Collects the events `sync-degraded` from now on. */
+function shortagesOf(cluster: Cluster): unknown[] {
+  const events: unknown[] = [];
+  cluster.stepWith = (state, event) => {
+    const result = step(state, event);
+    events.push(...result.reasons.filter(({ kind }) => kind === "sync-degraded"));
+    return result;
+  };
+  return events;
+}
 
 // Spec: STATE-8
 describe("a coordinator whose clock was set forward", () => {
@@ -157,6 +171,46 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
     cutOff(cluster, REPLICAS, 14);
     expect(setsOf(cluster)[0]).toEqual(ALL);
     expect(setsOf(cluster).at(-1)).toEqual({ k: 0, members: [], isTaken: true });
+  });
+
+  test("is waited for no longer, though the set before never came into force", () => {
+    const cluster = synchronous({ onLoss: "degrade" });
+    round(cluster);
+    const inForce = cluster.polls["db1"]?.server?.sync ?? null;
+    for (const silent of [["db4"], REPLICAS]) {
+      for (let second = 0; second < 12; second += 1) {
+        pass(cluster, 1_000);
+        talk(cluster, "db1", { server: { sync: inForce } });
+        for (const host of REPLICAS) if (!silent.includes(host)) talk(cluster, host);
+      }
+    }
+    expect(cluster.state.durable.syncTold["db1"]).toMatchObject({ k: 0 });
+    expect(setsOf(cluster).map(({ k }) => k)).toEqual([1, 1, 0]);
+  });
+
+  // Spec: SYNC-5
+  test.each(["block", "degrade"] as const)("is reported once each time, with onLoss %s", (onLoss) => {
+    const cluster = synchronous({ onLoss });
+    const events = shortagesOf(cluster);
+    for (let turn = 0; turn < 2; turn += 1) {
+      cutOff(cluster, [], 5);
+      cutOff(cluster, REPLICAS, 20);
+    }
+    const event = { kind: "sync-degraded", member: "db1", k: 1, available: 0, onLoss };
+    expect(events).toMatchObject([event, event]);
+  });
+
+  test("is not reported while the replicas of a new dataservice begin to stream", () => {
+    const cluster = createdCluster();
+    setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
+    const events = shortagesOf(cluster);
+    for (const host of REPLICAS) talk(cluster, host, { server: { receiver: { state: "streaming", upstream: null } } });
+    talk(cluster, "db1", { server: { phase: "observing", report: WRITABLE } });
+    talk(cluster, "db1", openPatch(1));
+    round(cluster, REPLICAS);
+    expect(events).toEqual([]);
+    for (let turn = 0; turn < 2; turn += 1) round(cluster, REPLICAS);
+    expect(events).toHaveLength(1);
   });
 
   test("is named where writes wait", () => {

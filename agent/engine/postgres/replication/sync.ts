@@ -11,16 +11,21 @@
  * the priority that it computes itself, that it has read the new names. Where the same standbys are named and only
  * their number changes, the priority shows nothing. Then their streams are terminated, and come back at once with the
  * new settings.
+ *
+ * A walsender that hangs reads nothing, so it is terminated and not waited for. If it ever runs again, it exits before
+ * it can take an acknowledgement for WAL that it had not sent yet.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import type { Row } from "../connection/connection.ts";
-import type { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../deadline.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { untilReloaded } from "./steering.ts";
 
 const LOOK_EVERY_MS = 5;
+/** A walsender that has not read its settings after this time hangs. */
+const SENDER_TIMEOUT_MS = 2_000;
 export const STANDBY_NAMES = "synchronous_standby_names";
 
 export interface SyncContext {
@@ -76,12 +81,18 @@ async function untilShown(context: SyncContext, value: string): Promise<void> {
 
 /** The priority of a walsender is above 0 exactly if commits wait for its standby. */
 async function untilSendersAgree(context: SyncContext, members: Set<string>): Promise<void> {
+  const timeout = new Deadline(SENDER_TIMEOUT_MS);
   for (;;) {
     const rows = await context.ask(
-      "SELECT application_name AS name, sync_priority AS priority FROM pg_stat_replication",
+      "SELECT pid, application_name AS name, sync_priority AS priority FROM pg_stat_replication",
     );
-    const isAgreed = rows.every(({ name, priority }) => Number(priority) > 0 === members.has(String(name)));
-    if (isAgreed) return;
+    const stale = rows.filter(({ name, priority }) => Number(priority) > 0 !== members.has(String(name)));
+    if (stale.length === 0) return;
+    if (timeout.isOver) {
+      const pids = stale.map(({ pid }) => Number(pid)).join(", ");
+      await context.ask(`SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE pid IN (${pids})`);
+      return;
+    }
     await look(context, "the walsenders to read their settings");
   }
 }

@@ -25,7 +25,8 @@ import { standsStill } from "../replication.ts";
 import { silentSince } from "../silence.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
-import { emit, emitOnce, nextOp, setPhase, type StepContext } from "../context.ts";
+import { emit, nextOp, setPhase, type StepContext } from "../context.ts";
+import { reportShortage } from "./shortage.ts";
 
 type Reigning = PhaseOf<"reigning">;
 type Wanted = Pick<SyncSet, "k" | "members">;
@@ -372,18 +373,22 @@ function relax(work: StepContext, { primary, epoch }: Reigning): void {
   emit(work, { kind: "sync-set-told", member: primary, version, k: 0, members: [] }, durabilityChange?.op);
 }
 
-/** Assigns the primary its next sync set once the one before is in force. Spec: SYNC-2, SYNC-5 */
+/**
+ * Assigns the primary its next sync set once the one before is in force. One that asks for fewer acknowledgements does
+ * not wait for that, because commits hang meanwhile.
+ * Spec: SYNC-2, SYNC-5
+ */
 function updatePrimarySet(work: StepContext, phase: Reigning): void {
   const { primary, epoch } = phase;
-  const { plan, syncTold, durabilityChange } = work.durable;
+  const { plan, durabilityChange } = work.durable;
   if (phase.isSuspected || plan?.kind === "switch") return;
   const newest = work.durable.syncSets.at(-1);
+  const fit = membersFit(work, primary, newest?.members.map(nameOf) ?? []);
+  reportShortage(work, phase, fit.length);
+  const wanted = wantedSet(work.durable.syncPolicy, fit);
+  if (wanted === null || isCurrent(work, newest, wanted)) return;
   const isUnderWay = newest !== undefined && newest.version > 0 && newest.from === null;
-  const wanted = wantedSet(work, primary);
-  if (isUnderWay || wanted === null || isCurrent(work, newest, wanted)) return;
-  if (wanted.k < work.durable.syncPolicy.k && syncTold[primary]?.k !== wanted.k) {
-    emit(work, { kind: "sync-degraded", member: primary, k: wanted.k, available: wanted.members.length });
-  }
+  if (isUnderWay && wanted.k >= newest.k) return;
   // Stored in the same step that assigns it: failover counts every set that a server uses.
   const assigned = assignSyncSet(work, primary, wanted);
   keep(work, { ...assigned, epoch, primary, members: incarnated(work, assigned.members), from: null });
@@ -396,13 +401,9 @@ function updatePrimarySet(work: StepContext, phase: Reigning): void {
  * primary then keeps its set, and commits wait.
  * Spec: SYNC-5
  */
-function wantedSet(work: StepContext, primary: MemberName): Wanted | null {
-  const { syncPolicy, syncSets } = work.durable;
-  const fit = membersFit(work, primary, syncSets.at(-1)?.members.map(nameOf) ?? []);
-  if (fit.length >= syncPolicy.k) return { k: syncPolicy.k, members: fit };
-  if (syncPolicy.onLoss === "degrade") return { k: fit.length, members: fit };
-  emitOnce(work, { kind: "sync-degraded", member: primary, k: syncPolicy.k, available: fit.length });
-  return null;
+function wantedSet({ k, onLoss }: SyncPolicy, fit: MemberName[]): Wanted | null {
+  if (fit.length >= k) return { k, members: fit };
+  return onLoss === "degrade" ? { k: fit.length, members: fit } : null;
 }
 
 /** The replicas that may acknowledge commits; `before` are the members of the present set. Spec: SYNC-5 */
