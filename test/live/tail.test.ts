@@ -6,6 +6,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, lsnDistance, type Position } from "#shared/domain/position.ts";
 import type { TailRange } from "../../agent/engine/engine.ts";
+import { eventually } from "./eventually.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
 
@@ -143,5 +144,17 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     expect(await taking).toMatchObject({ ok: true });
     mustBeOk(await replica.engine.promote(5, STEP_MS));
     expect(await cluster.count(replica)).toBe(3_002);
+  });
+
+  test("is taken also if it comes slowly, for as long as it keeps coming", async () => {
+    const { primary, replica } = await comeBack();
+    await killWithTail(
+      "SELECT pg_logical_emit_message(true, '', repeat('x', 17000000))",
+      "INSERT INTO kept VALUES (0)",
+    );
+    const tail = await eventually("the end of its log", async () => (await primary.engine.observe()).tail);
+    const slowly = (range: TailRange) => pause(600).then(() => fetch(range));
+    mustBeOk(await replica.engine.takeTail(tail, slowly, 2_000));
+    expect(await cluster.count(replica)).toBe(3_003);
   });
 });

@@ -53,6 +53,17 @@ describe("after all members were away at once", () => {
     expect(reasonsOf(told, "members-awaited")).toMatchObject([{ members: OTHERS, forMs: bootWaitMs }]);
   });
 
+  test.each([10_000, 60_000, 600_000])("also if a connector's host has seen the lease expire, %i ms long", (ms) => {
+    const cluster = servingCluster();
+    live(cluster, ms, { silent: ["db2", ...OTHERS] });
+    expect(phaseOf(cluster).kind).not.toBe("reigning");
+    boot(cluster, "db2");
+    live(cluster, 60_000, { silent: OTHERS });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", epoch: 1, code: "members-awaited" });
+    live(cluster, bootWaitMs, { silent: OTHERS });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2" });
+  });
+
   test("a poll that the primary sent before, and that arrives after the first is back, changes nothing", () => {
     const cluster = servingCluster();
     pass(cluster, 3_000);

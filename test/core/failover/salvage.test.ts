@@ -72,6 +72,23 @@ function answered(cluster: Cluster, how: "done" | "failed" | "accepted", lsn?: s
 
 // Spec: CHOOSE-10
 describe("the tail of a dead primary's log", () => {
+  test("is fetched if it is only the checkpoint of a clean stop, so that the old primary returns by itself", () => {
+    const cluster = phases["reigning-opened"]();
+    const { until } = tailOf(cluster);
+    const position = cluster.polls["db3"]?.server?.position ?? null;
+    const released = releasedPatch(2);
+    const stopped = { report: STOPPED, position, shutdownLsn: position?.lsn ?? null, tail: until };
+    poll(cluster, "db2", { ...released, peer: PEER, server: { ...released.server, ...stopped } });
+    for (const host of ["db3", "db4"]) poll(cluster, host, { server: ENDED });
+    expect(commandIn(poll(cluster, "db3", { server: ENDED }))).toMatchObject({ kind: "fetch-tail", until });
+    poll(cluster, "db3", answered(cluster, "done", until.lsn));
+    poll(cluster, "db3", openPatch(3));
+    expect(cluster.state.durable.members["db2"]).toMatchObject({
+      role: "replica",
+      state: expect.not.stringMatching("shunned"),
+    });
+  });
+
   test("is fetched by the winner alone, and the promotion comes with the answer to its success", () => {
     const cluster = dead();
     const { until } = tailOf(cluster);

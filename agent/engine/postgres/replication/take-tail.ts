@@ -86,6 +86,7 @@ async function mustTake({ connection, deadline }: Control): Promise<{ isDelayed:
   return { isDelayed: row["delayed"] === true };
 }
 
+/** The time begins anew with each piece: over a slow link the tail may take as long as it keeps coming. */
 async function fetchAll(
   { deadline, isCalledOff }: Control,
   { timeline, from, end, fetch }: { timeline: number; from: number; end: number; fetch: Tail["fetch"] },
@@ -99,6 +100,7 @@ async function fetchAll(
     if (piece.length !== bytes) throw new Refusal("tail-not-had", `${piece.length} of ${bytes} bytes came`);
     pieces.push(piece);
     at += bytes;
+    deadline.beginAgain();
   }
   return Buffer.concat(pieces);
 }

@@ -3,6 +3,7 @@
  * elected.
  */
 import { type Padding, paddingOf } from "../../../domain/messages.ts";
+import { START_REFUSED } from "../../../domain/start-refusal.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import {
   amountOf,
@@ -32,7 +33,7 @@ import { isHeard } from "../datasources.ts";
 import { markFailed } from "./old-primary.ts";
 import { startEpoch } from "./new-epoch.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
-import { isLastAwaited } from "./outage.ts";
+import { awaitMembers, isLastAwaited } from "./outage.ts";
 import { whyNobodySucceeds } from "./policy.ts";
 import { beginSalvage, hasLostFetcher, isFetcherAtWork, isFetching, emitTailOutcome } from "./salvage.ts";
 import { ownEpochOf } from "../voucher.ts";
@@ -60,8 +61,10 @@ export function collect(work: StepContext, given: PhaseOf<"collecting">): void {
   if (isStoodDown(work, phase)) return abort(work, phase, "not-automatic", []);
   if (isOfTime(phase.proof) && awaitPromises(work, phase.epoch)) return noteRelease(work, phase);
   if (phase.proof !== "asserted" && awaitForgottenReign(work, phase.epoch)) return;
+  if (awaitMembers(work, phase)) return;
   if (phase.inquiry.kind === "asking") return inquire(work, phase);
   if (phase.cause === "switch") return handOver(work, phase);
+  if (abortIfRefused(work, phase)) return;
   if (hasLostFetcher(work, phase)) return setPhase(work, { ...phase, salvage: { kind: "none" } });
   if (isFetcherAtWork(work, phase)) work.live = { ...work.live, phaseAt: work.live.at };
   if (isFetching(work, phase)) return;
@@ -89,6 +92,17 @@ export function collect(work: StepContext, given: PhaseOf<"collecting">): void {
   if (phase.target === null || ready.length === 0) return abort(work, phase, "no-candidate", []);
   const code = ready.includes(phase.target) ? "target-behind" : "target-not-eligible";
   abort(work, phase, code, [phase.target]);
+}
+
+/** Aborts the election, with the agent's own reason, if its target's start was refused. Spec: OPEN-4 */
+function abortIfRefused(work: StepContext, phase: PhaseOf<"collecting">): boolean {
+  const { op, target } = phase;
+  const started = target === null ? null : resultOf(work, target, { kind: "start", op });
+  if (target === null || started?.code !== START_REFUSED) return false;
+  const { id, code, detail } = started;
+  emitOnce(work, { kind: "command-result", member: target, id, outcome: "failed", code, detail }, op);
+  abort(work, phase, "target-not-eligible", [target]);
+  return true;
 }
 
 /** In AUTOMATIC every member can be elected, even if another policy had reserved this election for the last primary. */

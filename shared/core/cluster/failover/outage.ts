@@ -5,6 +5,8 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { eligibleMembers, ineligible } from "./candidates.ts";
+import { CONSEQUENCES } from "./causes.ts";
+import { emit, endOperation, setPhase, type StepContext } from "../context.ts";
 import { isHeard } from "../datasources.ts";
 import type { AbortCode, Ineligible } from "../events.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
@@ -39,6 +41,32 @@ export function membersAwaited(state: ClusterState, ended: Ended): MemberName[] 
     const why = ineligible(state, ended, name);
     return !isHeard(state, name) || (why !== null && NOT_BACK.has(why));
   });
+}
+
+/**
+ * Gives up an election that began before the outage was known, to wait for the members. That happens when another host
+ * has witnessed the end of the lease, or the old primary's agent was back first. True if it was given up.
+ * Spec: CHOOSE-11
+ */
+export function awaitMembers(work: StepContext, phase: PhaseOf<"collecting">): boolean {
+  const { epoch, deposed, op, proof, cause } = phase;
+  const isAsked = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
+  if (isAsked || phase.salvage.kind !== "none" || work.durable.plan !== null) return false;
+  const ended = { epoch, deposed, proof };
+  const members = membersAwaited(work, ended);
+  if (members.length === 0 || !isBooting(work)) return false;
+  emit(work, { kind: "members-awaited", members, forMs: work.durable.settings.bootWaitMs });
+  endOperation(work, "members-awaited");
+  setPhase(work, { kind: "vacant", ...ended, op, cause, code: "members-awaited", welcomed: null });
+  return true;
+}
+
+/** Whether the first member came back less than `bootWaitMs` ago. */
+function isBooting(state: ClusterState): boolean {
+  const { members, identities, settings } = state.durable;
+  const heard = Object.keys(members).filter((name) => isHeard(state, name));
+  const sinceMs = state.live.wallMs - Math.min(...heard.map((name) => identities[name]?.startedWallMs ?? 0));
+  return sinceMs >= 0 && sinceMs < settings.bootWaitMs;
 }
 
 /**

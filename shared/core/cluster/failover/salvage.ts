@@ -73,7 +73,10 @@ function tailFor(state: ClusterState, phase: Electing, ready: readonly MemberNam
   if (proof !== "released" || isForced || salvage.kind !== "none" || state.durable.settings.salvageMs === 0)
     return null;
   const dead = state.live.hosts[deposed]?.poll;
-  const { tail, position, report } = dead?.server ?? {};
+  const { tail, position: reported, report } = dead?.server ?? {};
+  // After a clean stop the reported position is where the shutdown checkpoint begins. Without that record in its
+  // successor's log, the old primary could follow only after a rebuild.
+  const position = reported && tail && { ...reported, lsn: tail.lsn };
   if (!dead?.peer || !tail || !position || report?.state !== "stopped") return null;
   const winner = likelyWinner(state, phase, ready);
   if (!winner || winner.member === deposed || winner.position.timeline !== tail.timeline) return null;
