@@ -38,7 +38,9 @@ import { awaitOldProcesses } from "./server/old-processes.ts";
 import { SlotKeeper, slotOf, type SlotServer } from "./replication/slots.ts";
 import { awaitsSnapshot } from "./server/awaits-snapshot.ts";
 import { restart } from "./server/restart.ts";
+import { endRestore } from "./server/recovery-target.ts";
 import { startServer } from "./server/start.ts";
+import { assertStartable, StartWatch } from "./server/start-refusal.ts";
 import { writeAhead } from "./server/write-ahead.ts";
 import { endedBy, Refusal } from "../host/refusal.ts";
 import { Tasks } from "../host/tasks.ts";
@@ -80,6 +82,7 @@ export class PostgresEngine implements Engine {
   readonly #checkpoint: ServerConnection;
   readonly #watch: UpstreamWatch;
   readonly #streamCheck: StreamCheck;
+  readonly #startWatch: StartWatch;
   readonly #slots: SlotKeeper;
   readonly #formerSlots: FormerSlots;
   readonly #sessionBlock: SessionBlock;
@@ -138,6 +141,7 @@ export class PostgresEngine implements Engine {
       isReplayDelayed: () => this.#probe.isReplayDelayed,
       onSlotLacking: () => void this.#exclusively(SLOTS_MS, leaveSlot),
     });
+    this.#startWatch = new StartWatch(options);
     this.#slots = new SlotKeeper({ options, withServer: (work) => this.#withSlots(work) });
     this.#formerSlots = new FormerSlots({
       connectTo: (upstream) => new ServerConnection(this.#remote(upstream, "slot")),
@@ -164,7 +168,7 @@ export class PostgresEngine implements Engine {
     if (report.state === "running") this.#watchUpstream(report.inRecovery ? receiver.configured : null);
     else if (report.state === "stopped") this.#watchUpstream(null);
     if (this.#options.memberSlots === true && this.#isAtRest) this.#slots.watch();
-    const trouble = this.#streamCheck.after(observation, this.#probe.slot);
+    const trouble = this.#streamCheck.after(observation, this.#probe.slot) ?? this.#startWatch.after(report);
     const troubles = [...health.troubles, ...(trouble ? [trouble] : []), ...this.#slots.troubles];
     return { ...observation, health: { ...health, troubles: troubles.slice(0, MOST_TROUBLES.count) } };
   }
@@ -201,6 +205,7 @@ export class PostgresEngine implements Engine {
     return this.#exclusively(deadlineMs, async (control) => {
       mustBeKnown(control.options.dataDirectory);
       await adopt(control);
+      endRestore(control.options.dataDirectory);
     });
   }
 
@@ -225,6 +230,7 @@ export class PostgresEngine implements Engine {
         this.#checkpoint.discard();
         throw error;
       }
+      endRestore(control.options.dataDirectory);
       this.#watchUpstream(null);
       this.#checkpointSoon(mayArchive ? archiveReceived(control) : Promise.resolve());
     });
@@ -254,8 +260,11 @@ export class PostgresEngine implements Engine {
       this.#keepConninfo();
       if (awaitsSnapshot(dataDirectory)) return freezeUnasked({ ...control, onExit: this.#onExit });
       // A server that is down receives nothing. It must only not begin to when it starts.
-      if (possibleWriters(dataDirectory).length === 0) writeConfiguration(dataDirectory, { kind: "frozen" });
-      else {
+      if (possibleWriters(dataDirectory).length === 0) {
+        // A restore needs its `restore_command`.
+        assertStartable(control.options);
+        writeConfiguration(dataDirectory, { kind: "frozen" });
+      } else {
         await untilAnswering(control);
         await freeze(control);
       }
@@ -264,11 +273,12 @@ export class PostgresEngine implements Engine {
 
   /** Waits for no other task: whatever is under way is called off. Spec: OPEN-7 */
   async fence(limits: FenceLimits): Promise<EngineOutcome> {
+    const { successorPid } = this.#sessionBlock;
     this.#callOff();
     this.#endings += 1;
     this.#fences += 1;
     try {
-      const outcome = await fenceServer(this.#options.dataDirectory, limits);
+      const outcome = await fenceServer(this.#options.dataDirectory, limits, successorPid);
       // If no process was seen and the socket still answers, the server runs in another namespace, where the agent
       // cannot see it.
       const socket = socketPathOf(this.#options);

@@ -42,6 +42,25 @@ export function readControlFile(dataDirectory: string): ControlFile | null {
   }
 }
 
+/** The newest checkpoint or restartpoint: where it lies, when it began, and which transaction came next. */
+export interface Checkpoint {
+  lsn: string;
+  wallMs: number;
+  nextXid: bigint;
+}
+
+/** Null when the file is missing or invalid. */
+export function readCheckpoint(dataDirectory: string): Checkpoint | null {
+  try {
+    const bytes = readFileSync(join(dataDirectory, "global", "pg_control"));
+    if (parseControlFile(bytes) === null) return null;
+    const wallMs = Number(bytes.readBigInt64LE(104)) * 1_000;
+    return { lsn: lsnOf(bytes, 32), wallMs, nextXid: bytes.readBigUInt64LE(64) };
+  } catch {
+    return null;
+  }
+}
+
 /** Null for an unknown format and for a wrong checksum. */
 export function parseControlFile(bytes: Buffer): ControlFile | null {
   const checksumAt = bytes.length < 12 ? undefined : CHECKSUM_AT.get(bytes.readUInt32LE(8));

@@ -5,7 +5,7 @@
  */
 import { existsSync } from "node:fs";
 import { dirname, isAbsolute, join } from "node:path";
-import { configuredSetting } from "./configuration.ts";
+import { configuredSetting, type Setting } from "./configuration.ts";
 import { readIfThere } from "../../host/durable-file.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory, packagedCluster } from "./packaging.ts";
@@ -45,11 +45,17 @@ export function operatorArguments(server: Server): string[] {
 
 /** The operator's value of a setting, read without a running server. Null where the server's default applies. */
 export function operatorSetting(server: Server, wanted: string): string | null {
+  return operatorValues(server, [wanted])[0]?.value ?? null;
+}
+
+/** The same for several settings. Those with the server's default are left out. */
+export function operatorValues(server: Server, wanted: string[]): Setting[] {
   const { settings } = operatorSettings(server);
-  const file = settings.get("config_file") ?? join(server.dataDirectory, "postgresql.conf");
-  return (
-    settings.get(wanted) ?? configuredSetting(server.dataDirectory, wanted) ?? settingIn(settingsFiles(file), wanted)
-  );
+  const files = settingsFiles(settings.get("config_file") ?? join(server.dataDirectory, "postgresql.conf"));
+  return wanted.flatMap((name) => {
+    const value = settings.get(name) ?? configuredSetting(server.dataDirectory, name) ?? settingIn(files, name);
+    return value === null ? [] : [{ name, value }];
+  });
 }
 
 function operatorSettings({ dataDirectory, configFile }: Server): Started {

@@ -53,7 +53,7 @@ export function recoveringProcesses(dataDirectory: string): { pid: number; title
  * that syncs each file of its data directory before it reads the log. One that only waits may read the same again and
  * again, but from memory.
  */
-function workOf(pid: number): string {
+export function workOf(pid: number): string {
   try {
     const used = readFileSync(`/proc/${pid}/io`, "latin1").match(/^(?:read|write)_bytes: \d+$/gm);
     const files = readdirSync(`/proc/${pid}/fd`).map((each) => readlinkSync(`/proc/${pid}/fd/${each}`));

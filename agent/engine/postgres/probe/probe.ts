@@ -30,6 +30,7 @@ import { LogExtent } from "../wal/extent.ts";
 import { factsOf, namesItsEnd, numberOrNull, PENDING_SQL, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./look.ts";
 import { livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { isArchiveShut } from "../archive/restore-command.ts";
+import { RestoreWatch } from "../archive/restore-watch.ts";
 import { diskTroubles } from "../../host/disks.ts";
 import { troubleOf } from "../../trouble.ts";
 import { ServerCertificate } from "./server-certificate.ts";
@@ -54,6 +55,7 @@ export class Probe {
   readonly #extent: LogExtent;
   readonly #target: ConnectionTarget;
   readonly #archive = new ArchiveWatch();
+  readonly #restores: RestoreWatch;
   readonly #commits: CommitWatch;
   #pending: Promise<Answer> | null = null;
   #last: Observation | null = null;
@@ -88,6 +90,7 @@ export class Probe {
     this.#deadLog = new DeadLog(options.dataDirectory);
     this.#extent = new LogExtent(options.dataDirectory);
     this.#certificate = new ServerCertificate(options.dataDirectory);
+    this.#restores = new RestoreWatch(options.dataDirectory);
     this.#target = options.target;
     this.#commits = new CommitWatch({ ...options.target, applicationName: "interrex-commit" });
     const onLost = () => {
@@ -268,6 +271,7 @@ export class Probe {
       health: {
         ...this.#healthOf(position, [
           fullTrouble(row),
+          this.#restores.after(reception.hasArchive && !streams),
           pauseTrouble(row, this.#dataDirectory),
           standbyNamesTrouble(row, this.#dataDirectory),
           this.#certificate.trouble(row),

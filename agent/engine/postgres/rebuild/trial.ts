@@ -9,14 +9,14 @@ import { codeOf } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import { Deadline } from "../../../deadline.ts";
 import { ensureStandbySignal } from "../files/standby-signal.ts";
-import { fenceServer } from "../server/fence.ts";
+import { stopInOrder } from "../server/orderly-stop.ts";
 import type { PostgresOptions } from "../options.ts";
 import { startServer } from "../server/start.ts";
 import { Refusal } from "../../host/refusal.ts";
 import { untilAnswering, type Control } from "../connection/control.ts";
 import { syncDirectory } from "../../../whole-file.ts";
 
-const STOP_MS = 60_000;
+const STOP_IDLE_MS = 50_000;
 const LONGEST_TRIAL_MS = 60_000;
 
 export interface Trial extends Control {
@@ -51,9 +51,9 @@ export async function tryOut(trial: Trial): Promise<void> {
 
 /** A server says that it is ready before it has opened any database. So it must answer a query, too. */
 async function faultOf(trial: Trial): Promise<string | null> {
-  const started = await startServer(trial);
-  if (!started.ok) return `${started.code} ${started.detail}`;
   try {
+    const started = await startServer(trial);
+    if (!started.ok) return `${started.code} ${started.detail}`;
     await untilAnswering(trial);
     const [row] = await trial.connection.askWithin(
       "SELECT pg_is_in_recovery() AS in_recovery",
@@ -70,8 +70,7 @@ export async function stopServer(
   { options, deadline }: Pick<Control, "deadline"> & { options: Pick<PostgresOptions, "dataDirectory"> },
   code: string,
 ): Promise<void> {
-  const wholeMs = Math.min(STOP_MS, Math.max(deadline.remainingMs, 1_000));
-  const limits = { fastMs: wholeMs * 0.8, killMs: wholeMs * 0.9, deadlineMs: wholeMs };
-  const stopped = await fenceServer(options.dataDirectory, limits);
+  const idleMs = Math.min(STOP_IDLE_MS, Math.max(deadline.remainingMs, 1_000));
+  const stopped = await stopInOrder(options.dataDirectory, { idleMs, deadline });
   if (!stopped.ok) throw new Refusal(code, `the server does not stop (${stopped.code}): ${stopped.detail}`);
 }

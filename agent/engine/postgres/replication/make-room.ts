@@ -5,12 +5,13 @@
  */
 import { Refusal } from "../../host/refusal.ts";
 import type { Control } from "../connection/control.ts";
-import { fenceServer } from "../server/fence.ts";
+import { stopInOrder } from "../server/orderly-stop.ts";
+import { assertStartable } from "../server/start-refusal.ts";
 import { lackingRoom } from "./lacking-room.ts";
 import { startServer } from "../server/start.ts";
 
 /** A clean stop leaves less log to be read again. */
-const STOP = { fastMs: 10_000, killMs: 15_000, deadlineMs: 20_000 };
+const STOP_IDLE_MS = 10_000;
 
 /**
  * Restarts such a standby, which raises its settings to the primary's. Leaves every other server alone. Throws a
@@ -19,8 +20,10 @@ const STOP = { fastMs: 10_000, killMs: 15_000, deadlineMs: 20_000 };
 export async function makeRoom(control: Control & { onExit: () => void }): Promise<void> {
   const lacking = await lackingRoom(control);
   if (lacking === "") return;
-  control.options.log.warn({ lacking }, "the server is restarted with more: it does not apply its primary's log");
-  const stopped = await fenceServer(control.options.dataDirectory, STOP);
+  const { options, deadline } = control;
+  assertStartable(options);
+  options.log.warn({ lacking }, "the server is restarted with more: it does not apply its primary's log");
+  const stopped = await stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
   if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
   const started = await startServer(control);
   if (!started.ok) throw new Refusal(started.code, started.detail);

@@ -4,18 +4,14 @@ import type { EngineOutcome } from "../../engine.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { Deadline } from "../../../deadline.ts";
 import { goAhead } from "../../../priority.ts";
-import { isArchiving, isSender, possibleWriters, servesNoReplica } from "./stopping.ts";
+import { LastStreams } from "./last-streams.ts";
+import { isArchiving, possibleWriters, servesNoReplica } from "./stopping.ts";
 import { CannotSeeProcesses, isAlive, processState, serverProcesses, signal } from "../../host/processes.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 
 const LOOK_EVERY_MS = 3;
 const LOOK_AT_ALL_EVERY_MS = 60;
 const MOST_HURRIED = 32;
-/**
- * How long streams to replicas may go on after the server has written its last record. So a replica that hangs delays a
- * fence by no more than this.
- */
-const STREAMS_GRACE_MS = 500;
 
 export interface FenceLimits {
   /** After this time, an immediate stop. */
@@ -30,16 +26,21 @@ type Stage = "fast" | "immediate" | "kill";
 /**
  * Fast stop, immediate stop, SIGKILL of every process; ok only when no process is left that could write. The fast stop
  * comes first because it turns clients away at once and lets the replicas receive the rest of the log. An archiver in
- * the middle of a copy is never killed.
+ * the middle of a copy is never killed. `successor`: the WAL sender of a switch's target. No stream extends `limits`.
  * Spec: PROOF-2, FENCE-1
  */
-export async function fenceServer(dataDirectory: string, limits: FenceLimits): Promise<EngineOutcome> {
+export async function fenceServer(
+  dataDirectory: string,
+  limits: FenceLimits,
+  successor: number | null = null,
+): Promise<EngineOutcome> {
   const deadline = new Deadline(limits.deadlineMs);
   // Before the first scan, because clients are waiting for the end.
   let signalled = stageAt(0, limits) === "fast" ? stopFast(dataDirectory) : null;
   let emptyScans = 0;
   let pids: number[] = [];
-  let streamsUntilMs: number | null = null;
+  let streams: LastStreams | null = null;
+  let { fastMs } = limits;
   do {
     try {
       // A clean shutdown ends with the postmaster. Until then, scans of all processes would only take time from it.
@@ -56,10 +57,9 @@ export async function fenceServer(dataDirectory: string, limits: FenceLimits): P
     if (emptyScans === 0) {
       const elapsedMs = limits.deadlineMs - deadline.remainingMs;
       if (signalled === "fast" && hasWrittenItsLast(dataDirectory)) {
-        streamsUntilMs ??= elapsedMs + STREAMS_GRACE_MS;
-        if (pids.some(isArchiving) && !pids.some(isSender)) streamsUntilMs = elapsedMs;
+        streams ??= new LastStreams(successor);
+        if (!streams.goOn(pids)) fastMs = 0;
       }
-      const fastMs = Math.min(limits.fastMs, streamsUntilMs ?? limits.fastMs);
       const stage = stageAt(elapsedMs, { ...limits, fastMs });
       signalled = press(dataDirectory, { pids, stage, signalled });
       await pause(LOOK_EVERY_MS);

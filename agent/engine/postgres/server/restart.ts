@@ -1,11 +1,11 @@
 /** Restarts a read-only server for an operator: for a new minor version, or for settings that wait for a restart. */
 import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
 import type { Control } from "../connection/control.ts";
-import { fenceServer } from "./fence.ts";
+import { stopInOrder } from "./orderly-stop.ts";
+import { assertStartable } from "./start-refusal.ts";
 import { startServer } from "./start.ts";
 
-/** An orderly stop writes a restart point first, which can take long on a busy replica. */
-const STOP = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
+const STOP_IDLE_MS = 50_000;
 const CHECKPOINT_MS = 30_000;
 const ANSWER_MS = 5_000;
 
@@ -17,10 +17,11 @@ const ANSWER_MS = 5_000;
 export async function restart(control: Control & { onExit: () => void }): Promise<void> {
   const { connection, options, deadline } = control;
   await mustBeReadOnly(control);
+  assertStartable(options);
   // The stop is then short. Without it the stop only takes longer.
   await connection.askWithin("CHECKPOINT", Math.min(CHECKPOINT_MS, deadline.remainingMs)).catch(() => {});
   mustNotBeFenced(control);
-  const stopped = await fenceServer(options.dataDirectory, STOP);
+  const stopped = await stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
   if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
   const started = await startServer(control);
   if (!started.ok) throw new Refusal(started.code, started.detail);

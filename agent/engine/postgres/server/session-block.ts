@@ -58,9 +58,15 @@ export class SessionBlock {
   #request = 0;
   #loop: Promise<unknown> = Promise.resolve();
   #looking: Promise<unknown> = Promise.resolve();
+  #successorPid: number | null = null;
 
   constructor(options: SessionBlockOptions) {
     this.#options = options;
+  }
+
+  /** The successor's WAL sender, from the beginning of a block until it is ended. */
+  get successorPid(): number | null {
+    return this.#successorPid;
   }
 
   /** Makes the first look quick: opens the connection, and has its session read the catalogs it needs. Rejects. */
@@ -115,6 +121,7 @@ export class SessionBlock {
   }
 
   #newRequest(): () => boolean {
+    this.#successorPid = null;
     this.#request += 1;
     const request = this.#request;
     return () => this.#request !== request;
@@ -151,6 +158,7 @@ export class SessionBlock {
     while (!patience.isOver && !block.isCalledOff()) {
       try {
         const [row] = await this.#options.connection.askWithin(successorSql(successor), patience.remainingMs);
+        this.#successorPid = row ? Number(row["pid"]) : null;
         if (row?.["has_all"] === true) return true;
       } catch {
         return false;
@@ -208,9 +216,9 @@ const CLOCK_SQL = "SELECT extract(epoch FROM clock_timestamp())::float8 AS now";
 /** Only flushed log is compared: the stop sends the rest. */
 function successorSql(successor: string): string {
   return `
-    SELECT EXISTS (SELECT FROM pg_stat_replication
-      WHERE application_name = '${successor.replaceAll("'", "''")}' AND state = 'streaming'
-        AND flush_lsn >= pg_current_wal_flush_lsn()) AS has_all`;
+    SELECT pid, flush_lsn >= pg_current_wal_flush_lsn() AS has_all FROM pg_stat_replication
+    WHERE application_name = '${successor.replaceAll("'", "''")}' AND state = 'streaming'
+    ORDER BY flush_lsn DESC NULLS LAST LIMIT 1`;
 }
 
 /**

@@ -23,6 +23,9 @@ import { listeningArguments, makeRunDirectories } from "./socket-directories.ts"
 import { raisedSettings, startArguments } from "./start-settings.ts";
 import { possibleWriters } from "./stopping.ts";
 import { SnapshotWait } from "./awaits-snapshot.ts";
+import { LABEL_ASIDE, putLabelAside } from "./backup-label.ts";
+import { assertStartable } from "./start-refusal.ts";
+import { readControlFile } from "../files/control-file.ts";
 
 const LOOK_EVERY_MS = 5;
 const RETRY_EVERY_MS = 100;
@@ -45,7 +48,7 @@ const CALLED_OFF: EngineOutcome = { ok: false, code: "called-off", detail: "the 
 
 /**
  * ok when the server reports that it is ready, or awaits a snapshot (`awaits-snapshot.ts`). The caller checks whether it
- * is in recovery.
+ * is in recovery. Throws the Refusal `start-refused`, before any file is changed.
  * Spec: OPEN-7
  */
 export async function startServer(context: StartContext): Promise<EngineOutcome> {
@@ -142,6 +145,8 @@ function tryTo({ log }: PostgresOptions, what: string, act: () => void): void {
 /** Spec: OPEN-4 */
 function prepare(options: PostgresOptions): void {
   const { dataDirectory } = options;
+  assertStartable(options);
+  if (putLabelAside(options)) options.log.warn({ to: LABEL_ASIDE }, "the label of an interrupted backup is put aside");
   tryTo(options, "a directory that the server needs in /run cannot be made", () => makeRunDirectories(options));
   if (hidesRestoreCommand(dataDirectory)) markShut(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "unchanged" });
@@ -188,10 +193,12 @@ async function untilReady(
     progress.look(deadline);
     await pause(LOOK_EVERY_MS);
   }
+  const isBackup = readControlFile(dataDirectory)?.isBackup === true;
+  const cause = isBackup ? "; it lacks the WAL up to the end of the backup that backup_label.old describes" : "";
   return {
     ok: false,
     code: "not-ready",
-    detail: `the server accepts no connections and stands still: ${progress.doing}`,
+    detail: `the server accepts no connections and stands still: ${progress.doing}${cause}`,
   };
 }
 

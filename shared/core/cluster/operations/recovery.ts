@@ -15,7 +15,7 @@
  *
  * A member that makes progress is waited for, up to `recoverMs`. One that makes none is given up, with the reason.
  */
-import { type LogPoint, type MemberServerReport, isStandby } from "../../../domain/messages.ts";
+import { type CommandResult, type LogPoint, type MemberServerReport, isStandby } from "../../../domain/messages.ts";
 import { amountOf, commonPoint, logBeyond, lsnBytes, lsnOf, type Position } from "../../../domain/position.ts";
 import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -117,7 +117,8 @@ function verify(
   const isGivenUp = isOver(started) && (started.outcome !== "done" || hasStoppedAgain);
   const { state } = server.report;
   // A starting server may have much log to replay.
-  if (state !== "running" && state !== "starting" && isGivenUp) {
+  const isReplaying = state === "starting" && !isStartStuck(work, name, started);
+  if (state !== "running" && !isReplaying && isGivenUp) {
     return fail(work, plan, { code: "server-does-not-start", detail: `${started.code} ${started.detail}`.trim() });
   }
   if (state === "unresponsive" && waited >= PATIENCE_MS) {
@@ -136,6 +137,12 @@ function verify(
   if (isDiverged && work.durable.operation?.requestedBy === "automatic") return fail(work, plan, NEEDS_OPERATOR);
   if (isRebuilt) return fail(work, plan, isDiverged ? NOT_REBUILT : LOG_REMOVED);
   beginRebuild(work, plan, primary);
+}
+
+/** PostgreSQL's agent waits while the replay advances, so its `not-ready` says that it hangs. Older ones had a fixed time. */
+function isStartStuck({ live }: StepContext, name: MemberName, started: CommandResult | null): boolean {
+  const poll = live.hosts[name]?.poll;
+  return started?.code === "not-ready" && poll?.server?.engine === "postgres" && !isOldAgent(poll);
 }
 
 const FORKED = {

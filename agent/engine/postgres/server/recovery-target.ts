@@ -1,0 +1,52 @@
+/**
+ * Tells a point-in-time restore that is under way from a recovery target that a finished one has left in the files. The
+ * agent starts every server as a standby without a target, which would replay what the restore is meant to undo.
+ */
+import { existsSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { lsnBytes } from "#shared/domain/position.ts";
+import type { Setting } from "../files/configuration.ts";
+import { readCheckpoint, type Checkpoint } from "../files/control-file.ts";
+import { operatorValues } from "../files/operator-arguments.ts";
+import type { PostgresOptions } from "../options.ts";
+
+const SIGNAL = "recovery.signal";
+const TIMELINE = "recovery_target_timeline";
+const TARGETS = ["recovery_target", ...["time", "lsn", "xid", "name"].map((kind) => `recovery_target_${kind}`)];
+
+/**
+ * The target of an unfinished restore; null if there is none. The server deletes `recovery.signal` when a restore ends.
+ * Without that file a target counts if it lies after the last checkpoint: a base backup of a member holds
+ * `standby.signal`, with which a restore works, too.
+ * Spec: OPEN-4
+ */
+export function pendingTarget(server: Pick<PostgresOptions, "dataDirectory" | "configFile">): Setting | null {
+  const targets = operatorValues(server, [...TARGETS, TIMELINE]).filter(({ name, value }) => {
+    return value !== "" && !(name === TIMELINE && value === "latest");
+  });
+  if (targets.length === 0) return null;
+  if (existsSync(join(server.dataDirectory, SIGNAL))) return targets[0] ?? null;
+  const checkpoint = readCheckpoint(server.dataDirectory);
+  return targets.find((target) => checkpoint !== null && isAfter(target, checkpoint)) ?? null;
+}
+
+/** Where a restore point or `immediate` lies is not known. */
+function isAfter({ name, value }: Setting, checkpoint: Checkpoint): boolean {
+  switch (name) {
+    case "recovery_target_time":
+      // The checkpoint's time is cut to whole seconds.
+      return Date.parse(value) >= checkpoint.wallMs + 1_000;
+    case "recovery_target_lsn":
+      return /^[0-9a-f]{1,8}\/[0-9a-f]{1,8}$/i.test(value) && lsnBytes(value.toUpperCase()) > lsnBytes(checkpoint.lsn);
+    case "recovery_target_xid":
+      // Transaction IDs are compared modulo 2^32.
+      return /^\d+$/.test(value) && BigInt.asIntN(32, BigInt(value) - checkpoint.nextXid) >= 0n;
+    default:
+      return false;
+  }
+}
+
+/** For a server that accepts writes. If its restore ran with both signal files, the server has deleted only the other. */
+export function endRestore(dataDirectory: string): void {
+  rmSync(join(dataDirectory, SIGNAL), { force: true });
+}
