@@ -13,16 +13,16 @@ import type { MemberDurable } from "#shared/core/member/state.ts";
 import { furtherPosition, type Position } from "#shared/domain/position.ts";
 import { readJson } from "./json-text.ts";
 import { replaceWhole, syncDirectory } from "./whole-file.ts";
-import { zClocks, zName, zPosition, zReleaseCause, zUpstream } from "#shared/protocol/wire.ts";
+import { zClocks, zInstallation, zName, zPosition, zReleaseCause, zUpstream } from "#shared/protocol/wire.ts";
 
 const zCount = z.int().min(0);
 /** Each has room for a replaced file, until the old one's blocks are free again. */
 const RESERVE_BYTES = 8_192;
 const RESERVES = 8;
-/** 1: the first release. 2: adds what the server wrote outside a reign. */
-const FORMAT = 2;
+/** 1: the first release. 2: adds what the server wrote outside a reign. 3: adds the coordinator's installation. */
+const FORMAT = 3;
 const zState = z.strictObject({
-  format: z.union([z.literal(1), z.literal(FORMAT)]),
+  format: z.union([z.literal(1), z.literal(2), z.literal(FORMAT)]),
   dataservice: zName,
   host: zName,
   startCount: zCount,
@@ -54,6 +54,7 @@ const zState = z.strictObject({
   upstream: zUpstream.nullable(),
   version: zCount,
   mac: z.string(),
+  installation: zInstallation.nullable().default(null),
   furthest: zPosition.nullable().default(null),
 });
 const zLease = z.strictObject({
@@ -136,15 +137,16 @@ export class StateFile {
    * Spec: ID-5
    */
   write(durable: MemberDurable, fsync: boolean): void {
-    const { lease, opened, wroteOutsideReign, ...state } = durable;
+    const { lease, opened, wroteOutsideReign, installation, ...state } = durable;
     const { version, mac, incarnation, furthest: mark } = state;
     const leaseText = textOf({ format: 1, version, mac, opened, lease, incarnation, furthest: mark });
     if (!fsync && this.#newest !== null && isExtension(this.#newest, durable)) {
       this.#extension = leaseText;
       this.#background ??= this.#extend();
     } else {
-      // Without anything new to store, the file stays readable for an agent of the first release.
-      const format = wroteOutsideReign ? { format: FORMAT, wroteOutsideReign } : { format: 1 };
+      // Without anything new to store, the file stays readable for agents of earlier releases.
+      const earlier = wroteOutsideReign ? { format: 2, wroteOutsideReign } : { format: 1 };
+      const format = installation ? { format: FORMAT, wroteOutsideReign, installation } : earlier;
       if (fsync) this.#replace(this.#stateJson, textOf({ ...format, ...state }), true);
       this.#replace(this.#leaseJson, leaseText, false);
       this.#extension = null;

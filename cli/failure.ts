@@ -84,6 +84,9 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "needs-force": "`set force true` first, or --force, if that is what you mean",
   "coordinator-restoring":
     "wait until every member's agent has reported; for one that never will: `set force true`, `restored`",
+  "coordinator-taking-over":
+    "give every member's agent this coordinator's address; `rex ls` names those that are missing",
+  "coordinator-superseded": "give --url the address of the other coordinator; to keep this one instead: `rex takeover`",
   "too-many-tokens": "revoke one first: `rex token ls`, `rex token revoke ID`",
   "too-many-webhooks": "delete one first: `rex webhook ls`, `rex webhook delete ID`",
   "wrong-state": "`rex ls` shows the state of everything",

@@ -1,6 +1,6 @@
 /** A coordinator for one run: `rex coordinator` as a child process. */
 import { randomBytes } from "node:crypto";
-import { mkdirSync, readFileSync, rmSync } from "node:fs";
+import { cpSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { createClient, type Client } from "../cli/client.ts";
 import { OwnedChild } from "./child.ts";
@@ -25,11 +25,11 @@ export class RealCoordinator {
   readonly #port: number;
   #child: OwnedChild | null = null;
 
-  private constructor(directory: string, port: number) {
+  private constructor(directory: string, port: number, adminToken = randomBytes(24).toString("base64url")) {
     this.#directory = directory;
     this.#port = port;
     this.url = `http://127.0.0.1:${port}`;
-    this.adminToken = randomBytes(24).toString("base64url");
+    this.adminToken = adminToken;
   }
 
   /** Starts a coordinator whose state lies in `directory`. Throws with the end of its log when it does not answer. */
@@ -39,6 +39,13 @@ export class RealCoordinator {
     const coordinator = new RealCoordinator(directory, port);
     await coordinator.start();
     return coordinator;
+  }
+
+  /** Another coordinator on a copy of this one's state, at another address. This one must be stopped. */
+  async copyTo(directory: string): Promise<RealCoordinator> {
+    cpSync(join(this.#directory, "data"), join(directory, "data"), { recursive: true });
+    const [port = 0] = await fixedPorts(1);
+    return new RealCoordinator(directory, port, this.adminToken);
   }
 
   /** How long a start takes on this machine now, in ms: the median of several starts of another coordinator. */

@@ -307,7 +307,9 @@ export class Agent {
     this.#seq = poll.seq;
     checkers.polled(this.#host, poll);
     network.send(name, "coordinator", () =>
-      coordinator.receive(poll, (reply) => network.send("coordinator", name, () => this.act(() => hear(reply)))),
+      coordinator.rivals
+        .polledBy(name, coordinator)
+        .receive(poll, (reply) => network.send("coordinator", name, () => this.act(() => hear(reply)))),
     );
     if (scenario.hasTunnel && isAlone) this.#tunnel(poll, hear);
   }
@@ -326,7 +328,7 @@ export class Agent {
       network.send(name, peer, () =>
         carrier.agent?.act(() =>
           network.send(peer, "coordinator", () =>
-            coordinator.receive(poll, (reply) => {
+            coordinator.rivals.polledBy(peer, coordinator).receive(poll, (reply) => {
               if (reply === null) return;
               network.send("coordinator", peer, () =>
                 carrier.agent?.act(() => network.send(peer, name, () => this.act(() => hear(reply)))),

@@ -23,6 +23,7 @@ import type { Checkers } from "./checkers.ts";
 import { WallClock } from "./clock.ts";
 import type { Machines } from "./machines.ts";
 import type { Random } from "./random.ts";
+import { Rivals } from "./copied-coordinators.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Appointment, World } from "./world.ts";
 
@@ -32,6 +33,8 @@ const REACHES_ZOMBIE_P = 0.3;
 /** The storage is copied every so many versions, and only the newest copies are kept. */
 const COPY_EVERY = 7;
 const COPIES = 6;
+
+const FIRST_PLACE = "first";
 
 interface Incarnation {
   state: ClusterState;
@@ -46,6 +49,8 @@ export interface CoordinatorPorts {
   checkers: Checkers;
   machines: Machines;
   scenario: Scenario;
+  /** Its name in the trace. */
+  name: string;
 }
 
 export class Coordinator {
@@ -57,18 +62,24 @@ export class Coordinator {
   /** Earlier copies of the storage. */
   #copies: Coordinator["stored"][] = [];
   #zombies: Incarnation[] = [];
+  #place = FIRST_PLACE;
+  #isScrapped = false;
+  /** Copies of this coordinator that run beside it, and which hosts poll them. */
+  readonly rivals = new Rivals();
 
-  constructor(ports: CoordinatorPorts) {
+  /** With `found` it is a copy, which starts on that storage. */
+  constructor(ports: CoordinatorPorts, found?: { stored: Coordinator["stored"]; place: string }) {
     this.#ports = ports;
     const random = ports.random.fork("clock of the coordinator");
     this.clock = new WallClock(ports.world, random, ports.scenario.clocks === "opposed" ? "fast" : "any");
-    this.stored = { durable: this.#created(false), lease: null, generation: 0 };
+    this.stored = found?.stored ?? { durable: this.#created(false), lease: null, generation: 0 };
+    this.#place = found?.place ?? FIRST_PLACE;
     this.start();
   }
 
   #created(isRestored: boolean): DurableState {
     const { members, settings, durability, syncPolicy, autoRejoin } = this.#ports.scenario;
-    return bootstrapState({
+    const durable = bootstrapState({
       dataservice: "alpha",
       members,
       primary: members[0]?.name ?? "",
@@ -80,6 +91,7 @@ export class Coordinator {
       wallMs: this.clock.read(),
       isRestored,
     });
+    return { ...durable, installation: { ...durable.installation, place: this.#place } };
   }
 
   get state(): ClusterState | null {
@@ -90,29 +102,56 @@ export class Coordinator {
   get stateNow(): ClusterState | null {
     if (!this.#current) return null;
     const { state } = this.#current;
-    return { ...state, live: { ...state.live, at: Math.max(state.live.at, this.#time(this.#current).at) } };
+    return {
+      ...state,
+      live: { ...state.live, at: Math.max(state.live.at, this.#time(this.#current).at - state.live.originAt) },
+    };
   }
 
   start(): void {
-    if (this.#current) return;
+    if (this.#current || this.#isScrapped) return;
     const generation = this.stored.generation + 1;
     this.stored = { ...this.stored, generation };
     const wallMs = this.clock.read();
+    const { machines, world, name, random } = this.#ports;
     const { durable, lease } = this.stored;
-    this.#current = {
-      state: { durable, lease, live: freshLive(generation, wallMs) },
-      lastWallMs: wallMs,
-      at: 0,
-      alarm: null,
-    };
-    this.#ports.world.note("coordinator", `incarnation ${generation}`);
+    // A stream of its own: another draw here would change every run.
+    const dice = random.fork(`${this.#place} at ${world.nowMs}`).between(0, 1);
+    const event = { kind: "placed", at: 0, wallMs, place: this.#place, random: dice } as const;
+    const { state, reasons } = machines.cluster.step({ durable, lease, live: freshLive(generation, wallMs) }, event);
+    this.stored = { ...this.stored, durable: state.durable };
+    this.#current = { state, lastWallMs: wallMs, at: 0, alarm: null };
+    world.note(name, [`incarnation ${generation}`, ...reasons.map((reason) => JSON.stringify(reason))].join(" "));
     this.#wakeLater(this.#current);
+  }
+
+  /**
+   * Makes a second coordinator on `stored`, in another place unless it `isClone`. With `goesAlong` the operator works with
+   * the copy from now on, and the original is the rival.
+   */
+  copy(stored: Coordinator["stored"], { isClone, goesAlong }: { isClone: boolean; goesAlong: boolean }): void {
+    const name = `coordinator${this.rivals.all.length + 2}`;
+    const copy = { stored, place: isClone ? this.#place : `place of ${name}` };
+    const ports = { ...this.#ports, name, random: this.#ports.random.fork(name) };
+    const rival = new Coordinator(ports, goesAlong ? { stored: this.stored, place: this.#place } : copy);
+    this.rivals.add(rival);
+    if (!goesAlong) return;
+    this.rivals.takeAllFrom(this, rival, this.#ports.scenario.members);
+    this.#place = copy.place;
+    this.restore(stored);
+  }
+
+  /** It never runs again. */
+  scrap(): void {
+    this.#isScrapped = true;
+    this.endZombies();
+    this.crash(0);
   }
 
   /** Everything that is only in memory is lost. */
   crash(downMs: number): void {
     if (!this.#current) return;
-    this.#ports.world.note("coordinator", "dies");
+    this.#ports.world.note(this.#ports.name, "dies");
     this.#ports.world.cancel(this.#current.alarm);
     this.#current = null;
     this.#ports.world.after(downMs, () => this.start());
@@ -154,7 +193,8 @@ export class Coordinator {
     const incarnation = zombie && this.#ports.random.chance(REACHES_ZOMBIE_P) ? zombie : this.#current;
     if (!incarnation) return;
     const voucher = poll.mac === "" ? null : voucherOfText(poll.mac);
-    const result = this.#step(incarnation, { kind: "poll", ...this.#time(incarnation), poll, voucher });
+    const installation = poll.installation?.number ?? 0;
+    const result = this.#step(incarnation, { kind: "poll", ...this.#time(incarnation), poll, voucher, installation });
     if (!result) return;
     if (result.answer.kind === "reply") respond(replyOf(result.answer.reply));
     else respond(null);
@@ -213,7 +253,7 @@ export class Coordinator {
     const before = incarnation.state;
     const isCurrent = incarnation === this.#current;
     if (result.reasons.length > 0) {
-      const who = isCurrent ? "coordinator" : "zombie";
+      const who = isCurrent ? this.#ports.name : "zombie";
       world.note(who, `${event.kind}: ${result.reasons.map((reason) => JSON.stringify(reason)).join(" ")}`);
     }
     const writes = result.confirm || result.state.durable !== before.durable || result.state.lease !== before.lease;
@@ -260,11 +300,12 @@ export class Coordinator {
 }
 
 function replyOf(body: ReplyBody): Reply {
-  const { leaseEndedEpoch, voucher, ...rest } = body;
+  const { leaseEndedEpoch, voucher, installation, ...rest } = body;
   return {
     ...rest,
     mac: voucherText(voucher),
     peerKey: "",
+    ...(installation && { installation: { ...installation, mac: "" } }),
     leaseEnded: leaseEndedEpoch === null ? null : { epoch: leaseEndedEpoch, mac: "" },
   };
 }

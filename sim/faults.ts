@@ -6,6 +6,7 @@ import { weatherOf, type FaultKind, type Scenario } from "./scenario.ts";
 import { hasReached } from "#shared/domain/position.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
+import { cloneCoordinator, copyCoordinator, repoint } from "./copied-coordinators.ts";
 import type { Host } from "./host.ts";
 import type { Network } from "./network.ts";
 import type { Random } from "./random.ts";
@@ -66,7 +67,9 @@ function victim({ random, hosts, coordinator }: FaultPorts): Host {
 }
 
 function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
-  const { world, random, network, coordinator, hosts } = ports;
+  const { world, random, network, hosts } = ports;
+  // Operators do not always type at the right coordinator.
+  const coordinator = ports.coordinator.rivals.anyBeside(ports.coordinator, random);
   const forMs = spell(random);
   world.note("fault", `${kind} ${host.name}`);
   switch (kind) {
@@ -135,6 +138,14 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
     case "coordinator-disk-lost":
       // If nothing was founded yet, creating the dataservice again is no restore.
       return coordinator.stored.durable.epoch > 0 ? coordinator.restore(null) : undefined;
+    case "coordinator-copied":
+      return copyCoordinator(ports);
+    case "coordinator-cloned":
+      return cloneCoordinator(ports);
+    case "host-repointed":
+      return repoint(ports, host);
+    case "operator-takeover":
+      return coordinator.command({ kind: "coordinator-takeover", random: random.between(0, 1) });
     case "state-file-lost":
       return loseState(ports, host);
     case "data-restored":

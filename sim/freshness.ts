@@ -2,6 +2,7 @@
  * Checks what ONLINE promises about a replica's data. An ONLINE replica has received what the primary had some time
  * ago, and its data is no older than reported.
  */
+import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { dataAgeMs } from "#shared/core/cluster/replication.ts";
 import { isHeard, livingPrimary } from "#shared/core/cluster/datasources.ts";
@@ -51,7 +52,7 @@ export class Freshness {
     const state = coordinator.stateNow;
     const name = state && livingPrimary(state);
     const primary = hosts.find((host) => host.name === name)?.server;
-    const isJudged = state?.durable.policy === "automatic" && state.durable.restoration === null;
+    const isJudged = state?.durable.policy === "automatic" && state.durable.restoration === null && isDeciding(state);
     const of = `${state?.live.generation} ${state?.durable.epoch}`;
     if (of !== this.#of || !isJudged || !name || !isHeard(state, name) || !primary?.accepts) this.#begin(of);
     if (!isJudged || !primary?.accepts) return;

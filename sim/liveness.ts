@@ -5,6 +5,7 @@
 import { isSetByOperator } from "#shared/domain/datasource.ts";
 import { ancestry, lastOpenedEpoch } from "#shared/domain/reign.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
+import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import type { DurableState, MemberRecord, PhaseOf } from "#shared/core/cluster/state.ts";
 import type { Host } from "./host.ts";
 
@@ -24,6 +25,7 @@ export type Rest =
 /** The state of the dataservice, judged by the coordinator's storage and by the servers. Spec: SYNC-9, SWITCH-6 */
 export function restOf(durable: DurableState, hosts: Host[]): Rest {
   const { phase } = durable;
+  if (!isDeciding({ durable })) return { kind: "unsettled", why: "the coordinator does not decide" };
   const removed = hosts.find(({ name }) => !Object.hasOwn(durable.members, name));
   if (removed) return { kind: "unsettled", why: `${removed.name} was removed, and is to be added again` };
   if (phase.kind === "vacant") return withoutPrimary(durable, hosts, phase);

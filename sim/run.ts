@@ -78,7 +78,14 @@ function setStage(scenario: Scenario, machines: Machines): Stage {
   const world = new World();
   const checkers = new Checkers(world, scenario);
   const network = new Network(world, random.fork("network"), scenario.weather);
-  const coordinator = new Coordinator({ world, random: random.fork("coordinator"), checkers, machines, scenario });
+  const coordinator = new Coordinator({
+    world,
+    random: random.fork("coordinator"),
+    checkers,
+    machines,
+    scenario,
+    name: "coordinator",
+  });
   const hosts: Host[] = [];
   const copies: Host[] = [];
   let branch = FIRST_BRANCH;
@@ -144,6 +151,7 @@ function calm({ world, network, coordinator, hosts, copies, scenario }: Stage): 
   world.note("world", "calm");
   for (const image of copies) image.scrap();
   network.healAll();
+  coordinator.rivals.scrapAll();
   coordinator.endZombies();
   coordinator.start();
   // An operator ends MANUAL or MAINTENANCE.
@@ -214,6 +222,19 @@ function nameFirstPrimary({ coordinator, hosts }: Stage): void {
   if (furthest && furthest.name !== phase.primary) coordinator.command({ kind: "failover", to: furthest.name });
 }
 
+/**
+ * The operator has stopped all other coordinators, and tells this one to take over. A member whose agent is refused never
+ * confirms that. Once it decides, it takes the policy that it has refused before.
+ */
+function takeOver({ coordinator }: Stage, isLate: boolean): void {
+  const { installation, policy, restoration } = coordinator.stored.durable;
+  const command = { kind: "coordinator-takeover", random: 0.5 } as const;
+  if (installation.supersededBy !== null) coordinator.command(command);
+  else if (installation.standing === "unconfirmed" && isLate) coordinator.command(command, true);
+  else if (installation.number > 0 && policy !== "automatic" && restoration === null)
+    coordinator.command({ kind: "set-policy", policy: "automatic" });
+}
+
 /** Waits until the dataservice is at rest. If it never is, it breaks L1. */
 function heal(stage: Stage): Rest {
   const { world, checkers, coordinator, hosts } = stage;
@@ -226,6 +247,7 @@ function heal(stage: Stage): Rest {
     settleDuplicates(stage);
     // An operator first waits whether it heals by itself.
     const isLate = world.nowMs > endMs - HEALING_MS / 2;
+    takeOver(stage, isLate);
     if (isLate) endReignOfCopy(stage);
     if (isLate) nameFirstPrimary(stage);
     if (isLate) recoverCancelled(stage);

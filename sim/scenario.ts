@@ -60,6 +60,14 @@ export const REPLICA_WRITE_FAULTS = ["written-on-replica"] as const;
 /** Copied machines have worlds of their own, because the coordinator cannot detect all that they do. */
 export const COPY_FAULTS = ["agent-cloned"] as const;
 
+/** Copies of the coordinator, and hosts that are given another's address (`copied-coordinators.ts`). */
+export const RIVAL_FAULTS = [
+  "coordinator-copied",
+  "coordinator-cloned",
+  "host-repointed",
+  "operator-takeover",
+] as const;
+
 /** Older copies of data directories have worlds of their own, because log that all have lost cannot be recovered. */
 export const DATA_FAULTS = ["data-restored"] as const;
 
@@ -84,6 +92,7 @@ export type FaultKind =
   | (typeof POWER_FAULTS)[number]
   | (typeof HAND_FAULTS)[number]
   | (typeof COPY_FAULTS)[number]
+  | (typeof RIVAL_FAULTS)[number]
   | (typeof DATA_FAULTS)[number]
   | (typeof RENEWAL_FAULTS)[number]
   | (typeof UPGRADE_FAULTS)[number]

@@ -1,6 +1,7 @@
 /** The worlds that can be chosen by name: the seed's own, and some in which one kind of fault is frequent. */
 import { CHANGING_DURABILITY } from "./changing-durability.ts";
 import { CHANGING_SETTINGS } from "./changing-settings.ts";
+import { COPIED_COORDINATORS } from "./copied-coordinators.ts";
 import { COPIED_MACHINES } from "./copied-machines.ts";
 import { LIVING_SERVERS } from "./living-servers.ts";
 import { FAIR_WEATHER } from "./network.ts";
@@ -140,6 +141,8 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   ...LIVING_SERVERS,
   // Machines are copied, with or without memory, and the copies run beside the originals.
   copies: COPIED_MACHINES,
+  // The coordinator is copied, and members are split between the copies.
+  ...COPIED_COORDINATORS,
   // Data directories are replaced by older copies, and the lost log is needed elsewhere.
   "older-copies": {
     ...QUIET,

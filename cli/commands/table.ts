@@ -24,6 +24,7 @@ import { ROUTER } from "./router.ts";
 import { SET } from "./set.ts";
 import { SETTINGS } from "./settings.ts";
 import { SWITCH } from "./switch.ts";
+import { TAKEOVER } from "./takeover.ts";
 import { TOKEN } from "./token.ts";
 import { notCarried, WORDS_NOT_CARRIED } from "./unsupported.ts";
 import { WATCH } from "./watch.ts";
@@ -50,6 +51,7 @@ export const COMMANDS: readonly CommandSpec[] = [
   SET,
   SETTINGS,
   RESTORED,
+  TAKEOVER,
   CREATE,
   TOKEN,
   WEBHOOK,

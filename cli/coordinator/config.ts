@@ -5,6 +5,8 @@ export interface ServeOptions {
   port: number;
   /** The folder with the objects' databases. */
   objects: string;
+  /** Tells this coordinator from its copies. */
+  place: string;
   /** Lets webhooks use plain HTTP and private addresses. */
   allowInsecureWebhooks: boolean;
 }
@@ -19,7 +21,7 @@ export interface ServeOptions {
  * The configuration also limits which addresses the coordinator can reach. workerd checks the address that a name
  * resolves to; the Worker sees only the name. Spec: HOOK-3
  */
-export function capnpConfig({ host, port, objects, allowInsecureWebhooks }: ServeOptions): string {
+export function capnpConfig({ host, port, objects, place, allowInsecureWebhooks }: ServeOptions): string {
   const reachable = allowInsecureWebhooks ? '["public", "private"]' : '["public"]';
   const address = `${host.includes(":") ? `[${host}]` : host}:${port}`;
   return `using Workerd = import "/workerd/workerd.capnp";
@@ -40,6 +42,7 @@ const main :Workerd.Worker = (
     (name = "COORDINATOR", durableObjectNamespace = "Coordinator"),
     (name = "REGISTRY", durableObjectNamespace = "Registry"),
     (name = "COORDINATOR_NAME", text = "coordinator"),
+    (name = "PLACE", text = "${place}"),
     (name = "ALLOW_INSECURE_WEBHOOKS", text = "${allowInsecureWebhooks}"),
     (name = "ADMIN_TOKEN", fromEnvironment = "REX_ADMIN_TOKEN"),
     (name = "SECRET", fromEnvironment = "REX_SECRET"),

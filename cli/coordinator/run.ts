@@ -20,6 +20,7 @@ import { promisify } from "node:util";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { CannotStart } from "./cannot-start.ts";
 import { capnpConfig } from "./config.ts";
+import { placeOf } from "./place.ts";
 import { secretsOf, type Secrets } from "./secrets.ts";
 import { makeFolder, makeLock, writeWhole } from "./whole-file.ts";
 import { isLocked, serve, stop, type Serving } from "./workerd.ts";
@@ -109,7 +110,8 @@ async function serveFromScratch(
   try {
     copyFileSync(BUNDLE, join(scratch, "worker.js"));
     const allowInsecureWebhooks = process.env[ALLOW_INSECURE_WEBHOOKS] === "true";
-    const options = { ...at, objects: join(folder, "objects"), allowInsecureWebhooks };
+    const objects = join(folder, "objects");
+    const options = { ...at, objects, place: placeOf(objects), allowInsecureWebhooks };
     writeFileSync(join(scratch, "config.capnp"), capnpConfig(options));
     return await serve(join(scratch, "config.capnp"), join(folder, "lock"), {
       secrets: { REX_ADMIN_TOKEN: secrets.adminToken, REX_SECRET: secrets.secret },

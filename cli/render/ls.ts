@@ -31,7 +31,7 @@ export function renderLs(status: Status, options: LsOptions): string {
   const { name, state } = status.coordinator;
   const boxes = status.datasources.map((datasource) => renderDatasource(datasource, status.dataservice, options));
   return [
-    `COORDINATOR[${plain(name)}:${status.policy.toUpperCase()}:${state.toUpperCase()}]\n`,
+    `COORDINATOR[${plain(name)}:${status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
     `\nROUTERS:\n`,
     lines(box([status.routers.map(routerRow)], options.width)),
     `\nDATASOURCES:\n`,

@@ -220,6 +220,12 @@ export interface MemberServerReport {
   health: ServerHealth;
 }
 
+/** The number of a coordinator that has taken over from another, and its signature. Spec: ONE-2 */
+export interface SignedInstallation {
+  number: number;
+  mac: string;
+}
+
 export interface Poll {
   protocol: number;
   dataservice: DataserviceName;
@@ -267,6 +273,8 @@ export interface Poll {
   peer: Endpoint | null;
   results: CommandResult[];
   promises: PromiseReport[];
+  /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
+  installation?: (SignedInstallation & { electorate: MemberName[] }) | undefined;
 }
 
 /** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */
@@ -426,4 +434,9 @@ export interface Reply {
   /** The other agents that can be reached, and the key that all of them share. */
   peers: Peer[];
   peerKey: string;
+  /**
+   * Absent from a coordinator that never took over; protocol version 3. One that does not decide yet gives no lease, no
+   * command and no route, and what it says of policy and version does not count.
+   */
+  installation?: (SignedInstallation & { decides: boolean }) | undefined;
 }

@@ -10,6 +10,7 @@
  * - 3: a `Trouble` can bring its remedy and name the guarantees that it breaks, and a poll says what the agent has
  *   restored (`Repair`).
  *   A reply can ask for a check of the host (`Reply.check`).
+ *   Polls and replies name the coordinator's installation (`SignedInstallation`).
  */
 export const PROTOCOL_VERSION = 3;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -14,6 +14,8 @@ export interface Exclusion {
 }
 
 export interface Voucher {
+  /** The installation that has signed it; 0 for one that never took over. Each counts versions by itself. */
+  installation: number;
   version: number;
   /** The highest epoch, and when it was started; 0 for none. After a restore the time tells reused numbers apart. */
   epoch: Epoch;
@@ -46,7 +48,8 @@ type Text = [
   failed: MemberName[],
   shunned: MemberName[],
   /** Missing in vouchers of an earlier version. */
-  sync?: [k: number, onLoss: "block" | "degrade"] | null,
+  sync?: [k: number, onLoss: "block" | "degrade"] | null | "unknown",
+  installation?: number,
 ];
 
 /** The text that is signed. */
@@ -58,19 +61,21 @@ export function voucherText(voucher: Voucher): string {
   const sets = [policyVersion, electorateVersion, syncVersion] as const;
   const words = [named("manually-failed"), named("manually-shunned")] as const;
   const said: Text = [version, epoch, mintedWallMs, op, timeline, policy, ...sets, ...words];
-  if (sync !== "unknown") said.push(sync && [sync.k, sync.onLoss]);
+  const promised = sync === "unknown" ? sync : sync && ([sync.k, sync.onLoss] satisfies Text[11]);
+  if (voucher.installation > 0) said.push(promised, voucher.installation);
+  else if (promised !== "unknown") said.push(promised);
   return JSON.stringify(said);
 }
 
 /** Parses the text of a voucher. Only for one whose signature was checked: its shape is not. */
 export function voucherOfText(text: string): Voucher {
   const [version, epoch, mintedWallMs, op, timeline, policy, ...rest] = JSON.parse(text) as Text;
-  const [policyVersion, electorateVersion, syncVersion, failed, shunned, promised] = rest;
-  const sync = promised === undefined ? "unknown" : promised && { k: promised[0], onLoss: promised[1] };
+  const [policyVersion, electorateVersion, syncVersion, failed, shunned, promised = "unknown", installation = 0] = rest;
+  const sync = promised === "unknown" ? promised : promised && { k: promised[0], onLoss: promised[1] };
   const aside: Exclusion[] = [
     ...failed.map((member) => ({ member, as: "manually-failed" as const })),
     ...shunned.map((member) => ({ member, as: "manually-shunned" as const })),
   ];
   const numbers = { version, epoch, mintedWallMs, op, timeline, policyVersion, electorateVersion, syncVersion };
-  return { ...numbers, policy, sync, aside };
+  return { installation, ...numbers, policy, sync, aside };
 }

@@ -177,6 +177,8 @@ export const zStatus = z.strictObject({
   coordinator: z.strictObject({
     name: z.string(),
     state: z.enum(["online", "restoring", "restored"]),
+    /** Only while it decides nothing because of a copy of it. `state` is `restoring` then. */
+    standing: z.enum(["taking-over", "superseded"]).optional(),
     generation: z.int(),
   }),
   /**
@@ -275,6 +277,8 @@ export const zOperatorCommand = z.discriminatedUnion("command", [
   z.strictObject({ command: z.literal("recover") }),
   /** The coordinator's storage was restored to the past. With `force` it waits for no further member to report. */
   z.strictObject({ command: z.literal("coordinator-restored"), force: zForce }),
+  /** This coordinator is to decide in place of its copies. With force: no other one runs. */
+  z.strictObject({ command: z.literal("coordinator-takeover"), force: zForce }),
   z.strictObject({ command: z.literal("set-policy"), policy: zPolicy }),
   zDurabilityChange.extend({ command: z.literal("set-durability") }),
   z.strictObject({ command: z.literal("datasource-fail"), member: zName }),

@@ -33,6 +33,8 @@ export const ERRORS = {
   "target-not-eligible": { status: 409, retryable: false, title: "The named member cannot be promoted" },
   "needs-force": { status: 409, retryable: false, title: "This needs the operator's explicit force" },
   "coordinator-restoring": { status: 409, retryable: true, title: "The coordinator was restored to the past" },
+  "coordinator-taking-over": { status: 409, retryable: true, title: "Members have not confirmed this coordinator yet" },
+  "coordinator-superseded": { status: 409, retryable: false, title: "Another coordinator has taken over" },
   "wrong-state": { status: 409, retryable: false, title: "The member's state does not allow that" },
   "too-many-tokens": { status: 409, retryable: false, title: "No more tokens of this kind can be live at once" },
   "too-many-webhooks": { status: 409, retryable: false, title: "The dataservice has all the webhooks it can have" },

@@ -141,6 +141,9 @@ export const zHealth = z.strictObject({
 /** A promise that this member has given and that still binds it. */
 export const zPromise = z.strictObject({ holder: zName, epoch: zCount, remainingMs: z.number() });
 
+/** The number of a coordinator that has taken over from another, and its signature. */
+export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });
+
 /** Spec: TOKEN-3 */
 export const zPoll = z.strictObject({
   protocol: z.int().min(0),
@@ -222,6 +225,8 @@ export const zPoll = z.strictObject({
   peer: zEndpoint.nullable(),
   results: z.array(zCommandResult).max(64),
   promises: z.array(zPromise).max(100),
+  /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
+  installation: zInstallation.extend({ electorate: z.array(zName).max(100) }).optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
@@ -358,6 +363,8 @@ export const zReply = z.strictObject({
   call: z.array(zName).max(200),
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(200),
   peerKey: z.string().max(128),
+  /** Absent from a coordinator that never took over; protocol version 3. */
+  installation: zInstallation.extend({ decides: z.boolean() }).optional(),
 });
 
 /** What a primary asks of a member of its electorate, over the peer channel. */

@@ -32,7 +32,7 @@ describe.each(RELEASED)("version %s", (version) => {
     const [state, lease] = [contentOf(directory, "state.json"), contentOf(directory, "lease.json")];
     const durable = new StateFile(directory).read();
     // The second file is written more often: what both of them hold is newer there. What a version did not look for is not said.
-    expect(durable).toEqual({ wroteOutsideReign: false, ...state, ...lease });
+    expect(durable).toEqual({ wroteOutsideReign: false, installation: null, ...state, ...lease });
     expect(durable).toMatchObject(shown);
     const { attempted, released, policy, policyVersion } = state;
     expect(readKept(directory)).toEqual({ attempted, released, policy, policyVersion, lease: lease["lease"] });

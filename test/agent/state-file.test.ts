@@ -57,6 +57,17 @@ test("a state without the newer fields may hold writes of its last epoch, and is
   expect(file.read()).toMatchObject({ attempted: 4, ownEpoch: 4, isDamaged: false });
 });
 
+// Spec: ONE-2
+test("has format 3 once a coordinator has taken over, and keeps its number", () => {
+  const installation = { number: 2 ** 51, mac: "signed" };
+  new StateFile(directory).write(
+    { ...freshDurable({ dataservice: "alpha", host: "db1" }, "first"), installation },
+    true,
+  );
+  expect(JSON.parse(readFileSync(join(directory, "state.json"), "utf8"))).toMatchObject({ format: 3 });
+  expect(new StateFile(directory).read()?.installation).toEqual(installation);
+});
+
 test("has format 2 only while there is something that format 1 cannot say", () => {
   const file = new StateFile(directory);
   const written = () => JSON.parse(readFileSync(join(directory, "state.json"), "utf8")) as Record<string, unknown>;

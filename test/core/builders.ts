@@ -129,7 +129,7 @@ export interface Cluster {
 }
 
 /** A dataservice that was just created: nobody has polled. */
-export function createdCluster(): Cluster {
+export function createdCluster({ isRestored = false } = {}): Cluster {
   const durable = bootstrapState({
     dataservice: "alpha",
     members: MEMBERS.map((name) => ({ name, priority: 100 })),
@@ -139,6 +139,7 @@ export function createdCluster(): Cluster {
     durability: "async",
     syncPolicy: DEFAULT_SYNC_POLICY,
     wallMs: 0,
+    isRestored,
   });
   return {
     state: { durable, lease: null, live: freshLive(1, 0) },
@@ -206,9 +207,13 @@ export function send(
   event:
     | { kind: "tick" }
     | Omit<Extract<ClusterEvent, { kind: "command" }>, "at" | "wallMs">
-    | { kind: "poll"; poll: Poll },
+    | Omit<Extract<ClusterEvent, { kind: "placed" }>, "at" | "wallMs">
+    | { kind: "poll"; poll: Poll; installation?: number },
 ): ClusterStep {
-  const said = event.kind === "poll" ? { ...event, voucher: vouchedBy(event.poll) } : event;
+  const said =
+    event.kind === "poll"
+      ? { installation: event.poll.installation?.number ?? 0, ...event, voucher: vouchedBy(event.poll) }
+      : event;
   const result = (cluster.stepWith ?? step)(cluster.state, { ...said, at: cluster.atMs, wallMs: cluster.atMs });
   cluster.state = result.state;
   return result;
@@ -251,9 +256,15 @@ export function poll(cluster: Cluster, host: string, patch: PollPatch = {}): Clu
 type ReplyOf = Extract<ClusterStep["answer"], { kind: "reply" }>["reply"];
 
 function learn(sent: Poll, reply: ReplyOf, atMs: number): Partial<Poll> {
-  return {
+  const { number, decides = true } = reply.installation ?? {};
+  const heard = {
     nonce: reply.nonce,
     nonceClocks: clocksAt(atMs),
+    ...(number !== undefined && { installation: { electorate: [], ...sent.installation, number, mac: "" } }),
+  };
+  if (!decides) return heard;
+  return {
+    ...heard,
     ...(reply.version > sent.version ? { version: reply.version, mac: voucherText(reply.voucher) } : {}),
     epochSeen: Math.max(sent.epochSeen, ...reply.commands.map((command) => command.epoch)),
     opSeen: Math.max(sent.opSeen, ...reply.commands.map((command) => command.op)),
@@ -365,10 +376,11 @@ export function answerInquiry(
   cluster: Cluster,
   hosts: readonly string[],
   value: "read-only" | "writable" | "no-answer",
+  patch: PollPatch = {},
 ): void {
   for (const host of hosts) poll(cluster, host);
   pass(cluster, 50);
-  for (const host of hosts) poll(cluster, host, answeredPatch(cluster, host, { value }));
+  for (const host of hosts) poll(cluster, host, { ...patch, ...answeredPatch(cluster, host, { value }) });
 }
 
 /** db1 fell silent and the router host has just witnessed that its lease expired: nobody has been asked yet. */

@@ -1,4 +1,5 @@
 /** The planted faults: at least one for each rule that the machines enforce. */
+import { COORDINATOR_FAULTS } from "./coordinators.ts";
 import { DURABILITY_FAULTS } from "./durability.ts";
 import { AGENT_FAULTS } from "./agents.ts";
 import type { Fault } from "./fault.ts";
@@ -22,6 +23,7 @@ const ENDING = "shared/core/cluster/failover/end-of-reign.ts";
 const FOUNDING = "shared/core/cluster/failover/bootstrap.ts";
 const FOUNDING_COMMANDS = "shared/core/cluster/requests/bootstrap-commands.ts";
 const GOALS = "shared/core/cluster/reply/commands.ts";
+const INQUIRY = "shared/core/cluster/failover/inquiry.ts";
 const LEASE = "shared/core/cluster/lease/lease.ts";
 const NEW_EPOCH = "shared/core/cluster/failover/new-epoch.ts";
 const POLICY = "shared/core/cluster/failover/policy.ts";
@@ -108,8 +110,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "POLL-3",
     what: "a reply to a poll that is older than one already answered counts",
     file: MEMBER,
-    search: "if (reply.answersSeq <= work.live.answeredSeq) {",
-    replace: "if (reply.answersSeq < 0) {",
+    search: "if (reply.answersSeq <= work.live.answeredSeq || ",
+    replace: "if (",
   },
   {
     id: "op-not-compared",
@@ -652,14 +654,14 @@ export const FAULTS: readonly Fault[] = [
     rule: "UPSTREAM-1",
     what: "after `expired` nobody asks the old primary's server",
     file: ENDING,
-    search: 'inquiry: { kind: mustAsk(work, { epoch, primary }, proof) ? "asking" : "clear" },',
-    replace: 'inquiry: { kind: "clear" },',
+    search: 'mustAsk(work, reigned, proof) ? "asking" : "clear"',
+    replace: '"clear"',
   },
   {
     id: "upstream-alarm-ignored",
     rule: "UPSTREAM-1",
     what: "a server that says it is writable stops nothing",
-    file: COLLECTING,
+    file: INQUIRY,
     search: "if (alarmed.length > 0) {",
     replace: "if (alarmed.length < 0) {",
   },
@@ -1196,6 +1198,7 @@ export const FAULTS: readonly Fault[] = [
     replace: "if (sync === null || sync.version === work.durable.syncSet.version) return;",
   },
 
+  ...COORDINATOR_FAULTS,
   ...DURABILITY_FAULTS,
 
   // Without the coordinator.
@@ -1335,7 +1338,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "ID-9",
     what: "a restored coordinator gives out operation numbers again",
     file: RESTORATION,
-    search: "op: Math.max(work.durable.op, op),\n",
+    search: "op: Math.max(work.durable.op, known.op),\n",
     replace: "",
   },
 
@@ -1464,7 +1467,7 @@ export const FAULTS: readonly Fault[] = [
     id: "refusal-is-an-answer",
     rule: "UPSTREAM-1",
     what: "who refuses the question to the upstream counts as having looked",
-    file: COLLECTING,
+    file: INQUIRY,
     search: 'isOver(result) && result.outcome !== "refused");',
     replace: "isOver(result));",
   },

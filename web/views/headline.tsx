@@ -51,7 +51,7 @@ function factsOf({ policy, durability, epoch, coordinator, operation }: Status):
     ["Policy", POLICY_WORDS[policy]],
     ["Replication", mode === "async" ? "asynchronous" : `synchronous: ${k} of ${members.join(", ")}`],
     ["Epoch", String(epoch)],
-    ["Coordinator", coordinator.state],
+    ["Coordinator", coordinator.standing ?? coordinator.state],
   ];
 }
 

@@ -9,7 +9,7 @@ import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher
 const MAC_DIGITS = 64;
 
 /** Each purpose has a key of its own, so that a MAC that was made for one is not accepted for another. */
-type Purpose = "token" | "version" | "lease-ended" | "peer-channel";
+type Purpose = "token" | "version" | "lease-ended" | "peer-channel" | "installation";
 
 export interface Macs {
   /** The MAC of a token's public part: the last 24 digits of its text. */
@@ -20,6 +20,8 @@ export interface Macs {
   vouched(dataservice: string, text: string): Voucher | null;
   /** Proves to an agent that the lease of this epoch has ended. */
   leaseEnded(dataservice: string, epoch: number): string;
+  /** Proves to every copy of this coordinator that one of them has taken this number. */
+  installation(dataservice: string, number: number): string;
   /** The key with which the agents of a dataservice authenticate each other, 64 hexadecimal digits. */
   peerKey(dataservice: string): string;
 }
@@ -30,6 +32,7 @@ export function macsOf(secret: string): Macs {
     version: keyOf(secret, "version"),
     "lease-ended": keyOf(secret, "lease-ended"),
     "peer-channel": keyOf(secret, "peer-channel"),
+    installation: keyOf(secret, "installation"),
   };
   const mac = (purpose: Purpose, parts: (string | number)[]): string =>
     createHmac("sha256", keys[purpose]).update(parts.join("\n")).digest("hex");
@@ -45,6 +48,7 @@ export function macsOf(secret: string): Macs {
       return isOurs ? voucherOfText(text) : null;
     },
     leaseEnded: (dataservice, epoch) => mac("lease-ended", [dataservice, epoch]),
+    installation: (dataservice, number) => mac("installation", [dataservice, number]),
     peerKey: (dataservice) => mac("peer-channel", [dataservice]),
   };
 }

@@ -74,7 +74,7 @@ import { isForced, refuseCommand, requestOf } from "./operator-request.ts";
 import type { Deletion } from "./registry.ts";
 import { Samples } from "./samples.ts";
 import { refuseSettingsChange } from "./settings-change.ts";
-import { signedReply } from "./signed-reply.ts";
+import { signedNumber, signedReply } from "./signed-reply.ts";
 import { Store, type StoredEvent } from "./store.ts";
 
 export interface CoordinatorEnv {
@@ -82,6 +82,8 @@ export interface CoordinatorEnv {
   SECRET: string;
   /** The name that screens show for this coordinator. */
   COORDINATOR_NAME: string;
+  /** Tells a self-hosted coordinator from its copies. Cloudflare makes none. */
+  PLACE?: string;
   /** "true" lets webhooks use plain HTTP and private addresses. */
   ALLOW_INSECURE_WEBHOOKS?: string;
 }
@@ -175,7 +177,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (refused) return refused;
     // What a member remembers of the cluster's state counts only if this coordinator has signed it.
     const voucher = this.#macs.vouched(poll.dataservice, poll.mac);
-    const done = found.value.step({ kind: "poll", ...this.#clock.read(), poll, voucher });
+    const installation = signedNumber(this.#macs, poll);
+    const done = found.value.step({ kind: "poll", ...this.#clock.read(), poll, voucher, installation });
     if (!done.ok) return done;
     const { answer } = done.value;
     if (answer.kind !== "reply") return refuse("internal", `a poll was answered with '${answer.kind}'`);
@@ -430,6 +433,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
         storage,
         store: this.#store,
         clock: this.#clock,
+        place: this.env.PLACE ?? null,
         allowInsecureWebhooks: allowsInsecureWebhooks(this.env),
       });
     });

@@ -18,6 +18,7 @@ export interface DataserviceOptions {
   storage: DurableObjectStorage;
   store: Store;
   clock: Clock;
+  place: string | null;
   allowInsecureWebhooks: boolean;
 }
 
@@ -37,7 +38,7 @@ export class Dataservice {
    * after it.
    * Spec: ID-8, LEASE-5
    */
-  constructor({ storage, store, clock, allowInsecureWebhooks }: DataserviceOptions) {
+  constructor({ storage, store, clock, place, allowInsecureWebhooks }: DataserviceOptions) {
     this.#storage = storage;
     this.#store = store;
     this.#clock = clock;
@@ -54,7 +55,10 @@ export class Dataservice {
     this.#instance = store.nextInstance();
     const { generation } = this.#instance;
     const { at, wallMs } = clock.last;
-    this.#state = { ...store.load(), live: { ...freshLive(generation, wallMs), at } };
+    const loaded = { ...store.load(), live: { ...freshLive(generation, wallMs), at } };
+    const placed = step(loaded, { kind: "placed", at, wallMs, place, random: Math.random() });
+    store.save(loaded, placed, wallMs);
+    this.#state = placed.state;
   }
 
   get state(): ClusterState {

@@ -8,6 +8,9 @@ export type LoggedEvent = LogEvent | { kind: "dataservice-created"; by: string }
 /** The kinds that a webhook can ask for. This is a record so that the compiler finds a missing one. */
 const KINDS: Record<LoggedEvent["kind"], true> = {
   "coordinator-started": true,
+  "coordinator-taking-over": true,
+  "coordinator-took-over": true,
+  "coordinator-superseded": true,
   "coordinator-behind-members": true,
   "coordinator-restated": true,
   "member-strayed": true,

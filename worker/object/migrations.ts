@@ -73,6 +73,8 @@ export const MIGRATIONS: readonly Migration[] = [
     // Waiting deliveries keep their id: their receiver may have them already.
     statements: ["ALTER TABLE deliveries ADD COLUMN id_suffix TEXT NOT NULL DEFAULT ''"],
   },
+  // No table changes. An earlier version would decide although members have not confirmed it, so it must refuse this storage.
+  { id: 7, name: "the installation in the state", statements: [] },
 ];
 
 /** Whether this object has tables. Only reads, because a write would make the platform store the object. */

@@ -25,5 +25,6 @@ function publishedKind(kind: OperationRecord["kind"]): OperationStatus["kind"] {
   if (kind === "datasource-provision" || kind === "datasource-restart" || kind === "datasource-upgraded") {
     return "datasource-recover";
   }
+  if (kind === "coordinator-takeover") return "coordinator-restored";
   return kind === "restart" || kind === "cancel" ? "recover" : kind;
 }

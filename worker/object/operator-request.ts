@@ -11,6 +11,8 @@ export function requestOf(command: OperatorCommand): OperatorRequest {
     case "recover":
     case "coordinator-restored":
       return { kind: command.command };
+    case "coordinator-takeover":
+      return { kind: command.command, random: Math.random() };
     case "set-policy":
       return { kind: "set-policy", policy: command.policy };
     case "set-durability":

@@ -5,11 +5,13 @@
 import {
   DEFAULT_SYNC_POLICY,
   type DurableState,
+  FIRST_INSTALLATION,
   type Identity,
   type LeaseRecord,
   NEW_IDENTITY,
   type Phase,
   type Plan,
+  type Restoration,
 } from "#shared/core/cluster/state.ts";
 import { NO_FAILOVERS } from "#shared/core/cluster/failover-times.ts";
 import type { Command } from "#shared/domain/messages.ts";
@@ -36,7 +38,8 @@ export function upgraded(stored: StoredState): StoredState {
     syncVersion: stored.syncVersion ?? 0,
     syncTold: stored.syncTold ?? {},
     syncSets: stored.syncSets ?? [],
-    restoration: stored.restoration ?? null,
+    restoration: upgradedRestoration(stored.restoration ?? null),
+    installation: stored.installation ?? FIRST_INSTALLATION,
   };
 }
 
@@ -44,6 +47,11 @@ export function upgradedLease(stored: LeaseRecord): LeaseRecord {
   return { ...NEW_IN_LEASE, ...stored };
 }
 
+function upgradedRestoration(stored: Restoration | null): Restoration | null {
+  return stored?.kind === "reporting" ? { ...stored, known: { ...NEW_IN_VOUCHER, ...stored.known } } : stored;
+}
+
+const NEW_IN_VOUCHER = { installation: 0 };
 const NEW_IN_MEMBER = { neverPrimary: false, drain: null };
 const NEW_IN_ELECTORATE = { unconfirmed: [] };
 

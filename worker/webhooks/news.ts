@@ -81,6 +81,10 @@ const NOTES: Notes = {
   "sync-degraded": ({ available, k }, s) =>
     `Only ${available} instead of ${k} replicas acknowledge the commits of ${s}.`,
   "coordinator-behind-members": (_, s) => `The coordinator's storage is older than what the members of ${s} know.`,
+  "coordinator-taking-over": (_, s) =>
+    `A coordinator takes ${s} over. Nothing fails over until its members confirm that.`,
+  "coordinator-took-over": (_, s) => `The coordinator has taken ${s} over, and decides.`,
+  "coordinator-superseded": (_, s) => `A coordinator of ${s} has stopped deciding, because another has taken over.`,
   "webhook-disabled": ({ origin }, s) => `The webhook to ${origin} is disabled, and gets no more events of ${s}.`,
 };
 

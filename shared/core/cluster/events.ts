@@ -99,6 +99,12 @@ export type LogEvent =
   | SettingChanged
   | HostChanged
   | { kind: "coordinator-started"; generation: number }
+  /** It has taken a new number, and waits for members to confirm it. */
+  | { kind: "coordinator-taking-over"; installation: number; cause: "moved" | "created" | "operator" }
+  /** It decides from now on. An operator went on without `waived`, which had not confirmed. */
+  | { kind: "coordinator-took-over"; installation: number; waived: MemberName[] }
+  /** `host` has heard a coordinator with this higher number. This one decides nothing any more. */
+  | { kind: "coordinator-superseded"; installation: number; host: HostName }
   | { kind: "coordinator-behind-members"; host: HostName; epochSeen: Epoch; opSeen: number; version: number }
   /** The state was rebuilt from all that members know. An operator went on without `waived`, which had not reported. */
   | {

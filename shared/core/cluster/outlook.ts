@@ -21,6 +21,7 @@ import { ineligibleText } from "./failover/ineligible-text.ts";
 import { isLossBeyondLimit } from "./failover/no-primary.ts";
 import { whyNobodySucceeds } from "./failover/policy.ts";
 import { bootstrapProblem, restorationProblem } from "./problems/dataservice.ts";
+import { installationProblem } from "./problems/installation.ts";
 import { remedyFor } from "./problems/obstacles.ts";
 import { successionProblem } from "./problems/succession.ts";
 import { HELD_BACK, listed, type ProblemView } from "./problems/view.ts";
@@ -54,8 +55,9 @@ type Fall = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
 /** `problems` are the present ones: they say what ends the state of a member. Spec: STATE-7 */
 export function outlookOf(state: ClusterState, problems: readonly ProblemView[]): Outlook {
   const { phase, members } = state.durable;
-  const unready = restorationProblem(state) ?? bootstrapProblem(state);
-  if (phase.kind === "founding" || state.durable.restoration?.kind === "reporting") {
+  const copied = installationProblem(state);
+  const unready = copied ?? restorationProblem(state) ?? bootstrapProblem(state);
+  if (copied || phase.kind === "founding" || state.durable.restoration?.kind === "reporting") {
     const { code, detail, remedy } = unready ?? { code: "not-founded", detail: "", remedy: "" };
     return { successor: null, code, detail, remedy, members: [] };
   }

@@ -11,6 +11,7 @@ import {
   bootstrapProblem,
   restorationProblem,
 } from "./problems/dataservice.ts";
+import { installationProblem } from "./problems/installation.ts";
 import { stateProblem } from "./problems/member.ts";
 import { type FailedRecovery, recoveryProblem } from "./problems/recovery.ts";
 import { refusedProblems } from "./problems/refused.ts";
@@ -24,8 +25,10 @@ import type { ClusterState, MemberRecord } from "./state.ts";
  * Spec: STATE-6
  */
 export function problemsOf(state: ClusterState, failures: readonly FailedRecovery[] = []): ProblemView[] {
-  const primary = livingPrimary(state);
   const refused = refusedProblems(state);
+  const undecided = installationProblem(state);
+  if (undecided) return [undecided, ...refused.filter(({ code }) => code !== undecided.code)];
+  const primary = livingPrimary(state);
   const durability = durabilityProblem(state);
   const ofPrimary = primary === null ? [] : serverProblems(state, primary);
   const others = Object.values(state.durable.members)

@@ -26,7 +26,7 @@ export function readinessOf(
   const outlook = outlookOf(state, problems);
   const { code, detail, remedy } = outlook;
   // Without a primary the problems say why already.
-  const isNews = code !== "" && livingPrimary(state) !== null;
+  const isNews = code !== "" && livingPrimary(state) !== null && !problems.some((problem) => problem.code === code);
   const known = [...problems, ...(isNews ? [{ member: null, code, detail, remedy }] : []), ...risksOf(state)];
   const { failures: failed, ...checked } = checkedOf(state, checks, known);
   const findings = [...known, ...failed];

@@ -306,7 +306,30 @@ export interface DurableState {
   failoverTimes: FailoverTimes;
   /** Set while this state is, or may be, outdated: the storage was restored or lost. Null if no such thing is known. */
   restoration: Restoration | null;
+  installation: Installation;
 }
+
+/** This coordinator among its copies (identity/installation.ts). */
+export interface Installation {
+  /** 0 until it takes over for the first time. */
+  number: number;
+  /** Where it was started last; null on a platform that makes no copies, and before that was recorded. */
+  place: string | null;
+  /** `forced`: an operator has vouched that no other coordinator runs, and members have not confirmed it yet. */
+  standing: "unconfirmed" | "forced" | "confirmed";
+  /** The higher number that a host has named; null while none has. */
+  supersededBy: number | null;
+  /** The installations that this state has gone through, oldest first, each with the version at which it was left. */
+  past: { number: number; version: number }[];
+}
+
+export const FIRST_INSTALLATION: Installation = {
+  number: 0,
+  place: null,
+  standing: "confirmed",
+  supersededBy: null,
+  past: [],
+};
 
 export type Restoration =
   /**
@@ -362,6 +385,8 @@ export interface LiveHost {
   stalledAt: number | null;
   /** How far this replica has followed the living primary; null if there is nothing to follow yet. */
   replay: Replay | null;
+  /** Between the handling of which two polls its log has grown last, in `at`; null if it has not. */
+  received: { after: number; at: number } | null;
   /** The furthest position that its present data directory was seen to reach; null if none is known. */
   furthest: Position | null;
   /** The route for writers that its connector was last told; null if it has none, or was told nothing. */
@@ -420,6 +445,8 @@ export interface LiveState {
   generation: number;
   /** The time of this coordinator instance, in milliseconds: the sum of positive clock differences. */
   at: number;
+  /** The time of the events at which `at` was 0. It starts again when a takeover ends. */
+  originAt: number;
   /** Display only. */
   wallMs: number;
   /** When the newest grant or extension was handled; for an inherited lease, the start of this instance. */
@@ -465,8 +492,10 @@ export interface ClusterState {
 
 /** Events carry `at` (the time of this coordinator instance, which never goes back) and `wallMs` (display only). */
 export type ClusterEvent =
-  /** `voucher` is the one that the poll returns, if this coordinator has signed it; otherwise it is absent. */
-  | { kind: "poll"; at: number; wallMs: number; poll: Poll; voucher?: Voucher | null }
+  /** `voucher` and `installation` are those that the poll returns, if their signatures are good; otherwise absent. */
+  | { kind: "poll"; at: number; wallMs: number; poll: Poll; voucher?: Voucher | null; installation?: number }
+  /** The first event of each instance. `random` is at least 0 and less than 1. */
+  | { kind: "placed"; at: number; wallMs: number; place: string | null; random: number }
   | { kind: "tick"; at: number; wallMs: number }
   | SettingsEvent
   | HostsEvent
@@ -479,6 +508,8 @@ export type OperatorRequest =
   | { kind: "recover" }
   /** The operator says that the storage was restored, or ends the wait for members that have not reported. */
   | { kind: "coordinator-restored" }
+  /** This coordinator is to decide in place of its copies. `random` is at least 0 and less than 1. */
+  | { kind: "coordinator-takeover"; random: number }
   | { kind: "set-policy"; policy: Policy }
   /** `sync` says how many members must acknowledge; null asks for asynchronous durability. */
   | { kind: "set-durability"; sync: SyncPolicy | null }
@@ -530,13 +561,16 @@ export interface Refusal {
     | "target-not-eligible"
     | "needs-force"
     | "coordinator-restoring"
+    | "coordinator-taking-over"
+    | "coordinator-superseded"
     | "not-supported"
     | "wrong-state";
   detail: string;
 }
 
 /** The reply to a poll, before the shell adds what only it can make: the MACs and the key of the peer channel. */
-export type ReplyBody = Omit<Reply, "mac" | "leaseEnded" | "peerKey"> & {
+export type ReplyBody = Omit<Reply, "mac" | "leaseEnded" | "peerKey" | "installation"> & {
+  installation?: { number: number; decides: boolean };
   leaseEndedEpoch: Epoch | null;
   voucher: Voucher;
 };
@@ -650,10 +684,12 @@ export function bootstrapState(founding: Founding): DurableState {
     failoversWallMs: [],
     failoverTimes: NO_FAILOVERS,
     restoration: founding.isRestored === true ? { kind: "reporting", ownVersion: 0, known: NOTHING_KNOWN } : null,
+    installation: FIRST_INSTALLATION,
   };
 }
 
 const NOTHING_KNOWN: Voucher = {
+  installation: 0,
   version: 1,
   epoch: 0,
   mintedWallMs: 0,
@@ -675,6 +711,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
   return {
     generation,
     at: 0,
+    originAt: 0,
     wallMs,
     leaseAt: 0,
     phaseAt: 0,

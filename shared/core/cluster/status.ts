@@ -17,6 +17,7 @@ import { expiryWaitMs } from "../../domain/settings.ts";
 import { livingPrimary } from "./datasources.ts";
 import { engineOf } from "./engines.ts";
 import { type BootstrapView, bootstrapOf } from "./requests/bootstrap-commands.ts";
+import { isDeciding } from "./identity/installation.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import { copyLeftMs } from "../../domain/copy-progress.ts";
 import { copyInto } from "./operations/copies.ts";
@@ -69,13 +70,22 @@ export interface DataserviceView {
   policy: Policy;
   epoch: number;
   primary: MemberName | null;
-  coordinator: { name: string; state: "online" | "restoring" | "restored"; generation: number };
+  coordinator: CoordinatorView;
   lease: LeaseView | null;
   durability: DurabilityView;
   operation: { op: number; kind: string; step: string; copy?: CopyView } | null;
   datasources: DatasourceView[];
   routers: RouterView[];
   problems: ProblemView[];
+}
+
+export interface CoordinatorView {
+  name: string;
+  /** `restoring` promotes and commands nothing; `restored` waits for an operator to check it and to set the policy. */
+  state: "online" | "restoring" | "restored";
+  /** The exact state, if it was added after the second release. `state` is `restoring` then. */
+  standing?: "taking-over" | "superseded";
+  generation: number;
 }
 
 /** `leftMs` is null while no time ends the lease. */
@@ -120,7 +130,7 @@ export function statusOf(
     policy: durable.policy,
     epoch: durable.epoch,
     primary: livingPrimary(state),
-    coordinator: { name: coordinatorName, state: coordinatorState(state), generation: live.generation },
+    coordinator: { name: coordinatorName, ...coordinatorState(state), generation: live.generation },
     lease: leaseView(state),
     durability: durabilityView(state),
     operation: operation && {
@@ -162,10 +172,12 @@ function durabilityView(state: ClusterState): DurabilityView {
   return { mode, goal, ...(sync ?? { k: 0, members: [], settled: mode === "async" && isOver }) };
 }
 
-/** `restoring` promotes and commands nothing; `restored` waits for an operator to check it and to set the policy. */
-function coordinatorState({ durable: { restoration } }: ClusterState): DataserviceView["coordinator"]["state"] {
-  if (restoration === null) return "online";
-  return restoration.kind === "reporting" ? "restoring" : "restored";
+function coordinatorState(state: ClusterState): Pick<CoordinatorView, "state" | "standing"> {
+  const { restoration, installation } = state.durable;
+  const standing = installation.supersededBy === null ? "taking-over" : "superseded";
+  if (!isDeciding(state)) return { state: "restoring", standing };
+  if (restoration === null) return { state: "online" };
+  return { state: restoration.kind === "reporting" ? "restoring" : "restored" };
 }
 
 function datasourceView(state: ClusterState, stored: MemberRecord): DatasourceView {

@@ -17,6 +17,15 @@ import {
   quarantine,
   returnedAfter,
 } from "./identity/duplicate-agents.ts";
+import {
+  confirmTakeover,
+  isDeciding,
+  KNOWS_INSTALLATIONS,
+  notDeciding,
+  noteHigherNumber,
+  notePlace,
+  superseded,
+} from "./identity/installation.ts";
 import { noteHighestPosition } from "./identity/lost-log.ts";
 import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
@@ -33,13 +42,17 @@ import { isRestoring, voucherOf } from "./voucher.ts";
 import type { DuplicateEvidence } from "./events.ts";
 import { changeSettings } from "./settings.ts";
 import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
+import { receivedBy } from "./failover/inquiry.ts";
 import { advance } from "./failover/phases.ts";
 import { emit, beginWork, identity, setIdentity, type StepContext } from "./context.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 
 /** Handles one event. Throws only if an invariant is broken: the caller then keeps the old state. Spec: POLL-2 */
-export function step(before: ClusterState, event: ClusterEvent): ClusterStep {
+export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
+  const { originAt } = before.live;
+  const event = originAt === 0 ? given : { ...given, at: given.at - originAt };
+  if (event.kind === "poll" && isForAnother(before, event)) return giveWayToAnother(before, event);
   const again = answerAgain(before, event);
   if (again) return again;
   const state = noteTimeline(before, event);
@@ -55,9 +68,30 @@ export function step(before: ClusterState, event: ClusterEvent): ClusterStep {
   const work = beginWork(state);
   passTime(work, event);
   const answer = handle(work, event);
+  // An object that cannot even start would answer nobody.
+  if (event.kind === "placed" && work.durable === state.durable)
+    return { state, effects: [], reasons: [], confirm: false, answer };
   if (answer.kind === "refused" && event.kind !== "poll")
     return { state, effects: [], reasons: [], confirm: false, answer };
   return event.kind === "poll" ? noteReply(finish(state, work, answer), event.poll) : finish(state, work, answer);
+}
+
+/** The highest installation that a poll proves to exist. An older agent returns it within its voucher. */
+function signedNumberOf({ installation = 0, voucher }: PollEvent): number {
+  return Math.max(installation, voucher?.installation ?? 0);
+}
+
+/** Whether a coordinator with a higher number is known, here or to the sender of this poll. */
+function isForAnother({ durable: { installation } }: ClusterState, event: PollEvent): boolean {
+  const named = Math.max(signedNumberOf(event), event.poll.installation?.number ?? 0);
+  return installation.supersededBy !== null || named > installation.number;
+}
+
+/** A number without a signature stops no coordinator. Its agent would obey no reply, and is refused. Spec: ONE-2 */
+function giveWayToAnother(state: ClusterState, event: PollEvent): ClusterStep {
+  const work = beginWork(noteRefused(state, event.poll, "coordinator-superseded", event.at));
+  noteHigherNumber(work, event.poll, signedNumberOf(event));
+  return finish(state, work, superseded(work));
 }
 
 /**
@@ -114,19 +148,28 @@ function handle(work: StepContext, event: ClusterEvent): ClusterStep["answer"] {
       const evidence = duplicateEvidence(work, event.poll);
       if (evidence !== null) return rejectDuplicates(work, event.poll, evidence);
       recordPoll(work, event.poll, event.voucher ?? null);
+      // The poll that completes a takeover is also the first one after it.
+      if (confirmTakeover(work)) recordPoll(work, event.poll, event.voucher ?? null);
+      // An older primary asks for promises only while it gets no reply.
+      if (!isDeciding(work) && event.poll.protocol < KNOWS_INSTALLATIONS) return notDeciding(work);
       reconcile(work);
       return { kind: "reply", reply: replyTo(work, event.poll) };
     }
+    case "placed":
+      notePlace(work, event);
+      return { kind: "none" };
     case "tick":
       reconcile(work);
       return { kind: "none" };
     case "settings": {
+      if (!isDeciding(work)) return notDeciding(work);
       reconcile(work);
       const answer = changeSettings(work, event);
       reconcile(work);
       return answer;
     }
     case "hosts": {
+      if (!isDeciding(work)) return notDeciding(work);
       reconcile(work);
       const answer = changeHosts(work, event);
       reconcile(work);
@@ -143,6 +186,7 @@ function handle(work: StepContext, event: ClusterEvent): ClusterStep["answer"] {
 
 /** Members' states are updated before the succession, which depends on them, and again if that has changed anything. */
 function reconcile(work: StepContext): void {
+  if (!isDeciding(work)) return;
   // A restored coordinator decides nothing until its members have reported what it has missed.
   if (isRestoring(work) && !restoreFromMembers(work)) return;
   observeDatasources(work);
@@ -198,6 +242,7 @@ function recordPoll(work: StepContext, poll: Poll, voucher: Voucher | null): voi
     sent: known?.sent ?? null,
     stalledAt: known?.stalledAt ?? null,
     replay: known?.replay ?? null,
+    received: receivedBy(sameStart ? known : undefined, poll, work.live.at),
     writersRoute: sameStart ? known.writersRoute : null,
     reply: null,
     promisedUntil: promisedBefore(work, poll),

@@ -20,7 +20,9 @@ export function isRestoring({ durable }: Pick<ClusterState, "durable">): boolean
 /** The voucher for this state. While members report, it includes what their vouchers have said. */
 export function voucherOf(durable: DurableState): Voucher {
   const { version, epoch, op, policy, policyVersion, reigns, restoration } = durable;
+  const installation = durable.installation.number;
   const own: Voucher = {
+    installation,
     version,
     epoch,
     mintedWallMs: reigns.at(-1)?.mintedWallMs ?? 0,
@@ -33,12 +35,31 @@ export function voucherOf(durable: DurableState): Voucher {
     sync: durable.durability === "sync" ? durable.syncPolicy : null,
     aside: exclusionsOf(durable),
   };
-  // `known` already includes this state's own summary. Only the two numbers go on.
-  return restoration?.kind === "reporting" ? { ...restoration.known, version, op } : own;
+  // `known` already includes this state's own summary. Only its numbers go on.
+  return restoration?.kind === "reporting" ? { ...restoration.known, installation, version, op } : own;
+}
+
+/**
+ * The voucher for this state, to be compared with those of members. Until they have confirmed a takeover, the state is
+ * as old as it was when it left the earlier installation.
+ */
+export function lastVouchedFor(durable: DurableState): Voucher {
+  const { standing, past } = durable.installation;
+  const left = standing === "confirmed" ? undefined : past.at(-1);
+  return { ...voucherOf(durable), ...(left && { installation: left.number, version: left.version }) };
+}
+
+/** Whether another installation has signed a voucher, for a state that this one does not continue. Spec: ONE-5 */
+function isOfAnotherPast(
+  { installation: { number, past } }: DurableState,
+  { installation, version }: Voucher,
+): boolean {
+  return installation !== number && !past.some((left) => left.number === installation && version <= left.version);
 }
 
 /** Whether a voucher is ahead of this state, or contradicts it. Spec: ID-9 */
 export function isBeyond(durable: DurableState, voucher: Voucher): boolean {
+  if (isOfAnotherPast(durable, voucher)) return true;
   const own = voucherOf(durable);
   const isAhead = voucher.version > own.version || voucher.epoch > own.epoch || voucher.op > own.op;
   const isSyncAhead = voucher.syncVersion > own.syncVersion;
@@ -55,7 +76,8 @@ export function isOfAnother(durable: DurableState, { epoch, mintedWallMs }: Vouc
 export function wasAdmittedAfterBackup({ durable }: Pick<ClusterState, "durable">, voucher: Voucher | null): boolean {
   if (voucher === null) return false;
   const { restoration } = durable;
-  return restoration?.kind === "reporting" ? voucher.version > restoration.ownVersion : isBeyond(durable, voucher);
+  if (restoration?.kind !== "reporting") return isBeyond(durable, voucher);
+  return voucher.version > restoration.ownVersion || isOfAnotherPast(durable, voucher);
 }
 
 /**
@@ -80,9 +102,10 @@ export function ownEpochOf({ durable, live }: ClusterState, name: MemberName): E
 
 /** Combines two vouchers. Numbers never go back. Policy, durability and excluded members are those of the later one. */
 export function merged(a: Voucher, b: Voucher): Voucher {
-  const later = b.version > a.version ? b : a;
+  const later = (b.installation - a.installation || b.version - a.version) > 0 ? b : a;
   const newer = b.epoch > a.epoch ? b : a;
   return {
+    installation: later.installation,
     version: later.version,
     epoch: newer.epoch,
     mintedWallMs: newer.mintedWallMs,

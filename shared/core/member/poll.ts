@@ -93,6 +93,7 @@ function headOf(
     connector,
     peer,
     promises: promisesOf(durable, { bootId: live.bootId, clocks }),
+    ...(durable.installation && { installation: { ...durable.installation, electorate: durable.electorate.members } }),
   };
 }
 

@@ -27,9 +27,10 @@ export function isAlone(state: Pick<MemberState, "durable" | "live">, clocks: Cl
   return untilAloneMs(state, clocks) <= 0;
 }
 
-/** Spec: NET-3 */
+/** Spec: NET-3, ONE-3 */
 function untilAloneMs({ durable: { lease }, live }: Pick<MemberState, "durable" | "live">, clocks: Clocks): number {
   if (live.answered === null || lease === null) return Number.POSITIVE_INFINITY;
+  if (live.isUndecided) return 0;
   // A new process polls at once, and most of its lease may have run out since the one before it died.
   const patienceMs =
     live.answeredSeq === 0 ? lease.ttlMs * MISSED_AT_FIRST_SHARE : live.nextPollMs + lease.ttlMs * MISSED_SHARE;

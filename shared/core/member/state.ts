@@ -16,6 +16,7 @@ import {
   type Reply,
   type ServerHealth,
   type ServerReport,
+  type SignedInstallation,
   type SyncSet,
   type Upstream,
 } from "../../domain/messages.ts";
@@ -92,6 +93,8 @@ export interface MemberDurable {
   releaseCause: ReleaseCause;
   version: number;
   mac: string;
+  /** The highest installation of the coordinator that was heard; null while none has taken over. */
+  installation: SignedInstallation | null;
   policy: Policy;
   policyVersion: number;
   electorate: { version: number; members: MemberName[] };
@@ -228,6 +231,8 @@ export interface MemberLive {
   wasDamaged: boolean;
   /** When the newest answered poll was sent, or this process began. */
   answered: Clocks | null;
+  /** The newest reply is from a coordinator that does not decide yet, and extends no lease. */
+  isUndecided: boolean;
   /** When promises were last asked for. */
   asked: Clocks | null;
   /** The members that have promised for the epoch, each with the time of sending the newest request it answered. */
@@ -311,6 +316,8 @@ export type MemberLogEvent =
   | { kind: "door-opened" }
   | { kind: "lease-door"; stands: FirewallRule["kind"] }
   | { kind: "lease-door-failed"; code: string; detail: string }
+  /** From now on no coordinator with a lower number is obeyed. */
+  | { kind: "coordinator-chosen"; installation: number }
   | { kind: "late-reply-dropped"; answersSeq: number };
 
 export type RefusalCode =
@@ -392,6 +399,7 @@ export function freshLive(
     sync: NO_SYNC,
     wasDamaged: false,
     answered: null,
+    isUndecided: false,
     asked: null,
     promised: { epoch: 0, by: {} },
     missing: null,
@@ -424,6 +432,7 @@ export function freshDurable(
     releaseCause: "none",
     version: 0,
     mac: "",
+    installation: null,
     policy: "automatic",
     policyVersion: 0,
     electorate: { version: 0, members: [] },

@@ -9,7 +9,7 @@
  * has passed: a process that was frozen must not renew, forward or confirm anything under a lease that has run out.
  */
 import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
-import { type Reply, isStandby } from "../../domain/messages.ts";
+import { type Reply, type SignedInstallation, isStandby } from "../../domain/messages.ts";
 import { assertMemberInvariants } from "./invariants.ts";
 import { covers, remainingMs } from "./lease.ts";
 import { obey, perform } from "./commands.ts";
@@ -277,25 +277,39 @@ function lose(work: StepContext, phase: { epoch: number }): void {
   fence(work, { releases: phase.epoch, cause: "server-died", restart: false, command: null });
 }
 
-/** Spec: POLL-3 */
+/** Spec: POLL-3, ONE-2 */
 function recordReply(work: StepContext, sent: Clocks, reply: Reply): void {
-  if (reply.answersSeq <= work.live.answeredSeq) {
+  const { number = 0, mac = "", decides = true } = reply.installation ?? {};
+  const chosen = work.durable.installation?.number ?? 0;
+  if (reply.answersSeq <= work.live.answeredSeq || number < chosen) {
     work.reasons.push({ kind: "late-reply-dropped", answersSeq: reply.answersSeq });
     return;
   }
   work.live = {
     ...work.live,
     answeredSeq: reply.answersSeq,
-    answered: sent,
-    asked: null,
-    // Once the server is closed, the coordinator must hear whose promise was missing.
-    missing: work.phase.kind === "open" ? null : work.live.missing,
+    isUndecided: !decides,
     nonce: reply.nonce,
     nonceClocks: work.clocks,
     nextPollMs: reply.nextPollMs,
   };
   // The coordinator answers only the agent that it takes for the member.
   if (work.live.place !== null && work.live.place !== work.durable.place) setDurable(work, { place: work.live.place });
+  if (number > chosen) chooseCoordinator(work, { number, mac });
+  if (decides) recordDecisions(work, sent, reply);
+}
+
+/** The next poll confirms the number, when it is on disk. */
+function chooseCoordinator(work: StepContext, installation: SignedInstallation): void {
+  setDurable(work, { installation });
+  work.reasons.push({ kind: "coordinator-chosen", installation: installation.number });
+  pollNow(work);
+}
+
+function recordDecisions(work: StepContext, sent: Clocks, reply: Reply): void {
+  // Once the server is closed, the coordinator must hear whose promise was missing.
+  const missing = work.phase.kind === "open" ? null : work.live.missing;
+  work.live = { ...work.live, answered: sent, asked: null, missing };
   remember(work, reply);
   recordSyncSet(work, reply);
   const lease = heldLease(work, sent, reply);

@@ -4,12 +4,17 @@
  * itself, says otherwise.
  */
 import { describe, expect, test } from "vitest";
-import { inquiryMs } from "#shared/core/cluster/failover/election.ts";
+import { inquiryMs } from "#shared/core/cluster/failover/inquiry.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import {
+  answerInquiry,
   ask,
   IN_RECOVERY,
+  pass,
+  passWithout,
   phaseOf,
+  poll,
+  position,
   releasedPatch,
   REPLICAS,
   runningCluster,
@@ -38,6 +43,31 @@ function alarmed(): { cluster: Cluster; told: Told; fault: Fault } {
   live(cluster, 5_000, fault);
   return { cluster, told, fault };
 }
+
+// Spec: UPSTREAM-1
+describe("log that arrives after the lease's end, from a server that does not answer", () => {
+  function receiveFor(cluster: Cluster, ms: number): void {
+    answerInquiry(cluster, REPLICAS, "no-answer", { server: { position: position("0/3000100") } });
+    for (let step = 1; step * 500 <= ms && phaseOf(cluster).kind === "collecting"; step += 1) {
+      expect(phaseOf(cluster)).toMatchObject({ inquiry: { kind: "asking" } });
+      pass(cluster, 500);
+      for (const host of REPLICAS) poll(cluster, host, { server: { position: position(`0/${3000100 + step}`) } });
+    }
+  }
+
+  test("holds the failover up until the stream has dried up", () => {
+    const cluster = silencedCluster();
+    receiveFor(cluster, 4_000);
+    passWithout(cluster, 1_000, ["db1"]);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", inquiry: { kind: "clear" } });
+  });
+
+  test("stops it in the end", () => {
+    const cluster = silencedCluster();
+    receiveFor(cluster, cluster.state.durable.settings.failoverMs);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "upstream-writable" });
+  });
+});
 
 describe("the question to the upstream", () => {
   // Spec: UPSTREAM-1

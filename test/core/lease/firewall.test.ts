@@ -1,10 +1,13 @@
 /** The lease firewall as both machines count on it: it stands before the server opens, and shuts no later than the lease. */
 import { describe, expect, test } from "vitest";
+import { nextDeadline } from "#shared/core/cluster/step.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { begin } from "#shared/core/member/step.ts";
 import { pollOf } from "#shared/core/member/poll.ts";
 import { freshDurable, type FirewallRule, type FirewallState, type MemberStep } from "#shared/core/member/state.ts";
 import type { ServerReport } from "#shared/domain/messages.ts";
 import {
+  answerInquiry,
   ask,
   clocksAt,
   IN_RECOVERY,
@@ -20,8 +23,7 @@ import {
   WRITABLE,
   type Cluster,
 } from "../builders.ts";
-import { listen } from "../listening.ts";
-import { live } from "../living.ts";
+import { givenTo, listen } from "../listening.ts";
 import {
   closedDurable,
   commandOf,
@@ -402,13 +404,25 @@ describe("a lease that was granted to a holder with a lease firewall", () => {
     expect(cluster.state.durable.phase.kind).toBe(phase);
   });
 
-  test("needs no question to its server: behind the firewall it could answer nobody", () => {
-    const cluster = clusterWithFirewall();
-    const told = listen(cluster);
-    live(cluster, 9_000, { silent: ["db1"] });
-    expect(told.commands.map(({ command }) => command.kind)).not.toContain("ask-upstream");
-    expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
-  });
+  test.each([
+    ["no-answer", "clear"],
+    ["writable", "asking"],
+  ] as const)(
+    "has its server asked while the margin runs, and once more only after an alarm (%s)",
+    (value, inquiry) => {
+      const cluster = clusterWithFirewall();
+      const told = listen(cluster);
+      for (const host of REPLICAS) poll(cluster, host);
+      passWithout(cluster, DEFAULT_SETTINGS.ttlMs - 1, ["db1"]);
+      expect(told.commands).toEqual([]);
+      expect(nextDeadline(cluster.state)).toBe(cluster.atMs + 1);
+      pass(cluster, 1);
+      answerInquiry(cluster, REPLICAS, value);
+      expect(givenTo(told, "db2")).toEqual(["ask-upstream"]);
+      passWithout(cluster, DEFAULT_SETTINGS.marginMs - 50, ["db1"]);
+      expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", inquiry: { kind: inquiry } });
+    },
+  );
 
   test("whose firewall had no end in MAINTENANCE is waited for with its fence, until one stands that shuts with the lease", () => {
     const cluster = runningCluster();

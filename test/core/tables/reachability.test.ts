@@ -190,9 +190,10 @@ function pollTarget(pair: Pair): void {
   perform(pair, give(member, { kind: "replied", clocks, sent: clocks, reply: signed(answer.reply) }).effects);
 }
 
-function signed({ leaseEndedEpoch, ...reply }: ReplyBody): Reply {
+function signed({ leaseEndedEpoch, installation, ...reply }: ReplyBody): Reply {
   return {
     ...reply,
+    ...(installation && { installation: { ...installation, mac: "" } }),
     mac: "",
     call: ["db2"],
     peerKey: "",

@@ -34,11 +34,12 @@ import { markFailed } from "./old-primary.ts";
 import { startEpoch } from "./new-epoch.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { awaitMembers, isLastAwaited } from "./outage.ts";
+import { inquire } from "./inquiry.ts";
 import { whyNobodySucceeds } from "./policy.ts";
 import { beginSalvage, hasLostFetcher, isFetcherAtWork, isFetching, emitTailOutcome } from "./salvage.ts";
 import { ownEpochOf } from "../voucher.ts";
-import { ASK_UPSTREAM_MS, type ClusterState, type PhaseOf } from "../state.ts";
-import { isOver, judgeHandover, resultOf, STOP_PATIENCE_MS } from "../operations/switchover.ts";
+import type { ClusterState, PhaseOf } from "../state.ts";
+import { judgeHandover, resultOf, STOP_PATIENCE_MS } from "../operations/switchover.ts";
 import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease/promises.ts";
 import { emitFailoverSteps } from "../transcript-events.ts";
 import { isProtected, type Missing, missingQuorums } from "../durability/sync-sets.ts";
@@ -161,38 +162,6 @@ function awaitCatchUp(work: StepContext, phase: PhaseOf<"collecting">): boolean 
   if (upstream === null || phase.target === null) return false;
   emitOnce(work, { kind: "catching-up", op: phase.op, member: phase.target, upstream }, phase.op);
   return true;
-}
-
-/**
- * Only time says that the old primary cannot write. Before a freeze erases the evidence, the replicas ask its server
- * whether it still accepts writes. One `writable` stops the failover.
- * Spec: UPSTREAM-1
- */
-function inquire(work: StepContext, phase: PhaseOf<"collecting">): void {
-  const { op } = phase;
-  const asked = eligibleMembers(work, phase).filter((name) => name !== phase.deposed);
-  const answers = asked.map((name) => ({ name, result: resultOf(work, name, { kind: "ask-upstream", op }) }));
-  const alarmed = answers.filter(({ result }) => result?.outcome === "done" && result.value === "writable");
-  if (alarmed.length > 0) {
-    const names = alarmed.map(({ name }) => name);
-    for (const name of names) emit(work, { kind: "upstream-asked", op, member: name, answer: "writable" }, op);
-    return abort(work, phase, "upstream-writable", names);
-  }
-  const isOverdue = work.live.at - work.live.phaseAt >= inquiryMs(work);
-  // A replica that refuses the question has not asked.
-  const isAnswered = answers.every(({ result }) => isOver(result) && result.outcome !== "refused");
-  if (!isOverdue && (asked.length === 0 || !isAnswered)) return;
-  for (const { name, result } of answers) {
-    const answer = isOver(result) ? result.value || result.code : "no-answer";
-    emit(work, { kind: "upstream-asked", op, member: name, answer }, op);
-  }
-  setPhase(work, { ...phase, inquiry: { kind: "clear" } });
-}
-
-/** How long the inquiry may take: each replica polls for the question, asks, and polls again with the answer. */
-export function inquiryMs({ durable }: ClusterState): number {
-  const { pollMs, pollTimeoutMs } = durable.settings;
-  return ASK_UPSTREAM_MS + 2 * pollMs + pollTimeoutMs;
 }
 
 /**

@@ -7,7 +7,7 @@ import { emitCandidates } from "./election.ts";
 import { markOldPrimary } from "./old-primary.ts";
 import { interruptDurability } from "../durability/change.ts";
 import { whyNobodySucceeds } from "./policy.ts";
-import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
+import { mustAsk } from "./inquiry.ts";
 import { provenBy } from "../lease/promises.ts";
 import { membersAwaited } from "./outage.ts";
 import type { AbortCode, FailoverCause } from "../events.ts";
@@ -44,6 +44,7 @@ export function endReign(
   given: FailoverCause,
 ): void {
   const { epoch, primary } = reigned;
+  const inquiry = { kind: mustAsk(work, reigned, proof) ? "asking" : "clear" } as const;
   interruptDurability(work, "primary-lost");
   const cause = causeWithin(work, primary, given);
   // After `revoked` the replicas are already frozen, under this operation's number.
@@ -88,7 +89,7 @@ export function endReign(
     proof: provenBy(work, epoch, proof),
     cause,
     salvage: { kind: "none" },
-    inquiry: { kind: mustAsk(work, { epoch, primary }, proof) ? "asking" : "clear" },
+    inquiry,
     // Outside AUTOMATIC only the primary that lost its lease can be opened again.
     target: CONSEQUENCES[cause].operation === "reopening" && policy !== "automatic" ? primary : null,
     byOperator,
@@ -128,20 +129,6 @@ function whyWait(
   if (awaited.length === 0) return null;
   emit(work, { kind: "members-awaited", members: awaited, forMs: work.durable.settings.bootWaitMs });
   return "members-awaited";
-}
-
-/**
- * Whether the replicas ask the old server, before they are frozen, if it still accepts writes. They do if only time
- * says that it does not. Behind a lease firewall no client can reach that server, and no replica can ask it. If the old
- * primary has a duplicate agent, both may still live on promises: the freeze ends those.
- */
-function mustAsk(
-  work: StepContext,
-  { epoch, primary }: { epoch: number; primary: MemberName },
-  proof: EndProof,
-): boolean {
-  const { lease } = work;
-  return proof === "expired" && !hasDuplicateAgent(work, primary) && !(lease?.epoch === epoch && lease.hasLeaseDoor);
 }
 
 /** Whether an operator asked for this very failover: then neither the budget nor the loss limit applies. */

@@ -13,7 +13,8 @@ import { hasReached, isPageBorder } from "../../../domain/position.ts";
 import { seenOpen } from "../../../domain/reign.ts";
 import { heldBackMs } from "./budget.ts";
 import { hasToApply } from "./candidates.ts";
-import { collect, inquiryMs, patienceMs } from "./election.ts";
+import { collect, patienceMs } from "./election.ts";
+import { firewallClosesAt, inquiryMs } from "./inquiry.ts";
 import { isSilent } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { advanceDurability } from "../durability/change.ts";
@@ -339,9 +340,12 @@ function phaseDue(state: ClusterState): number | null {
       if (phase.opened && expiry === null && hasNoExpiry(state)) {
         return heardAt(state, phase.primary) + settings.silentMs;
       }
-      const suspicion = phase.opened ? suspicionAt(state, phase) : null;
-      if (suspicion !== null && suspicion > state.live.at) return Math.min(suspicion, expiry ?? suspicion);
-      if (phase.opened) return expiry;
+      if (phase.opened) {
+        const before = [suspicionAt(state, phase) ?? 0, firewallClosesAt(state) ?? 0].filter(
+          (at) => at > state.live.at,
+        );
+        return before.length === 0 ? expiry : Math.min(...before, expiry ?? Infinity);
+      }
       const opening = since + settings.promoteMs;
       // An expiry in the past waits for a witness's poll. It must not hide the deadline of the opening.
       return expiry !== null && expiry > state.live.at ? Math.min(expiry, opening) : opening;

@@ -20,7 +20,7 @@ import { isHeard, livingPrimary, recordReports, streamsFrom } from "../datasourc
 import { adoptNewerVersion } from "../lease/electorate.ts";
 import { restartExpiryWait } from "../lease/lease.ts";
 import type { DurableState, LiveHost } from "../state.ts";
-import { isBeyond, isHolder, isOfAnother, isRestoring, merged, voucherOf } from "../voucher.ts";
+import { isBeyond, isHolder, isOfAnother, isRestoring, lastVouchedFor, merged, voucherOf } from "../voucher.ts";
 import { forgetSets } from "../durability/sync-sets.ts";
 import {
   type StepContext,
@@ -38,6 +38,7 @@ import {
 
 /** Takes in a poll's voucher, and rebuilds the reign of a primary whose lease must go on. */
 export function noteVoucher(work: StepContext, poll: Poll, voucher: Voucher | null): void {
+  if (voucher && isOfLateRouter(work, poll, voucher)) return;
   if (voucher && isBeyond(work.durable, voucher)) learn(work, poll, voucher);
   if (!isRestoring(work) || !isHolder(work, poll) || isOpenedByAnother(work, poll)) return;
   // The agent's claim alone is not enough: a voucher or this coordinator's own table must know the epoch.
@@ -95,6 +96,11 @@ export function coordinatorRestored(work: StepContext, { force, tell }: { force:
   });
 }
 
+/** What the old coordinator has told a router after a confirmed takeover concerns nobody. Spec: ONE-5 */
+function isOfLateRouter({ durable: { installation } }: StepContext, { server }: Poll, voucher: Voucher): boolean {
+  return server === null && installation.standing === "confirmed" && voucher.installation < installation.number;
+}
+
 function learn(work: StepContext, { host }: Poll, voucher: Voucher): void {
   const { epoch: epochSeen, op: opSeen, version } = voucher;
   emitOnce(work, { kind: "coordinator-behind-members", host, epochSeen, opSeen, version });
@@ -112,15 +118,14 @@ function markForReclone(work: StepContext, name: MemberName, epoch: Epoch): void
 
 /** Drops the operation under way: the members have gone on without this coordinator. */
 function beginReporting(work: StepContext): void {
-  const { version } = work.durable;
-  const known = voucherOf(work.durable);
+  const known = lastVouchedFor(work.durable);
   endOperation(work, "coordinator-restored");
   work.durable = {
     ...work.durable,
     plan: null,
     durabilityChange: null,
     commands: {},
-    restoration: { kind: "reporting", ownVersion: version, known },
+    restoration: { kind: "reporting", ownVersion: known.version, known },
   };
   // A report counts only if its member has heard this coordinator since. Until then an earlier reply may reach it.
   const hosts = Object.entries(work.live.hosts).map(([name, host]): [string, LiveHost] => [
@@ -134,11 +139,10 @@ function raise(work: StepContext, voucher: Voucher): void {
   const { restoration } = work.durable;
   if (restoration?.kind !== "reporting") return;
   const known = merged(restoration.known, voucher);
-  const { version, op } = known;
   work.durable = {
     ...work.durable,
-    version: Math.max(work.durable.version, version),
-    op: Math.max(work.durable.op, op),
+    version: Math.max(work.durable.version, voucher.version),
+    op: Math.max(work.durable.op, known.op),
     restoration: { ...restoration, known },
   };
 }

@@ -27,6 +27,10 @@ function otherwise(code: Refusal["code"]): (host: string) => Words {
 }
 
 const WORDS: Partial<Record<Refusal["code"], (host: string) => Words>> = {
+  "coordinator-superseded": (host) => ({
+    detail: `The agent of ${host} obeys a newer coordinator that has another secret, so it is refused here.`,
+    remedy: "If that coordinator is gone, check the clock of this one, and type `takeover`.",
+  }),
   "second-agent": (host) => ({
     detail: `Two agents report as ${host}. The coordinator listens to one of them and refuses the other.`,
     remedy: `If ${host} was only just restarted, wait some seconds. Otherwise a copy of the machine is running: shut it down.`,

@@ -208,7 +208,7 @@ function whyNoPrimary(state: ClusterState, phase: NoPrimary): Words {
     case "upstream-writable":
       return {
         detail: `The server of ${deposed} was seen to accept writes, though its lease is over.`,
-        remedy: `Switch off the host of ${deposed}, or stop PostgreSQL there and see that no process of it is left. Then type \`failover --force\`.`,
+        remedy: `If its agent polls a copy of this coordinator, give all agents one address, and type \`takeover\` there. Otherwise switch off the host of ${deposed}, or stop PostgreSQL there and see that no process of it is left. Then type \`failover --force\`.`,
       };
     case "read-quorum-missing": {
       const unread = unreadMembers(state, phase);

@@ -17,6 +17,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, catchUpFrom, eligibleMembers, freezeMode, ineligible } from "../failover/candidates.ts";
+import { mustAskEarly } from "../failover/inquiry.ts";
 import { hasDiverged, livingPrimary } from "../datasources.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import type { AbortCode } from "../events.ts";
@@ -97,7 +98,8 @@ function goalOf(work: StepContext, name: MemberName, server: MemberServerReport)
     case "founding":
       return null;
     case "reigning":
-      return phase.primary === name ? openingGoal(work, phase, server) : replicaGoal(work, phase, name, server);
+      if (phase.primary === name) return openingGoal(work, phase, server);
+      return replicaGoal(work, phase, name, server) ?? earlyQuestion(work, phase, name, server);
     case "deposing":
       if (phase.primary !== name) return fenceIfWritable(work, name, server);
       return { kind: "fence", patienceMs: phase.cause === "switch" ? STOP_PATIENCE_MS : 0 };
@@ -318,6 +320,17 @@ function askingGoal(work: StepContext, { deposed, op }: PhaseOf<"collecting">, n
   const upstream = upstreamAt(work, deposed);
   if (!upstream || name === deposed || isOver(resultOf(work, name, { kind: "ask-upstream", op }))) return null;
   return { kind: "ask-upstream", upstream };
+}
+
+/** Spec: KERNEL-4 */
+function earlyQuestion(
+  work: StepContext,
+  { primary }: PhaseOf<"reigning">,
+  name: MemberName,
+  server: MemberServerReport,
+): Goal | null {
+  const upstream = mustAskEarly(work, name) && server.phase === "closed" ? upstreamAt(work, primary) : null;
+  return upstream && { kind: "ask-upstream", upstream };
 }
 
 /** Only the likely winner fetches the end of the dead primary's log. The others get it when they follow the winner. */

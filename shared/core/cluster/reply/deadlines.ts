@@ -1,6 +1,7 @@
 /** When the coordinator must act although no poll or command arrives. */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { durabilityDeadline } from "../durability/change.ts";
+import { isDeciding } from "../identity/installation.ts";
 import { recoveryDeadlines } from "../operations/recovery.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 import { phaseDeadline } from "../failover/phases.ts";
@@ -9,6 +10,7 @@ import { silentSince } from "../silence.ts";
 
 /** The next moment, in `at`, at which time alone can change something; null if there is none. Spec: POLL-7 */
 export function nextDeadlineAt(state: ClusterState): number | null {
+  if (!isDeciding(state)) return null;
   let next = Infinity;
   const consider = (moment: number | null): void => {
     if (moment !== null && moment > state.live.at && moment < next) next = moment;

@@ -8,6 +8,7 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { nextDeadlineAt } from "./deadlines.ts";
+import { isDeciding } from "../identity/installation.ts";
 import { expiryAt } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
@@ -33,6 +34,7 @@ export function paceOf(state: ClusterState, poll: Poll): number {
   const { settings, members, identities } = state.durable;
   const { pollInOperationMs } = settings;
   const pollMs = restingPollMs(state);
+  if (!isDeciding(state)) return pollMs;
   if (isAwaited(state, poll)) return Math.max(pollInOperationMs, sharedPace(members, MOST_AWAITED_POLLS));
   const deadline = nextDeadlineAt(state);
   const untilThen = deadline === null ? pollMs : deadline - state.live.at;

@@ -17,6 +17,7 @@ import { paceOf } from "./poll-interval.ts";
 import { isDraining, KNOWS_ORDERS, ordersFor } from "./connector-orders.ts";
 import { logNeedsFor } from "./log-needs.ts";
 import { isReadable, ownDatasource } from "./own-datasource.ts";
+import { isDeciding, KNOWS_INSTALLATIONS } from "../identity/installation.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
 import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
@@ -27,9 +28,9 @@ import { member, setHost, type StepContext } from "../context.ts";
 
 /** Builds the reply. With a lease or a command in it, it may leave only after a write to the storage. Spec: POLL-8 */
 export function replyTo(work: StepContext, poll: Poll): ReplyBody {
-  const { commands, lease, leaseEndedEpoch, sync, logNeeds, writers } = isRestoring(work)
-    ? leaveAsItIs(work, poll)
-    : decide(work, poll);
+  const decides = isDeciding(work);
+  const { commands, lease, leaseEndedEpoch, sync, logNeeds, writers } = decides ? decide(work, poll) : NOTHING_DECIDED;
+  const { number } = work.durable.installation;
   const writersRoute = writersRouteOf(writers);
   const orders = ordersFor(work, poll);
   const call = nudgeTargets(work, poll.host, writersRoute);
@@ -52,8 +53,9 @@ export function replyTo(work: StepContext, poll: Poll): ReplyBody {
     commands,
     sync,
     ...(logNeeds && { logNeeds }),
-    ...ownDatasource(work, poll),
-    routes: poll.connector ? routesOf(work, writers, poll) : [],
+    ...(decides && ownDatasource(work, poll)),
+    ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
+    routes: poll.connector && decides ? routesOf(work, writers, poll) : [],
     ...(orders && { connector: orders }),
     call,
     peers: peersOf(work, poll.host),
@@ -65,7 +67,18 @@ type Decided = Pick<ReplyBody, "commands" | "lease" | "leaseEndedEpoch" | "sync"
   writers: Route | null;
 };
 
+/** While a takeover is not confirmed, another coordinator may count the lease. Spec: ONE-3 */
+const NOTHING_DECIDED: Decided = {
+  commands: [],
+  lease: null,
+  leaseEndedEpoch: null,
+  sync: null,
+  logNeeds: null,
+  writers: null,
+};
+
 function decide(work: StepContext, poll: Poll): Decided {
+  if (isRestoring(work)) return leaveAsItIs(work, poll);
   const commands = commandsFor(work, poll);
   return {
     commands,

@@ -20,6 +20,7 @@ import { isHeard, isReignChanging, livingPrimary } from "../datasources.ts";
 import { interruptDurability, setDurability } from "../durability/change.ts";
 import { endReign } from "../failover/end-of-reign.ts";
 import { beforeFounding } from "./bootstrap-commands.ts";
+import { isDeciding, notDeciding, restoreDuringTakeover, takeOver } from "../identity/installation.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { beginSwitchTo, canSwitchTo } from "../operations/switchover.ts";
 import { cancelOperation } from "./cancel-command.ts";
@@ -47,6 +48,11 @@ export function handleRequest(work: StepContext, request: OperatorRequest, { by,
   const isAlways = request.kind === "set-policy" || request.kind === "coordinator-restored";
   const asked = { kind: "operator-command", command: request.kind, member: named, by, force } as const;
   const tell = () => emit(work, asked);
+  if (request.kind === "coordinator-takeover") return takeOver(work, { random: request.random, force, tell });
+  if (!isDeciding(work)) {
+    if (request.kind !== "coordinator-restored") return notDeciding(work);
+    return restoreDuringTakeover(work, () => coordinatorRestored(work, { force, tell }));
+  }
   if (isRestoring(work) && request.kind !== "coordinator-restored") return restoring(work);
   const { phase } = work.durable;
   if (phase.kind === "founding" && !isAlways) return beforeFounding(work, phase, request, { force, tell });

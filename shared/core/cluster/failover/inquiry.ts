@@ -1,0 +1,108 @@
+/**
+ * Only time says that the old primary cannot write. Before a freeze erases the evidence, the replicas ask its server
+ * whether it still accepts writes, and the coordinator looks whether they still receive its log. This also holds behind a
+ * lease firewall: a copy of this coordinator may be extending the lease.
+ * Spec: UPSTREAM-1
+ */
+import type { Poll } from "../../../domain/messages.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { emit, setPhase, type StepContext } from "../context.ts";
+import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
+import { isElectable } from "../lease/electorate.ts";
+import { hasNoExpiry } from "../lease/lease.ts";
+import { promisedUntil } from "../lease/promises.ts";
+import { isOver, resultOf } from "../operations/switchover.ts";
+import { ASK_UPSTREAM_MS, type ClusterState, type EndProof, type LiveHost, type PhaseOf } from "../state.ts";
+import { abort } from "./abort.ts";
+import { eligibleMembers } from "./candidates.ts";
+
+/** A stream that has brought nothing for so long has dried up. What was on its way has arrived. */
+const DRY_MS = 1_000;
+
+/**
+ * Whether the replicas must be asked after a reign has ended by `proof`. Not if they have answered while the margin ran.
+ * If the old primary has a duplicate agent, both may still live on promises: the freeze ends those.
+ */
+export function mustAsk(work: StepContext, ended: { epoch: number; primary: MemberName }, proof: EndProof): boolean {
+  const { epoch, primary } = ended;
+  if (proof !== "expired" || hasDuplicateAgent(work, primary)) return false;
+  const asked = eligibleMembers(work, { epoch }).filter((name) => name !== primary);
+  const { marginMs, pollMs } = work.durable.settings;
+  const isClear = (name: MemberName): boolean => {
+    const answer = earlyAnswer(work, name);
+    const isFresh = answer !== null && work.live.at - answer.askedAt <= marginMs + pollMs;
+    return isFresh && answer.value !== "writable" && !receivesStill(work, name, primary);
+  };
+  return asked.length === 0 || !asked.every(isClear);
+}
+
+/** When a lease firewall closes the primary's port at the latest, in `at`; null if none does. Spec: KERNEL-4 */
+export function firewallClosesAt(state: ClusterState): number | null {
+  const { durable, lease, live } = state;
+  const { phase } = durable;
+  const isHeld = phase.kind === "reigning" && phase.opened && lease?.epoch === phase.epoch;
+  return isHeld && lease.hasLeaseDoor && !hasNoExpiry(state) ? live.leaseAt + lease.ttlMs : null;
+}
+
+/** Whether a replica is to ask now. Behind a firewall only the margin is left, and the question costs no time in it. */
+export function mustAskEarly(state: ClusterState, name: MemberName): boolean {
+  const closesAt = firewallClosesAt(state);
+  if (closesAt === null || state.live.at < closesAt || promisedUntil(state) !== null) return false;
+  return isElectable(state, name) && earlyAnswer(state, name) === null;
+}
+
+/** What a replica has heard of the primary's server since its firewall closed; null if it has not asked. */
+function earlyAnswer(state: ClusterState, name: MemberName): { value: string; askedAt: number } | null {
+  const closesAt = firewallClosesAt(state);
+  const command = state.durable.commands[name];
+  const host = state.live.hosts[name];
+  if (closesAt === null || command?.kind !== "ask-upstream" || host?.sent?.id !== command.id) return null;
+  const result = host.poll.results.find(({ id }) => id === command.id) ?? null;
+  const isAnswered = isOver(result) && result.outcome !== "refused" && host.sent.at >= closesAt;
+  return isAnswered ? { value: result.value, askedAt: host.sent.at } : null;
+}
+
+/** One `writable` stops the failover. So does log that is still arriving after `failoverMs`; until then it is waited for. */
+export function inquire(work: StepContext, phase: PhaseOf<"collecting">): void {
+  const { op, deposed } = phase;
+  const asked = eligibleMembers(work, phase).filter((name) => name !== deposed);
+  const answers = asked.map((name) => ({ name, result: resultOf(work, name, { kind: "ask-upstream", op }) }));
+  const waited = work.live.at - work.live.phaseAt;
+  const receiving = asked.filter((name) => receivesStill(work, name, deposed));
+  const writable = answers.filter(({ result }) => result?.outcome === "done" && result.value === "writable");
+  const isFlowing = writable.length === 0 && waited >= work.durable.settings.failoverMs;
+  const alarmed = isFlowing ? receiving : writable.map(({ name }) => name);
+  if (alarmed.length > 0) {
+    for (const name of alarmed) emit(work, { kind: "upstream-asked", op, member: name, answer: "writable" }, op);
+    return abort(work, phase, "upstream-writable", alarmed);
+  }
+  // A replica that refuses the question has not asked.
+  const isAnswered = answers.every(({ result }) => isOver(result) && result.outcome !== "refused");
+  if (receiving.length > 0 || (waited < inquiryMs(work) && (asked.length === 0 || !isAnswered))) return;
+  for (const { name, result } of answers) {
+    const answer = isOver(result) ? result.value || result.code : "no-answer";
+    emit(work, { kind: "upstream-asked", op, member: name, answer }, op);
+  }
+  setPhase(work, { ...phase, inquiry: { kind: "clear" } });
+}
+
+/** How long the question may take: each replica polls for it, asks, and polls again with the answer. */
+export function inquiryMs({ durable }: ClusterState): number {
+  const { pollMs, pollTimeoutMs } = durable.settings;
+  return ASK_UPSTREAM_MS + 2 * pollMs + pollTimeoutMs;
+}
+
+/** Whether a replica has just received log of the old primary, and after that server had to be closed. */
+function receivesStill({ lease, live }: ClusterState, name: MemberName, primary: MemberName): boolean {
+  const host = live.hosts[name];
+  const receiver = host?.poll.server?.receiver;
+  if (!lease || !host?.received || receiver?.state !== "streaming" || receiver.upstream !== primary) return false;
+  const closedAt = live.leaseAt + lease.ttlMs + (lease.hasLeaseDoor ? 0 : lease.fenceMs);
+  return host.received.after >= closedAt && live.at - host.received.at < DRY_MS;
+}
+
+/** Between which two polls of one start a host's log has grown last. `poll` follows that of `known`, at `at`. */
+export function receivedBy(known: LiveHost | undefined, poll: Poll, at: number): LiveHost["received"] {
+  const [had, has] = [known?.poll.server?.position, poll.server?.position];
+  return known && had && has && had.lsn !== has.lsn ? { after: known.handledAt, at } : (known?.received ?? null);
+}

@@ -1,0 +1,162 @@
+/**
+ * Which of several coordinators decides. A self-hosted coordinator is a folder, and folders get copied: by a move, by a
+ * restore while the original runs, with a cloned machine.
+ *
+ *   (found in another place, or told to) -> unconfirmed -> confirmed -> (a poll names a higher number) -> superseded
+ *
+ * A coordinator that takes over gives its installation a higher number. Members store the highest number that they have
+ * heard, obey no lower one, and name it in each poll. Until all members that another coordinator could open have named
+ * the new number, nothing is decided here and no lease is granted: the primary writes on promises.
+ */
+import type { Poll } from "../../../domain/messages.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { emit, type StepContext } from "../context.ts";
+import { type Answer, refused, setAtOnce, underWay } from "../responses.ts";
+import { type ClusterEvent, type ClusterState, freshLive, type Installation } from "../state.ts";
+import { isHolder, isRestoring } from "../voucher.ts";
+
+/** The protocol version from which on agents store the number of an installation. */
+export const KNOWS_INSTALLATIONS = 3;
+
+/** A number is a time in seconds, followed by so many random values. The newer of two copies then has the higher one. */
+const NUMBERS_A_SECOND = 2 ** 20;
+/** A voucher of an installation before these counts as unknown. */
+const PAST_KEPT = 16;
+
+/** Whether this coordinator may grant leases and give commands. */
+export function isDeciding({ durable: { installation } }: Pick<ClusterState, "durable">): boolean {
+  return installation.standing !== "unconfirmed" && installation.supersededBy === null;
+}
+
+/**
+ * Compares the place of this start with that of the last one. Storage that has recorded none stays where it is found.
+ * A dataservice that was created again over its members takes over too: their earlier coordinator may still run.
+ * Spec: ONE-1
+ */
+export function notePlace(work: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
+  const { installation, restoration } = work.durable;
+  const isMoved = installation.place !== null && installation.place !== place;
+  const isRecreated = installation.number === 0 && restoration?.kind === "reporting" && restoration.ownVersion === 0;
+  if (isMoved || isRecreated) beginTakeover(work, { random, cause: isMoved ? "moved" : "created" });
+  if (installation.place !== place) setInstallation(work, { place });
+}
+
+/** An operator's `takeover`. With `force` the operator vouches that no other coordinator runs. Spec: ONE-4 */
+export function takeOver(work: StepContext, asked: { random: number; force: boolean; tell: () => void }): Answer {
+  const { random, force, tell } = asked;
+  const { standing, supersededBy } = work.durable.installation;
+  const isUnderWay = standing === "unconfirmed" && supersededBy === null;
+  if (isDeciding(work) && work.durable.operation !== null) return underWay(work);
+  if (isUnderWay && !force) {
+    return refused(
+      "needs-force",
+      `the coordinator of '${work.durable.dataservice}' waits for ${awaitedMembers(work).join(", ")}: give their agents its address, or \`set force true\` to vouch that no other coordinator runs`,
+    );
+  }
+  tell();
+  return setAtOnce(work, "coordinator-takeover", () => {
+    if (!isUnderWay) beginTakeover(work, { random, cause: "operator" });
+    if (force) beginToDecide(work, awaitedMembers(work));
+  });
+}
+
+/**
+ * Lets `restore` run while a takeover waits. Members that an operator gives up in it can be opened by no other coordinator
+ * either. Agents of earlier versions have had no reply yet, and would be given up although they run.
+ */
+export function restoreDuringTakeover(work: StepContext, restore: () => Answer): Answer {
+  const isOlderHeard = Object.values(work.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
+  if (work.durable.installation.supersededBy !== null || isOlderHeard) return notDeciding(work);
+  const waived = awaitedMembers(work);
+  const answer = restore();
+  if (answer.kind === "accepted" && !isRestoring(work)) beginToDecide(work, waived);
+  return answer;
+}
+
+function beginTakeover(work: StepContext, by: { random: number; cause: "moved" | "created" | "operator" }): void {
+  const { version, installation } = work.durable;
+  const highest = Math.max(installation.number, installation.supersededBy ?? 0);
+  const second = Math.max(Math.floor(highest / NUMBERS_A_SECOND) + 1, Math.floor(work.live.wallMs / 1_000));
+  const number = second * NUMBERS_A_SECOND + Math.floor(by.random * NUMBERS_A_SECOND);
+  // An installation that never decided has signed no voucher.
+  const left = installation.standing === "unconfirmed" ? [] : [{ number: installation.number, version }];
+  const past = [...installation.past, ...left].slice(-PAST_KEPT);
+  setInstallation(work, { number, standing: "unconfirmed", supersededBy: null, past });
+  // What members have reported so far, they may have told an earlier installation.
+  work.live = { ...work.live, hosts: {} };
+  emit(work, { kind: "coordinator-taking-over", installation: number, cause: by.cause });
+}
+
+/** Stops deciding, for good, if a host has heard a coordinator with a higher number. Spec: ONE-2 */
+export function noteHigherNumber(work: StepContext, { host }: Poll, signed: number): void {
+  const { number, supersededBy } = work.durable.installation;
+  if (signed <= (supersededBy ?? number)) return;
+  setInstallation(work, { supersededBy: signed });
+  emit(work, { kind: "coordinator-superseded", installation: signed, host });
+}
+
+/** Ends a takeover that members have confirmed. Returns whether the coordinator begins to decide by that. Spec: ONE-3 */
+export function confirmTakeover(work: StepContext): boolean {
+  const { standing } = work.durable.installation;
+  if (standing === "confirmed" || awaitedMembers(work).length > 0) return false;
+  if (standing === "forced") setInstallation(work, { standing: "confirmed" });
+  else beginToDecide(work, []);
+  return standing === "unconfirmed";
+}
+
+/** The coordinator starts like a restarted one, with all its waits: another may have extended the lease until now. */
+function beginToDecide(work: StepContext, waived: MemberName[]): void {
+  const { generation, wallMs, at, originAt, nonceCounter, timelineSeen } = work.live;
+  const fresh = freshLive(generation, wallMs);
+  const nonces = Math.max(fresh.nonceCounter, nonceCounter);
+  work.live = { ...fresh, originAt: originAt + at, nonceCounter: nonces, endNonce: nonces, timelineSeen };
+  setInstallation(work, { standing: waived.length > 0 ? "forced" : "confirmed" });
+  emit(work, { kind: "coordinator-took-over", installation: work.durable.installation.number, waived });
+}
+
+/** The members that must still confirm the number of this installation. Spec: ONE-3 */
+export function awaitedMembers(state: ClusterState): MemberName[] {
+  const { number } = state.durable.installation;
+  return [...new Set(electableElsewhere(state))].filter((name) => {
+    const poll = Object.hasOwn(state.live.hosts, name) ? state.live.hosts[name]?.poll : undefined;
+    // An older agent can only show that it was given this address.
+    return !poll || (poll.protocol >= KNOWS_INSTALLATIONS && poll.installation?.number !== number);
+  });
+}
+
+/**
+ * The members that another coordinator could open. While the primary holds its reign, only time can end it there, and
+ * then only the electorate counts. After a release any member can be elected. If this state is outdated, the newest
+ * electorate may name members that it does not know.
+ */
+function electableElsewhere(state: ClusterState): MemberName[] {
+  const { phase, electorate, members } = state.durable;
+  if (phase.kind === "reigning" && phase.opened && !isRestoring(state)) {
+    const poll = state.live.hosts[phase.primary]?.poll;
+    if (!poll || isHolder(state, poll)) return [phase.primary, ...electorate.members];
+  }
+  const [newest] = Object.values(state.live.hosts)
+    .filter(({ poll }) => poll.electorateVersion > electorate.version)
+    .toSorted((a, b) => b.poll.electorateVersion - a.poll.electorateVersion);
+  return [...Object.keys(members), ...(newest?.poll.installation?.electorate ?? [])];
+}
+
+/** The answer of a coordinator that does not decide, to operators, and to agents that get no reply. */
+export function notDeciding({ durable }: Pick<ClusterState, "durable">): Answer {
+  if (durable.installation.supersededBy !== null) return superseded({ durable });
+  return refused(
+    "coordinator-taking-over",
+    `the coordinator of '${durable.dataservice}' takes over from another, and decides nothing until the members have confirmed that: \`ls\` names those that are missing`,
+  );
+}
+
+export function superseded({ durable }: Pick<ClusterState, "durable">): Answer {
+  return refused(
+    "coordinator-superseded",
+    `another coordinator has taken '${durable.dataservice}' over: use its address, or type \`takeover\` at this one`,
+  );
+}
+
+function setInstallation(work: StepContext, patch: Partial<Installation>): void {
+  work.durable = { ...work.durable, installation: { ...work.durable.installation, ...patch } };
+}

@@ -1,0 +1,47 @@
+/** What a member does with the number of a coordinator's installation. */
+import { expect, test } from "vitest";
+import { pollOf } from "#shared/core/member/poll.ts";
+import { clocksAt } from "../builders.ts";
+import { commandOf, give, leaseOf, memberPhases, replyWith, TTL_MS } from "../member-events.ts";
+
+const installation = (number: number, decides = true) => ({ installation: { number, mac: `of ${number}`, decides } });
+
+// Spec: ONE-2
+test("a higher number is synced, and then confirmed at once", () => {
+  const member = memberPhases["closed-idle"]();
+  give(member, replyWith(member, {}));
+  const { fsync, effects } = give(member, replyWith(member, installation(7, false)));
+  expect({ fsync, effects }).toEqual({ fsync: true, effects: [{ kind: "poll", concernsOthers: expect.any(Boolean) }] });
+  const poll = pollOf(member.state, { seq: 9, clocks: clocksAt(member.atMs), connector: null, peer: null });
+  expect(poll.installation).toEqual({ number: 7, mac: "of 7", electorate: member.state.durable.electorate.members });
+});
+
+// Spec: ONE-2
+test.each([[{}], [installation(6)]])("a reply with a lower number is not obeyed (%j)", (lower) => {
+  const member = memberPhases["closed-idle"]();
+  give(member, replyWith(member, installation(7)));
+  const before = member.state;
+  const promote = commandOf(member, "promote");
+  give(member, replyWith(member, { ...lower, commands: [promote], lease: leaseOf(promote.epoch) }));
+  expect(member.state).toEqual(before);
+});
+
+// Spec: ONE-3
+test("a primary takes no policy from a coordinator that does not decide, and asks for promises in time", () => {
+  const member = memberPhases.open();
+  const { attempted, version } = member.state.durable;
+  const lease = { ...leaseOf(attempted), electorateVersion: 9, electorate: ["db1", "db2"] } as ReturnType<
+    typeof leaseOf
+  >;
+  give(member, replyWith(member, { lease }));
+  const undecided = {
+    ...installation(7, false),
+    policy: "maintenance",
+    version: version + 9,
+    nextPollMs: TTL_MS,
+  } as const;
+  member.atMs += TTL_MS / 2;
+  const { effects } = give(member, replyWith(member, undecided));
+  expect(member.state.durable.policy).toBe("automatic");
+  expect(effects).toContainEqual(expect.objectContaining({ kind: "ask-promises", of: ["db2"] }));
+});

@@ -1,0 +1,251 @@
+/** Copies of one coordinator, and members that are split between them. */
+import { describe, expect, test } from "vitest";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { type ClusterStep, freshLive } from "#shared/core/cluster/state.ts";
+import { statusOf } from "#shared/core/cluster/status.ts";
+import { nextDeadline } from "#shared/core/cluster/step.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import { voucherOfText, voucherText } from "#shared/domain/voucher.ts";
+import { voucherOf } from "#shared/core/cluster/voucher.ts";
+import {
+  ask,
+  type Cluster,
+  createdCluster,
+  MEMBERS,
+  nextPoll,
+  pass,
+  passWithout,
+  phaseOf,
+  poll,
+  releasedPatch,
+  REPLICAS,
+  ROUTER,
+  runningCluster,
+  send,
+  WAIT_MS,
+} from "../builders.ts";
+
+const TAKEOVER = { kind: "coordinator-takeover", random: 0.25 } as const;
+
+function original(protocol = PROTOCOL_VERSION): Cluster {
+  const cluster = runningCluster();
+  send(cluster, { kind: "placed", place: "here", random: 0 });
+  for (const host of [...MEMBERS, ROUTER, ...MEMBERS]) poll(cluster, host, { protocol });
+  return cluster;
+}
+
+/** Starts the present storage of `from` in a place. The same agents poll either of the two. */
+function startedIn(place: string, from: Cluster, random = 0.5): Cluster {
+  const copy = { state: { ...from.state, live: freshLive(2, from.atMs) }, atMs: from.atMs, polls: from.polls };
+  send(copy, { kind: "placed", place, random });
+  return copy;
+}
+
+/** Each host hears the number, and names it. */
+function confirm(cluster: Cluster, hosts: readonly string[]): ClusterStep[] {
+  return hosts.flatMap((host) => [poll(cluster, host), poll(cluster, host)]);
+}
+
+const shown = ({ state }: Cluster) => statusOf(state, "c").coordinator;
+const leaseIn = ({ answer }: ClusterStep) => (answer.kind === "reply" ? answer.reply.lease : undefined);
+const kindsIn = (steps: ClusterStep[]) => steps.flatMap(({ reasons }) => reasons.map(({ kind }) => kind));
+
+// Spec: ONE-1
+describe("a start", () => {
+  test("in the same place changes nothing", () => {
+    const first = original();
+    expect(startedIn("here", first).state.durable).toBe(first.state.durable);
+  });
+
+  test("of storage that has recorded no place goes on deciding", () => {
+    const cluster = startedIn("here", runningCluster());
+    expect(cluster.state.durable.installation).toMatchObject({ number: 0, place: "here", standing: "confirmed" });
+  });
+
+  test("of two copies at one moment gives them different numbers, and a later copy a higher one", () => {
+    const first = original();
+    const [a, b] = [0.9, 0.8].map((random) => startedIn("there", first, random).state.durable.installation.number);
+    pass(first, 5_000);
+    expect(a).not.toBe(b);
+    expect(startedIn("third", first, 0).state.durable.installation.number).toBeGreaterThan(a ?? Infinity);
+  });
+});
+
+// Spec: ONE-3
+describe("a coordinator that was moved", () => {
+  test("gives the primary no lease and connectors no route, and ends no reign, while an elector is missing", () => {
+    const moved = startedIn("there", original());
+    const steps = [...confirm(moved, ["db1", "db2", "db3"]), ...passWithout(moved, 3 * WAIT_MS, ["db4"])];
+    const silent = passWithout(moved, 3 * WAIT_MS, ["db4", "db1"]);
+    for (const { answer } of [...steps, ...silent]) {
+      expect(answer).toMatchObject({
+        reply: { lease: null, commands: [], routes: [], installation: { decides: false } },
+      });
+    }
+    expect(phaseOf(moved)).toMatchObject({ kind: "reigning", epoch: 1 });
+    expect(nextDeadline(moved.state)).toBeNull();
+    expect(shown(moved)).toMatchObject({ state: "restoring", standing: "taking-over" });
+    expect(readinessOf(moved.state).findings[0]).toMatchObject({
+      code: "coordinator-taking-over",
+      detail: expect.stringContaining("heard db4."),
+    });
+    expect(ask(moved, { kind: "switch", to: null }).answer).toMatchObject({
+      refusal: { code: "coordinator-taking-over" },
+    });
+  });
+
+  test("does not count a poll that names an earlier number", () => {
+    const moved = startedIn("there", original());
+    for (const host of MEMBERS) poll(moved, host);
+    expect(shown(moved).standing).toBe("taking-over");
+  });
+
+  test("goes on in AUTOMATIC once all have confirmed, and counts the whole wait from then", () => {
+    const moved = startedIn("there", original());
+    confirm(moved, ["db1", "db2", "db3"]);
+    passWithout(moved, 3 * WAIT_MS, ["db4"]);
+    expect(kindsIn(confirm(moved, ["db4"]))).toContain("coordinator-took-over");
+    expect(statusOf(moved.state, "c")).toMatchObject({ policy: "automatic", coordinator: { state: "online" } });
+    passWithout(moved, WAIT_MS - 1, ["db1"]);
+    expect(phaseOf(moved).kind).toBe("reigning");
+    passWithout(moved, 2_000, ["db1"]);
+    expect(phaseOf(moved).kind).toBe("collecting");
+  });
+
+  test("waits for no member outside the electorate while the primary holds its reign, and for all after a release", () => {
+    const first = original();
+    passWithout(first, 12_000, ["db4"]);
+    expect(first.state.durable.electorate.members).not.toContain("db4");
+    const polls = structuredClone(first.polls);
+    const moved = startedIn("there", first);
+    confirm(moved, ["db1", "db2", "db3"]);
+    expect(leaseIn(poll(moved, "db1", { leaseRemainingMs: 1_000 }))).toMatchObject({ epoch: 1 });
+
+    const other = startedIn("there", { ...first, polls });
+    poll(other, "db1", releasedPatch(1));
+    confirm(other, ["db1", "db2", "db3"]);
+    expect(problemsOf(other.state)).toMatchObject([{ detail: expect.stringContaining("heard db4.") }]);
+  });
+
+  test("waits for an elector that was added after the copy", () => {
+    const first = original();
+    const moved = startedIn("there", first);
+    ask(first, { kind: "set-policy", policy: "manual" });
+    poll(first, "db1");
+    poll(moved, "db1");
+    const { number } = moved.state.durable.installation;
+    poll(moved, "db1", { electorateVersion: 9, installation: { number, mac: "", electorate: [...MEMBERS, "db5"] } });
+    confirm(moved, REPLICAS);
+    expect(problemsOf(moved.state)).toMatchObject([{ detail: expect.stringContaining("heard db5.") }]);
+  });
+
+  test("refuses agents of an earlier version, so that they ask for promises, until all have been heard", () => {
+    const moved = startedIn("there", original(2));
+    for (const host of ["db1", "db2", "db3"]) {
+      expect(poll(moved, host).answer).toMatchObject({ refusal: { code: "coordinator-taking-over" } });
+    }
+    poll(moved, "db4");
+    const { answer } = poll(moved, "db1", { leaseRemainingMs: 1_000 });
+    expect(answer).toMatchObject({ reply: { lease: { epoch: 1 } } });
+    expect(answer).not.toHaveProperty("reply.installation");
+  });
+});
+
+// Spec: ONE-2
+describe("the coordinator that was left", () => {
+  test("stops deciding at the first poll that names a higher number, also after a restart", () => {
+    const first = original();
+    poll(startedIn("there", first), "db3");
+    expect(kindsIn([poll(first, "db3")])).toEqual(["coordinator-superseded"]);
+    const again = startedIn("here", first);
+    for (const { answer } of passWithout(again, 3 * WAIT_MS, ["db1"])) {
+      expect(answer).toMatchObject({ refusal: { code: "coordinator-superseded" } });
+    }
+    expect(phaseOf(again)).toMatchObject({ kind: "reigning", epoch: 1 });
+    expect(problemsOf(again.state)).toMatchObject([{ code: "coordinator-superseded" }]);
+  });
+
+  test("refuses a host whose number has no signature, and goes on for the others", () => {
+    const first = original();
+    const claim = nextPoll(first, ROUTER, {
+      installation: { number: Number.MAX_SAFE_INTEGER, mac: "", electorate: [] },
+    });
+    const { answer } = send(first, { kind: "poll", poll: claim, installation: 0 });
+    expect(answer).toMatchObject({ refusal: { code: "coordinator-superseded" } });
+    expect(leaseIn(poll(first, "db1", { leaseRemainingMs: 1_000 }))).toMatchObject({ epoch: 1 });
+  });
+});
+
+// Spec: ONE-4
+describe("takeover", () => {
+  test("wins the members back, and the other coordinator stops", () => {
+    const first = original();
+    const moved = startedIn("there", first);
+    poll(moved, "db3");
+    poll(first, "db3");
+    expect(ask(first, TAKEOVER).answer.kind).toBe("accepted");
+    confirm(first, MEMBERS);
+    expect(shown(first).state).toBe("online");
+    poll(moved, "db3");
+    expect(shown(moved).standing).toBe("superseded");
+  });
+
+  test("names who is missing, and with force goes on without the primary", () => {
+    const moved = startedIn("there", original());
+    confirm(moved, REPLICAS);
+    expect(ask(moved, TAKEOVER).answer).toMatchObject({
+      refusal: { code: "needs-force", detail: expect.stringContaining("waits for db1:") },
+    });
+    expect(ask(moved, TAKEOVER, { force: true }).reasons).toContainEqual(
+      expect.objectContaining({ kind: "coordinator-took-over", waived: ["db1"] }),
+    );
+    passWithout(moved, WAIT_MS + 2_000, ["db1"]);
+    expect(phaseOf(moved)).toMatchObject({ kind: "collecting", proof: "expired" });
+  });
+});
+
+// Spec: ONE-1, ONE-4
+test("a dataservice that was created again takes over, and `restored` with force gives up a member that is missing", () => {
+  const first = original();
+  const { durable } = createdCluster({ isRestored: true }).state;
+  const created = startedIn("there", { ...first, state: { ...first.state, durable, lease: null } });
+  confirm(created, ["db1", "db2", "db3"]);
+  expect(passWithout(created, WAIT_MS, ["db4"]).map((result) => leaseIn(result))).not.toContainEqual(expect.anything());
+  expect(ask(created, { kind: "coordinator-restored" }, { force: true }).answer.kind).toBe("accepted");
+  expect(shown(created).state).toBe("restored");
+  expect(leaseIn(poll(created, "db1", { leaseRemainingMs: 1_000 }))).toMatchObject({ epoch: 1 });
+});
+
+// Spec: ONE-5
+describe("what another installation has decided", () => {
+  test.each([false, true])("is learnt, although this one has counted more versions since (forced: %s)", (force) => {
+    const first = original();
+    const moved = startedIn("there", first);
+    ask(first, { kind: "datasource-shun", member: "db4" });
+    for (const host of MEMBERS) poll(first, host);
+    const { durable } = moved.state;
+    moved.state = { ...moved.state, durable: { ...durable, version: durable.version + 100, op: durable.op + 100 } };
+    if (force) ask(moved, TAKEOVER, { force });
+    confirm(moved, [...MEMBERS, ...MEMBERS]);
+    expect(shown(moved).state).toBe("restored");
+    expect(moved.state.durable.members["db4"]?.reason.kind).toBe("manually-shunned");
+    expect(phaseOf(moved)).toMatchObject({ kind: "reigning", primary: "db1", epoch: 1 });
+  });
+
+  test("is not learnt from a router that has stayed with it after the members had left", () => {
+    const first = original();
+    const moved = startedIn("there", first);
+    confirm(moved, MEMBERS);
+    passWithout(first, 3 * WAIT_MS, MEMBERS);
+    expect(first.polls[ROUTER]?.version).toBeGreaterThan(moved.state.durable.version);
+    moved.atMs = first.atMs;
+    poll(moved, ROUTER);
+    expect(shown(moved).state).toBe("online");
+  });
+
+  test.each([null, "unknown", { k: 2, onLoss: "block" }] as const)("a voucher keeps its installation (%j)", (sync) => {
+    const voucher = { ...voucherOf(original().state.durable), installation: 7, sync };
+    expect(voucherOfText(voucherText(voucher))).toEqual(voucher);
+  });
+});

@@ -1,0 +1,121 @@
+/** Planted faults in the rules by which one of several coordinators decides. */
+import type { Fault } from "./fault.ts";
+
+const INSTALLATION = "shared/core/cluster/identity/installation.ts";
+const INQUIRY = "shared/core/cluster/failover/inquiry.ts";
+const MEMBER = "shared/core/member/step.ts";
+
+export const COORDINATOR_FAULTS: readonly Fault[] = [
+  {
+    id: "move-unnoticed",
+    rule: "ONE-1",
+    what: "a coordinator in another place goes on deciding",
+    file: INSTALLATION,
+    search: "if (isMoved || isRecreated) begin",
+    replace: "if (isRecreated) begin",
+  },
+  {
+    id: "lower-number-obeyed",
+    rule: "ONE-2",
+    what: "a member obeys a late reply of the coordinator that it has left",
+    file: MEMBER,
+    search: " || number < chosen) {",
+    replace: ") {",
+  },
+  {
+    id: "higher-number-ignored",
+    rule: "ONE-2",
+    what: "a coordinator that is shown a higher number goes on for the other members",
+    file: INSTALLATION,
+    search: "setInstallation(work, { supersededBy: signed });",
+    replace: "",
+  },
+  {
+    id: "number-not-synced",
+    rule: "ONE-2",
+    what: "a member confirms a number that a power loss would take from it",
+    file: MEMBER,
+    search: 'new Set(["lease", "opened",',
+    replace: 'new Set(["installation", "lease", "opened",',
+  },
+  {
+    id: "primary-confirms-alone",
+    rule: "ONE-3",
+    what: "a takeover does not wait for the electorate",
+    file: INSTALLATION,
+    search: "return [phase.primary, ...electorate.members];",
+    replace: "return [phase.primary];",
+  },
+  {
+    id: "electorate-confirms-after-release",
+    rule: "ONE-3",
+    what: "the electorate is enough although the primary has released its reign",
+    file: INSTALLATION,
+    search: "if (!poll || isHolder(state, poll)) return [",
+    replace: "return [",
+  },
+  {
+    id: "any-poll-confirms",
+    rule: "ONE-3",
+    what: "a poll confirms a number that it does not name",
+    file: INSTALLATION,
+    search: "poll.installation?.number !== number",
+    replace: "false",
+  },
+  {
+    id: "takeover-counts-as-waiting",
+    rule: "ONE-3",
+    what: "the time of a takeover counts towards the end of the lease",
+    file: INSTALLATION,
+    search: "originAt: originAt + at,",
+    replace: "originAt,",
+  },
+  {
+    id: "undecided-reply-is-an-answer",
+    rule: "ONE-3",
+    what: "a member takes policy and version from a coordinator that does not decide",
+    file: MEMBER,
+    search: "if (decides) recordDecisions(",
+    replace: "recordDecisions(",
+  },
+  {
+    id: "no-promises-in-takeover",
+    rule: "ONE-3",
+    what: "a primary that is answered without a lease asks for promises too late",
+    file: "shared/core/member/promises.ts",
+    search: "if (live.isUndecided) return 0;",
+    replace: "",
+  },
+  {
+    id: "versions-of-installations-compared",
+    rule: "ONE-5",
+    what: "what the old coordinator has decided since the copy is not noticed",
+    file: "shared/core/cluster/voucher.ts",
+    search: "if (isOfAnotherPast(durable, voucher)) return true;",
+    replace: "",
+  },
+  {
+    id: "not-asked-behind-firewall",
+    rule: "KERNEL-4",
+    what: "behind a lease firewall nobody asks the old primary's server",
+    file: INQUIRY,
+    search: 'if (proof !== "expired" || ',
+    replace: 'if (proof !== "expired" || work.lease?.hasLeaseDoor || ',
+  },
+  {
+    id: "early-writable-ignored",
+    rule: "KERNEL-4",
+    what: "a `writable` that is heard while the margin runs counts as no alarm",
+    file: INQUIRY,
+    search: ' && answer.value !== "writable"',
+    replace: "",
+  },
+  {
+    id: "arriving-log-ignored",
+    rule: "UPSTREAM-1",
+    what: "log that arrives after the lease's end holds up nothing",
+    file: INQUIRY,
+    search: "return host.received.after >= closedAt && ",
+    replace: "return false && ",
+  },
+];
