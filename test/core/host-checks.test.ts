@@ -85,7 +85,7 @@ class Checked {
 
 // Spec: VALIDATE-1
 describe("a check", () => {
-  test("follows a start, one host at a time, and then comes once an hour", () => {
+  test("follows a start, one host at a time, and then comes every four hours", () => {
     const it = new Checked();
     expect(it.poll(CHECK_SETTLE_MS - 1)).toEqual([]);
     for (const host of HOSTS) {

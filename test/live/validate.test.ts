@@ -1,9 +1,12 @@
 /** `validate` knows what `rex agent --check` knows on any host, and a remedy that is typed ends its finding. Spec: VALIDATE-2 */
-import { readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { createConnection } from "mysql2/promise";
 import { expect } from "vitest";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import type { RealCluster } from "../../harness/cluster.ts";
+import { AGENT, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
+import { Stage } from "../../harness/stage.ts";
 import { until } from "../../harness/until.ts";
 import { test } from "./fixtures.ts";
 import { query, reload } from "./members.ts";
@@ -88,6 +91,16 @@ test("a primary whose agent cannot reach its server, until the agent runs with t
   expect((await validate()).failures).toEqual([]);
 });
 
+test("a token that the agent's next start would use, and the command that makes the right one", async () => {
+  const path = join(cluster.host("app1").plan.directory, "token");
+  writeFileSync(path, cluster.host("db2").plan.token);
+  const { failures } = await validate();
+  expect(failures).toMatchObject([{ member: "app1", check: "token" }]);
+  const [, command = ""] = /^rex (.*), then put what it prints into token_file$/.exec(failures[0]?.remedy ?? "") ?? [];
+  writeFileSync(path, (await cluster.rex(command.split(" "))).stdout);
+  expect(await validate()).toMatchObject({ failures: [], warnings: [{ member: "app1", check: "configuration file" }] });
+});
+
 test("a host whose agent is silent is not waited for, and its last check is called old", async () => {
   await cluster.host("app1").endAgent();
   await until("the silence", LOOK, async () => {
@@ -97,4 +110,22 @@ test("a host whose agent is silent is not waited for, and its last check is call
   expect((await validate()).warnings).toContainEqual(
     expect.objectContaining({ code: "check-old", detail: expect.stringMatching(/^app1: last checked \d+ s ago/) }),
   );
+});
+
+test("on MariaDB: sync_binlog = 0 is said once, and so is what only a check knows", async ({ onTestFinished }) => {
+  await cluster.end();
+  const stage = await Stage.open(() => {}, MARIADB);
+  onTestFinished(async () => void (await stage.end()));
+  cluster = await stage.cluster({ count: 2, create: { settings: { silentMs: LOOK.deadlineMs } } });
+  await cluster.untilOnline();
+  const { host, port } = memberOf("db1");
+  const connection = await createConnection({ host, port, user: AGENT });
+  await connection.query("SET GLOBAL sync_binlog = 0");
+  await connection.end();
+  appendFileSync(optionFileOf(memberOf("db2")), "read-only = 0\n");
+  const { status, stdout } = await cluster.rex(["validate", "--json"]);
+  const { findings } = JSON.parse(stdout) as Readiness;
+  expect(status).toBe(1);
+  expect(findings.filter(({ detail }) => /sync.binlog/.test(detail))).toMatchObject([{ member: "db1" }]);
+  expect(findings.filter(({ check }) => check === "start by hand")).toMatchObject([{ member: "db2" }]);
 });

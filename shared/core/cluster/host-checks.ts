@@ -7,8 +7,8 @@ import type { HostName } from "../../domain/names.ts";
 import { isHeard, isReignChanging, livingPrimary } from "./datasources.ts";
 import type { ClusterState } from "./state.ts";
 
-/** A check starts a process, which costs as much as minutes of an agent at rest. */
-export const CHECK_EVERY_MS = 3_600_000;
+/** A check costs about a second of the processor: as much as five minutes of an agent at rest. */
+export const CHECK_EVERY_MS = 4 * 3_600_000;
 /** A start, a failover or another change must be over for this long before a check that nobody waits for. */
 export const CHECK_SETTLE_MS = 60_000;
 const RETRY_MS = 600_000;
