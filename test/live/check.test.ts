@@ -238,10 +238,9 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     expect((await rewind())?.remedy).toContain("host postgres replicator 127.0.0.1/32 scram-sha-256");
     appendFileSync(hba, "host postgres replicator 127.0.0.1/32 scram-sha-256\n");
     await reread(primary);
-    expect((await rewind())?.detail).toContain("may not read");
-    const grant = (await rewind())?.remedy?.replace("on the primary, in postgres: ", "") ?? "";
-    await stage.sql(primary, grant);
     expect(await rewind()).toMatchObject({ ok: true });
+    const checks = await found(replica, among(asMember(primary, "primary")), { ...withFile, rebuild });
+    expect(checks.get("rights for a rewind")).toMatchObject({ ok: false });
     expect((await stream({ replicationUser: "reader" }))?.remedy).toBe(
       "on the primary: ALTER ROLE reader REPLICATION;",
     );

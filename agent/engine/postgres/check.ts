@@ -175,7 +175,7 @@ async function judge(facts: ServerFacts, options: PostgresOptions, among: Surrou
     "room for WAL": () => roomChecks(facts, options),
     "TLS files": () => tlsChecks(facts, options),
     "pg_hba.conf": () => loginChecks(facts, { ...options, replicationUser }, others),
-    "other members": () => (others.length > 0 ? amongChecks({ facts, options, others, targetOf }) : []),
+    "other members": () => amongChecks({ facts, options, others, targetOf, user: replicationUser }),
   };
   const judged = Object.entries(parts).map(async ([name, part]) => {
     try {
@@ -242,5 +242,6 @@ function restoreCommandChecks({ major, settings }: ServerFacts): EngineCheck[] {
   // The agent's own wrapper around the operator's command gives up the archive without a restart.
   if (isInterruptible(command)) return [well(name, "it can be kept from its archive")];
   const remedy = "this version changes it only at a restart, so that the member cannot be frozen: take it out, restart";
-  return [failing(name, command, remedy)];
+  // The command may hold a secret.
+  return [failing(name, "there is one", remedy)];
 }

@@ -4,22 +4,23 @@
  */
 import { NOT_LOWER_ON_STANDBYS } from "#shared/domain/standby-settings.ts";
 import { connect } from "node:net";
+import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { EngineCheck } from "../../engine.ts";
 import { failing, warning, well } from "../../finding.ts";
-import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
+import { codeOf, ServerConnection, type ConnectionTarget, type Row } from "../connection/connection.ts";
 import { Deadline, within } from "../../../deadline.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { ServerFacts } from "./facts.ts";
 import { settingAtStart } from "./mend.ts";
 import type { OtherMember } from "./others.ts";
 import { remedyFor } from "./refusals.ts";
-import { checkRewindSource } from "./rewind-source.ts";
+import { rewindSourceChecks } from "./rewind-source.ts";
+import { checkCopies, copyingChecks, FOR_SLOTS, survivingSlots } from "./slot-copies.ts";
 
 const ASK_MS = 2_000;
-/** Without these a replica does not copy its primary's logical slots. */
-const FOR_SLOTS = ["sync_replication_slots", "hot_standby_feedback"];
-const FIRST_TO_SYNCHRONISE_SLOTS = 17;
+const TOO_MANY_CONNECTIONS = "53300";
+const RETRY_MS = 100;
 
 interface Met extends OtherMember {
   server: Endpoint;
@@ -31,38 +32,55 @@ export interface Among {
   facts: ServerFacts;
   options: PostgresOptions;
   others: readonly OtherMember[];
+  /** The role that this server streams with. */
+  user: string;
   /** How another member's server is asked: as replicas stream. */
   targetOf: (server: Endpoint) => ConnectionTarget;
 }
 
 export async function amongChecks(among: Among): Promise<EngineCheck[]> {
-  const { facts, options, others } = among;
+  const { facts, options, others, user } = among;
   const unknown = others.filter(({ server }) => server === null).map(({ name }) => name);
   const known = others.filter((other): other is OtherMember & { server: Endpoint } => other.server !== null);
   const [reached, ...answers] = await Promise.all([
-    checkReach(facts, options, known),
+    others.length > 0 ? checkReach(facts, options, known) : [],
     ...known.map((other) => meet(other, among)),
   ]);
   const met = answers.filter((answer): answer is Met => "settings" in answer);
-  const sources = options.rebuild?.kind === "rewind" ? met : [];
-  const rewinds = sources.map(({ name, server }) => checkRewindSource(name, entered(among.targetOf(server), options)));
+  const sources = met.map((other) => entered(other, among));
+  const inDatabases = await Promise.all([
+    rewindSourceChecks({ sources, user, readers: facts.readers }, options),
+    ...(survivingSlots(facts).length > 0 ? sources.map((replica) => checkCopies(replica, facts, options)) : []),
+    ...sources.filter(({ role }) => role === "primary").map((primary) => copyingChecks(primary, facts, options)),
+  ]);
   return [
     ...reached,
     ...answers.filter((answer): answer is EngineCheck => !("settings" in answer)),
     ...met.map((other) => checkKinship(other, facts)),
-    ...(await Promise.all(rewinds)),
+    ...inDatabases.flat(),
     ...(met.length > 0 ? compare(met, facts) : []),
-    ...(hasSurvivingSlots(facts) ? met.flatMap((other) => checkSlotCopies(other)) : []),
     ...(unknown.length > 0
       ? [well("other members", `${unknown.join(", ")}: not heard yet; check again when their agents run`)]
       : []),
   ];
 }
 
-/** Connects to a database, as pg_rewind does. */
-function entered(target: ConnectionTarget, { database }: PostgresOptions): ConnectionTarget {
-  const { replication: _, ...way } = target;
-  return { ...way, database };
+/** Connects to a database, as pg_rewind and the worker that copies slots do. */
+function entered(other: Met, { targetOf, options: { database } }: Among): Met & { target: ConnectionTarget } {
+  const { replication: _, ...way } = targetOf(other.server);
+  return { ...other, target: { ...way, database } };
+}
+
+/** The checks of all members may come at once, and take a server's last WAL senders for a moment. */
+async function identify(connection: ServerConnection, deadline: Deadline): Promise<Row[]> {
+  for (;;) {
+    try {
+      return await connection.askWithin("IDENTIFY_SYSTEM", deadline.remainingMs);
+    } catch (error) {
+      if (codeOf(error) !== TOO_MANY_CONNECTIONS || deadline.remainingMs < ASK_MS / 2) throw error;
+      await pause(RETRY_MS);
+    }
+  }
 }
 
 /** What another server says, or the line that says why it does not answer. */
@@ -74,9 +92,13 @@ async function meet(
   const connection = new ServerConnection(target);
   const deadline = new Deadline(ASK_MS);
   try {
-    const [system = {}] = await connection.askWithin("IDENTIFY_SYSTEM", deadline.remainingMs);
+    const [system = {}] = await identify(connection, deadline);
     const settings: Record<string, string> = {};
-    const asked = ["server_version_num", ...NOT_LOWER_ON_STANDBYS, ...(hasSurvivingSlots(facts) ? FOR_SLOTS : [])];
+    const asked = [
+      "server_version_num",
+      ...NOT_LOWER_ON_STANDBYS,
+      ...(survivingSlots(facts).length > 0 ? FOR_SLOTS : []),
+    ];
     for (const name of asked) {
       const [row = {}] = await connection.askWithin(`SHOW ${name}`, deadline.remainingMs);
       settings[name] = String(Object.values(row)[0]);
@@ -85,7 +107,7 @@ async function meet(
   } catch (error) {
     const name = `streaming from ${other.name}`;
     const said = `${other.server.host}:${other.server.port}: ${error instanceof Error ? error.message : String(error)}`;
-    const remedy = remedyFor(error, { ...target, member: other.name, passwordFile: options.passwordFile });
+    const remedy = remedyFor(error, { ...target, member: other.name }, options);
     // A server that is merely down does not show whether it would let this one in.
     return remedy.isRefusal ? failing(name, said, remedy.text) : warning(name, said, remedy.text);
   } finally {
@@ -121,19 +143,6 @@ function compare(met: readonly Met[], { settings, isInRecovery }: ServerFacts): 
   });
   if (differing.length > 0) return differing;
   return [well("settings among members", `not less than on ${met.map(({ name }) => name).join(", ")}`)];
-}
-
-/** Whether this primary has logical slots that its replicas are to copy. */
-function hasSurvivingSlots({ major, isInRecovery, slots }: ServerFacts): boolean {
-  return major >= FIRST_TO_SYNCHRONISE_SLOTS && !isInRecovery && slots.some((slot) => slot.survivesFailover === true);
-}
-
-function checkSlotCopies({ name: member, settings }: Met): EngineCheck[] {
-  const off = FOR_SLOTS.filter((name) => settings[name] === "off");
-  if (off.length === 0) return [];
-  const found = `${off.join(" and ")} off: it copies no logical slot, and their consumers lose their place when it is promoted`;
-  const remedy = `on ${member}: ${off.map((name) => `ALTER SYSTEM SET ${name} = 'on';`).join(" ")} SELECT pg_reload_conf();`;
-  return [warning(`logical slots on ${member}`, found, remedy)];
 }
 
 /** Whether this server answers at the address that the other members are given. */

@@ -2,6 +2,7 @@
 import { codeOf, type Row, type ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../deadline.ts";
 import type { HbaRule } from "./hba.ts";
+import { READERS_SQL } from "./rewind-source.ts";
 
 const ALL_MS = 3_000;
 const SIZE_TIMEOUT_MS = 1_000;
@@ -29,6 +30,8 @@ export interface ServerFacts {
   /** Lines of the configuration files that the server does not accept; null when the role may not see them. */
   badLines: { location: string; name: string; error: string }[] | null;
   isSuperuser: boolean;
+  /** Whether each role that may replicate may also read files, as pg_rewind does. */
+  readers: Readonly<Record<string, boolean>>;
   isInRecovery: boolean;
   systemId: string;
   /** In the database of the agent's connection. */
@@ -56,7 +59,7 @@ const SETTINGS_SQL = `
 const STATE_SQL = `
   SELECT current_setting('server_version_num')::int / 10000 AS major, pg_is_in_recovery() AS in_recovery,
     (SELECT system_identifier::text FROM pg_control_system()) AS system_id,
-    (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) AS is_superuser,
+    (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) AS is_superuser, (${READERS_SQL}) AS readers,
     (SELECT count(*)::int FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r') AS unlogged,
     (SELECT coalesce(json_object_agg(application_name, host(client_addr)), '{}')
       FROM pg_stat_replication WHERE client_addr IS NOT NULL) AS streams,
@@ -97,6 +100,7 @@ export async function askFacts(connection: ServerConnection): Promise<ServerFact
     pendingRestart: settings["pending"] as string[],
     badLines,
     isSuperuser: state["is_superuser"] === true,
+    readers: (state["readers"] ?? {}) as Record<string, boolean>,
     isInRecovery: state["in_recovery"] === true,
     systemId: String(state["system_id"]),
     unloggedTables: Number(state["unlogged"]),

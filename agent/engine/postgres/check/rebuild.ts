@@ -9,10 +9,16 @@ import type { ServerFacts } from "./facts.ts";
 import { setting, settingAtStart } from "./mend.ts";
 
 const MIB = 1_048_576;
+const NOT_ALLOWED = warning(
+  "rebuild",
+  "disabled on this host: after a failover, `recover` refuses this server if it has writes that the new primary lacks",
+  'set rebuild = "rewind" in [server], or "clone"; then restart the agent',
+);
 
 export function rebuildChecks(facts: ServerFacts, options: PostgresOptions): EngineCheck[] {
   const clones = options.rebuild?.kind === "clone";
   return [
+    ...(options.rebuild ? [] : [NOT_ALLOWED]),
     checkRewind(facts, options),
     ...checkTools(options),
     ...(clones ? [checkExchange(options), checkRoom(facts, options)] : []),
@@ -31,7 +37,7 @@ function checkRewind({ settings }: ServerFacts, { rebuild }: PostgresOptions): E
       settingAtStart("wal_log_hints", "on"),
     );
   }
-  if (settings["full_page_writes"] === "on") return well(name, "possible");
+  if (settings["full_page_writes"] === "on") return well(name, "the server's settings allow it");
   return say(name, "impossible without full_page_writes", setting("full_page_writes", "on"));
 }
 

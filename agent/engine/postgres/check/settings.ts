@@ -86,7 +86,7 @@ function checkRecoveryTarget({ settings, sources, isInRecovery }: ServerFacts): 
   if (!left) return well(name, "none");
   const [key, value] = left;
   const found = `${key} = '${value}' (${sources[key] ?? "the command line"})`;
-  const remedy = `take it out of that file, or ALTER SYSTEM RESET ${key}; then restart the server`;
+  const remedy = `${removal(key, sources[key])}; then restart the server`;
   if (!isInRecovery)
     return warning(
       name,
@@ -94,6 +94,13 @@ function checkRecoveryTarget({ settings, sources, isInRecovery }: ServerFacts): 
       remedy,
     );
   return failing(name, `${found}: this replica stops replaying there, or becomes writable`, remedy);
+}
+
+/** `source`: its file and line. ALTER SYSTEM RESET only removes what ALTER SYSTEM has set. */
+function removal(key: string, source: string | undefined): string {
+  const [, file, line] = /^(.*):(\d+)$/.exec(source ?? "") ?? [];
+  if (file === undefined) return "take it off the server's command line";
+  return file.endsWith("/postgresql.auto.conf") ? `ALTER SYSTEM RESET ${key}` : `delete line ${line} of ${file}`;
 }
 
 function checkStandbyDelay({ settings }: ServerFacts): EngineCheck {

@@ -22,10 +22,8 @@ export interface ConnectionTarget {
   applicationName: string;
   /** `database`: speaks SQL and replication commands; `true`: replication commands only. */
   replication?: "database" | "true";
-  /** How TLS is used; without it `prefersTls` decides. */
+  /** How TLS is used; not at all without it. */
   tls?: Tls;
-  /** Tries with TLS first, then without, and verifies no certificate, as libpq does by default. */
-  prefersTls?: boolean;
   /** The server's own account, where this process has another: a peer rule for the Unix socket may require it. */
   account?: ServerAccount | null;
   /** The settings of the session, which override those of its database and role. Read when the session begins. */
@@ -61,7 +59,6 @@ export function isServerRefusal(error: unknown): boolean {
 }
 
 const NO_TLS: Tls = { order: ["plain"], options: () => ({}) };
-const ANY_TLS: Tls = { order: ["tls", "plain"], options: () => ({ rejectUnauthorized: false }) };
 
 export class ServerConnection {
   readonly #target: ConnectionTarget;
@@ -78,7 +75,7 @@ export class ServerConnection {
   /** `onLost` is called when an open connection ends without `discard`. */
   constructor(target: ConnectionTarget, onLost: () => void = () => {}) {
     this.#target = target;
-    this.#tls = target.tls ?? (target.prefersTls === true ? ANY_TLS : NO_TLS);
+    this.#tls = target.tls ?? NO_TLS;
     this.#onLost = onLost;
   }
 

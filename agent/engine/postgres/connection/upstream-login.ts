@@ -5,7 +5,7 @@
  * On a primary that setting is empty, so the words are kept in a file that only the server's account may read. In a
  * setting with a name of its own, any session could see them.
  */
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { parseWords, renderWords, type Words } from "./conninfo-words.ts";
 import { readIfThere, writeDurably } from "../../host/durable-file.ts";
@@ -68,13 +68,13 @@ export function loginTo(upstream: Endpoint, identity: StreamIdentity, words: Wor
   const user = words.get("user") ?? identity.replicationUser;
   const others = new Map(words);
   for (const name of [...PLACE, "user", "password", "passfile"]) others.delete(name);
-  const password = words.get("password");
-  const found =
-    password === undefined ? passwordFor(upstream, identity, { user, words }) : { passwordFile: null, password };
-  return { user, ...found, others };
+  return { user, ...passwordFor(upstream, identity, { user, words }), others };
 }
 
-/** A role has the same password on all members, so the one for the last upstream is also right for the next. */
+/**
+ * A role has the same password on all members, so the one for the last upstream is also right for the next. The operator's
+ * files come before the agent's copy, and before the word that it is made of: there a changed password is written.
+ */
 function passwordFor(
   upstream: Endpoint,
   { passwordFile: configured, runAs }: StreamIdentity,
@@ -82,7 +82,8 @@ function passwordFor(
 ): Pick<UpstreamLogin, "passwordFile" | "password"> {
   const uid = runAs?.uid ?? process.getuid?.() ?? 0;
   const home = homeOf(runAs);
-  const own = words.get("passfile") ?? null;
+  const named = words.get("passfile") ?? null;
+  const own = named !== null && basename(named) === PASSWORDS ? null : named;
   const files = [configured, own, home && join(home, ".pgpass")].filter((path) => path !== null);
   const usable = files.filter((path) => whyIgnored(path, uid) === null);
   const look = (path: string, { host, port }: Endpoint) =>
@@ -90,8 +91,9 @@ function passwordFor(
   const passwordFile = usable.find((path) => look(path, upstream) !== undefined);
   if (passwordFile !== undefined) return { passwordFile, password: null };
   const last = { host: words.get("host") ?? "", port: Number(words.get("port") ?? 5432) };
-  const password = usable.map((path) => look(path, last)).find((found) => found !== undefined) ?? null;
-  return { passwordFile: password === null ? (configured ?? own) : null, password };
+  const password = usable.map((path) => look(path, last)).find((found) => found !== undefined) ?? words.get("password");
+  if (password !== undefined) return { passwordFile: null, password };
+  return { passwordFile: named === own ? (configured ?? own) : named, password: null };
 }
 
 /** Where the server's own libpq looks for passwords and certificates that no word names. */

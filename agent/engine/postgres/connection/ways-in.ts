@@ -53,11 +53,18 @@ export function nextWay(destination: Destination, way: Way, error: unknown): Way
 }
 
 /**
- * Which of two errors says more: the earlier one if it says that every connection is taken, otherwise the later one.
+ * Which of two errors says more. The earlier one, if it says that every connection is taken, or if a rule was there for that
+ * attempt and none for the later one: a rule that wants a certificate admits nobody without TLS. Otherwise the later one.
  */
 export function moreTelling(earlier: unknown, later: unknown): unknown {
   const codeOf = (error: unknown) => (error as { code?: string } | undefined)?.code ?? "";
-  return codeOf(earlier) === TOO_MANY_CONNECTIONS && /^(28|42|53)/.test(codeOf(later)) ? earlier : later;
+  if (codeOf(earlier) === TOO_MANY_CONNECTIONS && /^(28|42|53)/.test(codeOf(later))) return earlier;
+  return codeOf(earlier) === NOT_AUTHORISED && !namesRules(earlier) && namesRules(later) ? earlier : later;
+}
+
+/** In every language the server names that file when no rule admits a client. */
+function namesRules(error: unknown): boolean {
+  return error instanceof Error && error.message.includes("pg_hba.conf");
 }
 
 /** Whether the server speaks no TLS, or none that the agent understands. */

@@ -3,6 +3,8 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { codeOf, isServerRefusal, ServerConnection, type Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import { parseWords, renderWords } from "../connection/conninfo-words.ts";
+import { tlsOf } from "../connection/tls.ts";
+import { homeOf, keptWords } from "../connection/upstream-login.ts";
 import type { Deadline } from "../../../deadline.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
@@ -79,7 +81,9 @@ function connectionTo(upstream: Endpoint, options: PostgresOptions, purpose: str
     applicationName: nameFor(applicationName, purpose),
     options: () => sessionOptions(majorOfCluster(options.dataDirectory)),
   };
-  return new ServerConnection({ ...upstream, user, database, passwordFile, prefersTls: true, ...session });
+  // As the stream does: the source may want a certificate.
+  const tls = tlsOf(keptWords(options.dataDirectory), homeOf(options.runAs));
+  return new ServerConnection({ ...upstream, user, database, passwordFile, tls, ...session });
 }
 
 async function checkpoint(connection: ServerConnection, deadline: Deadline): Promise<void> {
