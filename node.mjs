@@ -1,34 +1,27 @@
 /**
- * The Node that runs the sources. From 24 on it runs TypeScript as it stands. Where an older one is installed, micromamba
- * fetches Node 24 from conda-forge; without micromamba the old one runs the sources by tsx, more slowly. Plain
+ * The Node that runs the sources. From 24 on it runs TypeScript as it stands. Where an older one is installed, Node 24 is
+ * fetched from conda-forge; where that cannot be done, the old one runs the sources by tsx, more slowly. Plain
  * JavaScript: any Node from 20 on runs it.
  */
-import { spawn, spawnSync } from "node:child_process";
-import { existsSync } from "node:fs";
+import { spawn } from "node:child_process";
 import { constants } from "node:os";
-import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
+import { join } from "node:path";
+import { NotFetched } from "./harness/fetch/cache.mjs";
+import { fromConda } from "./harness/fetch/conda.mjs";
 
 const FIRST_WITH_TYPESCRIPT = 24;
-const FETCHED = "24.16.0";
-const FETCH_TIMEOUT_MS = 300_000;
-/** `npm ci` removes it, and it is fetched again. */
-const prefix = join(dirname(fileURLToPath(import.meta.url)), "node_modules", ".node");
-const fetched = join(prefix, "bin", "node");
+const FETCHED = "nodejs=24.16.0";
 
 /** The program, and the flags that it needs for TypeScript. */
-export function nodeForSources() {
+function nodeForSources() {
   if (Number.parseInt(process.versions.node, 10) >= FIRST_WITH_TYPESCRIPT) return { node: process.execPath, flags: [] };
-  if (existsSync(fetched) || fetchNode()) return { node: fetched, flags: [] };
-  return { node: process.execPath, flags: ["--import", "tsx"] };
-}
-
-function fetchNode() {
-  if (spawnSync("micromamba", ["--version"]).status !== 0) return false;
-  process.stderr.write(`Node ${process.versions.node} is old: fetching ${FETCHED} from conda-forge ...\n`);
-  const words = ["create", "--yes", "--quiet", "--prefix", prefix, "--channel", "conda-forge", `nodejs=${FETCHED}`];
-  const { status } = spawnSync("micromamba", words, { stdio: ["ignore", 2, 2], timeout: FETCH_TIMEOUT_MS });
-  return status === 0;
+  try {
+    return { node: join(fromConda(FETCHED), "bin", "node"), flags: [] };
+  } catch (error) {
+    if (!(error instanceof NotFetched)) throw error;
+    process.stderr.write(`Node 24 was not fetched (${error.message}): going on with Node ${process.versions.node}.\n`);
+    return { node: process.execPath, flags: ["--import", "tsx"] };
+  }
 }
 
 /** Runs a program of the sources in the place of this process: with its streams, its signals and its exit status. */

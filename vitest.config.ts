@@ -1,5 +1,6 @@
 import { existsSync } from "node:fs";
 import { defineConfig } from "vitest/config";
+import { LIVE } from "./test/runner/suites.ts";
 
 const UNIT_ROOMS = [
   "domain",
@@ -24,6 +25,7 @@ export default defineConfig({
         test: {
           name: "unit",
           include: UNIT_ROOMS.map((room) => `test/${room}/**/*.test.ts`),
+          exclude: LIVE,
           testTimeout: 30_000,
         },
       },
@@ -39,9 +41,11 @@ export default defineConfig({
       {
         test: {
           name: "live",
-          include: ["test/live/**/*.test.ts", "test/worker/selfhost.test.ts"],
-          // Real servers on two cores: one file at a time. `test/run.mjs` runs those that mostly wait beside the others.
+          include: LIVE,
+          // Real servers on two cores: one file at a time. `test/runner/main.ts` has two lanes.
           fileParallelism: false,
+          globalSetup: ["test/runner/servers.ts"],
+          runner: "test/runner/skipping.ts",
           setupFiles: ["test/live/tell-failures.ts"],
           // Longer than any wait in a test, which says better what is missing.
           testTimeout: 300_000,

@@ -4,6 +4,7 @@ import { PLAIN_LS, renderLs } from "../cli/render/ls.ts";
 import type { Console } from "../cli/run.ts";
 import { freshState } from "../cli/session.ts";
 import { processScreen } from "../cli/terminal.ts";
+import { BinariesError } from "../harness/binaries.ts";
 import { WritingClients } from "../harness/clients.ts";
 import { POSTGRES } from "../harness/database.ts";
 import { MARIADB } from "../harness/mariadb.ts";
@@ -13,6 +14,7 @@ import { runDemoPrompt, runDemoScript } from "./console.ts";
 import { median } from "../harness/figures.ts";
 import { type DemoOptions, OptionsError, parseOptions, USAGE } from "./options.ts";
 import { Playground } from "./playground.ts";
+import { provide } from "../harness/provide.ts";
 import { ReadingClient } from "../harness/reader.ts";
 import { runScenario, type ScenarioFigures } from "../harness/scenarios/scenario.ts";
 import { Stage } from "../harness/stage.ts";
@@ -38,6 +40,7 @@ async function main(): Promise<void> {
   }
   // Read before the directory changes: the path is relative to where the demo was called.
   const script = options.kind === "script" ? readScript(options.file) : null;
+  provideOrExit(options.engine);
   const stage = await Stage.open(note, DATABASES[options.engine]);
   // Every process started from here on works in this directory, where the cleanup finds it.
   process.chdir(stage.tempdir);
@@ -70,6 +73,18 @@ function optionsOrExit(): DemoOptions {
     note(error.message);
     process.exit(1);
   }
+}
+
+function provideOrExit(engine: DemoOptions["engine"]): void {
+  try {
+    const missing = provide(engine);
+    if (missing === null) return;
+    note(missing);
+  } catch (error) {
+    if (!(error instanceof BinariesError)) throw error;
+    note(error.message);
+  }
+  process.exit(1);
 }
 
 function readScript(file: string): string {

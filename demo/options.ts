@@ -30,8 +30,8 @@ A whole dataservice on this machine: a coordinator, three database servers with 
 applications that write through it. Everything lies in one temporary directory and is gone when the demo ends.
 
   (no options)          a console to play at
-  --engine mariadb      MariaDB instead of PostgreSQL; needs its server installed
-  --engine mysql        MySQL, an experiment; needs its server installed
+  --engine mariadb      MariaDB instead of PostgreSQL
+  --engine mysql        MySQL, an experiment
   --script FILE         run the console commands of FILE, and end with 0 or 1; demo/tour.rex is a tour
   --scenario NAME       measure one of
                         ${SCENARIOS.slice(0, 5).join(", ")},
@@ -45,6 +45,7 @@ applications that write through it. Everything lies in one temporary directory a
   --json                nothing but JSON on stdout
   --help                this text
 
+A server that is not installed is fetched by micromamba, mamba, conda or apt-get into a cache: ~/.cache/interrex, or INTERREX_CACHE.
 INTERREX_POSTGRES_BIN in the environment names the bin directory of a PostgreSQL, 13 to 18; by default the newest installed one runs.
 INTERREX_MARIADB_BIN names the directory of mariadbd, if that is not /usr/sbin.
 INTERREX_MYSQL_BIN names the directory of mysqld, if that is not /opt/interrex-mysql/bin.

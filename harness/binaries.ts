@@ -1,14 +1,18 @@
 /**
- * Finds the PostgreSQL that the demo and the tests on real servers run: the newest that is installed, or the one whose
- * `bin` directory an environment variable names.
+ * Finds the servers that the demo and the tests run: those whose directory an environment variable names, else the
+ * installed ones; of PostgreSQL the newest.
  */
 import { execFileSync } from "node:child_process";
-import { accessSync, constants, existsSync, lstatSync, readdirSync, realpathSync } from "node:fs";
-import { delimiter, dirname, isAbsolute, join } from "node:path";
+import { accessSync, constants, existsSync, readdirSync, realpathSync } from "node:fs";
+import { delimiter, isAbsolute, join } from "node:path";
 import { isKnown, NEWEST_MAJOR, OLDEST_MAJOR } from "../agent/engine/postgres/server/version.ts";
+import { isTraversable } from "./fetch/cache.mjs";
 
 /** Names the `bin` directory of an installed PostgreSQL, to run that one. */
 export const BIN_VARIABLE = "INTERREX_POSTGRES_BIN";
+/** The same for `mariadbd` and `mysqld`. */
+export const MARIADB_VARIABLE = "INTERREX_MARIADB_BIN";
+export const MYSQL_VARIABLE = "INTERREX_MYSQL_BIN";
 
 /** Where packages put a server: Debian's and Ubuntu's, and those of the PostgreSQL project for Red Hat's systems. */
 const PACKAGED = [
@@ -18,8 +22,13 @@ const PACKAGED = [
 const NEEDED = ["initdb", "postgres", "pg_basebackup", "pg_rewind"];
 const VERSION_TIMEOUT_MS = 20_000;
 
-/** No PostgreSQL can be used; the message says why, and the remedy. */
+/** No server can be used; the message says why, and the remedy. */
 export class BinariesError extends Error {}
+
+/** None is named, and none is installed. A test that meets this is skipped. */
+export class NotInstalled extends BinariesError {
+  override name = "NotInstalled";
+}
 
 export interface InstalledPostgres {
   binDirectory: string;
@@ -32,8 +41,8 @@ export interface InstalledPostgres {
 export function findPostgres(environment: NodeJS.ProcessEnv = process.env): InstalledPostgres {
   const [newest] = allPostgres(environment);
   if (newest) return newest;
-  throw new BinariesError(
-    `no PostgreSQL ${OLDEST_MAJOR} to ${NEWEST_MAJOR} is installed: install one (on Debian and Ubuntu \`apt-get install postgresql\`), or name the bin directory of one in ${BIN_VARIABLE}`,
+  throw new NotInstalled(
+    `no PostgreSQL ${OLDEST_MAJOR} to ${NEWEST_MAJOR} is installed: install one (on Debian and Ubuntu \`sudo apt-get install postgresql\`), or name the bin directory of one in ${BIN_VARIABLE}`,
   );
 }
 
@@ -73,14 +82,34 @@ export function namedPostgres(environment: NodeJS.ProcessEnv = process.env): Ins
   return { binDirectory, version, major };
 }
 
-/** Whether every account may pass through the directory and its parents. */
-export function isTraversable(directory: string): boolean {
-  const parent = dirname(directory);
-  const isOpen = (lstatSync(directory).mode & 0o001) !== 0;
-  return isOpen && (parent === directory || isTraversable(parent));
+/** Where `mariadbd` lies. Throws a BinariesError that names the remedy if there is none. */
+export function mariadbDirectory(environment: NodeJS.ProcessEnv = process.env): string {
+  const install = "sudo apt-get install mariadb-server-core mariadb-backup";
+  return directoryOf("mariadbd", { variable: MARIADB_VARIABLE, usual: "/usr/sbin", install }, environment);
 }
 
-function namesIn(parent: string, pattern: RegExp): string[] {
+/** The same for `mysqld`. */
+export function mysqlDirectory(environment: NodeJS.ProcessEnv = process.env): string {
+  const install = "sudo micromamba create -y -p /opt/interrex-mysql -c conda-forge mysql-server=8.4";
+  return directoryOf("mysqld", { variable: MYSQL_VARIABLE, usual: "/opt/interrex-mysql/bin", install }, environment);
+}
+
+function directoryOf(
+  program: string,
+  { variable, usual, install }: { variable: string; usual: string; install: string },
+  environment: NodeJS.ProcessEnv,
+): string {
+  const named = environment[variable];
+  if (isExecutable(join(named || usual, program))) return named || usual;
+  if (named) throw new BinariesError(`${variable} = "${named}": no ${program} there: name its directory`);
+  throw new NotInstalled(`${program} is not installed: \`${install}\`, or name its directory in ${variable}`);
+}
+
+export function isOnPath(program: string): boolean {
+  return (process.env["PATH"] ?? "").split(delimiter).some((directory) => isExecutable(join(directory, program)));
+}
+
+export function namesIn(parent: string, pattern: RegExp): string[] {
   return existsSync(parent) ? readdirSync(parent).filter((name) => pattern.test(name)) : [];
 }
 

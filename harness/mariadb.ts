@@ -1,6 +1,6 @@
 /** Real MariaDB clusters for the demo and the tests, from installed packages. */
 import { execFile, spawn } from "node:child_process";
-import { accessSync, appendFileSync, closeSync, constants, openSync } from "node:fs";
+import { appendFileSync, closeSync, openSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
@@ -13,9 +13,9 @@ import { MariadbEngine } from "../agent/engine/mariadb/mariadb-engine.ts";
 import { SERVICE_TABLE_SQL } from "../agent/engine/mariadb/server/service-table.ts";
 import { type MariadbOptions, socketPathOf } from "../agent/engine/mariadb/options.ts";
 import { makeMembers } from "./members.ts";
-import { BinariesError } from "./binaries.ts";
+import { mariadbDirectory } from "./binaries.ts";
 import type { Database, SqlSession } from "./database.ts";
-import type { Account, ClusterPlan, RealMember } from "./postgres.ts";
+import type { ClusterPlan, RealMember } from "./postgres.ts";
 import type { ServerSoftware, StopMode } from "./server.ts";
 import { until } from "./until.ts";
 
@@ -25,9 +25,7 @@ const PROBE_TIMEOUT_MS = 1_000;
 const START_MS = 30_000;
 const LOOK_EVERY_MS = 20;
 
-/** Names the directory of an installed `mariadbd`. */
-const BIN_VARIABLE = "INTERREX_MARIADB_BIN";
-const DEBIAN = "/usr/sbin";
+export { mariadbDirectory };
 
 /** The accounts of such a cluster; none has a password. */
 export const AGENT = "interrex";
@@ -40,24 +38,11 @@ const MARIADB_CLONE = [
   `--host=127.0.0.1 --port=$INTERREX_SOURCE_PORT --user=${AGENT} --target-dir="$INTERREX_TARGET_DIRECTORY"`,
 ].join(" ");
 
-/** Where `mariadbd` lies. Throws a BinariesError that names the remedy if there is none. */
-export function mariadbDirectory(environment: NodeJS.ProcessEnv = process.env): string {
-  const directory = environment[BIN_VARIABLE] || DEBIAN;
-  try {
-    accessSync(join(directory, "mariadbd"), constants.X_OK);
-    return directory;
-  } catch {
-    throw new BinariesError(
-      `there is no ${join(directory, "mariadbd")}: install mariadb-server-core, or name its directory in ${BIN_VARIABLE}`,
-    );
-  }
-}
-
 /** Makes a cluster of stopped members with the same data. Starts nothing. */
 export async function createMariadbCluster(plan: ClusterPlan): Promise<RealMember[]> {
-  const initialiseFirst = (first: RealMember) => initialise(first, plan.account);
+  const initialiseFirst = (first: RealMember) => initialise(first, plan);
   const members = await makeMembers(plan, { logName: "mariadb.log", initialise: initialiseFirst });
-  for (const member of members) await writeFile(optionFileOf(member), optionFile(member), { mode: 0o644 });
+  for (const member of members) await writeFile(optionFileOf(member), optionFile(member, plan), { mode: 0o644 });
   return members;
 }
 
@@ -67,9 +52,10 @@ export function optionFileOf({ dataDirectory }: RealMember): string {
 }
 
 /** Settings of a small server. All have the same server_id, as Debian's package leaves it. */
-function optionFile({ host, dataDirectory }: RealMember): string {
+function optionFile({ host, dataDirectory }: RealMember, { binDirectory }: ClusterPlan): string {
   const settings = [
     "[mariadbd]",
+    ...elsewhere(binDirectory),
     `bind-address = ${host}`,
     // A server that starts deletes all temporary tables in this directory, also those of others.
     `tmpdir = ${dirname(dataDirectory)}`,
@@ -90,7 +76,12 @@ function optionFile({ host, dataDirectory }: RealMember): string {
   return `${settings.join("\n")}\n`;
 }
 
-async function initialise(member: RealMember, account: Account): Promise<void> {
+/** A server that was unpacked outside /usr must be told where its messages and plugins lie. */
+function elsewhere(binDirectory: string): string[] {
+  return binDirectory === "/usr/sbin" ? [] : [`basedir=${dirname(binDirectory)}`];
+}
+
+async function initialise(member: RealMember, { binDirectory, account }: ClusterPlan): Promise<void> {
   const sql = join(dirname(member.dataDirectory), "accounts.sql");
   const statements = [
     "FLUSH PRIVILEGES",
@@ -107,7 +98,12 @@ async function initialise(member: RealMember, account: Account): Promise<void> {
   ];
   await writeFile(sql, `${statements.join(";\n")};\n`, { mode: 0o644 });
   const home = dirname(member.dataDirectory);
-  const place = ["--no-defaults", `--datadir=${member.dataDirectory}`, `--tmpdir=${home}`];
+  const place = [
+    "--no-defaults",
+    ...elsewhere(binDirectory).map((option) => `--${option}`),
+    `--datadir=${member.dataDirectory}`,
+    `--tmpdir=${home}`,
+  ];
   const how = [
     "--innodb-log-file-size=16M",
     "--auth-root-authentication-method=normal",
@@ -127,9 +123,10 @@ export function openMariadb(port: number): SqlSession {
   let cause: Error | null = null;
   let isUsable = false;
   // What waits for a connection that is destroyed would wait for ever.
-  const end = Promise.withResolvers<never>();
-  end.promise.catch(() => {});
-  const orCut = <T>(work: Promise<T>): Promise<T> => Promise.race([work, end.promise]);
+  let giveUp: (cause: Error) => void;
+  const end = new Promise<never>((_, reject) => (giveUp = reject));
+  end.catch(() => {});
+  const orCut = <T>(work: Promise<T>): Promise<T> => Promise.race([work, end]);
   // Its queries say so.
   connection.on("error", () => (isUsable = false));
   return {
@@ -158,7 +155,7 @@ export function openMariadb(port: number): SqlSession {
       cause ??= new Error(why);
       isUsable = false;
       connection.destroy();
-      end.reject(cause);
+      giveUp(cause);
     },
     causeOr: (error) => cause ?? (error instanceof Error ? error : new Error(String(error))),
   };

@@ -1,13 +1,12 @@
 /** Real MySQL clusters for the demo and the tests. */
 import { execFile } from "node:child_process";
-import { accessSync, constants } from "node:fs";
 import { rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { MariadbEngine } from "../agent/engine/mariadb/mariadb-engine.ts";
 import { MYSQL as DIALECT } from "../agent/engine/mysql/dialect.ts";
 import { SERVICE_TABLE_SQL } from "../agent/engine/mysql/service-table.ts";
-import { BinariesError } from "./binaries.ts";
+import { mysqlDirectory } from "./binaries.ts";
 import type { Database } from "./database.ts";
 import { AGENT, CLIENT, engineOptionsOf, launchMariadb, MARIADB, optionFileOf, REPLICATOR } from "./mariadb.ts";
 import { makeMembers } from "./members.ts";
@@ -17,23 +16,7 @@ import type { ServerSoftware } from "./server.ts";
 const run = promisify(execFile);
 const INSTALL_MS = 60_000;
 
-/** Names the directory of an installed `mysqld`. */
-const BIN_VARIABLE = "INTERREX_MYSQL_BIN";
-/** Where `.ci/run` installs it. */
-const INSTALLED = "/opt/interrex-mysql/bin";
-
-/** Where `mysqld` lies. Throws a BinariesError that names the remedy if there is none. */
-export function mysqlDirectory(environment: NodeJS.ProcessEnv = process.env): string {
-  const directory = environment[BIN_VARIABLE] || INSTALLED;
-  try {
-    accessSync(join(directory, "mysqld"), constants.X_OK);
-    return directory;
-  } catch {
-    throw new BinariesError(
-      `there is no ${join(directory, "mysqld")}: install MySQL 8.4, and name the directory of its mysqld in ${BIN_VARIABLE}`,
-    );
-  }
-}
+export { mysqlDirectory };
 
 /** Makes a cluster of stopped members with the same data. */
 async function createMysqlCluster(plan: ClusterPlan): Promise<RealMember[]> {

@@ -17,8 +17,8 @@ import {
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { signal } from "../agent/engine/host/processes.ts";
-import { isTraversable } from "./binaries.ts";
 import { watchLogsIn } from "./evidence.ts";
+import { isTraversable } from "./fetch/cache.mjs";
 import { firewallTablesOf, removeFirewalls } from "./firewalls.ts";
 import { removeLeftovers, sharedMemoryOf, type SharedMemory } from "./postgres.ts";
 import { until } from "./until.ts";

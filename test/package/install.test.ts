@@ -24,6 +24,7 @@ import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Created, Status } from "#shared/protocol/api.ts";
 import { LAYOUT } from "../../agent/connector/carrier/slots.ts";
+import { findConda, fromConda } from "../../harness/fetch/conda.mjs";
 import { until } from "../../harness/until.ts";
 
 const ROOT = join(import.meta.dirname, "..", "..");
@@ -83,18 +84,11 @@ async function installFromGit(): Promise<string> {
   return install("from-git", `git+file://${repository}`);
 }
 
-/** Installs a Node of a major version where every account finds it. */
-async function provideNode(major: number): Promise<void> {
-  const words = ["create", "--yes", "--quiet", "--prefix", nodeIn(major), "--channel", "conda-forge"];
-  await run("micromamba", [...words, `nodejs=${major}`], { cwd: scratch });
-}
-
-function nodeIn(major: number): string {
-  return join(scratch, `node-${major}`);
-}
+/** Where each major version's Node is installed; none without a conda. */
+const NODES = new Map(findConda() === undefined ? [] : MAJORS.map((major) => [major, fromConda(`nodejs=${major}`)]));
 
 function nodeOf(major: number): string {
-  return join(nodeIn(major), "bin", "node");
+  return join(NODES.get(major) ?? "", "bin", "node");
 }
 
 let packed: string;
@@ -103,7 +97,7 @@ let fromGit: string;
 beforeAll(async () => {
   scratch = mkdtempSync(join(tmpdir(), "interrex-package-"));
   chmodSync(scratch, 0o755);
-  [packed, fromGit] = await Promise.all([installPacked(), installFromGit(), ...MAJORS.map(provideNode)]);
+  [packed, fromGit] = await Promise.all([installPacked(), installFromGit()]);
 });
 
 afterAll(() => {
@@ -130,7 +124,7 @@ test("the package holds what runs, and installed from git it is the same", () =>
   expect(filesIn(fromGit)).toEqual(filesIn(packed));
 });
 
-describe.each(MAJORS)("on Node %i, under an account that may not write there,", (major) => {
+describe.skipIf(NODES.size === 0).each(MAJORS)("on Node %i, under an account that may not write there,", (major) => {
   /** Of that account, and its processes. */
   let home: string;
   const started: ChildProcess[] = [];

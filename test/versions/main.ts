@@ -24,7 +24,6 @@ import {
 const ROOT = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 const NODE = process.execPath;
 /** Ignored by git. */
-const CACHE = join(ROOT, ".tsbuild", "postgres");
 const FILES = [
   "engine",
   "engine-files",
@@ -63,7 +62,7 @@ build();
 const outcomes: Outcome[] = [];
 for (const major of majors) {
   try {
-    const binDirectory = binDirectoryOf(major, CACHE);
+    const binDirectory = binDirectoryOf(major);
     process.stderr.write(`PostgreSQL ${major}: ${binDirectory}\n`);
     const environment = { ...process.env, [BIN_VARIABLE]: binDirectory };
     outcomes.push(outcomeOfServer(major, findPostgres(environment).version));

@@ -1,0 +1,38 @@
+/**
+ * Fetches packages with apt and unpacks them into the cache. That needs no root, starts no service, and leaves the system's
+ * packages and lists as they are. Plain JavaScript: any Node from 20 on runs it.
+ */
+import { mkdirSync, readdirSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { cached, fetchOnce, isInstalled, NotFetched, runShown } from "./cache.mjs";
+
+/** A C library works only with its own loader, which is the system's. */
+const NOT_UNPACKED = /^libc6_/;
+
+export const aptName = (packages) => `apt-${packages[0]}`;
+
+/** Returns the directory that holds `usr`, with these packages and what the system lacks for them. Throws NotFetched. */
+export function fromApt(packages) {
+  const there = cached(aptName(packages));
+  if (there) return there;
+  if (!isInstalled("apt-get")) throw new NotFetched("there is no apt-get");
+  return fetchOnce(aptName(packages), (root) => {
+    process.stderr.write(`Fetching ${packages.join(", ")} with apt-get into ${root} ...\n`);
+    const work = join(root, "apt");
+    const [lists, archives] = [join(work, "lists"), join(work, "archives")];
+    for (const directory of [lists, archives]) mkdirSync(join(directory, "partial"), { recursive: true });
+    const settings = [`Dir::State::Lists=${lists}`, `Dir::Cache=${work}`, "Debug::NoLocking=1"];
+    const apt = (...words) => runShown("apt-get", [...settings.flatMap((setting) => ["-o", setting]), ...words]);
+    try {
+      apt("update");
+    } catch {
+      // One source that cannot be reached fails it, and the others may have the packages.
+    }
+    apt("install", "--yes", "--download-only", "--reinstall", "--no-install-recommends", ...packages);
+    for (const name of readdirSync(archives).filter((each) => each.endsWith(".deb") && !NOT_UNPACKED.test(each))) {
+      process.stderr.write(`Unpacking ${name}\n`);
+      runShown("dpkg-deb", ["--extract", join(archives, name), root]);
+    }
+    rmSync(work, { recursive: true });
+  });
+}

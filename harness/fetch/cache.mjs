@@ -1,0 +1,117 @@
+/** Where fetched programs lie. Plain JavaScript: any Node from 20 on runs it. */
+import { spawnSync } from "node:child_process";
+import { accessSync, closeSync, constants, existsSync, lstatSync, mkdirSync, openSync } from "node:fs";
+import { realpathSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { homedir } from "node:os";
+import { dirname, isAbsolute, join } from "node:path";
+
+const VARIABLE = "INTERREX_CACHE";
+/** Written last: what was cut off is fetched again. A conda environment cannot be moved, so it is made in its place. */
+const COMPLETE = ".complete";
+const STEP_MS = 900_000;
+
+/** Nothing was fetched; the message says why. */
+export class NotFetched extends Error {}
+
+/** The places that may hold the cache, the best first. */
+function places() {
+  const named = process.env[VARIABLE];
+  if (named && !isAbsolute(named)) throw new NotFetched(`${VARIABLE} = "${named}": give an absolute path`);
+  if (named) return [named];
+  const { XDG_CACHE_HOME = "" } = process.env;
+  const own = join(isAbsolute(XDG_CACHE_HOME) ? XDG_CACHE_HOME : join(homedir(), ".cache"), "interrex");
+  return [own, isRoot() ? "/var/cache/interrex" : `/var/tmp/interrex-cache-${process.getuid()}`];
+}
+
+const isRoot = () => process.getuid() === 0;
+
+/** Programs are run from there, so nobody else may write to it. Root's servers run as another account, which must reach it. */
+function isUsable(place) {
+  try {
+    let there = place;
+    while (!existsSync(there)) there = dirname(there);
+    accessSync(there, constants.W_OK);
+    const { uid, mode } = statSync(there);
+    const isOwn = uid === process.getuid() && lstatSync(there).uid === uid && (mode & 0o022) === 0;
+    return (there !== place || isOwn) && (!isRoot() || isTraversable(realpathSync(there)));
+  } catch {
+    return false;
+  }
+}
+
+/** Whether every account may pass through the directory and its parents. */
+export function isTraversable(directory) {
+  const parent = dirname(directory);
+  const isOpen = (lstatSync(directory).mode & 0o001) !== 0;
+  return isOpen && (parent === directory || isTraversable(parent));
+}
+
+/** It need not exist yet. */
+export function cacheDirectory() {
+  const place = places().find(isUsable);
+  if (place) return place;
+  const who = isRoot() ? "only root can write to and every account can enter" : "only you can write to";
+  throw new NotFetched(`${places().join(" and ")} cannot be the cache: name a directory that ${who} in ${VARIABLE}`);
+}
+
+/** The directory of what was fetched under this name; null if nothing was. */
+export function cached(name) {
+  try {
+    const directory = join(cacheDirectory(), name);
+    return existsSync(join(directory, COMPLETE)) ? directory : null;
+  } catch (error) {
+    if (error instanceof NotFetched) return null;
+    throw error;
+  }
+}
+
+/** Has `fill` make the directory of this name, unless it is there, and returns it. One process fetches at a time. */
+export function fetchOnce(name, fill) {
+  const umask = process.umask(0o022);
+  try {
+    mkdirSync(cacheDirectory(), { recursive: true });
+    const directory = join(cacheDirectory(), name);
+    whileLocked(() => {
+      if (cached(name)) return;
+      rmSync(directory, { recursive: true, force: true });
+      try {
+        fill(directory);
+        writeFileSync(join(directory, COMPLETE), "");
+      } finally {
+        if (!cached(name)) rmSync(directory, { recursive: true, force: true });
+      }
+    });
+    return directory;
+  } catch (error) {
+    // A full disk, for one.
+    throw error.syscall ? new NotFetched(error.message) : error;
+  } finally {
+    process.umask(umask);
+  }
+}
+
+/** The lock belongs to the open file, so it outlasts `flock` and ends with this process. */
+function whileLocked(work) {
+  const lock = openSync(join(cacheDirectory(), "lock"), "a");
+  try {
+    const take = (...words) => spawnSync("flock", [...words, "3"], { stdio: ["ignore", 2, 2, lock] }).status;
+    if (take("--nonblock") === 1) {
+      process.stderr.write("Another run is fetching: waiting for it ...\n");
+      if (take("--timeout", String(STEP_MS / 1_000)) !== 0) throw new NotFetched("another run is still fetching");
+    }
+    work();
+  } finally {
+    closeSync(lock);
+  }
+}
+
+/** Runs a package manager. Its progress goes to stderr, so that scripts can print JSON on stdout. */
+export function runShown(program, words, environment = {}) {
+  const options = { stdio: ["ignore", 2, 2], timeout: STEP_MS, env: { ...process.env, ...environment } };
+  const { status, signal, error } = spawnSync(program, words, options);
+  if (status !== 0) throw new NotFetched(`${program} failed (${error?.message ?? signal ?? `exit status ${status}`})`);
+}
+
+export function isInstalled(program) {
+  return spawnSync(program, ["--version"], { stdio: "ignore", timeout: STEP_MS }).status === 0;
+}

@@ -1,0 +1,119 @@
+/** Fetches a database server that is not installed, and sets this process's environment so that it is found. */
+import { delimiter, join } from "node:path";
+import type { EngineName } from "#shared/domain/position.ts";
+import {
+  findPostgres,
+  isOnPath,
+  MARIADB_VARIABLE,
+  mariadbDirectory,
+  MYSQL_VARIABLE,
+  mysqlDirectory,
+  namesIn,
+  NotInstalled,
+} from "./binaries.ts";
+import { aptName, fromApt } from "./fetch/apt.mjs";
+import { cached, NotFetched } from "./fetch/cache.mjs";
+import { condaName, fromConda } from "./fetch/conda.mjs";
+
+/** With `no`, only what is installed or in the cache is used. */
+export const FETCH_VARIABLE = "INTERREX_FETCH";
+
+/** One package manager's way to a server. */
+interface Source {
+  /** Its directory in the cache. */
+  name: string;
+  fetch: () => string;
+  use: (directory: string) => void;
+}
+
+function conda(spec: string, use: (bin: string) => void): Source {
+  return { name: condaName(spec), fetch: () => fromConda(spec), use: (prefix) => use(join(prefix, "bin")) };
+}
+
+function apt(packages: string[], use: (usr: string) => void): Source {
+  return {
+    name: aptName(packages),
+    fetch: () => fromApt(packages),
+    use: (root) => {
+      // Agents pass this variable on to their servers.
+      const parents = ["lib", "usr/lib"].map((path) => join(root, path));
+      for (const directory of parents.flatMap((parent) => foldersIn(parent, /-linux-/)))
+        append("LD_LIBRARY_PATH", directory);
+      use(join(root, "usr"));
+    },
+  };
+}
+
+/** `find` throws NotInstalled. conda-forge has no MariaDB server, and Debian no MySQL. */
+const SERVERS: Record<EngineName, { find: () => unknown; sources: Source[] }> = {
+  postgres: {
+    find: findPostgres,
+    sources: [
+      conda("postgresql=18.6", (bin) => append("PATH", bin)),
+      apt(["postgresql"], (usr) => {
+        for (const version of foldersIn(join(usr, "lib", "postgresql"), /^\d+$/)) append("PATH", join(version, "bin"));
+      }),
+    ],
+  },
+  mariadb: {
+    find: () => {
+      mariadbDirectory();
+      if (process.env[MARIADB_VARIABLE] || isOnPath("mariadb-backup")) return;
+      throw new NotInstalled("mariadb-backup is not installed: `sudo apt-get install mariadb-backup`");
+    },
+    sources: [
+      apt(["mariadb-server-core", "mariadb-backup", "mariadb-client-core"], (usr) => {
+        process.env[MARIADB_VARIABLE] = join(usr, "sbin");
+        append("PATH", join(usr, "bin"));
+      }),
+    ],
+  },
+  mysql: {
+    find: mysqlDirectory,
+    sources: [conda("mysql-server=8.4", (bin) => void (process.env[MYSQL_VARIABLE] = bin))],
+  },
+};
+
+/** Null when the server is there. Else the line that installs it, and why it was not fetched. */
+export function provide(engine: EngineName): string | null {
+  const { find, sources } = SERVERS[engine];
+  const missing = whatIsMissing(find);
+  if (missing === null) return null;
+  const inCache = sources.filter(({ name }) => cached(name) !== null);
+  const reasons: string[] = [];
+  for (const { fetch, use } of inCache.length > 0 || process.env[FETCH_VARIABLE] === "no" ? inCache : sources) {
+    try {
+      use(fetch());
+      if (whatIsMissing(find) === null) return null;
+      reasons.push("what the package manager has cannot be used");
+    } catch (error) {
+      if (!(error instanceof NotFetched)) throw error;
+      reasons.push(error.message);
+    }
+  }
+  return reasons.length === 0 ? missing : `${missing}. It was not fetched: ${[...new Set(reasons)].join("; ")}`;
+}
+
+/** The lines of those that cannot be had. */
+export function provideAll(): string[] {
+  return (Object.keys(SERVERS) as EngineName[]).flatMap((engine) => provide(engine) ?? []);
+}
+
+function whatIsMissing(find: () => unknown): string | null {
+  try {
+    find();
+    return null;
+  } catch (error) {
+    if (error instanceof NotInstalled) return error.message;
+    throw error;
+  }
+}
+
+/** At the end, where it hides nothing that is installed. */
+function append(variable: string, directory: string): void {
+  process.env[variable] = [process.env[variable], directory].filter(Boolean).join(delimiter);
+}
+
+function foldersIn(parent: string, pattern: RegExp): string[] {
+  return namesIn(parent, pattern).map((name) => join(parent, name));
+}

@@ -1,0 +1,33 @@
+/** Skips what needs a database server that is not installed, wherever that shows: in an import, a hook or a test. */
+import { type RunnerTask, type RunnerTestSuite, test, TestRunner } from "vitest";
+
+const isNotInstalled = (error: unknown): boolean => (error as Error | undefined)?.name === "NotInstalled";
+
+export default class SkippingRunner extends TestRunner {
+  override async importFile(...file: Parameters<TestRunner["importFile"]>): Promise<void> {
+    try {
+      await super.importFile(...file);
+    } catch (error) {
+      if (!isNotInstalled(error)) throw error;
+      // oxlint-disable-next-line vitest/no-disabled-tests, vitest/expect-expect -- stands for the tests that were never declared
+      test.skip("all of its tests", () => {});
+    }
+  }
+
+  override onAfterRunTask(task: RunnerTask): void {
+    skipIfNotInstalled(task);
+    super.onAfterRunTask(task);
+  }
+
+  override onAfterRunSuite(suite: RunnerTestSuite): Promise<void> {
+    skipIfNotInstalled(suite);
+    return super.onAfterRunSuite(suite);
+  }
+}
+
+/** Errors after the first come from clearing up what was never set up. */
+function skipIfNotInstalled({ result }: RunnerTask): void {
+  if (!result || !isNotInstalled(result.errors?.[0])) return;
+  result.state = "skip";
+  delete result.errors;
+}

@@ -1,0 +1,93 @@
+/** Runs Node and vitest as child processes, each within a deadline. Nothing is ever run a second time. */
+import { spawn } from "node:child_process";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { setPriority, tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { ROOT } from "./suites.ts";
+import { failureOf, type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
+
+const DEADLINE_MS = 45 * 60_000;
+/** Where both want a processor, who gives way gets a tenth of what the other gets. */
+const NICE = 10;
+
+interface Manner {
+  /** It shares the output with another, line by line. */
+  isInLane?: boolean;
+  givesWay?: boolean;
+  environment?: Record<string, string>;
+}
+
+const scratch = mkdtempSync(join(tmpdir(), "interrex-test-"));
+const running = new Set<() => void>();
+let reports = 0;
+
+process.on("exit", () => {
+  for (const end of running) end();
+  rmSync(scratch, { recursive: true, force: true });
+});
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(1));
+
+/** Null when it ended well, else how it ended. */
+export function runNode(
+  words: string[],
+  { isInLane = false, givesWay = false, environment }: Manner = {},
+): Promise<string | null> {
+  const child = spawn(process.execPath, words, {
+    cwd: ROOT,
+    env: { ...process.env, ...environment },
+    stdio: isInLane ? ["ignore", "pipe", "pipe"] : "inherit",
+    detached: isInLane,
+  });
+  for (const input of [child.stdout, child.stderr])
+    if (input) createInterface({ input }).on("line", (line) => console.log(line));
+  const { pid } = child;
+  if (givesWay && pid) giveWay(pid);
+  const end = (): void => {
+    try {
+      if (pid) process.kill(isInLane ? -pid : pid, "SIGKILL");
+    } catch {
+      // It has just ended.
+    }
+  };
+  running.add(end);
+  return new Promise((resolve) => {
+    const timer = setTimeout(() => {
+      end();
+      ended(`not ended within ${DEADLINE_MS / 60_000} min`);
+    }, DEADLINE_MS);
+    const ended = (how: string | null): void => {
+      clearTimeout(timer);
+      running.delete(end);
+      resolve(how);
+    };
+    child.once("error", ({ message }) => ended(`does not start: ${message}`));
+    child.once("exit", (code, signal) => ended(code === 0 ? null : `ended with ${signal ?? `exit status ${code}`}`));
+  });
+}
+
+/** Where the kernel groups processes by session for scheduling, the niceness of the group is what counts. */
+function giveWay(pid: number): void {
+  try {
+    setPriority(pid, NICE);
+    writeFileSync(`/proc/${pid}/autogroup`, String(NICE));
+  } catch {
+    // Not on this kernel: all run with the same right.
+  }
+}
+
+/** A run that ends badly has a failure among its outcomes, also when no test has failed. */
+export async function runVitest(words: string[], manner: Manner = {}): Promise<FileOutcome[]> {
+  reports += 1;
+  const report = join(scratch, `${reports}.json`);
+  const reporters = ["--reporter=default", `--reporter=${join(import.meta.dirname, "reporter.ts")}`];
+  const environment = { ...manner.environment, [REPORT_VARIABLE]: report };
+  const how = await runNode(["node_modules/vitest/vitest.mjs", "run", ...reporters, ...words], {
+    ...manner,
+    environment,
+  });
+  if (!existsSync(report)) return [failureOf("vitest", `${how ?? "ended"} without a report`)];
+  const outcomes = JSON.parse(readFileSync(report, "utf8")) as FileOutcome[];
+  const isExplained = how === null || outcomes.some(({ failures }) => failures.length > 0);
+  return isExplained ? outcomes : [...outcomes, failureOf("vitest", `${how}: see above`)];
+}
