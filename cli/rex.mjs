@@ -17,8 +17,9 @@ const bundle = join(here, "..", "dist", "cli", "console.cjs");
 const isCheckout = existsSync(sources);
 const runningMajor = Number(process.versions.node.split(".")[0]);
 
-if (runningMajor < OLDEST_MAJOR)
-  refuse(`rex needs Node ${OLDEST_MAJOR} or newer; this is Node ${process.versions.node}.`);
+// The youngest function of Node 20 that is needed. Node 18 got it as well.
+if (runningMajor < OLDEST_MAJOR || typeof AbortSignal.any !== "function")
+  refuse(`rex needs Node ${OLDEST_MAJOR}.3 or newer; this is Node ${process.versions.node}.`);
 else if (!isCheckout && !existsSync(bundle)) {
   refuse(`${bundle} is missing.\nInstall Interrex again; from git, npm must be allowed to run its scripts.`);
 } else {

@@ -16,7 +16,9 @@ import { connectGuardian } from "./socket.ts";
 /** The program lies beside this file among the sources, and beside the agent's in a bundle. */
 const PROGRAM = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "guardian.cjs", import.meta.url));
 /** The guardian needs little memory; these limits keep its garbage small. */
-const NODE_FLAGS = ["--max-old-space-size=16", "--max-semi-space-size=1", "--disable-warning=ExperimentalWarning"];
+const SMALL = ["--max-old-space-size=16", "--max-semi-space-size=1"];
+/** Only the sources cause that warning, and a Node before 20.11 does not start with this flag. */
+const NODE_FLAGS = PROGRAM.endsWith(".ts") ? [...SMALL, "--disable-warning=ExperimentalWarning"] : SMALL;
 /** The pause before a guardian that does not come up is started again. It doubles each time, up to the longest. */
 const FIRST_RETRY_MS = 50;
 const LONGEST_RETRY_MS = 5_000;

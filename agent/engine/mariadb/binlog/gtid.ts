@@ -5,8 +5,8 @@
  * has the last sequence number of every server id, is a history of timelines, and the sequence number is the LSN. What
  * was written before the dataservice was founded, under whatever server ids, is timeline 1.
  */
-import { crc32 } from "node:zlib";
 import { lsnOf, type Position } from "#shared/domain/position.ts";
+import { crc32 } from "./crc32.ts";
 
 /** `domain-server-sequence`, as MariaDB prints it. */
 export interface Gtid {
@@ -35,7 +35,7 @@ const FIRST_FOLLOWER_ID = FIRST_REIGN_ID + REIGN_IDS;
 export function followerIdOf(server: number, member: string): number {
   return server >= FIRST_FOLLOWER_ID && server < FIRST_FOLLOWER_ID + REIGN_IDS
     ? server
-    : FIRST_FOLLOWER_ID + (crc32(`${server} ${member}`) % REIGN_IDS);
+    : FIRST_FOLLOWER_ID + (crc32(Buffer.from(`${server} ${member}`)) % REIGN_IDS);
 }
 
 /** The timeline whose primary writes under a server id; null for any other server. */

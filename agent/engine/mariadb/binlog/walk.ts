@@ -5,8 +5,8 @@
  * as for the server itself when it starts.
  */
 import { open, type FileHandle } from "node:fs/promises";
-import { crc32 } from "node:zlib";
 import type { Gtid } from "./gtid.ts";
+import { crc32 } from "./crc32.ts";
 
 export const MAGIC_BYTES = 4;
 export const HEADER_BYTES = 19;
