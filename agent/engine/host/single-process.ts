@@ -2,6 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../deadline.ts";
 import type { EngineOutcome } from "../engine.ts";
+import { DiskProgress } from "./disk-progress.ts";
 import { CannotSeeProcesses, processState, serverProcesses, signal } from "./processes.ts";
 
 const LOOK_EVERY_MS = 3;
@@ -10,13 +11,17 @@ export interface FenceLimits {
   /** After this time, SIGKILL. */
   fastMs: number;
   deadlineMs: number;
+  /** For a stop that is no fence: both times begin again, and this is called, whenever the server has written or read more. */
+  onProgress?: () => void;
 }
 
 /** SIGTERM, then SIGKILL; ok only when two scans in a row find no process. Spec: PROOF-2, FENCE-1 */
-export async function fenceProcess(dataDirectory: string, { fastMs, deadlineMs }: FenceLimits): Promise<EngineOutcome> {
+export async function fenceProcess(dataDirectory: string, limits: FenceLimits): Promise<EngineOutcome> {
+  const { fastMs, deadlineMs, onProgress } = limits;
   const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
   const asked = new Set<number>();
   let pids: number[] = [];
+  const progress = new DiskProgress(() => pids);
   for (let emptyScans = 0; emptyScans < 2;) {
     if (deadline.isOver) {
       return { ok: false, code: "processes-left", detail: `still there after ${deadlineMs} ms: ${pids.join(", ")}` };
@@ -29,6 +34,10 @@ export async function fenceProcess(dataDirectory: string, { fastMs, deadlineMs }
       throw error;
     }
     emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
+    if (onProgress && !orderly.isOver && progress.hasAdvanced()) {
+      for (const each of [orderly, deadline]) each.beginAgain();
+      onProgress();
+    }
     for (const pid of pids) {
       // A stopped process takes no notice of anything else.
       if (orderly.isOver || processState(pid) === "T") signal(pid, "SIGKILL");

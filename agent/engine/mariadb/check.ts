@@ -7,7 +7,9 @@ import { codeOf, type Row, ServerConnection, textOf, type ConnectionTarget } fro
 import { optionsOf } from "./connection/passwords.ts";
 import { tlsIn } from "./connection/tls.ts";
 import type { MariadbOptions } from "./options.ts";
+import { checkFilesOutside } from "./rebuild/files-outside.ts";
 import { linesOfReplica } from "./replication/master-words.ts";
+import { checkConnections } from "./replication/named-connections.ts";
 import { relayLogOf } from "./replication/relay-index.ts";
 import { logsNothing, readDefaults, startsReadOnly } from "./server/defaults.ts";
 import { namesRelayLog } from "./server/relay-log-name.ts";
@@ -75,6 +77,7 @@ export async function checkServer(
       ),
       checkStart(defaults),
       checkRelayLog(defaults, slave),
+      ...checkFilesOutside(options, defaults),
       await checkTable(ask),
       ...(await checkIds(ask)),
       await checkFilters(ask),
@@ -100,10 +103,12 @@ async function checkEmpty(options: MariadbOptions): Promise<EngineCheck[]> {
   const { applicationName, dataDirectory } = options;
   const remedy = `when the agent runs: rex datasource ${applicationName} provision`;
   const isEmpty = `${dataDirectory} is empty, and is filled by a copy of another member`;
-  const logs = logsNothing(await readDefaults(options, new Deadline(ANSWER_MS)));
+  const defaults = await readDefaults(options, new Deadline(ANSWER_MS));
+  const logs = logsNothing(defaults);
   return [
     failing("data directory", isEmpty, remedy),
     logs === null ? well("log_bin", "on") : failing("log_bin", logs.found, logs.remedy),
+    ...checkFilesOutside(options, defaults),
   ];
 }
 
@@ -166,15 +171,12 @@ async function checkIds(ask: Ask): Promise<EngineCheck[]> {
     "SELECT @@server_id AS id, @@gtid_domain_id AS domain, @@gtid_binlog_state AS state, @@read_only AS ro",
   );
   const domains = new Set([...parseGtids(String(row["state"])).map(({ domain }) => domain), Number(row["domain"])]);
-  const sources = await ask("SHOW ALL SLAVES STATUS");
   const isReplicaOfReign = Number(row["ro"]) === 1 && reignOf(Number(row["id"])) !== null;
   return [
     domains.size === 1
       ? well("GTID domains", "one")
       : failing("GTID domains", `there are ${domains.size}: ${[...domains].join(", ")}`, ONE_DOMAIN),
-    sources.length <= 1
-      ? well("upstreams", "one at most")
-      : failing("upstreams", `there are ${sources.length}`, "let it replicate from one server only"),
+    await checkConnections(ask, "mariadb"),
     isReplicaOfReign
       ? failing(
           "server_id",
@@ -275,7 +277,11 @@ async function checkReplicator(target: ConnectionTarget): Promise<EngineCheck> {
     return failing(name, `${target.user} may not replicate`, `GRANT REPLICATION SLAVE ON *.* TO ${target.user}`);
   } catch (error) {
     const found = `${target.user} cannot log in at the server's port: ${error instanceof Error ? error.message : String(error)}`;
-    return failing(name, found, "create it on the primary, with its password in server.password_file on every host");
+    return failing(
+      name,
+      found,
+      `write its password to the group [${target.user}] of server.password_file, in quotes; if there is no such account, create it on the primary`,
+    );
   } finally {
     connection.discard();
   }

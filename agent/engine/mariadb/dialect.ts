@@ -10,6 +10,7 @@ import type { Control } from "./control.ts";
 import type { MariadbOptions } from "./options.ts";
 import type { LogReader } from "./probe/log-reader.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
+import type { Login } from "./replication/login.ts";
 import type { Syncing } from "./replication/sync.ts";
 import type { Receiving } from "./replication/take-tail.ts";
 import type { Program } from "./server/start.ts";
@@ -32,7 +33,7 @@ export interface Dialect {
   /** The last sequence number before a file of the binary log. */
   numberBefore: (file: string, dataDirectory: string) => Promise<number>;
   receiving: Receiving;
-  follow: (control: Control, upstream: Endpoint, account: string) => Promise<void>;
+  follow: (control: Control, upstream: Endpoint, login: Login) => Promise<void>;
   adopt: (control: Control) => Promise<void>;
   promote: (control: Control, opening: Opening) => Promise<void>;
   /** What no client of a new primary waits for. */

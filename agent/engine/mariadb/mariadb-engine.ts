@@ -23,17 +23,19 @@ import { UpstreamWatch } from "../host/upstream-watch.ts";
 import { logFiles } from "./binlog/files.ts";
 import { LogTail } from "./binlog/tail.ts";
 import { codeOf, isServerRefusal, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
-import { optionsOf, passwordOf } from "./connection/passwords.ts";
+import { literalPasswordOf, optionsOf, passwordOf } from "./connection/passwords.ts";
 import { tlsIn } from "./connection/tls.ts";
-import { type Control, isReadOnly } from "./control.ts";
+import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
 import { MARIADB } from "./mariadb-dialect.ts";
 import { assertOptions, type MariadbOptions, socketPathOf } from "./options.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
-import { accountAt, acknowledgerOf, admit } from "./replication/acknowledgers.ts";
+import { acknowledgerOf, admit } from "./replication/acknowledgers.ts";
 import { CommitLock } from "./replication/commit-lock.ts";
-import { freeze } from "./replication/steering.ts";
+import { type Login, tryLogins } from "./replication/login.ts";
+import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replication/named-connections.ts";
+import { ALREADY_PRIMARY, freeze } from "./replication/steering.ts";
 import { accountsFor, wakeCommits } from "./replication/sync.ts";
 import { takeTail, type Tail } from "./replication/take-tail.ts";
 import { askUpstream } from "./replication/upstream.ts";
@@ -53,7 +55,7 @@ const AFTERWARDS_MS = 10_000;
  */
 const BEFORE_STOP = 1 / 6;
 
-/** A busy replica may take long to write its tables. */
+/** How long the stop may make no progress. A busy replica may take long to write its tables. */
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
 
 /** How long a replica waits before it looks again whether it may acknowledge, and how long the change may take. */
@@ -76,7 +78,7 @@ export class MariadbEngine implements Engine {
   /** What a successor is reading of the dead server's log. */
   #tail: LogTail | null = null;
   /** Ends the copy that a rebuild or the fetch of a tail is making, or the wait of a `follow` for its backlog. */
-  #copying: AbortController | null = null;
+  #copying = new AbortController();
   /** Counts the requests for a sync set. Only the newest one counts. */
   #syncCalls = 0;
   #nextReview = new Deadline(0);
@@ -157,6 +159,7 @@ export class MariadbEngine implements Engine {
   promote(timeline: number, deadlineMs: number, mayOpen: MayOpen = always): Promise<EngineOutcome> {
     return this.#exclusively(deadlineMs, async (control) => {
       const connect = () => new ServerConnection(this.#local());
+      await assertPromotable(control, this.#dialect.engine);
       await this.#dialect.promote(control, { timeline, mayOpen, connect });
       this.#watch.watch(null);
       this.#afterPromotion = this.#finishPromotion(control.isCalledOff);
@@ -164,16 +167,18 @@ export class MariadbEngine implements Engine {
   }
 
   follow(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
-    const { signal } = (this.#copying = new AbortController());
+    const { signal } = this.#copying;
     return this.#exclusively(deadlineMs, async (control) =>
-      this.#dialect.follow(endedBy(signal, control), upstream, await this.#accountAt(upstream)),
+      this.#follow(endedBy(signal, control), upstream, await this.#loginAt(upstream)),
     );
   }
 
   freeze(deadlineMs: number): Promise<EngineOutcome> {
     return this.#exclusively(deadlineMs, async (control) => {
       this.#watch.watch(null);
-      await freeze(control, serverProcesses(this.#options.dataDirectory).length > 0);
+      const isRunning = serverProcesses(this.#options.dataDirectory).length > 0;
+      await freeze(control, isRunning);
+      if (isRunning) await stopNamedReceivers(control, this.#dialect.engine);
     });
   }
 
@@ -249,17 +254,16 @@ export class MariadbEngine implements Engine {
   }
 
   cancelCopy(): void {
-    this.#copying?.abort();
+    this.#copying.abort();
+    this.#copying = new AbortController();
   }
 
   /** Puts other data into the data directory. */
   async #renew(copy: Pick<Rebuilding, "upstream" | "oldAs"> & Copying, deadlineMs: number): Promise<EngineOutcome> {
     let detail = "";
-    const copying = new AbortController();
-    this.#copying = copying;
+    const { signal } = this.#copying;
     const outcome = await this.#exclusively(deadlineMs, async (control) => {
       this.#watch.watch(null);
-      const { signal } = copying;
       const { rebuild: allowed } = this.#options;
       const [ownTarget, upstreamTarget] = [this.#local(), this.#remote(copy.upstream)];
       const onExit = () => this.#hint("server-lost");
@@ -286,7 +290,7 @@ export class MariadbEngine implements Engine {
       const { dataDirectory } = this.#options;
       if (serverProcesses(dataDirectory).length > 0 && !(await isReadOnly(control)))
         throw new Refusal("writable", "the server accepts writes: it is not restarted in place");
-      const stopped = await this.#stop(STOP_FOR_RESTART);
+      const stopped = await this.#stop({ ...STOP_FOR_RESTART, onProgress: () => control.deadline.beginAgain() });
       if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
       await this.#start(control);
       await this.observe();
@@ -345,7 +349,7 @@ export class MariadbEngine implements Engine {
 
   async takeTail(until: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
     let taken = 0;
-    const { signal } = (this.#copying = new AbortController());
+    const { signal } = this.#copying;
     const { position: own } = await this.observe();
     const outcome = await this.#exclusively(deadlineMs, async (control) => {
       taken = await takeTail(endedBy(signal, control), { receiving: this.#dialect.receiving, own, until, fetch });
@@ -359,7 +363,7 @@ export class MariadbEngine implements Engine {
 
   async close(): Promise<void> {
     this.#isClosed = true;
-    this.#copying?.abort();
+    this.#copying.abort();
     this.#listeners.clear();
     this.#watch.close();
     this.#sessionBlock.abandon();
@@ -384,7 +388,11 @@ export class MariadbEngine implements Engine {
     try {
       // A server that does not answer is stopped all the same.
       await this.#apart((connection) => beforeStop(connection, fastMs * BEFORE_STOP)).catch(() => {});
-      return await fenceProcess(dataDirectory, { fastMs: orderly.remainingMs, deadlineMs: deadline.remainingMs });
+      return await fenceProcess(dataDirectory, {
+        ...limits,
+        fastMs: orderly.remainingMs,
+        deadlineMs: deadline.remainingMs,
+      });
     } finally {
       this.#probe.isStopping = false;
     }
@@ -402,40 +410,50 @@ export class MariadbEngine implements Engine {
     const { upstream } = readKept(this.#options.dataDirectory);
     // The server has started, whether it can follow or not: the coordinator repeats that.
     if (upstream === null) return;
-    const account = await this.#accountAt(upstream);
-    await this.#dialect.follow(control, upstream, account).catch((error: unknown) => this.#logFailure(error));
+    await this.#loginAt(upstream)
+      .then((login) => this.#follow(control, upstream, login))
+      .catch((error: unknown) => this.#logFailure(error));
   }
 
-  /** The account with which to stream from `upstream`: the member's own, if that is to acknowledge and lets it in. */
-  async #accountAt(upstream: Endpoint): Promise<string> {
+  async #follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
+    await mustBeReadOnly(control, ALREADY_PRIMARY);
+    await assertSteerable(control, this.#dialect.engine, upstream);
+    await this.#dialect.follow(control, upstream, login);
+  }
+
+  /** The login with which to stream from `upstream`: the member's own account, if that is to acknowledge and lets it in. */
+  #loginAt(upstream: Endpoint): Promise<Login> {
     const { dataDirectory, replicationUser, applicationName } = this.#options;
-    if (readKept(dataDirectory).awaited === 0) return replicationUser;
-    const own = acknowledgerOf(replicationUser, applicationName);
-    return accountAt((user) => this.#remote(upstream, user), { own, common: replicationUser });
+    const common = this.#remote(upstream);
+    const own = this.#remote(upstream, acknowledgerOf(replicationUser, applicationName));
+    return tryLogins(readKept(dataDirectory).awaited === 0 ? [common] : [own, common]);
   }
 
-  /** Changes the account with which the replica streams, when its upstream has begun or ceased to count on it. */
+  /** Changes the login with which the replica streams, when its upstream refuses it, or has begun to count on the replica. */
   async #reviewAccount(upstream: Endpoint, observation: Observation): Promise<void> {
     const { dataDirectory, replicationUser } = this.#options;
     const { login } = this.#probe;
     const isCommon = login?.user === replicationUser;
-    const isDue = isCommon ? readKept(dataDirectory).awaited > 0 : login?.isRefused === true;
+    const isRefused = login?.isRefused === true;
+    const isDue = isRefused || (isCommon && readKept(dataDirectory).awaited > 0);
     // A change waits until all is applied that was received, and no failover may wait for that.
     const isAtRest = this.#tasks.isIdle && observation.latencyMs === 0;
     if (!isDue || !isAtRest || !this.#nextReview.isOver) return;
     this.#reviewPauseMs = Math.min(2 * this.#reviewPauseMs, REVIEW_MS.longestPause);
     this.#nextReview = new Deadline(this.#reviewPauseMs);
-    const account = await this.#accountAt(upstream);
-    if (account === login?.user || this.#isClosed) return;
+    const next = await this.#loginAt(upstream).catch(() => null);
+    if (next === null || this.#isClosed) return;
+    if (next.user === login?.user && (!isRefused || next.trial === "refused")) return;
     await this.#exclusively(REVIEW_MS.change, async (control) => {
       const { upstream: followed } = readKept(dataDirectory);
       if (followed?.host === upstream.host && followed.port === upstream.port)
-        await this.#dialect.follow(control, upstream, account);
+        await this.#follow(control, upstream, next);
     });
   }
 
   #callOff(): void {
     this.#tasks.callOff();
+    this.cancelCopy();
     this.#sessionBlock.abandon();
   }
 
@@ -517,6 +535,7 @@ export class MariadbEngine implements Engine {
       at: { socketPath: socketPathOf(this.#options) },
       user,
       password: () => passwordOf(passwordFile, user),
+      otherPassword: () => literalPasswordOf(passwordFile, user),
       takesKey: this.#dialect.engine === "mysql",
     };
   }
@@ -528,6 +547,7 @@ export class MariadbEngine implements Engine {
       at: { host, port },
       user,
       password: () => passwordOf(passwordFile, replicationUser),
+      otherPassword: () => literalPasswordOf(passwordFile, replicationUser),
       tls: () => tlsIn(optionsOf(passwordFile, replicationUser)),
       takesKey: this.#dialect.engine === "mysql",
     };

@@ -4,15 +4,16 @@ import { join } from "node:path";
 import { serverProcesses } from "../host/processes.ts";
 import { Refusal } from "../host/refusal.ts";
 import { quoted, ServerConnection } from "../mariadb/connection/connection.ts";
-import { passwordOf } from "../mariadb/connection/passwords.ts";
 import { ask } from "../mariadb/control.ts";
 import { watchGrowth } from "../mariadb/rebuild/growth.ts";
-import { type Copier, FAILED, type Rebuilding, STOP } from "../mariadb/rebuild/rebuild.ts";
+import { type Copier, FAILED, type Rebuilding, stop } from "../mariadb/rebuild/rebuild.ts";
+import { tryLogins } from "../mariadb/replication/login.ts";
 import { startServer } from "../mariadb/server/start.ts";
 import { isWithoutTables } from "../mariadb/server/without-tables.ts";
 import { MYSQLD } from "./program.ts";
 
 const LOOK_EVERY_MS = 100;
+const KILL_TIMEOUT_MS = 5_000;
 /** Three weeks. The rebuild has a deadline of its own, which begins again while the copy grows. */
 const ENDLESS_MS = 2_000_000_000;
 
@@ -41,16 +42,16 @@ async function equip(control: Rebuilding): Promise<void> {
   if (isRunning) {
     const active = "plugin_name = 'clone' AND plugin_status = 'ACTIVE'";
     if ((await ask(control, `SELECT 1 FROM information_schema.plugins WHERE ${active}`)).length > 0) return;
-    await control.stopServer(STOP);
+    await stop(control);
   }
   await startServer(control, MYSQLD);
 }
 
 async function fetchInto(control: Rebuilding, directory: string): Promise<void> {
   const { options, upstream, ownTarget, deadline, signal, onProgress } = control;
-  const { replicationUser, passwordFile } = options;
+  const { replicationUser } = options;
   const source = `${quoted(replicationUser)}@${quoted(upstream.host)}:${upstream.port}`;
-  const password = quoted(passwordOf(passwordFile, replicationUser));
+  const password = quoted((await tryLogins([control.upstreamTarget])).password);
   await ask(control, `SET GLOBAL clone_valid_donor_list = ${quoted(`${upstream.host}:${upstream.port}`)}`);
   const connection = new ServerConnection(ownTarget);
   const stopWatching = watchGrowth(directory, (progress) => {
@@ -66,7 +67,8 @@ async function fetchInto(control: Rebuilding, directory: string): Promise<void> 
     while (!(await Promise.race([copied, pause(LOOK_EVERY_MS, false)]))) {
       const isCancelled = signal.aborted || control.isCalledOff();
       if (isCancelled || deadline.isOver) {
-        await ask(control, `KILL CONNECTION ${id}`).catch(() => {});
+        // The task's own time may be over.
+        await control.connection.ask(`KILL CONNECTION ${id}`, KILL_TIMEOUT_MS).catch(() => {});
         throw isCancelled
           ? new Refusal("called-off", "the copy was cancelled")
           : new Refusal(FAILED, "the copy has stopped growing");

@@ -1,10 +1,14 @@
 /** What MySQL 8.0 and 8.4 do otherwise than MariaDB. What is missing here is refused. */
+import { Deadline } from "../../deadline.ts";
 import type { EngineCheck } from "../engine.ts";
 import { failing, warning, well } from "../finding.ts";
 import { Refusal } from "../host/refusal.ts";
 import { ServerConnection, textOf } from "../mariadb/connection/connection.ts";
 import type { Dialect } from "../mariadb/dialect.ts";
+import { checkFilesOutside } from "../mariadb/rebuild/files-outside.ts";
 import { rebuild } from "../mariadb/rebuild/rebuild.ts";
+import { checkConnections } from "../mariadb/replication/named-connections.ts";
+import { readDefaults } from "../mariadb/server/defaults.ts";
 import { readKept } from "../mariadb/server/kept.ts";
 import { CLONE_PLUGIN } from "./clone.ts";
 import { countOf, type GtidSet, parseGtidSet, union } from "./gtid.ts";
@@ -43,7 +47,11 @@ export const MYSQL: Dialect = {
     const connection = new ServerConnection(own);
     try {
       const row = await connection.askOne("SELECT @@version AS version", ANSWER_MS);
-      return [checkVersion(textOf(row["version"]))];
+      return [
+        checkVersion(textOf(row["version"])),
+        await checkConnections((sql) => connection.ask(sql, ANSWER_MS), "mysql"),
+        ...checkFilesOutside(options, await readDefaults(options, new Deadline(ANSWER_MS), MYSQLD.name)),
+      ];
     } catch (error) {
       const found = `${options.user} cannot ask the server: ${error instanceof Error ? error.message : String(error)}`;
       return [failing("server", found, "start the server, or correct server.user and server.password_file")];

@@ -6,7 +6,7 @@ import { Refusal } from "../host/refusal.ts";
 import { isServerRefusal, quoted, textOf } from "../mariadb/connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../mariadb/control.ts";
 import { stopIfDelayed } from "../mariadb/replication/delay.ts";
-import { replicaStatus } from "../mariadb/replication/replica-status.ts";
+import { forChannel, replicaStatus } from "../mariadb/replication/replica-status.ts";
 import type { Receiving, RelayPlace } from "../mariadb/replication/take-tail.ts";
 import { countOf, type GtidSet, parseGtidSet, without } from "./gtid.ts";
 
@@ -34,7 +34,8 @@ export async function applyAtOnce(control: Control, onProgress: () => Promise<vo
 
 async function applyFrom(control: Control, { file, position }: RelayPlace): Promise<void> {
   const place = `RELAY_LOG_FILE = ${quoted(basename(file))}, RELAY_LOG_POS = ${position}`;
-  await ask(control, `CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, SOURCE_DELAY = 0, ${place}`);
+  const channel = forChannel(await replicaStatus((sql) => ask(control, sql)));
+  await ask(control, `CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, SOURCE_DELAY = 0, ${place} ${channel}`);
   await ask(control, "START REPLICA SQL_THREAD");
 }
 

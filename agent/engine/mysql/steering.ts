@@ -8,8 +8,10 @@ import { ask, type Control, mustBeReadOnly } from "../mariadb/control.ts";
 import type { Opening } from "../mariadb/dialect.ts";
 import { ALREADY_PRIMARY, adopt as adoptPrimary, stopReceiving } from "../mariadb/replication/steering.ts";
 import { restoreDelay } from "../mariadb/replication/delay.ts";
+import { credentialsFor, type Login } from "../mariadb/replication/login.ts";
 import { masterWords } from "../mariadb/replication/master-words.ts";
 import { endOlderSessions, whileApplying } from "../mariadb/replication/readers.ts";
+import { forChannel, replicaStatus } from "../mariadb/replication/replica-status.ts";
 import { keep } from "../mariadb/server/kept.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
 import { applyAtOnce, applyReceived } from "./received.ts";
@@ -18,10 +20,11 @@ import { applyAtOnce, applyReceived } from "./received.ts";
 const RETRY_S = 1;
 const HEARTBEAT_S = 1;
 
-/** Streams from `upstream`, also after a restart by its agent. Fails with `not-in-recovery`, `not-applied`. */
-export async function follow(control: Control, upstream: Endpoint, account: string): Promise<void> {
-  await mustBeReadOnly(control, ALREADY_PRIMARY);
+/** Streams from `upstream`, also after a restart by its agent. For a read-only server. Fails with `not-applied`. */
+export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
   const { passwordFile, dataDirectory, replicationUser } = control.options;
+  const status = await replicaStatus((sql) => ask(control, sql));
+  const { user, password } = credentialsFor(login, status);
   await stopReceiving(control);
   // Another upstream makes the server discard what it has received.
   await applyReceived(control);
@@ -33,11 +36,11 @@ export async function follow(control: Control, upstream: Endpoint, account: stri
   await ask(
     control,
     `CHANGE REPLICATION SOURCE TO SOURCE_HOST = ${quoted(upstream.host)}, SOURCE_PORT = ${upstream.port},
-       SOURCE_USER = ${quoted(account)}, SOURCE_PASSWORD = ${quoted(options.get("password") ?? "")},
+       SOURCE_USER = ${quoted(user)}, ${password === null ? "" : `SOURCE_PASSWORD = ${quoted(password)},`}
        SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = ${RETRY_S}, SOURCE_RETRY_COUNT = 0,
-       SOURCE_HEARTBEAT_PERIOD = ${HEARTBEAT_S}, GET_SOURCE_PUBLIC_KEY = 1${tls}`,
+       SOURCE_HEARTBEAT_PERIOD = ${HEARTBEAT_S}, GET_SOURCE_PUBLIC_KEY = 1${tls} ${forChannel(status)}`,
   );
-  await restoreDelay(control, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY =");
+  await restoreDelay(control, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY =", forChannel(status));
   await ask(control, "START REPLICA");
   await startReadOnly((sql) => ask(control, sql));
 }

@@ -1,7 +1,7 @@
 /** What a MariaDB server says of itself or, while it is down, what its option files say. */
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
-import { socketsOf } from "../../engine/host/sockets.ts";
+import { listeningSocketOf } from "../../engine/host/unix-socket.ts";
 import { quoted, ServerConnection, textOf, type Row } from "../../engine/mariadb/connection/connection.ts";
 import { optionsOf as optionsOfAccount, passwordOf } from "../../engine/mariadb/connection/passwords.ts";
 import { tlsIn } from "../../engine/mariadb/connection/tls.ts";
@@ -18,7 +18,7 @@ const USUAL_SOCKET = "/run/mysqld/mysqld.sock";
 
 export async function factsOf(host: Host, server: LocalServer): Promise<ServerFacts> {
   const options = await optionsOf(host, server);
-  const listening = server.mainProcess === null ? null : socketOf(server.mainProcess);
+  const listening = server.mainProcess === null ? null : listeningSocketOf(server.mainProcess);
   const socket = listening ?? options.get("socket") ?? USUAL_SOCKET;
   const inFiles = await factsInFiles(host, server, { options, socket });
   if (server.mainProcess === null) return inFiles;
@@ -83,19 +83,6 @@ function otherSocket(socket: string): ServerFacts["unfit"] {
   if (basename(socket) === basename(wanted)) return [];
   const why = `Its Unix socket is ${socket}, and the agent needs one called ${basename(wanted)}. Write this to its option files in place of the old name, then restart the server`;
   return [{ why, lines: ["[mariadbd]", `socket = ${wanted}`, "[client]", `socket = ${wanted}`] }];
-}
-
-/** The Unix socket on which a process listens; null if the kernel shows none. */
-function socketOf(pid: number): string | null {
-  try {
-    const table = readFileSync(`/proc/${pid}/net/unix`, "utf8");
-    const listening = [...table.matchAll(/^\S+ \S+ \S+ 00010000 \S+ \S+ +(\d+) (\/.+)$/gm)];
-    const own = socketsOf(pid);
-    return listening.find(([, inode = ""]) => own.has(inode))?.[2] ?? null;
-  } catch {
-    // The process has ended, or this account may not examine it.
-    return null;
-  }
 }
 
 const FACTS_SQL = `

@@ -2,6 +2,8 @@
  * What every engine owes its agent, on real servers. Each test begins where the one before has left them: db1 is the
  * primary, db2 and db3 follow it.
  */
+import { readdirSync } from "node:fs";
+import { dirname } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { comparePositions, coversPosition, type Position } from "#shared/domain/position.ts";
@@ -10,6 +12,7 @@ import type { Observation, TailRange } from "../../../agent/engine/engine.ts";
 import { serverProcesses, signal } from "../../../agent/engine/host/processes.ts";
 import { demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
 import type { Lab, LabSession, Node } from "./lab.ts";
+import { stallingLinkTo } from "./stalling-link.ts";
 import { eventually } from "../eventually.ts";
 
 const STEP_MS = 30_000;
@@ -201,6 +204,22 @@ export function describeContract(name: string, lab: Lab): void {
       await write(node(0), 5);
       expect(await node(2).engine.start(STEP_MS)).toEqual({ ok: true });
       await untilCaughtUp(node(2), node(0));
+      expect(await missingOn(node(2))).toEqual([]);
+    });
+
+    // Spec: OPEN-7
+    test("ends a copy when it is fenced, and keeps the data that it had", async () => {
+      const { engine, member } = node(2);
+      const link = await stallingLinkTo(node(0).engine.endpoint);
+      onTestFinished(link.close);
+      const copying = engine.provision(link.endpoint, 20 * STEP_MS);
+      await eventually("the copy is under way", () => link.stalled() > 0);
+      expect(await engine.fence(FENCE)).toEqual({ ok: true });
+      await eventually("the copy has ended", () => link.stalled() === 0);
+      expect(await copying).toMatchObject({ ok: false, code: "called-off" });
+      expect(readdirSync(dirname(member.dataDirectory)).filter((each) => each.startsWith("data."))).toEqual([]);
+      expect(await engine.start(STEP_MS)).toEqual({ ok: true });
+      await follow(node(2), node(0));
       expect(await missingOn(node(2))).toEqual([]);
     });
 

@@ -13,6 +13,8 @@ export interface ConnectionTarget {
   user: string;
   /** Asked for at each login. */
   password: () => string;
+  /** Tried when the server refuses that one. */
+  otherPassword?: () => string;
   /** What its operator wants of TLS, asked for at each login too; null for a connection without it. */
   tls?: () => TlsWords | null;
   /**
@@ -24,6 +26,7 @@ export interface ConnectionTarget {
 
 /** ER_CON_COUNT_ERROR */
 export const TOO_MANY_CONNECTIONS = 1_040;
+const ACCESS_DENIED = 1_045;
 /** "Could not initialize master info structure" */
 export const UPSTREAM_UNREADABLE = 1_201;
 
@@ -36,6 +39,7 @@ export class ServerConnection {
   #opening: Promise<Connection> | null = null;
   #connection: Connection | null = null;
   #id: number | null = null;
+  #password = "";
   /** Ends each statement that waits for its answer. The driver may never end one whose connection it has destroyed. */
   readonly #waiting = new Set<(error: Error) => void>();
 
@@ -52,6 +56,11 @@ export class ServerConnection {
   /** The server's number for this session; null while there is none. */
   get id(): number | null {
     return this.#id;
+  }
+
+  /** The password that the server has accepted last. */
+  get password(): string {
+    return this.#password;
   }
 
   /** Rejects with the server's or the system's error. */
@@ -111,40 +120,48 @@ export class ServerConnection {
   }
 
   #connect(): Promise<Connection> {
-    const { at, user, password, tls: tlsOf, takesKey = false } = this.#target;
-    const opening = new Promise<Connection>((resolve, reject) => {
-      const tls = "host" in at ? (tlsOf?.() ?? null) : null;
-      const ssl = tls !== null && "host" in at ? { ssl: clientTls(tls, at.host) } : {};
-      const connection = createConnection({
-        ...at,
-        ...ssl,
-        user,
-        password: password(),
-        allowPublicKeyRetrieval: takesKey,
-        ...FOR_ALL,
+    const { at, user, password, otherPassword, tls: tlsOf, takesKey = false } = this.#target;
+    const logIn = (secret: () => string) =>
+      new Promise<Connection>((resolve, reject) => {
+        const tried = secret();
+        const tls = "host" in at ? (tlsOf?.() ?? null) : null;
+        const ssl = tls !== null && "host" in at ? { ssl: clientTls(tls, at.host) } : {};
+        const connection = createConnection({
+          ...at,
+          ...ssl,
+          user,
+          password: tried,
+          allowPublicKeyRetrieval: takesKey,
+          ...FOR_ALL,
+        });
+        const lost = () => {
+          if (this.#connection !== connection) return;
+          this.#forget();
+          this.#onLost();
+        };
+        connection.on("error", lost);
+        connection.on("end", lost);
+        const ready = (error: Error | null | undefined) => {
+          if (error) {
+            connection.destroy();
+            return reject(error);
+          }
+          if (this.#opening === opening) this.#connection = connection;
+          this.#password = tried;
+          resolve(connection);
+        };
+        connection.connect((refusal) => {
+          const error =
+            refusal ?? (tls !== null && "host" in at ? strangerAt(tls, at.host, certificateOf(connection)) : null);
+          if (error) return ready(error);
+          if (this.#opening === opening) this.#id = connection.threadId;
+          connection.query(SESSION_SQL, ready);
+        });
       });
-      const lost = () => {
-        if (this.#connection !== connection) return;
-        this.#forget();
-        this.#onLost();
-      };
-      connection.on("error", lost);
-      connection.on("end", lost);
-      const ready = (error: Error | null | undefined) => {
-        if (error) {
-          connection.destroy();
-          return reject(error);
-        }
-        if (this.#opening === opening) this.#connection = connection;
-        resolve(connection);
-      };
-      connection.connect((refusal) => {
-        const error =
-          refusal ?? (tls !== null && "host" in at ? strangerAt(tls, at.host, certificateOf(connection)) : null);
-        if (error) return ready(error);
-        if (this.#opening === opening) this.#id = connection.threadId;
-        connection.query(SESSION_SQL, ready);
-      });
+    const opening: Promise<Connection> = logIn(password).catch((error: unknown) => {
+      const other = codeOf(error) === ACCESS_DENIED ? (otherPassword?.() ?? "") : "";
+      if (other === "" || other === password()) throw error;
+      return logIn(() => other);
     });
     opening.catch(() => {
       if (this.#opening === opening) this.#forget();

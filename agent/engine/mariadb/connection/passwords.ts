@@ -6,6 +6,7 @@
  *     ssl-ca = /etc/mysql/tls/ca.pem
  */
 import { readFileSync } from "node:fs";
+import { readGroup, unquoted } from "./option-file.ts";
 
 /** Empty where there is none. */
 export function passwordOf(file: string | null, account: string): string {
@@ -17,18 +18,20 @@ export function passwordOf(file: string | null, account: string): string {
  * call, so that a changed password needs no restart.
  */
 export function optionsOf(file: string | null, account: string): Map<string, string> {
-  const options = new Map<string, string>();
-  let group = "";
-  for (const line of file === null ? [] : readFileSync(file, "utf8").split("\n")) {
-    const text = line.trim();
-    group = /^\[(.+)\]$/.exec(text)?.[1] ?? group;
-    const [, name, value = "1"] = /^([a-z][\w-]*)\s*(?:=\s*(.*))?$/.exec(text) ?? [];
-    if (name !== undefined && group === account) options.set(name.replaceAll("_", "-"), unquoted(value));
-  }
-  return options;
+  const options = file === null ? [] : readGroup(file, account);
+  return new Map(options.map(([name, value]) => [name.replaceAll("_", "-").replace(/^loose-/, ""), value ?? "1"]));
 }
 
-function unquoted(value: string): string {
-  const quote = value.charAt(0);
-  return (quote === '"' || quote === "'") && value.length > 1 && value.endsWith(quote) ? value.slice(1, -1) : value;
+/**
+ * The password as version 0.2 read it, without comments and escapes. Files that were written for it, such as one with
+ * `password = se#cret`, must go on working: this is tried when the server refuses `passwordOf`.
+ */
+export function literalPasswordOf(file: string | null, account: string): string {
+  let [group, password] = ["", ""];
+  for (const line of file === null ? [] : readFileSync(file, "utf8").split("\n")) {
+    group = /^\[(.+)\]$/.exec(line.trim())?.[1] ?? group;
+    const value = /^password\s*=\s*(.*)$/.exec(line.trim())?.[1];
+    if (value !== undefined && group === account) password = unquoted(value);
+  }
+  return password;
 }

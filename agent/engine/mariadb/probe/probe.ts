@@ -20,6 +20,8 @@ import {
   type ConnectionTarget,
 } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
+import { isLoginRefused } from "../replication/login.ts";
+import { connectionsOf, isRunning } from "../replication/named-connections.ts";
 import { relayIndexOf } from "../replication/relay-index.ts";
 import { replicaStatus } from "../replication/replica-status.ts";
 import { DisabledEvents } from "../server/events.ts";
@@ -164,7 +166,8 @@ export class Probe {
     const { dataDirectory, stateDirectory, dialect } = this.#options;
     if (this.isStopping) throw new Error("the server is being stopped");
     const facts = await this.#connection.askOne(`${FACTS_SQL}, ${dialect.columns}, ${this.#log.columns}`);
-    const slave = await replicaStatus((sql) => this.#connection.ask(sql));
+    const connections = await connectionsOf((sql) => this.#connection.ask(sql), dialect.engine);
+    const slave = connections.steered;
     this.login = slave ? loginOf(slave) : null;
     const missing = await this.#identify();
     const isReadOnly = Number(facts["read_only"]) === 1;
@@ -197,7 +200,8 @@ export class Probe {
     const isUnguarded = this.#hasLogStopped && !isReadOnly && Number(facts["is_sync"]) === 1;
     // An operator's own semi-synchronous replication is no promise of the dataservice.
     this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readKept(dataDirectory).awaited > 0);
-    const position = systemId !== null && logsAll && !this.#hasLogStopped ? log.position : null;
+    const isUnsteered = isReadOnly && connections.named.some(isRunning);
+    const position = systemId !== null && logsAll && !this.#hasLogStopped && !isUnsteered ? log.position : null;
     if (this.#hasLogStopped) missing.push(troubleOf("log-stopped", "it could not begin a new file"));
     if (!logsAll) missing.push(troubleOf("log-incomplete", "log_bin and log_slave_updates are not both on"));
     missing.push(...log.troubles);
@@ -332,11 +336,8 @@ export class Probe {
   }
 }
 
-/** The account does not exist, has another password, or is locked. */
-const LOGIN_REFUSED = new Set([ACCESS_DENIED, 1_698, 4_151]);
-
 function loginOf(slave: Row): NonNullable<Probe["login"]> {
-  return { user: textOf(slave["Master_User"]), isRefused: LOGIN_REFUSED.has(Number(slave["Last_IO_Errno"])) };
+  return { user: textOf(slave["Master_User"]), isRefused: isLoginRefused(slave) };
 }
 
 /** A replica whose receiving thread is stopped follows nobody: it has to be told to. */

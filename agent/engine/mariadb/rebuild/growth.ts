@@ -1,5 +1,5 @@
 /** How much has been copied so far, by the size of the copy: `mariadb-backup` does not tell how much is to come. */
-import { readdir, stat } from "node:fs/promises";
+import { lstat, readdir } from "node:fs/promises";
 import { join } from "node:path";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 
@@ -31,13 +31,12 @@ export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress
 }
 
 /** A file that vanishes meanwhile counts nothing. */
-async function sizeOf(directory: string): Promise<number> {
-  const entries = await readdir(directory, { recursive: true, withFileTypes: true }).catch(() => []);
+export async function sizeOf(directory: string): Promise<number> {
+  const names = await readdir(directory, { recursive: true }).catch(() => []);
   let bytes = 0;
-  for (const entry of entries) {
-    if (!entry.isFile()) continue;
-    const found = await stat(join(entry.parentPath, entry.name)).catch(() => null);
-    bytes += found?.size ?? 0;
+  for (const name of names) {
+    const found = await lstat(join(directory, name)).catch(() => null);
+    if (found?.isFile()) bytes += found.size;
   }
   return bytes;
 }

@@ -1,8 +1,8 @@
 /**
  * The binary log of a server that keeps it outside its data directory, as Debian's option file proposes. The server that
- * a rebuild starts uses the same place, and deletes what is there.
+ * a rebuild starts uses the same place.
  */
-import { constants } from "node:fs";
+import { constants, existsSync } from "node:fs";
 import { chown, copyFile, link, readFile, rm, stat, statfs, writeFile } from "node:fs/promises";
 import { basename, dirname, join, relative } from "node:path";
 import { makeDirectory } from "../../../whole-file.ts";
@@ -39,6 +39,13 @@ export class LogOutside {
       throw error;
     }
     return log;
+  }
+
+  /** The copy is started next. MySQL would take the GTIDs of the old log for transactions that it has. */
+  async clear(): Promise<void> {
+    // An index that names a missing file prevents a start.
+    if (existsSync(this.#index)) await writeFile(this.#index, "");
+    for (const file of this.#files) await rm(file, { force: true });
   }
 
   /** The old server is started again: it finds its log where it was. */

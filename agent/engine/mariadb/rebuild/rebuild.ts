@@ -22,14 +22,16 @@ import { ask, type Control, isReadOnly } from "../control.ts";
 import type { RebuildOptions } from "../options.ts";
 import { logsNothing, readDefaults } from "../server/defaults.ts";
 import { MARIADBD, type Program, startServer } from "../server/start.ts";
-import { watchGrowth } from "./growth.ts";
+import { filesOutside, removeTableLinks } from "./files-outside.ts";
+import { sizeOf, watchGrowth } from "./growth.ts";
 import { LogOutside } from "./log-outside.ts";
 
 export const FAILED = "clone-failed";
 const OWN_CODES = new Set([FAILED, STUCK, "called-off"]);
-/** What the stop of a server may take, before it is killed and after. */
-export const STOP = { fastMs: 20_000, deadlineMs: 30_000 };
+/** How long the stop of a server may make no progress, before it is killed and after. */
+const STOP = { fastMs: 20_000, deadlineMs: 30_000 };
 const ANSWER_MS = 5_000;
+const REPORT_EVERY_MS = 1_000;
 
 export interface Rebuilding extends Control, Copying {
   upstream: Endpoint;
@@ -91,6 +93,8 @@ export async function rebuild(control: Rebuilding, copier = MARIADB_BACKUP): Pro
   const isNew = isWithoutData(data);
   try {
     mustBeMovable(data);
+    const elsewhere = filesOutside(options, await readDefaults(options, control.deadline, copier.program.name));
+    if (elsewhere !== null) throw new Refusal(FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
       throw new Refusal(FAILED, "the server accepts writes: fence it first");
     await removeForsaken(data);
@@ -104,8 +108,11 @@ export async function rebuild(control: Rebuilding, copier = MARIADB_BACKUP): Pro
     await exchange(places);
     await tryOut(control, places, { program: copier.program, complete, outside });
   } catch (error) {
-    if (!(error instanceof Refusal && error.code === STUCK)) await rm(fresh, { recursive: true, force: true });
+    if (!(error instanceof Refusal && error.code === STUCK))
+      await rm(fresh, { recursive: true, force: true, maxRetries: 5 });
     if (error instanceof Refusal && OWN_CODES.has(error.code)) throw error;
+    // A fence also ends the session in which MySQL copies.
+    mustNotBeFenced(control);
     throw new Refusal(FAILED, error instanceof Error ? error.message : String(error));
   }
   if (places.copy !== fresh) await rm(fresh, { recursive: true, force: true });
@@ -153,6 +160,7 @@ const MARIADB_BACKUP: Copier = {
     if (logs !== null) throw new Refusal(FAILED, `${logs.found}: ${logs.remedy}`);
     await askPrimary(control);
     await copyPrimary(control, fresh, control.allowed?.command ?? "");
+    await removeTableLinks(fresh);
     const start = await whereItBegins(control, fresh);
     return { directory: fresh, complete: (running) => tellStart(running, start) };
   },
@@ -167,13 +175,14 @@ async function copyPrimary(control: Rebuilding, fresh: string, command: string):
     INTERREX_SOURCE_PORT: String(upstream.port),
     INTERREX_SOURCE_USER: options.replicationUser,
   };
-  const step = async (what: string, words: [string, ...string[]]) => {
+  const step = async (what: string, words: [string, ...string[]], onOutput = () => {}) => {
     const [path, ...args] = words;
     const as = () => commandAs(options.runAs, { path, args, usual: {}, given: {}, own });
-    const end = await run({ command: as, workingDirectory: fresh, deadline, signal });
-    if (signal.aborted) throw new Refusal("called-off", "the copy was cancelled");
+    const end = signal.aborted ? null : await run({ command: as, workingDirectory: fresh, deadline, signal, onOutput });
+    if (end === null || signal.aborted) throw new Refusal("called-off", "the copy was cancelled");
     if (!end.ok) throw new Refusal(FAILED, `${what}: ${lastWords(end)}`);
   };
+  const beganMs = performance.now();
   // However large the server is: a copy that grows is waited for.
   const stopWatching = watchGrowth(fresh, (progress) => {
     deadline.beginAgain();
@@ -181,7 +190,19 @@ async function copyPrimary(control: Rebuilding, fresh: string, command: string):
   });
   await step("clone_command", ["/bin/sh", "-c", command]).finally(stopWatching);
   if (isPrepared(fresh)) return;
-  await step("mariadb-backup --prepare", ["/usr/bin/env", "mariadb-backup", "--prepare", `--target-dir=${fresh}`]);
+  const copiedBytes = await sizeOf(fresh);
+  let nextReport = new Deadline(0);
+  // The copy no longer grows while its redo log is applied, but the program keeps saying how far it is.
+  await step(
+    "mariadb-backup --prepare",
+    ["/usr/bin/env", "mariadb-backup", "--prepare", `--target-dir=${fresh}`],
+    () => {
+      deadline.beginAgain();
+      if (!nextReport.isOver) return;
+      nextReport = new Deadline(REPORT_EVERY_MS);
+      onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
+    },
+  );
 }
 
 /** Throws if it is no backup at all. */
@@ -229,8 +250,8 @@ async function askPrimary({ upstreamTarget }: Rebuilding): Promise<Gtid[]> {
   }
 }
 
-async function stop({ stopServer }: Rebuilding): Promise<void> {
-  const outcome = await stopServer(STOP);
+export async function stop({ stopServer, deadline }: Rebuilding): Promise<void> {
+  const outcome = await stopServer({ ...STOP, onProgress: () => deadline.beginAgain() });
   if (!outcome.ok) throw new Refusal(FAILED, `the server does not end: ${outcome.detail}`);
 }
 
@@ -265,6 +286,7 @@ async function tryOut(
   { program, complete, outside }: Pick<Copier, "program"> & Pick<Copy, "complete"> & { outside: LogOutside | null },
 ): Promise<void> {
   try {
+    await outside?.clear();
     await startServer(control, program);
     if (!(await isReadOnly(control))) throw new Refusal(FAILED, "the server accepts writes after the clone");
     await ask(control, "RESET REPLICA ALL");

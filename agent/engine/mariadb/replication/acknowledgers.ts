@@ -6,9 +6,8 @@
  * names the member. All other replicas stream with the common replication account, and acknowledge nothing.
  * Spec: SYNC-1
  */
-import { within } from "../../../deadline.ts";
 import { Refusal } from "../../host/refusal.ts";
-import { codeOf, type ConnectionTarget, quoted, ServerConnection, textOf } from "../connection/connection.ts";
+import { codeOf, quoted, type ServerConnection, textOf } from "../connection/connection.ts";
 
 const NO_SUCH_USER = new Set<unknown>([1_133, 1_141, 1_269]);
 
@@ -24,24 +23,6 @@ export function commonAccountOf(account: string, accounts: readonly string[]): s
 
 function prefixOf(replicationUser: string): string {
   return `${replicationUser}.`;
-}
-
-const LOGIN_MS = 1_000;
-
-/** The member's own account if the upstream has it; the common one for replicas otherwise. Never rejects. */
-export async function accountAt(
-  targetOf: (user: string) => ConnectionTarget,
-  { own, common }: { own: string; common: string },
-): Promise<string> {
-  const connection = new ServerConnection(targetOf(own));
-  try {
-    await within(connection.connect(), LOGIN_MS, "the upstream");
-    return own;
-  } catch {
-    return common;
-  } finally {
-    connection.discard();
-  }
 }
 
 /** A condition on a column with the names of accounts. */

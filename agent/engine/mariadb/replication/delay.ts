@@ -35,14 +35,14 @@ export async function stopIfDelayed(control: Control, onProgress: () => Promise<
 }
 
 /**
- * For a stopped replica whose relay log is applied. `statement` sets the delay if a number follows it. A delay that the operator has
+ * For a stopped replica whose relay log is applied. `statement` sets the delay if a number and `end` follow it. A delay that the operator has
  * set meanwhile stays.
  */
-export async function restoreDelay(control: Control, statement: string): Promise<void> {
+export async function restoreDelay(control: Control, statement: string, end = ""): Promise<void> {
   const { dataDirectory } = control.options;
   const { endedDelayS } = readKept(dataDirectory);
   if (endedDelayS === 0) return;
-  if ((await delayOf(control)) === 0) await ask(control, `${statement} ${endedDelayS}`);
+  if ((await delayOf(control)) === 0) await ask(control, `${statement} ${endedDelayS} ${end}`);
   keep(dataDirectory, { endedDelayS: 0 });
 }
 

@@ -20,12 +20,15 @@ export function masterWords(tls: TlsWords | null): string {
   return [", master_ssl=1", `master_ssl_verify_server_cert=${verifies(tls) ? 1 : 0}`, ...places].join(", ");
 }
 
-/** How a replica logs in now, as lines of the file that names its account; none without TLS. */
+/** How a replica logs in now; null without TLS. */
+export function tlsOfReplica(slave: Row | undefined): TlsWords | null {
+  if (slave?.["Master_SSL_Allowed"] !== "Yes") return null;
+  const places = PLACES.map(([option, , column]) => [option, textOf(slave[column])] as const);
+  const verify = [VERIFY, slave["Master_SSL_Verify_Server_Cert"] === "Yes" ? "1" : ""] as const;
+  return new Map([["ssl", "1"] as const, ...places, verify].filter(([, value]) => value !== ""));
+}
+
+/** The same as lines of the file that names its account; none without TLS. */
 export function linesOfReplica(slave: Row | undefined): string[] {
-  if (slave?.["Master_SSL_Allowed"] !== "Yes") return [];
-  const places = PLACES.flatMap(([option, , column]) => {
-    const value = textOf(slave[column]);
-    return value === "" ? [] : [`${option} = ${value}`];
-  });
-  return ["ssl = 1", ...places, ...(slave["Master_SSL_Verify_Server_Cert"] === "Yes" ? [`${VERIFY} = 1`] : [])];
+  return [...(tlsOfReplica(slave) ?? [])].map(([option, value]) => `${option} = ${value}`);
 }

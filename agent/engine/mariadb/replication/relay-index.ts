@@ -2,6 +2,7 @@
 import { parse, resolve } from "node:path";
 import { type Row, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
+import { channelOf } from "./replica-status.ts";
 
 /** What the files of the relay log are called, without their numbers; empty if there is none. */
 export function relayLogOf(replica: Row | undefined): string {
@@ -14,7 +15,10 @@ export function relayLogOf(replica: Row | undefined): string {
  */
 export function relayIndexOf(named: unknown, replica: Row | undefined, dataDirectory: string): string | null {
   const name = relayLogOf(replica);
-  const index = textOf(named) || (name === "" ? "" : `${name}.index`);
+  const channel = channelOf(replica);
+  // MySQL puts a channel's name before the extension.
+  const own = channel === "" ? textOf(named) : textOf(named).replace(/(\.[^./]*)?$/, `-${channel}$1`);
+  const index = own || (name === "" ? "" : `${name}.index`);
   return index === "" ? null : resolve(dataDirectory, index);
 }
 

@@ -10,6 +10,7 @@ import type { Opening } from "../dialect.ts";
 import { stopEvents } from "../server/events.ts";
 import { keep, readKept } from "../server/kept.ts";
 import { restoreDelay } from "./delay.ts";
+import { credentialsFor, type Login } from "./login.ts";
 import { masterWords } from "./master-words.ts";
 import { endOlderSessions, whileApplying } from "./readers.ts";
 import { applyAtOnce, applyReceived, lastApplied, startApplying } from "./received.ts";
@@ -27,12 +28,12 @@ const USUAL_SYNC = 10_000;
 const KILL_PATIENCE_S = 1;
 
 /**
- * Streams from `upstream` as `account`, also after a restart by its agent. Fails with `not-in-recovery`, `not-applied`.
+ * Streams from `upstream` with `login`, also after a restart by its agent. For a read-only server. Fails with `not-applied`.
  */
-export async function follow(control: Control, upstream: Endpoint, account: string): Promise<void> {
-  await mustBeReadOnly(control, ALREADY_PRIMARY);
+export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
   const { replicationUser, passwordFile, dataDirectory, applicationName } = control.options;
-  const acknowledges = account !== replicationUser;
+  const acknowledges = login.user !== replicationUser;
+  const { user, password } = credentialsFor(login, await replicaStatus((sql) => ask(control, sql)));
   await stopEvents(control);
   await stopReceiving(control);
   await applyReceived(control);
@@ -47,7 +48,7 @@ export async function follow(control: Control, upstream: Endpoint, account: stri
   await changeMaster(
     control,
     `CHANGE MASTER TO master_host=${quoted(upstream.host)}, master_port=${upstream.port},
-       master_user=${quoted(account)}, master_password=${quoted(options.get("password") ?? "")},
+       master_user=${quoted(user)}, ${password === null ? "" : `master_password=${quoted(password)},`}
        master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${masterWords(tlsIn(options))}`,
   );
   await restoreDelay(control, "CHANGE MASTER TO master_delay =");

@@ -7,25 +7,29 @@ import { lastWords, run } from "../../host/run-program.ts";
 import type { MariadbOptions } from "../options.ts";
 
 /** Every option with its value, by its name with dashes. The last word on an option counts. Fails with `no-defaults`. */
-export async function readDefaults(options: MariadbOptions, deadline: Deadline): Promise<Map<string, string>> {
+export async function readDefaults(
+  options: MariadbOptions,
+  deadline: Deadline,
+  program = "mariadbd",
+): Promise<Map<string, string>> {
   const { configFile, binDirectory, runAs } = options;
   const args = [...(configFile === null ? [] : [`--defaults-file=${configFile}`]), "--print-defaults"];
   const end = await run({
-    command: () => commandAs(runAs, { path: join(binDirectory, "mariadbd"), args, usual: {}, given: {}, own: {} }),
+    command: () => commandAs(runAs, { path: join(binDirectory, program), args, usual: {}, given: {}, own: {} }),
     // In the data directory it would be taken for the server.
     workingDirectory: "/",
     deadline,
   });
-  if (!end.ok) throw new Refusal("no-defaults", `mariadbd --print-defaults: ${lastWords(end)}`);
+  if (!end.ok) throw new Refusal("no-defaults", `${program} --print-defaults: ${lastWords(end)}`);
   return parseDefaults(end.output);
 }
 
-/** The options are on one line, separated by blanks. */
+/** The options are on one line, separated by blanks. A value can contain blanks as well. */
 export function parseDefaults(output: string): Map<string, string> {
-  const words = output.split(/\s+/).filter((word) => word.startsWith("--"));
+  const words = output.split(/\s+(?=--)|\s*\n/).filter((word) => word.startsWith("--"));
   return new Map(
     words.map((word) => {
-      const [name = "", value = "1"] = word.slice(2).split("=");
+      const [, name = "", value = "1"] = /^--([^\s=]*)(?:=(.*))?/.exec(word.trimEnd()) ?? [];
       return [name.replaceAll("_", "-").replace(/^loose-/, ""), value];
     }),
   );

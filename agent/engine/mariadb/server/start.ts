@@ -6,8 +6,10 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../../deadline.ts";
 import { inOrderOfMemory, stepBack } from "../../../priority.ts";
 import { commandAs } from "../../host/account.ts";
-import { serverProcesses } from "../../host/processes.ts";
+import { DiskProgress } from "../../host/disk-progress.ts";
+import { processSeen, serverProcesses } from "../../host/processes.ts";
 import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
+import { listeningSocketOf } from "../../host/unix-socket.ts";
 import { isServerRefusal, type ServerConnection } from "../connection/connection.ts";
 import { type MariadbOptions, socketPathOf } from "../options.ts";
 import { readDefaults } from "./defaults.ts";
@@ -68,7 +70,7 @@ export interface StartContext {
   onExit: () => void;
 }
 
-/** Resolves when the server answers. Rejects with a Refusal. Spec: OPEN-7 */
+/** Resolves when the server answers. The deadline begins again while it recovers. Rejects with a Refusal. Spec: OPEN-7 */
 export async function startServer(context: StartContext, program = MARIADBD): Promise<void> {
   const { options, deadline, isCalledOff } = context;
   const isGone = () => serverProcesses(options.dataDirectory).length === 0;
@@ -93,13 +95,12 @@ export async function startServer(context: StartContext, program = MARIADBD): Pr
     await untilAnswering(context, () => life.end).catch(async (error: unknown) => {
       if (life.end === null) throw error;
       const said = lastLines(log, beforeBytes);
-      const why = said.includes("[ERROR]") ? said : (await lastLinesElsewhere(options)) || said;
+      const why = said.includes("[ERROR]") ? said : (await lastLinesElsewhere(options, program)) || said;
       throw new Refusal("exited", `${life.end}: ${why}`);
     });
   } finally {
     closeSync(log);
   }
-  if (deadline.isOver) throw new Refusal("not-ready", "the server came up too late");
 }
 
 /** The server gets a session of its own, because what ends the agent must not end the database. Spec: FENCE-5 */
@@ -137,17 +138,23 @@ function makeSocketDirectory({ socketDirectory, runAs }: MariadbOptions): void {
 
 /** The socket is there once the server has read its own log. */
 async function untilAnswering(
-  { connection, deadline, isCalledOff }: StartContext,
+  { options, connection, deadline, isCalledOff }: StartContext,
   ended: () => string | null,
 ): Promise<void> {
+  // One that listens has recovered. If it does not answer, what it does for others is no progress.
+  const recovery = new DiskProgress(() => {
+    const pid = processSeen(options.dataDirectory);
+    return pid === null || listeningSocketOf(pid) !== null ? [] : [pid];
+  });
   for (;;) {
     const end = ended();
     if (end !== null) throw new Refusal("exited", end);
     mustNotBeFenced({ isCalledOff });
     try {
       await connection.ask("SELECT 1", deadline.remainingMs);
-      return;
+      return deadline.beginAgain();
     } catch (error) {
+      if (recovery.hasAdvanced()) deadline.beginAgain();
       if (deadline.isOver) throw new Refusal("not-ready", `the server does not answer: ${(error as Error).message}`);
       // It has started, and does not let the agent in.
       if (isServerRefusal(error)) throw error;
@@ -157,9 +164,9 @@ async function untilAnswering(
 }
 
 /** What a server said last that writes its errors to a file of its own; "" if there is none. */
-async function lastLinesElsewhere(options: MariadbOptions): Promise<string> {
+async function lastLinesElsewhere(options: MariadbOptions, program: Program): Promise<string> {
   try {
-    const named = (await readDefaults(options, new Deadline(DEFAULTS_MS))).get("log-error") ?? "";
+    const named = (await readDefaults(options, new Deadline(DEFAULTS_MS), program.name)).get("log-error") ?? "";
     const path = resolve(options.dataDirectory, extname(named) === "" ? `${named}.err` : named);
     const log = openSync(path, "r");
     try {
