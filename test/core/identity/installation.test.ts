@@ -108,6 +108,7 @@ describe("a coordinator that was moved", () => {
     expect(kindsIn(confirm(moved, ["db4"]))).toContain("coordinator-took-over");
     expect(statusOf(moved.state, "c")).toMatchObject({ policy: "automatic", coordinator: { state: "online" } });
     passWithout(moved, WAIT_MS - 1, ["db1"]);
+    expect(nextDeadline(moved.state)).toBe(moved.state.live.at + 1);
     expect(phaseOf(moved).kind).toBe("reigning");
     passWithout(moved, 2_000, ["db1"]);
     expect(phaseOf(moved).kind).toBe("collecting");
