@@ -136,6 +136,7 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "target-incomplete": "see `rex ls` for who is the primary; switch again when the target keeps up",
   "too-few-replicas": "see `rex ls` for the replica that has gone: recover it, then ask again, or ask for fewer",
   "durability-timed-out": "see `rex events`, and the agents' logs for why a server has not applied its sync settings",
+  "condition-broken": "`rex set durability sync` once more names the setting, and what to type",
   "durability-superseded": "another `set durability` came in between",
   "no-active-primary": REMEDIES["no-active-primary"],
   "manager-stopped": "start the member's agent, then recover it again",

@@ -8,7 +8,7 @@ export const TOPICS: Record<string, RegExp> = {
   "The primary":
     /^(?:failover|switch|candidate|epoch|primary|reign|positions|members-awaited|read-quorum|tail|possible-loss|prior-primary|promise|suspicion)/,
   "States of members": /^(?:datasource-changed|recovery|role|agent|identity|log|replicator|member-strayed|founded)/,
-  Durability: /^(?:sync|durability)/,
+  Durability: /^(?:sync|durability|condition|commits-unprotected)/,
   "What operators did":
     /^(?:operator|policy|setting|member-(?:added|changed|removed)|router|token|webhook|dataservice|forbidden)/,
 };

@@ -90,7 +90,7 @@ function failoverTo(status: Status, to?: string): Order {
     label: to === undefined ? "Fail over" : `Make ${to} the primary`,
     effects: [
       `${to ?? "The replica with the most data"} becomes the primary in place of ${old}, which stays out until it is recovered.`,
-      status.durability.mode === "sync"
+      status.durability.mode === "sync" && status.durability.k > 0 && status.durability.doubt?.kind !== "broken"
         ? "No acknowledged write is lost: replication is synchronous."
         : "Writes that no replica has received are lost. To lose none, bring the last primary back instead.",
     ],

@@ -222,7 +222,8 @@ export function checksOf<Facts, Means>(
 ): EngineCheck[] {
   return rows.map((row) => {
     const deviation = deviationOf(row, facts, orders);
-    if (deviation === null) return well(row.code, isJudged(row, orders) ? row.must : "the agent's own, once founded");
+    if (deviation === null)
+      return well(row.code, isJudged(row, orders) ? row.must : "the agent compares and restores it");
     const isHarmless = (deviation.breaks ?? row.guarantees).every((each) => each === "G2" && !orders.sync?.k);
     return (isHarmless ? warning : failing)(row.code, deviation.found, deviation.remedy);
   });

@@ -22,7 +22,9 @@ function isPlain({ mode, goal, settled }: Status["durability"]): boolean {
   return mode === "async" && goal === "async" && settled;
 }
 
-function promiseOf({ mode, goal, k, members, settled }: Status["durability"]): string {
+function promiseOf({ mode, goal, k, members, settled, doubt }: Status["durability"]): string {
+  if (doubt?.kind === "broken") return `sync is not kept, and a failover may lose commits: ${plain(doubt.detail)}`;
+  if (doubt && k > 0) return `sync is ordered, and not observed now: ${plain(doubt.detail)}`;
   const now = mode === "async" ? "async" : syncOf(k, members, settled);
   if (goal !== mode) return `${now}; it is being changed to ${goal}`;
   // Commits that were acknowledged before the change need a read quorum until every replica has them.

@@ -197,6 +197,8 @@ export const zStatus = z.strictObject({
     k: z.int(),
     members: z.array(zName),
     settled: z.boolean(),
+    /** Why commits are not observed to wait as promised: something is `broken`, or the primary is `unseen`. */
+    doubt: z.strictObject({ kind: z.enum(["broken", "unseen"]), detail: z.string() }).optional(),
   }),
   /** The operation under way. */
   operation: z.strictObject({ op: z.int(), kind: z.string(), step: z.string(), copy: zCopy.optional() }).nullable(),

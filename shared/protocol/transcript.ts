@@ -20,6 +20,7 @@ export type TranscriptEvent =
   | { kind: "candidate-passed-over"; member: MemberName; why: string }
   | { kind: "candidate-chosen" | "replicator-frozen" | "most-advanced"; member: MemberName }
   | ({ kind: "tail-fetching" | "tail-salvaged" | "tail-lost" | "possible-loss"; member: MemberName } & LogAmount)
+  | { kind: "commits-unprotected"; member: MemberName; deposed: MemberName }
   | { kind: "read-quorum-awaited"; missing: MemberName[] }
   | { kind: "read-quorum-overridden"; member: MemberName; missing: MemberName[] }
   | { kind: "durability-changing"; from: Durability; to: Durability; k: number }
@@ -116,6 +117,9 @@ const WORDS: Words = {
   "most-advanced": () => ["THIS IS THE MOST UPTODATE SLAVE. NO ACTION IS NEEDED."],
   "possible-loss": ({ member, ...amount }, { dataservice: s }) => [
     `'${member}@${s}' LACKS ${amountText(amount)} OF THE PREVIOUS MASTER'S LOG`,
+  ],
+  "commits-unprotected": ({ member, deposed }, { dataservice: s }) => [
+    `'${deposed}@${s}' HAS ACKNOWLEDGED WRITES WITHOUT WAITING FOR A REPLICA. '${member}@${s}' MAY LACK THEM`,
   ],
   "read-quorum-awaited": ({ missing }) => [
     `WAITING FOR WHO MAY HAVE ACKNOWLEDGED THE LAST WRITES: ${missing.join(", ")}`,

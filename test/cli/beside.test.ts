@@ -27,6 +27,16 @@ it("is who acknowledges, and whether anybody does", () => {
   expect(durable({ k: 0, members: [] })).toContain("no replica acknowledges: a failover may lose commits");
 });
 
+// Spec: WATCH-3
+it("is no claim while commits are not observed to wait", () => {
+  expect(durable({ doubt: { kind: "broken", detail: "on db1, fsync is off" } })).toBe(
+    "Durability: sync is not kept, and a failover may lose commits: on db1, fsync is off.\n",
+  );
+  expect(durable({ doubt: { kind: "unseen", detail: "there is no primary" } })).toBe(
+    "Durability: sync is ordered, and not observed now: there is no primary.\n",
+  );
+});
+
 it("is what the durability is being changed to, until that is done", () => {
   expect(durable({ mode: "async", k: 0, members: [], settled: false })).toBe(
     "Durability: async; it is being changed to sync.\n",

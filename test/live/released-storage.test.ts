@@ -14,7 +14,8 @@ const RUN_MS = 120_000;
 
 /** What the coordinator has stored of a status; the rest comes with polls. */
 function storedOf(status: Status): object {
-  const { dataservice, founded, policy, epoch, primary, durability, operation } = status;
+  const { dataservice, founded, policy, epoch, primary, operation } = status;
+  const durability = { ...status.durability, doubt: undefined };
   const members = status.datasources.map(({ member, role, state, reason, sinceWallMs }) => {
     return { member, role, state, reason, sinceWallMs };
   });

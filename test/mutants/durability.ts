@@ -6,6 +6,22 @@ const SYNC = "shared/core/cluster/durability/sync-sets.ts";
 
 export const DURABILITY_FAULTS: readonly Fault[] = [
   {
+    id: "revoked-during-a-gap",
+    rule: "WATCH-4",
+    what: "frozen replicas end the reign of a primary that is known not to wait for them",
+    file: SYNC,
+    search: "if (state.durable.syncGap?.until === null) return false;",
+    replace: "",
+  },
+  {
+    id: "protected-during-a-gap",
+    rule: "WATCH-4",
+    what: "a failover takes no limit on its loss, though commits did not wait",
+    file: SYNC,
+    search: "if (durable.syncGap) return false;",
+    replace: "",
+  },
+  {
     id: "promised-when-told",
     rule: "SYNC-8",
     what: "synchronous durability is promised when the primary uses the set, though nobody has covered what was before",

@@ -128,7 +128,13 @@ describe("routes", () => {
     const op = await set({ durability: "sync" });
     expect(await durability()).toMatchObject({ mode: "async", goal: "sync" });
     await roundsUntil(service, async () => (await durability()).mode === "sync");
-    expect(await durability()).toEqual({ mode: "sync", goal: "sync", k: 1, members: ["db2", "db3"], settled: true });
+    const promised = { mode: "sync", goal: "sync", k: 1, members: ["db2", "db3"], settled: true };
+    const observed = async () => /^interrex_sync_observed.* (\d)$/m.exec(await (await ask("/metrics")).text())?.[1];
+    // Agents of earlier versions do not read their servers' settings back.
+    expect([await durability(), await observed()]).toMatchObject([{ ...promised, doubt: { kind: "unseen" } }, "0"]);
+    for (const member of Object.values(service.members)) member.poll = { ...member.poll, protocol: PROTOCOL_VERSION };
+    await roundsUntil(service, async () => (await observed()) === "1");
+    expect(await durability()).toEqual(promised);
     const { transcript } = await (await ask(`${ALPHA}/operations/${op}`)).json<OperationStatus>();
     expect(transcript).toEqual([
       "SET DURABILITY: ASYNC => SYNC, 1 TO ACKNOWLEDGE",

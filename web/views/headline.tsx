@@ -44,12 +44,15 @@ const POLICY_WORDS: Record<Status["policy"], string> = {
   maintenance: "maintenance: nobody takes over, and nothing is restarted",
 };
 
+const DOUBT_WORDS = { broken: "not synchronous as promised", unseen: "ordered synchronous, not observed now" };
+
 function factsOf({ policy, durability, epoch, coordinator, operation }: Status): [string, string][] {
-  const { mode, k, members } = durability;
+  const { mode, k, members, doubt } = durability;
+  const synchronous = doubt ? DOUBT_WORDS[doubt.kind] : `synchronous: ${k} of ${members.join(", ")}`;
   return [
     ...(operation ? [["Under way", `${operation.kind}: ${operation.step}`] as [string, string]] : []),
     ["Policy", POLICY_WORDS[policy]],
-    ["Replication", mode === "async" ? "asynchronous" : `synchronous: ${k} of ${members.join(", ")}`],
+    ["Replication", mode === "async" ? "asynchronous" : synchronous],
     ["Epoch", String(epoch)],
     ["Coordinator", coordinator.standing ?? coordinator.state],
   ];

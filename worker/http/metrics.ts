@@ -52,7 +52,10 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     problemsOf(status),
   ),
   gauge("sync_replicas", "How many replicas acknowledge each commit; 0 is asynchronous.", ({ status }) =>
-    one(status.durability.mode === "sync" ? status.durability.k : 0),
+    one(status.durability.mode === "sync" && status.durability.doubt?.kind !== "broken" ? status.durability.k : 0),
+  ),
+  gauge("sync_observed", "Whether commits are observed to wait for replicas, as promised.", ({ status }) =>
+    one(status.durability.k > 0 && status.durability.doubt === undefined),
   ),
   gauge("member_state", "The state of each member.", ({ status }) =>
     status.datasources.flatMap(({ member, state }) =>

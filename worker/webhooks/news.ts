@@ -80,6 +80,10 @@ const NOTES: Notes = {
     `${member} lacks ${bytes} ${unit} of the log of the last primary of ${s}: writes may be lost.`,
   "sync-degraded": ({ available, k }, s) =>
     `Only ${available} instead of ${k} replicas acknowledge the commits of ${s}.`,
+  "durability-broken": ({ member, detail }, s) => `Commits of ${s} do not wait as promised: on ${member}, ${detail}.`,
+  "durability-regained": (_, s) => `Commits of ${s} wait for replicas again.`,
+  "commits-unprotected": ({ member, deposed }, s) =>
+    `${member} may lack commits of ${s} that ${deposed} has acknowledged without waiting for a replica.`,
   "coordinator-behind-members": (_, s) => `The coordinator's storage is older than what the members of ${s} know.`,
   "coordinator-taking-over": (_, s) =>
     `A coordinator takes ${s} over. Nothing fails over until its members confirm that.`,

@@ -10,6 +10,7 @@ import { failing, failingOf, warning, well } from "../finding.ts";
 import { amongChecks } from "./check/among.ts";
 import { unreadable } from "./check/accounts.ts";
 import { archiveChecks } from "./check/archive.ts";
+import { conditionChecks } from "./check/conditions.ts";
 import { askFacts, type ServerFacts } from "./check/facts.ts";
 import { fileChecks } from "./check/files.ts";
 import { loginChecks } from "./check/logins.ts";
@@ -150,7 +151,7 @@ async function checkRunningServer(
   const connection = new ServerConnection(target);
   try {
     const facts = await askFacts(connection);
-    return await judge(facts, options, await among);
+    return [...(await judge(facts, options, await among)), ...(await conditionChecks(options, target, await among))];
   } catch (error) {
     return [await unanswered(error, options)];
   } finally {

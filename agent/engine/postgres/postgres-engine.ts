@@ -9,11 +9,16 @@ import type {
   EngineOutcome,
   MayOpen,
   Observation,
+  Rights,
   BlockTask,
   Copying,
   TailRange,
 } from "../engine.ts";
 import { always, UNWATCHED } from "../engine.ts";
+import { Conditions } from "../conditions.ts";
+import { type Means, POSTGRES_CONDITIONS } from "./conditions.ts";
+import type { Facts } from "./probe/facts.ts";
+import { neededOf } from "./probe/strangers.ts";
 import { holdLog } from "./archive/hold.ts";
 import { archiveReceived } from "./archive/received.ts";
 import { checkServer } from "./check.ts";
@@ -45,7 +50,7 @@ import { writeAhead } from "./server/write-ahead.ts";
 import { endedBy, Refusal } from "../host/refusal.ts";
 import { Tasks } from "../host/tasks.ts";
 import { untilAnswering, type Control } from "./connection/control.ts";
-import { adopt, follow, freeze, leaveSlot, promote } from "./replication/steering.ts";
+import { adopt, follow, freeze, leaveSlot, promote, settleAgain } from "./replication/steering.ts";
 import { possibleWriters } from "./server/stopping.ts";
 import { StreamCheck } from "./replication/stream-check.ts";
 import { SessionBlock } from "./server/session-block.ts";
@@ -73,6 +78,8 @@ const SLOTS_MS = 5_000;
 /** Most failovers are over by then. Each look at the slots costs the server a process. */
 const SLOTS_PAUSE_MS = 600;
 const RELOAD_MS = 5_000;
+/** A sync set needs a checkpoint. The other restorations hold up the next task, and must be short. */
+const RESTORE_MS = { sync: 120_000, other: 2_000 };
 
 export class PostgresEngine implements Engine {
   readonly endpoint: Endpoint;
@@ -86,6 +93,7 @@ export class PostgresEngine implements Engine {
   readonly #slots: SlotKeeper;
   readonly #formerSlots: FormerSlots;
   readonly #sessionBlock: SessionBlock;
+  readonly #conditions = this.#watchConditions();
   readonly #account: ServerAccount | null;
   /** Also for connections to the upstream, because servers that stream from each other are of one version. */
   readonly #sessionOptions = () => sessionOptions(majorOfCluster(this.#options.dataDirectory));
@@ -159,7 +167,26 @@ export class PostgresEngine implements Engine {
     });
   }
 
-  async observe({ mayRestart } = { mayRestart: false }): Promise<Observation> {
+  observe({ mayRestart, orders }: Rights = { mayRestart: false }): Promise<Observation> {
+    this.#probe.strangers.know(orders?.()?.sync?.members ?? []);
+    return this.#conditions.observe(() => this.#observe(mayRestart), orders);
+  }
+
+  #watchConditions(): Conditions<Facts, Facts, Means> {
+    const look = () => this.#probe.facts && { ...this.#probe.facts, member: this.#options.applicationName };
+    const means: Means = {
+      sync: (set) => mustSucceed(this.sync(set, RESTORE_MS.sync)),
+      follow: (upstream) => mustSucceed(this.follow(upstream, RESTORE_MS.other)),
+      freeze: () => mustSucceed(this.freeze(RESTORE_MS.other)),
+      settle: () => mustSucceed(this.#exclusively(RESTORE_MS.other, settleAgain)),
+      reload: async () => void (await this.#askApart("interrex-restore", "SELECT pg_reload_conf()", RESTORE_MS.other)),
+    };
+    const survey = async () => look() ?? Promise.reject(new Error("the server has not answered"));
+    const isAtRest = () => !this.#isClosed && this.#tasks.isIdle && this.#endings === 0;
+    return new Conditions({ table: POSTGRES_CONDITIONS, means, look, survey, isAtRest });
+  }
+
+  async #observe(mayRestart: boolean): Promise<Observation> {
     const isFenced = this.#tasks.watchFences();
     const observation = this.#fences > 0 ? this.#probe.glance() : await this.#probe.observe();
     const { report, receiver, health } = observation;
@@ -174,6 +201,7 @@ export class PostgresEngine implements Engine {
   }
 
   keepLog(needs: readonly LogNeed[]): void {
+    this.#probe.strangers.hear(needs);
     // When nobody is known to go on, the primary is being replaced, and clients wait for that.
     const goesOn = needs.some(({ from }) => from !== null);
     if (this.#wentOn && !goesOn) this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
@@ -393,6 +421,7 @@ export class PostgresEngine implements Engine {
   }
 
   async sync(set: SyncSet, deadlineMs: number): Promise<EngineOutcome> {
+    this.#probe.strangers.know(set.members);
     this.#syncCalls += 1;
     const call = this.#syncCalls;
     const isFenced = this.#tasks.watchFences();
@@ -406,7 +435,8 @@ export class PostgresEngine implements Engine {
       const { dataDirectory } = this.#options;
       if (awaitsSnapshot(dataDirectory)) return this.#syncUnasked(set, deadline);
       const ask = (sql: string) => connection.askWithin(sql, deadline.remainingMs);
-      await applySyncSet({ dataDirectory, deadline, ask, isSuperseded }, set);
+      const k = neededOf(set, this.#probe.strangers.contested);
+      await applySyncSet({ dataDirectory, deadline, ask, isSuperseded }, { ...set, k });
     })();
     this.#syncing = mine.catch(() => {});
     try {
@@ -645,6 +675,11 @@ export class PostgresEngine implements Engine {
       replication: "true",
     };
   }
+}
+
+async function mustSucceed(task: Promise<EngineOutcome>): Promise<void> {
+  const outcome = await task;
+  if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
 }
 
 function outcomeOf(error: unknown): EngineOutcome {

@@ -3,7 +3,7 @@
  * transcripts of operations and tests. Events hold data only; the text is made where people read it.
  */
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
-import type { LogPoint, ReleaseCause } from "../../domain/messages.ts";
+import type { Guarantee, LogPoint, ReleaseCause } from "../../domain/messages.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
 import type { LogAmount, Lsn } from "../../domain/position.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
@@ -74,6 +74,8 @@ export type SwitchFailure =
 export type DurabilityFailure =
   | "primary-lost"
   | "too-few-replicas"
+  /** A server has a setting with which commits do not wait as they would be promised to. */
+  | "condition-broken"
   | "durability-timed-out"
   /** The operator has asked for something else meanwhile. */
   | "durability-superseded";
@@ -161,6 +163,13 @@ export type LogEvent =
   | { kind: "sync-sets-covered"; version: number; retired: number[] }
   /** Only `available` of the `k` replicas asked for can acknowledge. With `block` commits wait. Absent in old events. */
   | { kind: "sync-degraded"; member: MemberName; k: number; available: number; onLoss?: "block" | "degrade" }
+  /** An agent has restored what somebody had changed in its server. `breaks` did not hold, for `gapMs` at most. */
+  | { kind: "condition-restored"; member: MemberName; code: string; detail: string; breaks: Guarantee[]; gapMs: number }
+  /** The primary's commits did not wait as promised; they do again, and enough replicas hold those of the gap. */
+  | { kind: "durability-broken"; member: MemberName; code: string; detail: string }
+  | { kind: "durability-regained"; member: MemberName }
+  /** The winner may lack commits that `deposed` has acknowledged during such a gap. */
+  | { kind: "commits-unprotected"; op: number; member: MemberName; deposed: MemberName }
   /** The durability is being changed; `k` members are to acknowledge. */
   | { kind: "durability-changing"; op: number; from: Durability; to: Durability; k: number }
   | { kind: "durability-changed"; op: number; to: Durability }

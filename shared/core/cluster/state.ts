@@ -194,6 +194,8 @@ export interface Identity {
   connectorOrder: ConnectorOrder;
   /** The protocol version of its agent; 0 before its first poll. */
   protocol: number;
+  /** The last repair of its agent that was logged; absent before the first. */
+  repaired?: { startCount: number; seq: number };
 }
 
 export interface SyncPolicy {
@@ -215,6 +217,15 @@ export interface OpenSyncSet {
   members: { name: MemberName; incarnation: string }[];
   /** Where the primary's log ended when its whole server was seen to use the set; null before. */
   from: Position | null;
+}
+
+/** A time in which the primary `member` acknowledged commits without waiting as promised (Spec: WATCH-4). */
+export interface SyncGap {
+  member: MemberName;
+  /** The reign in which `until` was read, or is awaited. */
+  epoch: Epoch;
+  /** Where the log ended when commits were seen to wait again; null before. */
+  until: Position | null;
 }
 
 /** A change of `durability` that an operator asked for, while it is under way (Spec: SYNC-8, SYNC-9). */
@@ -285,6 +296,8 @@ export interface DurableState {
   syncTold: Record<MemberName, SyncSet>;
   /** The sync sets under which commits may have been acknowledged and that no newer one covers, oldest first. */
   syncSets: OpenSyncSet[];
+  /** Set until enough replicas hold what was acknowledged during such a gap. */
+  syncGap?: SyncGap | undefined;
   reigns: Reign[];
   members: Record<MemberName, MemberRecord>;
   /** All hosts whose agents may poll: the members, and hosts with only a connector. */

@@ -27,6 +27,7 @@ import type { ProblemView } from "./problems/view.ts";
 import { dataAgeMs } from "./replication.ts";
 import { heardAt } from "./silence.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
+import { type Doubt, doubtOf } from "./durability/observed.ts";
 import { askedFor, syncState } from "./durability/sync-sets.ts";
 
 export interface DatasourceView {
@@ -112,6 +113,8 @@ export interface DurabilityView {
   k: number;
   members: MemberName[];
   settled: boolean;
+  /** Why commits are not observed to wait as promised; absent while they are, and while nothing is promised. */
+  doubt?: Doubt;
 }
 
 /** The whole picture at this moment. `failures` are the last failed recoveries, newest first. */
@@ -169,7 +172,13 @@ function durabilityView(state: ClusterState): DurabilityView {
   // A failover asks about earlier synchronous commits until every member holds them.
   const isOver = goal === "async" && syncSets.length === 0;
   const sync = mode === "sync" ? syncState(state) : null;
-  return { mode, goal, ...(sync ?? { k: 0, members: [], settled: mode === "async" && isOver }) };
+  const doubt = doubtOf(state);
+  return {
+    mode,
+    goal,
+    ...(sync ?? { k: 0, members: [], settled: mode === "async" && isOver }),
+    ...(doubt && { doubt }),
+  };
 }
 
 function coordinatorState(state: ClusterState): Pick<CoordinatorView, "state" | "standing"> {

@@ -33,6 +33,7 @@ import { removeFromElectorate } from "./lease/electorate.ts";
 import { assertClusterInvariants } from "./invariants.ts";
 import { restartExpiryWait, hasNoExpiry, witnessAfter } from "./lease/lease.ts";
 import { recordReplacedStart, isReplacedStart, releasedBy } from "./lease/relocated-agents.ts";
+import { noteRepairs } from "./durability/observed.ts";
 import { emitRefusedLogin } from "./problems/server.ts";
 import { replyTo } from "./reply/reply.ts";
 import { noteVoucher, restoreFromMembers } from "./failover/restored-coordinator.ts";
@@ -256,6 +257,7 @@ function recordPoll(work: StepContext, poll: Poll, voucher: Voucher | null): voi
   noteHighestPosition(work, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
   noteVoucher(work, poll, voucher);
   emitRefusedLogin(work, poll, known?.poll);
+  noteRepairs(work, poll);
 }
 
 /** Notes that the coordinator was out of reach: before this poll no agent was heard for longer than any lease. */

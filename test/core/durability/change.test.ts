@@ -5,6 +5,7 @@
  */
 import { describe, expect, test } from "vitest";
 import { freshLive, type SyncPolicy } from "#shared/core/cluster/state.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import { isProtected, missingQuorums } from "#shared/core/cluster/durability/sync-sets.ts";
 import {
@@ -122,6 +123,7 @@ describe("from asynchronous to synchronous", () => {
     expect(viewOf(cluster)).toMatchObject({ mode: "async", step: "covering" });
     expect(isProtected(cluster.state)).toBe(false);
     talk(cluster, "db3", { server: { position: AHEAD } });
+    talk(cluster, "db1", { protocol: PROTOCOL_VERSION });
     const members = REPLICAS;
     expect(viewOf(cluster)).toEqual({ mode: "sync", goal: "sync", k: 1, members, settled: true, step: null });
     expect(isProtected(cluster.state)).toBe(true);

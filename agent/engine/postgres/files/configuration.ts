@@ -148,6 +148,11 @@ export function hidesRestoreCommand(dataDirectory: string): boolean {
   return configuredSetting(dataDirectory, "restore_command") === "";
 }
 
+/** Writes the settings that are the same for every member, and no others. */
+export function writeFixedSettings(dataDirectory: string): void {
+  rewrite(dataDirectory, (before) => listOf(new Map([...mapOf(before), ...Object.entries(FIXED_SETTINGS)])));
+}
+
 /** Writes one setting. True when the file has changed and a running server must reload it. */
 export function writeSetting(dataDirectory: string, { name, value }: Setting): boolean {
   return rewrite(dataDirectory, (before) => listOf(mapOf(before).set(name, value)));

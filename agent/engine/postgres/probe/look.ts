@@ -40,22 +40,18 @@ export const PROBE_SQL = `
     current_setting('max_wal_senders')::int AS max_wal_senders,
     current_setting('max_prepared_transactions')::int AS max_prepared_transactions,
     current_setting('max_locks_per_transaction')::int AS max_locks_per_transaction,
-    a.clients, a.startup_waits_for,
+    (SELECT json_agg(json_build_object('value', split_part(line, '=', 2), 'role', nullif(setrole, 0)::regrole::text,
+        'database', (SELECT quote_ident(datname) FROM pg_database WHERE oid = setdatabase)) ORDER BY setdatabase, setrole)
+      FROM pg_db_role_setting, unnest(setconfig) AS line WHERE line LIKE 'synchronous_commit=%') AS commit_defaults,
+    a.clients, a.startup_waits_for, a.senders,
     r.status = 'streaming' AND (r.last_msg_send_time <> r.last_msg_receipt_time
       OR a.receiver_start < clock_timestamp() - interval '${SILENT_STREAM_MS} ms') AS streams,
     r.received_tli AS stream_timeline, r.flushed_lsn::text AS stream_lsn
   FROM (SELECT count(*) FILTER (WHERE backend_type = 'client backend')::int AS clients,
       max(wait_event) FILTER (WHERE backend_type = 'startup') AS startup_waits_for,
+      string_agg(lower(application_name), E'\\n') FILTER (WHERE backend_type = 'walsender') AS senders,
       max(backend_start) FILTER (WHERE backend_type = 'walreceiver') AS receiver_start
     FROM pg_stat_activity) a LEFT JOIN pg_stat_wal_receiver r ON true`;
-
-/**
- * The settings that were changed in the files and take effect at the server's next start. One on the command line
- * overrides the files then, too, although the view calls it pending.
- */
-export const PENDING_SQL = `
-  SELECT string_agg(name, ', ' ORDER BY name) AS names FROM pg_settings
-  WHERE pending_restart AND source <> 'command line'`;
 
 export function factsOf(row: Row, identified: LogPoint | null): LogFacts {
   const inRecovery = row["in_recovery"] === true;

@@ -27,7 +27,9 @@ import {
 } from "../wal/end-of-log.ts";
 import { TimelineHistories } from "../wal/history.ts";
 import { LogExtent } from "../wal/extent.ts";
-import { factsOf, namesItsEnd, numberOrNull, PENDING_SQL, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./look.ts";
+import { factsOf, namesItsEnd, numberOrNull, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./look.ts";
+import { type CommitDefault, type Facts, type Loaded, LOADED_SQL, loadedOf, withServersCommit } from "./facts.ts";
+import { Strangers, STREAMS_SQL } from "./strangers.ts";
 import { livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { isArchiveShut } from "../archive/restore-command.ts";
 import { RestoreWatch } from "../archive/restore-watch.ts";
@@ -44,6 +46,7 @@ const ASK_AGAIN_MS = 10_000;
 type Answer = { kind: "answered"; observation: Observation } | { kind: "failed"; error: unknown };
 
 export class Probe {
+  readonly strangers = new Strangers();
   readonly #dataDirectory: string;
   readonly #stateDirectory: string | undefined;
   readonly #timeoutMs: number;
@@ -72,8 +75,8 @@ export class Probe {
    */
   #streamedTimeline = 0;
   #refusedAtMs = 0;
-  /** When the server had last read its files, and the settings that have waited for a restart since. */
-  #waiting = { loaded: "", names: "" };
+  #loaded: Loaded = { at: "", pending: "", settings: {} };
+  #facts: Omit<Facts, "member"> | null = null;
 
   /** `onLost` is called when the server ends the connection. */
   constructor(options: {
@@ -101,8 +104,9 @@ export class Probe {
       this.#archive.forget();
       options.onLost();
     };
-    this.#withReplication = new ServerConnection({ ...options.target, replication: "database" }, onLost);
-    this.#plain = new ServerConnection(options.target, onLost);
+    const target = { ...options.target, options: () => withServersCommit(options.target.options?.() ?? "") };
+    this.#withReplication = new ServerConnection({ ...target, replication: "database" }, onLost);
+    this.#plain = new ServerConnection(target, onLost);
   }
 
   get isConnected(): boolean {
@@ -132,6 +136,11 @@ export class Probe {
   /** The server's `primary_conninfo` when it last answered, from whichever of its files; empty for none. */
   get conninfo(): string {
     return this.#conninfo;
+  }
+
+  /** What the last look has read for the conditions; null if the server did not answer it. */
+  get facts(): Omit<Facts, "member"> | null {
+    return this.#facts;
   }
 
   get connections(): ServerConnection[] {
@@ -208,11 +217,25 @@ export class Probe {
     const mustIdentify = connection === this.#withReplication && !namesItsEnd(row);
     const identified = mustIdentify ? pointOf(await connection.ask("IDENTIFY_SYSTEM")) : null;
     const loaded = String(row["loaded"]);
-    if (loaded !== this.#waiting.loaded) {
-      const [pending] = await connection.ask(PENDING_SQL);
-      this.#waiting = { loaded, names: textOrNull(pending?.["names"]) ?? "" };
-    }
+    if (loaded !== this.#loaded.at)
+      this.#loaded = loadedOf((await connection.ask(LOADED_SQL))[0], loaded, this.#dataDirectory);
+    if (row["in_recovery"] === true) this.strangers.forget();
+    else await this.strangers.look(textOrNull(row["senders"])?.split("\n") ?? [], () => connection.ask(STREAMS_SQL));
+    this.#facts = this.#factsOf(row);
     return this.#observationOf(row, identified);
+  }
+
+  #factsOf(row: Row): Omit<Facts, "member"> {
+    return {
+      dataDirectory: this.#dataDirectory,
+      isInRecovery: row["in_recovery"] === true,
+      standbyNames: textOrNull(row["standby_names"]) ?? "",
+      conninfo: textOrNull(row["conninfo"]) ?? "",
+      slot: textOrNull(row["slot"]) ?? "",
+      loaded: this.#loaded,
+      commitDefaults: (row["commit_defaults"] ?? []) as CommitDefault[],
+      contested: this.strangers.contested,
+    };
   }
 
   /** Falls back to a plain connection where no replication connection is free or permitted. */
@@ -275,7 +298,7 @@ export class Probe {
           pauseTrouble(row, this.#dataDirectory),
           standbyNamesTrouble(row, this.#dataDirectory),
           this.#certificate.trouble(row),
-          this.#waiting.names === "" ? null : troubleOf("restart-pending", this.#waiting.names),
+          this.#loaded.pending === "" ? null : troubleOf("restart-pending", this.#loaded.pending),
         ]),
         commitWaitMs: this.#commits.after(writtenOf(row) ?? "none"),
       },
@@ -297,6 +320,7 @@ export class Probe {
   /** What is still known of a server that does not answer. */
   #unseen(report: ServerReport, { error, wasAsked = true }: { error?: unknown; wasAsked?: boolean } = {}): Observation {
     const last = this.#last;
+    this.#facts = null;
     const seen: Omit<Observation, "health"> = {
       engine: "postgres",
       report,

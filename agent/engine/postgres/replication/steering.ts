@@ -1,6 +1,6 @@
 /** Promote, adopt, follow and freeze: what the agent does with a running server. */
 import type { Endpoint, LogPoint } from "#shared/domain/messages.ts";
-import { writeConfiguration, writeSetting, type Feed } from "../files/configuration.ts";
+import { writeConfiguration, writeFixedSettings, writeSetting, type Feed } from "../files/configuration.ts";
 import type { Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import { Deadline } from "../../../deadline.ts";
@@ -175,6 +175,12 @@ export async function adopt(control: Control): Promise<void> {
   if (await isInRecovery(control)) throw new Refusal("in-recovery", "the server is no primary: promote it instead");
   ensureStandbySignal(control.options.dataDirectory);
   await configure(control, { kind: "none" }, ["restart_after_crash", "off"]);
+}
+
+/** Restores the settings that are the same for every member. */
+export async function settleAgain(control: Control): Promise<void> {
+  writeFixedSettings(control.options.dataDirectory);
+  await ask(control, "SELECT pg_reload_conf()");
 }
 
 const REPLAY_SQL = "SELECT pg_is_in_recovery() AS in_recovery, pg_last_wal_replay_lsn()::text AS replayed";

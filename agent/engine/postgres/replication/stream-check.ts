@@ -16,7 +16,7 @@ const ASK_EVERY_MS = 10_000;
 const ASK_MS = 2_000;
 /** An upstream that refuses a stream says so within this time. */
 const REFUSAL_MS = 500;
-/** The slot is in use: the standby streams after all. */
+/** The slot is in use: the standby streams after all, its broken stream is not over yet, or a copy of it has the slot. */
 const IN_USE = "55006";
 /** The slot does not exist, or the log that it kept is gone. */
 const SLOT_LACKING = /^(42704|55000)$/;
@@ -27,7 +27,7 @@ export interface StreamCheckOptions {
   logFile: string;
   /** Whether the replay waits for `recovery_min_apply_delay`. Meanwhile the server starts no receiver. */
   isReplayDelayed: () => boolean;
-  /** Called when the upstream does not have the slot that the server asks for. */
+  /** Called when the upstream does not have the slot that the server asks for, or another standby keeps it. */
   onSlotLacking: () => void;
 }
 
@@ -37,6 +37,7 @@ export class StreamCheck {
   #askedMs = Number.NEGATIVE_INFINITY;
   #connection: ServerConnection | null = null;
   #found: Trouble | null = null;
+  #wasInUse = false;
 
   constructor(options: StreamCheckOptions) {
     this.#options = options;
@@ -48,7 +49,8 @@ export class StreamCheck {
     if (!isStandby(report) || streaming || !configured || !position) return this.#forget();
     const nowMs = performance.now();
     this.#sinceMs ??= nowMs;
-    const isDue = nowMs - this.#sinceMs >= PATIENCE_MS && nowMs - this.#askedMs >= ASK_EVERY_MS;
+    const isDue =
+      nowMs - this.#sinceMs >= PATIENCE_MS && nowMs - this.#askedMs >= (this.#wasInUse ? PATIENCE_MS : ASK_EVERY_MS);
     if (isDue && !this.#connection) {
       this.#askedMs = nowMs;
       void this.#ask(configured, { position, slot });
@@ -64,6 +66,7 @@ export class StreamCheck {
     this.#sinceMs = null;
     this.#askedMs = Number.NEGATIVE_INFINITY;
     this.#found = null;
+    this.#wasInUse = false;
     this.#connection?.discard();
     this.#connection = null;
     return null;
@@ -77,6 +80,9 @@ export class StreamCheck {
     connection.discard();
     if (this.#connection !== connection) return;
     this.#connection = null;
+    // By now the upstream has given up a broken stream. It sees the stranger once both stream. Spec: SYNC-10
+    if (why === "" && this.#wasInUse) onSlotLacking();
+    this.#wasInUse = why === "";
     if (why === null && this.#options.isReplayDelayed()) {
       this.#found = AWAITS_ITS_DELAY;
       return;

@@ -20,6 +20,7 @@ import { livingPrimary } from "../datasources.ts";
 import type { DurabilityFailure } from "../events.ts";
 import type { ClusterState, DurabilityChange, DurabilityStep, OpenSyncSet, SyncPolicy } from "../state.ts";
 import { holdersOf, incarnated, isCurrent, isSettled, membersFit, assignSyncSet } from "./sync-sets.ts";
+import { advanceGap, breachOf } from "./observed.ts";
 import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../context.ts";
 
 /** A change includes a checkpoint of the server, which takes long on a busy one. An agent gives its server as long. */
@@ -35,6 +36,8 @@ export function setDurability(work: StepContext, sync: SyncPolicy | null, tellOf
   if (primary === null) return noPrimary(work);
   const refusal = sync === null ? null : (whyUnable(work, primary, sync) ?? whyTooFew(work, primary, sync));
   if (refusal !== null) return refusal;
+  const breach = sync === null ? null : whyBroken(work, primary, sync);
+  if (breach !== null) return breach;
   tellOf();
   interruptDurability(work, "durability-superseded");
   const { durability: from, syncPolicy } = work.durable;
@@ -81,11 +84,28 @@ function whyTooFew(work: StepContext, primary: MemberName, { k }: SyncPolicy): A
   );
 }
 
-/** Continues the change under way as far as the members' reports allow. */
+/** Spec: WATCH-3 */
+function whyBroken(work: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
+  const { dataservice, durability, syncPolicy } = work.durable;
+  // An operator must be able to ask for less, whatever else is wrong.
+  if (durability === "sync" && k < syncPolicy.k) return null;
+  const breach = breachOf(work, [primary, ...membersFit(work, primary, [])]);
+  if (breach === null) return null;
+  const { member, detail, remedy = "" } = breach;
+  return refused(
+    "wrong-state",
+    `commits cannot be promised to outlive a failover: on '${member}@${dataservice}', ${detail}. ${remedy}`.trim(),
+  );
+}
+
+/** Continues the change under way, and the end of a gap in durability, as far as the members' reports allow. */
 export function advanceDurability(work: StepContext): void {
+  advanceGap(work);
   const { durabilityChange: change } = work.durable;
   const primary = livingPrimary(work);
   if (change === null || primary === null) return;
+  if (change.step.kind !== "relaxing" && breachOf(work, [primary, ...membersFit(work, primary, [])]) !== null)
+    return fail(work, change, "condition-broken");
   switch (change.step.kind) {
     case "preparing":
       return prepare(work, change, primary);
@@ -167,7 +187,8 @@ function assignToPrimary(
 }
 
 /** Whether there is only one set, in force, and it asks for the wanted number of acknowledgements. */
-function isAdjusted({ durable: { syncSets, syncPolicy } }: StepContext): boolean {
+function isAdjusted({ durable: { syncSets, syncPolicy, syncGap } }: StepContext): boolean {
+  if (syncGap) return false;
   const [only, ...others] = syncSets;
   return only !== undefined && others.length === 0 && only.from !== null && only.k === syncPolicy.k;
 }

@@ -191,6 +191,7 @@ function isOvertaken({ durable, live }: ClusterState, index: number, ready: read
 
 /** Whether a failover certainly finds every acknowledged commit: each set is known, and asks for an acknowledgement. */
 export function isProtected({ durable }: ClusterState): boolean {
+  if (durable.syncGap) return false;
   return durable.durability === "sync" && durable.syncSets.every(({ k, version }) => k > 0 && version > 0);
 }
 
@@ -262,6 +263,8 @@ function canRevoke(work: StepContext, phase: Reigning): boolean {
 }
 
 function isBeyondReach(state: ClusterState, { epoch }: Reigning, isFrozen: (name: MemberName) => boolean): boolean {
+  // A primary that does not wait for its replicas goes on acknowledging when they are frozen. Spec: WATCH-4
+  if (state.durable.syncGap?.until === null) return false;
   const sets = state.durable.syncSets.filter((set) => set.epoch === epoch);
   return (
     sets.length > 0 &&

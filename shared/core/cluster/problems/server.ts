@@ -4,6 +4,8 @@ import type { MemberName } from "../../../domain/names.ts";
 import { emit, type StepContext } from "../context.ts";
 import { NOT_LOWER_ON_STANDBYS } from "../../../domain/standby-settings.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
+import { isOnlyOfDurability } from "../durability/observed.ts";
+import { askedFor } from "../durability/sync-sets.ts";
 import { factsOfEngine } from "../engines.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
@@ -21,7 +23,9 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
   const health = state.live.hosts[member]?.poll.server?.health;
   if (!health || !isHeard(state, member)) return [];
   // Without a primary no replica can stream, and its server is not to blame.
-  const troubles = health.troubles.filter(({ code }) => {
+  const troubles = health.troubles.filter((trouble) => {
+    const { code } = trouble;
+    if (isOnlyOfDurability(trouble)) return askedFor(state.durable) !== null;
     if (code === "own-standby-names") return state.durable.durability === "async" && waitsForNobody(state, member);
     // The founding names it with another remedy.
     if (code === "server-id-reset") return state.durable.phase.kind !== "founding";

@@ -1,0 +1,263 @@
+/** What the guarantees rest on in a PostgreSQL server. `../conditions.ts` compares it; docs/CONDITIONS.md lists it. */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
+import type { Condition, ConditionTable, Deviation } from "../conditions.ts";
+import type { Orders } from "../orders.ts";
+import { setting } from "./check/mend.ts";
+import { endpointOfConninfo, keepConninfo } from "./connection/conninfo.ts";
+import { parseWords } from "./connection/conninfo-words.ts";
+import { configuredSetting, writeSetting } from "./files/configuration.ts";
+import { isSameDirectory } from "./files/packaging.ts";
+import { ensureStandbySignal, hasStandbySignal } from "./files/standby-signal.ts";
+import { type CommitDefault, type Facts, recoveryTargetOf } from "./probe/facts.ts";
+import { neededOf } from "./probe/strangers.ts";
+import { isMemberSlot, slotOf } from "./replication/slots.ts";
+import { renderStandbyNames, STANDBY_NAMES } from "./replication/sync.ts";
+
+/** The engine's tasks. Each rejects if it fails. */
+export interface Means {
+  sync(set: SyncSet): Promise<void>;
+  follow(upstream: Endpoint): Promise<void>;
+  freeze(): Promise<void>;
+  /** Writes all settings that the agent owns and that are the same on every member. */
+  settle(): Promise<void>;
+  reload(): Promise<void>;
+}
+
+type Row = Condition<Facts, Means>;
+
+const AGENTS_OWN = "The agent restores it, unless the server's command line sets it.";
+const AFTER_MAINTENANCE = "The agent restores it, except in MAINTENANCE.";
+/** The values of `synchronous_commit` with which a commit waits until a replica has flushed it. */
+const WAITING = /^(?:on|true|yes|1|remote_apply)$/i;
+
+const STANDBY_NAMES_KEPT: Row = {
+  code: "standby-names-changed",
+  guarantees: ["G2"],
+  must: "`synchronous_standby_names` names the sync set",
+  judge({ standbyNames }, { sync }) {
+    if (!sync?.k || countIn(standbyNames, sync) >= sync.k) return null;
+    const found = `synchronous_standby_names is '${standbyNames}' instead of '${renderStandbyNames(sync)}'`;
+    return { found, remedy: AGENTS_OWN };
+  },
+  restore: async (means, _, { sync }) => (sync ? means.sync(sync) : undefined),
+  isRestoredInMaintenance: true,
+};
+
+const STRANGERS_NOT_COUNTED: Row = {
+  code: "acknowledgements-miscounted",
+  guarantees: ["G2"],
+  must: "a commit waits for one more acknowledgement for each stranger that streams under a name of the sync set",
+  judge({ standbyNames, contested }, { sync }) {
+    if (!sync?.k) return null;
+    const [count, needed] = [countIn(standbyNames, sync), neededOf(sync, contested)];
+    if (count < sync.k || count === needed) return null;
+    const why = count < needed ? "a stranger streams under a member's name" : "no stranger needs to be outnumbered";
+    const found = `commits wait for ${count} instead of ${needed} acknowledgements: ${why}`;
+    return { found, remedy: AGENTS_OWN, breaks: count < needed ? ["G2"] : [] };
+  },
+  // Not by `sync`, which would end the streams that are being counted.
+  async restore(means, { dataDirectory, contested }, { sync }) {
+    if (!sync) return;
+    const value = renderStandbyNames({ ...sync, k: neededOf(sync, contested) });
+    writeSetting(dataDirectory, { name: STANDBY_NAMES, value });
+    await means.reload();
+  },
+  isRestoredInMaintenance: true,
+};
+
+const NO_STRANGER: Row = {
+  code: "stranger-streams",
+  guarantees: ["G2"],
+  must: "only the member itself streams under a name of the sync set",
+  judge({ contested }, { sync }) {
+    const first = contested.find(({ member }) => !!sync?.k && sync.members.includes(member));
+    if (!first) return null;
+    const { member, streams } = first;
+    const from = streams.map(({ address, pid }) => `${address} (pid ${pid})`).join(" and ");
+    return {
+      found: `the name ${member} is used from ${from}, and not by that member alone: commits wait for the stranger too`,
+      remedy: `On the standby that was copied from ${member}, take application_name out of primary_conninfo, empty primary_slot_name, and reload it.`,
+      breaks: [],
+    };
+  },
+};
+
+const COMMITS_WAIT: Row = {
+  code: "commits-do-not-wait",
+  guarantees: ["G2"],
+  must: "`synchronous_commit` is `on` or `remote_apply` for the server, each database and each role",
+  judge({ loaded, commitDefaults }) {
+    const server = loaded.settings["synchronous_commit"] ?? "on";
+    const others = commitDefaults.filter(({ value }) => !WAITING.test(value));
+    const places = others.map((each) => ({ found: `${each.value} for ${placeOf(each)}`, remedy: resetOf(each) }));
+    if (!WAITING.test(server))
+      places.unshift({ found: `${server} for the server`, remedy: setting("synchronous_commit", "on") });
+    // So many fit into a poll. The next are named when these are mended.
+    const named = places.slice(0, 2);
+    if (named.length === 0) return null;
+    const more = places.length > named.length ? `, and not on in ${places.length - named.length} more places` : "";
+    return {
+      found: `synchronous_commit is ${named.map(({ found }) => found).join(" and ")}${more}: such commits wait for no replica's disk`,
+      remedy: named.map(({ remedy }) => remedy).join(" "),
+    };
+  },
+};
+
+const FSYNC: Row = {
+  code: "fsync-off",
+  guarantees: ["G2", "G5"],
+  must: "`fsync` is on",
+  judge: ({ loaded }) =>
+    loaded.settings["fsync"] === "off"
+      ? { found: "fsync is off: a crash of its host loses what it has acknowledged", remedy: setting("fsync", "on") }
+      : null,
+};
+
+const NO_RESTART: Row = {
+  code: "restarts-after-crash",
+  guarantees: ["G1", "G6"],
+  must: "`restart_after_crash` is off, so that only the agent starts the server",
+  judge: ({ loaded }, orders) =>
+    isConfigured(orders) && loaded.settings["restart_after_crash"] === "on"
+      ? { found: "restart_after_crash is on", remedy: AFTER_MAINTENANCE }
+      : null,
+  restore: (means) => means.settle(),
+};
+
+const STARTS_READ_ONLY: Row = {
+  code: "standby-signal-missing",
+  guarantees: ["G1", "G6"],
+  must: "`standby.signal` lies in the data directory",
+  judge({ dataDirectory }) {
+    // A server that recovers from a backup is no standby, and must not be taken for one.
+    if (hasStandbySignal(dataDirectory) || existsSync(join(dataDirectory, "recovery.signal"))) return null;
+    return { found: "standby.signal is missing: a start by hand would be writable", remedy: AFTER_MAINTENANCE };
+  },
+  restore: async (_, { dataDirectory }) => ensureStandbySignal(dataDirectory),
+};
+
+const STAYS_FROZEN: Row = {
+  code: "frozen-replica-follows",
+  guarantees: ["G1", "G2"],
+  must: "a frozen replica has no `primary_conninfo`",
+  judge: ({ conninfo, isInRecovery }, { isFrozen }) =>
+    isFrozen && isInRecovery && conninfo !== ""
+      ? { found: "it is frozen for a failover, and has a primary_conninfo again", remedy: AFTER_MAINTENANCE }
+      : null,
+  restore: (means) => means.freeze(),
+};
+
+const OWN_NAME: Row = {
+  code: "stream-misnamed",
+  guarantees: ["G2"],
+  must: "a replica streams under its own name, and by no other member's slot",
+  judge({ conninfo, slot, member, isInRecovery }, { upstream }) {
+    const configured = endpointOfConninfo(conninfo);
+    // The coordinator sees a replica that follows another server, or none, and decides about it.
+    if (!isInRecovery || !upstream || configured?.host !== upstream.host || configured.port !== upstream.port)
+      return null;
+    const name = parseWords(conninfo).get("application_name") ?? "";
+    if (name !== member) return { found: `it streams under the name '${name}'`, remedy: AFTER_MAINTENANCE };
+    const isOthers = isMemberSlot(slot) && slot !== slotOf(member);
+    return isOthers ? { found: `it streams by the slot ${slot}`, remedy: AFTER_MAINTENANCE } : null;
+  },
+  restore: async (means, _, { upstream }) => (upstream ? means.follow(upstream) : undefined),
+};
+
+const NO_TARGET: Row = {
+  code: "recovery-target-set",
+  guarantees: ["G1", "G6"],
+  must: "a replica runs without a recovery target",
+  judge({ loaded, isInRecovery }) {
+    const [name, value] = (isInRecovery && recoveryTargetOf(loaded)) || [];
+    if (name === undefined) return null;
+    return {
+      found: `${name} is '${value}': the replica stops replaying there, or becomes writable`,
+      remedy: `take it out of that file, or ALTER SYSTEM RESET ${name}; then restart the server`,
+    };
+  },
+};
+
+const SAME_DIRECTORY: Row = {
+  code: "other-data-directory",
+  guarantees: ["G1", "G5", "G6"],
+  must: "the server that answers runs in the agent's `data_directory`",
+  judge({ loaded, dataDirectory }): Deviation | null {
+    const serves = loaded.settings["data_directory"] ?? dataDirectory;
+    if (isSameDirectory(serves, dataDirectory)) return null;
+    return {
+      found: `the server runs in ${serves}, and its agent would fence the one in ${dataDirectory}`,
+      remedy: "set data_directory, socket_directory and port of one server",
+    };
+  },
+};
+
+const FILE_KEPT: Row = {
+  code: "settings-file-changed",
+  guarantees: ["G2"],
+  must: "`postgresql.auto.conf` holds the sync set, for the next reload or start",
+  judge({ dataDirectory, standbyNames }, { sync }) {
+    if (!sync?.k || countIn(standbyNames, sync) < sync.k) return null;
+    if (countIn(configuredSetting(dataDirectory, STANDBY_NAMES) ?? "", sync) >= sync.k) return null;
+    const found = "postgresql.auto.conf has lost the sync set, which the server still uses";
+    return { found, remedy: AGENTS_OWN, breaks: [] };
+  },
+  // Somebody may reload the server at any moment.
+  restore: async (means, _, { sync }) => (sync ? means.sync(sync) : undefined),
+  isRestoredInMaintenance: true,
+};
+
+const NO_UPSTREAM: Row = {
+  code: "primary-has-upstream",
+  guarantees: ["G5"],
+  must: "a primary has no `primary_conninfo`, by which its next start would follow a server unchecked",
+  judge: ({ dataDirectory }, { role }) =>
+    role === "primary" && endpointOfConninfo(configuredSetting(dataDirectory, "primary_conninfo") ?? "") !== null
+      ? { found: "the primary has a primary_conninfo", remedy: AFTER_MAINTENANCE, breaks: [] }
+      : null,
+  async restore(means, { dataDirectory }) {
+    keepConninfo(dataDirectory, configuredSetting(dataDirectory, "primary_conninfo") ?? "");
+    writeSetting(dataDirectory, { name: "primary_conninfo", value: "" });
+    await means.reload();
+  },
+};
+
+/** Those that are judged seldom read files. */
+export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
+  often: [
+    STANDBY_NAMES_KEPT,
+    STRANGERS_NOT_COUNTED,
+    NO_STRANGER,
+    COMMITS_WAIT,
+    FSYNC,
+    NO_RESTART,
+    STARTS_READ_ONLY,
+    STAYS_FROZEN,
+    OWN_NAME,
+    NO_TARGET,
+  ],
+  seldom: [SAME_DIRECTORY, FILE_KEPT, NO_UPSTREAM],
+};
+
+/** For how many of the set's members `names` waits; 0 if it names others. */
+function countIn(names: string, set: SyncSet): number {
+  const k = Number(/^ANY (\d+) /.exec(names)?.[1] ?? 0);
+  return renderStandbyNames({ ...set, k }) === names ? k : 0;
+}
+
+/** A replica that was taken over gets the agent's settings with its first command. */
+function isConfigured({ role, upstream, isFrozen }: Orders): boolean {
+  return role === "primary" || upstream !== null || isFrozen;
+}
+
+function placeOf({ role, database }: CommitDefault): string {
+  if (role === null) return database === null ? "all roles" : `database ${database}`;
+  return database === null ? `role ${role}` : `role ${role} in database ${database}`;
+}
+
+function resetOf({ role, database }: CommitDefault): string {
+  if (role === null && database !== null) return `ALTER DATABASE ${database} RESET synchronous_commit;`;
+  return `ALTER ROLE ${role ?? "ALL"}${database === null ? "" : ` IN DATABASE ${database}`} RESET synchronous_commit;`;
+}

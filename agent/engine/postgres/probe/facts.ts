@@ -1,0 +1,64 @@
+/** What the conditions of the guarantees are judged by (`../conditions.ts`). The probe reads it with its other facts. */
+import type { Row } from "../connection/connection.ts";
+import { operatorSetting } from "../files/operator-arguments.ts";
+import { textOrNull } from "./look.ts";
+import type { Contested } from "./strangers.ts";
+
+/** A default of `synchronous_commit` for a role, a database, or both; for all of them where it names neither. */
+export interface CommitDefault {
+  /** Quoted as SQL needs it. */
+  role: string | null;
+  database: string | null;
+  value: string;
+}
+
+/** What changes only when the server reads its files. */
+export interface Loaded {
+  /** When it did. */
+  at: string;
+  /** The settings that wait for a restart. */
+  pending: string;
+  settings: Readonly<Record<string, string>>;
+}
+
+export interface Facts {
+  dataDirectory: string;
+  member: string;
+  isInRecovery: boolean;
+  standbyNames: string;
+  conninfo: string;
+  slot: string;
+  loaded: Loaded;
+  commitDefaults: CommitDefault[];
+  contested: readonly Contested[];
+}
+
+const TARGETS = ["", "_lsn", "_name", "_time", "_xid"].map((suffix) => `recovery_target${suffix}`);
+const WATCHED = ["data_directory", "fsync", "restart_after_crash", "synchronous_commit", ...TARGETS];
+
+/**
+ * A setting on the command line overrides the files at the next start, too, although the view calls it pending.
+ * `is_masked`: the session has a `synchronous_commit` of its role or database, and does not see the server's.
+ */
+export const LOADED_SQL = `
+  SELECT string_agg(name, ', ' ORDER BY name) FILTER (WHERE pending_restart AND source <> 'command line') AS pending,
+    json_object_agg(name, setting) FILTER (WHERE name IN ('${WATCHED.join("', '")}')) AS settings,
+    bool_or(name = 'synchronous_commit' AND source IN ('global', 'database', 'user', 'database user')) AS is_masked
+  FROM pg_settings`;
+
+export function loadedOf(row: Row | undefined, at: string, dataDirectory: string): Loaded {
+  const settings = { ...(row?.["settings"] as Record<string, string> | null) };
+  if (row?.["is_masked"] === true)
+    settings["synchronous_commit"] = operatorSetting({ dataDirectory }, "synchronous_commit") ?? "on";
+  return { at, pending: textOrNull(row?.["pending"]) ?? "", settings };
+}
+
+/** The recovery target that the server runs with, as its name and value. */
+export function recoveryTargetOf({ settings }: Loaded): [string, string] | undefined {
+  return Object.entries(settings).find(([name, value]) => TARGETS.includes(name) && value !== "");
+}
+
+/** A session's options without `synchronous_commit`. The probe commits nothing, and so sees the server's default. */
+export function withServersCommit(options: string): string {
+  return options.replace(/ ?-c synchronous_commit=\S+/, "");
+}

@@ -1,0 +1,125 @@
+/**
+ * Whether commits wait as promised, by what the agents see in their servers (Spec: WATCH-3, WATCH-4). Sync sets say what was
+ * ordered; a person can undo that behind an agent's back.
+ */
+import type { Poll, Trouble } from "../../../domain/messages.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { coversPosition, type Position } from "../../../domain/position.ts";
+import { emit, identity, setIdentity, type StepContext } from "../context.ts";
+import { isHeard, livingPrimary } from "../datasources.ts";
+import type { ClusterState, PhaseOf, SyncGap } from "../state.ts";
+import { holdersOf } from "./sync-sets.ts";
+
+/** The first protocol version whose agents compare their servers with the conditions. */
+const COMPARES_SINCE = 3;
+
+/** Why synchronous durability is not claimed: something is known to be `broken`, or the primary is `unseen`. */
+export interface Doubt {
+  kind: "broken" | "unseen";
+  detail: string;
+}
+
+function breaksDurability({ breaks }: Pick<Trouble, "breaks">): boolean {
+  return breaks?.includes("G2") === true;
+}
+
+/** Whether a trouble matters only where commits are to wait. */
+export function isOnlyOfDurability({ breaks = [] }: Trouble): boolean {
+  return breaks.length > 0 && breaks.every((each) => each === "G2");
+}
+
+/** What stands against synchronous durability on the primary, or on a replica that acknowledges or is to. */
+export function breachOf(state: ClusterState, names: readonly MemberName[]): (Trouble & { member: MemberName }) | null {
+  for (const member of names) {
+    const trouble = state.live.hosts[member]?.poll.server?.health.troubles.find(breaksDurability);
+    if (trouble && isHeard(state, member)) return { ...trouble, member };
+  }
+  return null;
+}
+
+/** Null while durability is observed to be as promised, and while nothing is promised. Spec: WATCH-3 */
+export function doubtOf(state: ClusterState): Doubt | null {
+  const { durability, syncSets, syncGap } = state.durable;
+  if (durability !== "sync") return null;
+  const primary = livingPrimary(state);
+  const newest = syncSets.at(-1);
+  const breach =
+    primary === null ? null : breachOf(state, [primary, ...(newest?.members ?? []).map(({ name }) => name)]);
+  if (breach) return { kind: "broken", detail: `on ${breach.member}, ${breach.detail}` };
+  if (syncGap)
+    return { kind: "broken", detail: `${syncGap.member} has acknowledged commits that may be on no replica` };
+  const detail = primary === null ? "there is no primary" : whyUnseen(state, primary);
+  return detail === null ? null : { kind: "unseen", detail };
+}
+
+function whyUnseen(state: ClusterState, primary: MemberName): string | null {
+  const poll = state.live.hosts[primary]?.poll;
+  if (!poll?.server || !isHeard(state, primary)) return `the agent of ${primary} is not heard`;
+  if (poll.server.report.state !== "running") return `the server of ${primary} does not answer its agent`;
+  if (poll.protocol < COMPARES_SINCE) return `the agent of ${primary} is too old to read its settings back`;
+  const sets = state.durable.syncSets.filter(({ epoch }) => epoch === state.durable.epoch);
+  // While the server changes from one set to the next, it uses one of the two.
+  const isChanging = sets.at(-1)?.from === null && sets.some(({ from, k }) => from !== null && k > 0);
+  const isUsed = sets.some(({ version }) => version === poll.server?.sync?.version);
+  return isUsed || isChanging ? null : `${primary} is not yet seen to use its sync set`;
+}
+
+/** Logs each repair once, and notes a gap in the primary's durability. Spec: WATCH-1, WATCH-4 */
+export function noteRepairs(work: StepContext, { host: member, startCount, server }: Poll): void {
+  if (!server) return;
+  const { repaired } = identity(work, member);
+  const known = repaired?.startCount === startCount ? repaired.seq : 0;
+  const repairs = (server.health.repairs ?? []).filter(({ seq }) => seq > known);
+  for (const { seq, code, detail, breaks, gapMs } of repairs) {
+    emit(work, { kind: "condition-restored", member, code, detail, breaks, gapMs });
+    setIdentity(work, member, { repaired: { startCount, seq } });
+  }
+  const { durability, phase, syncGap } = work.durable;
+  if (durability !== "sync" || phase.kind !== "reigning" || phase.primary !== member) return;
+  const trouble = server.health.troubles.find(breaksDurability);
+  const cause = trouble ?? repairs.find(breaksDurability);
+  if (!cause || (syncGap?.until === null && syncGap.epoch === phase.epoch)) return;
+  if (!syncGap) emit(work, { kind: "durability-broken", member, code: cause.code, detail: cause.detail });
+  setGap(work, { member, epoch: phase.epoch, until: null });
+}
+
+/**
+ * Notes where the log ended when commits waited again, and ends the gap once enough replicas hold that.
+ * Spec: WATCH-4
+ */
+export function advanceGap(work: StepContext): void {
+  const { durability, phase, syncGap, syncSets } = work.durable;
+  if (!syncGap) return;
+  if (durability !== "sync") return setGap(work, undefined);
+  if (phase.kind !== "reigning" || !phase.opened) return;
+  const until = syncGap.epoch === phase.epoch && syncGap.until !== null ? syncGap.until : mendedAt(work, phase);
+  if (until === null) return;
+  const newest = syncSets.at(-1);
+  if (newest && newest.k > 0 && holdersOf(work, { ...newest, from: until }).length >= newest.k) {
+    emit(work, { kind: "durability-regained", member: phase.primary });
+    return setGap(work, undefined);
+  }
+  if (until !== syncGap.until) setGap(work, { ...syncGap, epoch: phase.epoch, until });
+}
+
+function mendedAt({ live }: StepContext, { primary }: PhaseOf<"reigning">): Position | null {
+  const server = live.hosts[primary]?.poll.server;
+  const isWaiting = server?.report.state === "running" && server.sync !== null && server.phase === "open";
+  return isWaiting && !server.health.troubles.some(breaksDurability) ? server.position : null;
+}
+
+/** Says in a failover that its winner may lack commits which were acknowledged during a gap. Spec: WATCH-4 */
+export function emitUnprotected(
+  work: StepContext,
+  op: number,
+  winner: { member: MemberName; position: Position },
+): void {
+  const { syncGap } = work.durable;
+  if (!syncGap || syncGap.member === winner.member) return;
+  if (syncGap.until !== null && coversPosition(winner.position, syncGap.until)) return;
+  emit(work, { kind: "commits-unprotected", op, member: winner.member, deposed: syncGap.member }, op);
+}
+
+function setGap(work: StepContext, syncGap: SyncGap | undefined): void {
+  work.durable = { ...work.durable, syncGap };
+}

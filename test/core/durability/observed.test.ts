@@ -1,0 +1,110 @@
+/** Durability is claimed only while it is observed, and a gap in it is remembered until replicas hold its commits. */
+import { expect, test } from "vitest";
+import { isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
+import { statusOf } from "#shared/core/cluster/status.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import { step } from "#shared/core/cluster/step.ts";
+import { NOTHING_SAID, type Repair, type ServerHealth, type Trouble } from "#shared/domain/messages.ts";
+import { ask, type Cluster, phaseOf, poll, position, releasedPatch, REPLICAS, runningCluster } from "../builders.ts";
+import { restartCoordinator } from "../living.ts";
+import { endStreams, round, synchronous, talk } from "../synchronous.ts";
+
+const LOCAL: Trouble = { code: "commits-do-not-wait", detail: "it is local", remedy: "Reset it.", breaks: ["G2"] };
+const REPAIR: Repair = { seq: 1, code: "standby-names-changed", detail: "it is empty", breaks: ["G2"], gapMs: 800 };
+const ONE = { kind: "set-durability", sync: { k: 1, onLoss: "block" } } as const;
+const AHEAD = position("0/4000000");
+
+function settled(): Cluster {
+  const cluster = synchronous();
+  talk(cluster, "db1", { protocol: PROTOCOL_VERSION });
+  round(cluster);
+  return cluster;
+}
+
+function report(cluster: Cluster, host: string, health: Partial<ServerHealth>) {
+  return poll(cluster, host, { server: { health: { ...NOTHING_SAID, ...health } } }).reasons.map(({ kind }) => kind);
+}
+
+function statusNow({ state }: Cluster) {
+  return statusOf(state, "rome");
+}
+
+// Spec: WATCH-3
+test.each(["db1", "db2"])("a setting on %s ends the claim and refuses the promise, until it is mended", (host) => {
+  const cluster = settled();
+  expect(statusNow(cluster).durability.doubt).toBeUndefined();
+  report(cluster, host, { troubles: [LOCAL] });
+  expect(statusNow(cluster)).toMatchObject({
+    durability: { mode: "sync", doubt: { kind: "broken", detail: `on ${host}, it is local` } },
+    problems: [{ member: host, code: LOCAL.code, remedy: "Reset it." }],
+  });
+  expect(ask(cluster, ONE).answer).toMatchObject({
+    refusal: { detail: expect.stringContaining("it is local. Reset it.") },
+  });
+  report(cluster, host, {});
+  round(cluster);
+  expect(statusNow(cluster).durability.doubt).toBeUndefined();
+});
+
+test("it is no problem of an asynchronous dataservice, and ends a change that it comes between", () => {
+  const cluster = runningCluster();
+  round(cluster);
+  expect(ask(cluster, ONE).answer.kind).toBe("accepted");
+  expect(report(cluster, "db1", { troubles: [LOCAL] })).toContain("durability-unchanged");
+  expect(statusNow(cluster)).toMatchObject({ durability: { mode: "async", goal: "async" }, problems: [] });
+  expect(ask(cluster, ONE).answer.kind).toBe("refused");
+});
+
+test.each([
+  ["is not heard", (cluster: Cluster) => round(cluster, ["db1"])],
+  ["does not answer", (cluster: Cluster) => poll(cluster, "db1", { server: { report: { state: "unresponsive" } } })],
+  ["not yet seen", (cluster: Cluster) => poll(cluster, "db1", { server: { sync: null } })],
+  ["too old", (cluster: Cluster) => poll(cluster, "db1", { protocol: 2 })],
+])("nothing is claimed of a primary that %s", (_, act) => {
+  const cluster = settled();
+  act(cluster);
+  expect(statusNow(cluster).durability.doubt?.kind).toBe("unseen");
+});
+
+// Spec: WATCH-1, WATCH-4
+test("a repair is logged once, also across a restart, and its gap lasts until a replica holds its commits", () => {
+  const cluster = settled();
+  poll(cluster, "db1", { server: { position: AHEAD } });
+  expect(report(cluster, "db1", { repairs: [REPAIR] })).toEqual(["condition-restored", "durability-broken"]);
+  restartCoordinator(cluster);
+  expect(report(cluster, "db1", { repairs: [REPAIR] })).not.toContain("condition-restored");
+  for (const host of REPLICAS) talk(cluster, host);
+  expect([isProtected(cluster.state), statusNow(cluster).durability.doubt?.kind]).toEqual([false, "broken"]);
+  const { reasons } = poll(cluster, "db3", { server: { position: AHEAD } });
+  expect(reasons).toContainEqual({ kind: "durability-regained", member: "db1" });
+  expect([isProtected(cluster.state), statusNow(cluster).durability.doubt]).toEqual([true, undefined]);
+});
+
+// Spec: WATCH-4
+test.each([
+  [true, []],
+  [false, [LOCAL]],
+])("a silent primary is suspected: %s, after the troubles %j", (isSuspected, troubles) => {
+  const cluster = settled();
+  report(cluster, "db1", { troubles });
+  round(cluster, ["db1"]);
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected });
+});
+
+test.each([
+  [0, []],
+  [1, [LOCAL]],
+])("a failover says %i times that commits may be lost, after the troubles %j", (count, troubles) => {
+  const cluster = settled();
+  report(cluster, "db1", { troubles });
+  const kinds: string[] = [];
+  cluster.stepWith = (state, event) => {
+    const result = step(state, event);
+    kinds.push(...result.reasons.map(({ kind }) => kind));
+    return result;
+  };
+  poll(cluster, "db1", releasedPatch(1));
+  endStreams(cluster);
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
+  expect(kinds.filter((kind) => kind === "commits-unprotected")).toHaveLength(count);
+});

@@ -1,0 +1,35 @@
+/** docs/CONDITIONS.md lists each engine's conditions as the code has them. `npm test -- test/house/conditions -u` rewrites it. */
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import type { Condition } from "../../agent/engine/conditions.ts";
+import { POSTGRES_CONDITIONS } from "../../agent/engine/postgres/conditions.ts";
+
+type Rows = readonly Omit<Condition<never, never>, "judge">[];
+
+/** By the heading below which the table stands. */
+const TABLES: Record<string, { often: Rows; seldom: Rows }> = { PostgreSQL: POSTGRES_CONDITIONS };
+const PAGE = new URL("../../docs/CONDITIONS.md", import.meta.url).pathname;
+
+function linesOf(rows: Rows, compared: string): string[] {
+  return rows.map((row) => {
+    const restored = row.isRestoredInMaintenance === true ? "restored, also in MAINTENANCE" : "restored";
+    const cells = [
+      `\`${row.code}\``,
+      row.must,
+      row.guarantees.join(", "),
+      compared,
+      row.restore ? restored : "reported",
+    ];
+    return `| ${cells.join(" | ")} |\n`;
+  });
+}
+
+test("the page has the rows of the code", async () => {
+  let page = readFileSync(PAGE, "utf8");
+  for (const [title, { often, seldom }] of Object.entries(TABLES)) {
+    const table = new RegExp(String.raw`(?<=^## ${title}\n\n\| code .*\n\|-.*\n)(?:\|.*\n)*`, "m");
+    expect(page).toMatch(table);
+    page = page.replace(table, () => [...linesOf(often, "each probe"), ...linesOf(seldom, "every 5 s")].join(""));
+  }
+  await expect(page).toMatchFileSnapshot(PAGE);
+});
