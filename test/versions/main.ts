@@ -32,6 +32,8 @@ const FILES = [
   "archive-promotion",
   "archiver",
   "leftover-settings",
+  "refused-start",
+  "slow-stop",
   "not-let-in",
   "outgrown",
   "readers-in-the-way",
