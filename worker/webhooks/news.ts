@@ -78,8 +78,8 @@ const NOTES: Notes = {
   "switch-completed": ({ member }, s) => `The primary of ${s} was moved to ${member}.`,
   "possible-loss": ({ member, bytes, unit = "bytes" }, s) =>
     `${member} lacks ${bytes} ${unit} of the log of the last primary of ${s}: writes may be lost.`,
-  "sync-degraded": ({ available, k }, s) =>
-    `Only ${available} instead of ${k} replicas acknowledge the commits of ${s}.`,
+  "sync-degraded": ({ available, k, onLoss }, s) =>
+    `Only ${available} instead of ${k} replicas acknowledge the commits of ${s}.${onLoss === "block" ? " Commits wait." : ""}`,
   "durability-broken": ({ member, detail }, s) => `Commits of ${s} do not wait as promised: on ${member}, ${detail}.`,
   "durability-regained": (_, s) => `Commits of ${s} wait for replicas again.`,
   "commits-unprotected": ({ member, deposed }, s) =>
