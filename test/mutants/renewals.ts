@@ -20,8 +20,8 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     rule: "PROVISION-2",
     what: "a copy that grows is given up when the time limit of one step is over",
     file: RECOVERY,
-    search: "if (copiedBytes > work.live.copiedBytes) work.live",
-    replace: "if (copiedBytes < 0) work.live",
+    search: "if (copyMark > work.live.copyMark) work.live",
+    replace: "if (copyMark < 0) work.live",
     tests,
   },
   {

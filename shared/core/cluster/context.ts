@@ -143,13 +143,13 @@ export function tellOperation(work: StepContext, kind: OperationRecord["kind"]):
 /** Spec: SWITCH-8 */
 export function setPlan(work: StepContext, plan: Plan): void {
   work.durable = { ...work.durable, plan };
-  work.live = { ...work.live, planAt: work.live.at, stepAt: work.live.at, copiedBytes: 0 };
+  work.live = { ...work.live, planAt: work.live.at, stepAt: work.live.at, copyMark: 0 };
 }
 
 /** Begins the plan's next step, and its time. */
 export function setStep(work: StepContext, plan: Plan): void {
   work.durable = { ...work.durable, plan };
-  work.live = { ...work.live, stepAt: work.live.at, stepNonce: work.live.nonceCounter, copiedBytes: 0 };
+  work.live = { ...work.live, stepAt: work.live.at, stepNonce: work.live.nonceCounter, copyMark: 0 };
 }
 
 /**

@@ -469,8 +469,8 @@ export interface LiveState {
   /** When this instance first saw the present plan, and its present step. */
   planAt: number;
   stepAt: number;
-  /** How many bytes the copy under way was last heard to have. While it grows, its step is in time. */
-  copiedBytes: number;
+  /** Grows with each report of progress of the copy under way. While it does, its step is in time. */
+  copyMark: number;
   nonceCounter: number;
   /** The newest nonce when the last reign ended. What was observed after a later nonce was observed after that end. */
   endNonce: number;
@@ -730,7 +730,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
     phaseAt: 0,
     planAt: 0,
     stepAt: 0,
-    copiedBytes: 0,
+    copyMark: 0,
     // Counted from the wall clock: restored storage has had this generation, and its nonces, before.
     nonceCounter: Math.floor(wallMs),
     endNonce: Math.floor(wallMs),

@@ -137,6 +137,24 @@ describe("a provision", () => {
     expect(operationOf(cluster)).toBeNull();
   });
 
+  // Spec: PROVISION-2
+  test("is waited for while a whole copy is being prepared", () => {
+    const cluster = healthy();
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, recoverMs: 10_000 } });
+    provision(cluster, "db4", "db2");
+    const copy: { command: Command | null } = { command: null };
+    const obey = (_: string, command: Command) => ((copy.command = command), atWork(command));
+    live(cluster, 1_000, { obey });
+    for (let report = 1; report <= 4; report += 1) {
+      const value = copyProgressValue({ copiedBytes: GIB, totalBytes: null, forMs: report * 8_000 });
+      if (copy.command) say(cluster, "db4", atWork(copy.command, value));
+      live(cluster, 8_000, { obey });
+    }
+    expect(statusOf(cluster.state, "rome").operation).toMatchObject({ step: "provisioning" });
+    live(cluster, 3_000, { obey });
+    expect(operationOf(cluster)).toBeNull();
+  });
+
   test("goes on in a restarted coordinator", () => {
     const cluster = healthy();
     provision(cluster, "db4");

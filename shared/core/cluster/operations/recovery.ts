@@ -66,10 +66,12 @@ export function advanceRecovery(work: StepContext, plan: RecoverPlan): void {
   }
 }
 
-/** A copy is in time as long as it grows, however large the server is. Spec: PROVISION-2 */
+/** A copy is in time as long as its agent reports progress, however large the server is. Spec: PROVISION-2 */
 function noteCopied(work: StepContext, { member: name }: RecoverPlan): void {
-  const { copiedBytes = 0 } = copyInto(work, name)?.progress ?? {};
-  if (copiedBytes > work.live.copiedBytes) work.live = { ...work.live, copiedBytes, stepAt: work.live.at };
+  const { copiedBytes = 0, forMs = 0 } = copyInto(work, name)?.progress ?? {};
+  // Agents report only when there is progress. A copy that is being prepared has some, and does not grow.
+  const copyMark = copiedBytes + forMs;
+  if (copyMark > work.live.copyMark) work.live = { ...work.live, copyMark, stepAt: work.live.at };
 }
 
 /** When a recovery must be checked even if no poll arrives, in `at`. */
