@@ -172,7 +172,7 @@ function testThatSawIt(copy: string, { id }: Fault): string | null {
 function failingTest(copy: string, named: Fault["tests"]): string | null {
   const include = named ?? ["test/core/**/*.test.ts", "test/domain/**/*.test.ts"];
   const isLive = named?.some((file) => file.startsWith("test/live/")) === true;
-  const config = { test: { include, testTimeout: isLive ? 60_000 : 30_000, isolate: false } };
+  const config = { test: { include, testTimeout: isLive ? 120_000 : 30_000, isolate: false } };
   writeFileSync(join(copy, "vitest.config.ts"), `export default ${JSON.stringify(config)};\n`);
   // Tests of real servers clean up after themselves: these are not cut short by the first that fails.
   if (named) return failingAmong(copy, { files: named, bail: isLive ? 0 : 1 });

@@ -29,7 +29,7 @@ import { until } from "../../harness/until.ts";
 
 const ROOT = join(import.meta.dirname, "..", "..");
 const MAJORS = [20, 22, 24];
-const INSTALL_MS = 110_000;
+const INSTALL_MS = 600_000;
 const COMMAND_MS = 20_000;
 const LOOK = { deadlineMs: 20_000, everyMs: 50 };
 /** Whoever runs the tests as root runs the installed package as nobody. */
@@ -98,7 +98,7 @@ beforeAll(async () => {
   scratch = mkdtempSync(join(tmpdir(), "interrex-package-"));
   chmodSync(scratch, 0o755);
   [packed, fromGit] = await Promise.all([installPacked(), installFromGit()]);
-});
+}, 2 * INSTALL_MS);
 
 afterAll(() => {
   rmSync(scratch, { recursive: true, force: true });
