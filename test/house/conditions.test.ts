@@ -2,12 +2,18 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import type { Condition } from "../../agent/engine/conditions.ts";
+import { MARIADB_CONDITIONS } from "../../agent/engine/mariadb/conditions/mariadb.ts";
+import { MYSQL_CONDITIONS } from "../../agent/engine/mysql/conditions.ts";
 import { POSTGRES_CONDITIONS } from "../../agent/engine/postgres/conditions.ts";
 
 type Rows = readonly Omit<Condition<never, never>, "judge">[];
 
 /** By the heading below which the table stands. */
-const TABLES: Record<string, { often: Rows; seldom: Rows }> = { PostgreSQL: POSTGRES_CONDITIONS };
+const TABLES: Record<string, { often: Rows; seldom: Rows }> = {
+  PostgreSQL: POSTGRES_CONDITIONS,
+  MariaDB: MARIADB_CONDITIONS,
+  MySQL: MYSQL_CONDITIONS,
+};
 const PAGE = new URL("../../docs/CONDITIONS.md", import.meta.url).pathname;
 
 function linesOf(rows: Rows, compared: string): string[] {

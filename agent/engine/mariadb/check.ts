@@ -3,9 +3,11 @@ import { Deadline } from "../../deadline.ts";
 import type { EngineCheck } from "../engine.ts";
 import { failing, warning, well } from "../finding.ts";
 import { parseGtids, reignOf } from "./binlog/gtid.ts";
-import { codeOf, type Row, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
+import { checkConditions } from "./conditions/watch.ts";
+import { codeOf, type Row, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
 import { optionsOf } from "./connection/passwords.ts";
 import { tlsIn } from "./connection/tls.ts";
+import type { Dialect } from "./dialect.ts";
 import type { MariadbOptions } from "./options.ts";
 import { checkFilesOutside } from "./rebuild/files-outside.ts";
 import { linesOfReplica } from "./replication/master-words.ts";
@@ -15,6 +17,7 @@ import { logsNothing, readDefaults, startsReadOnly } from "./server/defaults.ts"
 import { namesRelayLog } from "./server/relay-log-name.ts";
 import { isWithoutTables } from "./server/without-tables.ts";
 import { SERVICE_TABLE_SQL } from "./server/service-table.ts";
+import { checkWriters } from "./server/writers.ts";
 
 const ANSWER_MS = 3_000;
 /** With many tables the server takes long to say what they are like. */
@@ -26,14 +29,10 @@ const NO_SUCH_TABLE = 1_146;
 const NO_SUCH_DATABASE = 1_049;
 const MOST_NAMED = 5;
 
-/** The settings that are looked at, and what each must be. */
+/** The settings that take a restart, and what each must be. The others are conditions: see `conditions/`. */
 const SETTINGS: Readonly<Record<string, string>> = {
   log_bin: "1",
-  gtid_strict_mode: "1",
   log_slave_updates: "1",
-  binlog_format: "ROW",
-  sync_binlog: "1",
-  innodb_flush_log_at_trx_commit: "1",
   relay_log_recovery: "0",
   // The agent reads the log of a dead server, and what a replica has received.
   encrypt_binlog: "0",
@@ -58,6 +57,7 @@ const RIGHTS = [
 export async function checkServer(
   options: MariadbOptions,
   { own, replicator }: { own: ConnectionTarget; replicator: ConnectionTarget },
+  dialect: Dialect,
 ): Promise<EngineCheck[]> {
   if (isWithoutTables(options.dataDirectory)) return checkEmpty(options);
   const connection = new ServerConnection(own);
@@ -80,9 +80,10 @@ export async function checkServer(
       ...checkFilesOutside(options, defaults),
       await checkTable(ask),
       ...(await checkIds(ask)),
-      await checkFilters(ask),
+      ...(await checkConditions(ask, dialect, options)),
       await checkRights(ask),
-      await checkWriters(ask, options),
+      await checkWriters(ask, options.user),
+      await checkXa(ask),
       checkTls(slave, options),
       await checkPasswords(ask),
       await checkReplicator(replicator),
@@ -187,23 +188,6 @@ async function checkIds(ask: Ask): Promise<EngineCheck[]> {
   ];
 }
 
-const REPLICA_FILTERS = ["do_db", "ignore_db", "do_table", "ignore_table", "wild_do_table", "wild_ignore_table"];
-
-/** Positions do not show what is left out: members that differ count as equal. */
-async function checkFilters(ask: Ask): Promise<EngineCheck> {
-  const name = "replication filters";
-  const [log = {}] = await ask("SHOW MASTER STATUS");
-  const columns = REPLICA_FILTERS.map((filter) => `@@global.replicate_${filter} AS replicate_${filter}`);
-  const [replica = {}] = await ask(`SELECT ${columns.join()}`);
-  const filters = { binlog_do_db: log["Binlog_Do_DB"], binlog_ignore_db: log["Binlog_Ignore_DB"], ...replica };
-  const used = Object.entries(filters).flatMap(([filter, value]) =>
-    textOf(value) === "" ? [] : [`${filter} = ${textOf(value)}`],
-  );
-  if (used.length === 0) return well(name, "none");
-  const remedy = "remove them from the option files, restart the server, and provision the members that lack data";
-  return warning(name, `a failover loses what they leave out (${used.join(", ")})`, remedy);
-}
-
 async function checkRights(ask: Ask): Promise<EngineCheck> {
   const rows = await ask(
     "SELECT privilege_type AS name FROM information_schema.user_privileges WHERE grantee = CONCAT('''', REPLACE(CURRENT_USER(), '@', '''@'''), '''')",
@@ -214,17 +198,14 @@ async function checkRights(ask: Ask): Promise<EngineCheck> {
   return failing("rights of the agent", `it lacks ${missing.join(", ")}`, `GRANT ${missing.join(", ")} ON *.* to it`);
 }
 
-/** A read-only server does not refuse these. What they write on a replica ends its replication. */
-async function checkWriters(ask: Ask, { user }: MariadbOptions): Promise<EngineCheck> {
-  const name = "accounts that write on replicas";
-  const rows = await ask(
-    "SELECT DISTINCT grantee AS name FROM information_schema.user_privileges WHERE privilege_type = 'READ_ONLY ADMIN'",
-  );
-  const others = rows.map((row) => String(row["name"])).filter((each) => !/^'(?:root|mariadb\.sys|mysql)'@/.test(each));
-  const foreign = others.filter((each) => !each.startsWith(`'${user}'@`));
-  if (foreign.length === 0) return well(name, "none but administrators");
-  const remedy = "REVOKE READ_ONLY ADMIN from those that applications use";
-  return warning(name, foreign.slice(0, MOST_NAMED).join(", "), remedy);
+/** The server answers `XA PREPARE` without waiting for a replica. */
+async function checkXa(ask: Ask): Promise<EngineCheck> {
+  const name = "XA transactions";
+  const [row] = await ask("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'");
+  const count = Number(row?.["Value"] ?? 0);
+  if (count === 0) return well(name, "none since the server's start");
+  const found = `${count} prepared since the server's start, and a failover can lose one that is prepared and not committed, also with synchronous durability`;
+  return warning(name, found, "after a failover, compare XA RECOVER with the transaction manager's log");
 }
 
 /** Members that acknowledge commits get accounts of their own, with the password of the common one in the form that the server keeps. */

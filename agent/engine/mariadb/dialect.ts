@@ -5,6 +5,7 @@
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
 import type { MayOpen, EngineCheck } from "../engine.ts";
 import type { Walk } from "./binlog/tail.ts";
+import type { Table } from "./conditions/facts.ts";
 import type { ConnectionTarget, ServerConnection } from "./connection/connection.ts";
 import type { Control } from "./control.ts";
 import type { MariadbOptions } from "./options.ts";
@@ -20,9 +21,10 @@ export interface Dialect {
   program: Program;
   /**
    * Columns of a SELECT: `logs_all`, whether the binary log has all that the server writes and applies, and `is_sync`, whether commits wait for
-   * replicas.
+   * replicas; and what `conditions.often` needs.
    */
   columns: string;
+  conditions: Table;
   /** Answers with no row when the server writes no binary log. Waits for a write to it that is under way. */
   logStatus: (version: string) => string;
   /** Asks for the `id` of each statement that is committing. */

@@ -1,6 +1,7 @@
 import { readBefore, walkLog } from "./binlog/walk.ts";
 import { lastOf } from "./binlog/gtid.ts";
 import { checkServer } from "./check.ts";
+import { MARIADB_CONDITIONS } from "./conditions/mariadb.ts";
 import type { Dialect } from "./dialect.ts";
 import { MariadbLogReader } from "./probe/log-reader.ts";
 import { rebuild } from "./rebuild/rebuild.ts";
@@ -13,8 +14,10 @@ import { MARIADBD } from "./server/start.ts";
 export const MARIADB: Dialect = {
   engine: "mariadb",
   program: MARIADBD,
-  columns:
-    "@@global.log_bin AND @@global.log_slave_updates AS logs_all, @@global.rpl_semi_sync_master_enabled AS is_sync",
+  columns: `@@global.log_bin AND @@global.log_slave_updates AS logs_all, @@global.rpl_semi_sync_master_enabled AS is_sync,
+    @@global.rpl_semi_sync_master_timeout AS sync_timeout, @@global.rpl_semi_sync_master_wait_point AS sync_point,
+    @@global.rpl_semi_sync_master_wait_no_slave AS sync_waits_alone`,
+  conditions: MARIADB_CONDITIONS,
   logStatus: () => "SHOW MASTER STATUS",
   committing:
     "SELECT query_id AS id FROM information_schema.processlist WHERE state = 'Commit' AND command IN ('Query', 'Execute')",
@@ -34,5 +37,5 @@ export const MARIADB: Dialect = {
   beforeStop: null,
   applySyncSet,
   rebuild,
-  check: checkServer,
+  check: (options, targets) => checkServer(options, targets, MARIADB),
 };

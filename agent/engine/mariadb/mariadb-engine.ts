@@ -3,6 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { Deadline, OutOfTime } from "../../deadline.ts";
+import type { Conditions } from "../conditions.ts";
 import type {
   Copying,
   BlockTask,
@@ -12,6 +13,7 @@ import type {
   EngineOutcome,
   MayOpen,
   Observation,
+  Rights,
   TailRange,
 } from "../engine.ts";
 import { always, UNWATCHED } from "../engine.ts";
@@ -22,6 +24,8 @@ import { type Task, Tasks } from "../host/tasks.ts";
 import { UpstreamWatch } from "../host/upstream-watch.ts";
 import { logFiles } from "./binlog/files.ts";
 import { LogTail } from "./binlog/tail.ts";
+import type { Look, Means, Survey } from "./conditions/facts.ts";
+import { watchConditions } from "./conditions/watch.ts";
 import { codeOf, isServerRefusal, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
 import { literalPasswordOf, optionsOf, passwordOf } from "./connection/passwords.ts";
 import { tlsIn } from "./connection/tls.ts";
@@ -61,6 +65,9 @@ const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
 /** How long a replica waits before it looks again whether it may acknowledge, and how long the change may take. */
 const REVIEW_MS = { firstPause: 500, longestPause: 30_000, change: 10_000 };
 
+/** The time for the restoration of a condition. A failover may have to wait for it. */
+const RESTORE_MS = 3_000;
+
 export class MariadbEngine implements Engine {
   readonly endpoint: Endpoint;
   readonly #options: MariadbOptions;
@@ -71,6 +78,8 @@ export class MariadbEngine implements Engine {
   readonly #sessionBlock: SessionBlock;
   readonly #commitLock: CommitLock;
   readonly #watch: UpstreamWatch;
+  readonly #conditions: Conditions<Look, Survey, Means>;
+  #lastTaskEndMs = 0;
   readonly #tasks = new Tasks(outcomeOf);
   /** Connections that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
@@ -107,6 +116,22 @@ export class MariadbEngine implements Engine {
       target: this.#local(),
       timeoutMs: options.probeTimeoutMs,
       onLost: () => void this.#serverLost(),
+      isAtRestSince: (ms) => this.#tasks.isIdle && this.#lastTaskEndMs <= ms,
+    });
+    this.#conditions = watchConditions({
+      dialect,
+      options,
+      probe: this.#probe,
+      isAtRest: () => this.#tasks.isIdle && !this.#isClosed,
+      apart: (use) => this.#apart((connection) => use((sql) => connection.ask(sql))),
+      means: {
+        run: async (work) => {
+          const outcome = await this.#exclusively(RESTORE_MS, work);
+          if (!outcome.ok) throw new Error(outcome.detail);
+        },
+        follow: async (control, upstream) => this.#follow(control, upstream, await this.#loginAt(upstream)),
+        wake: () => this.#apart(wakeCommits),
+      },
     });
     this.#sessionBlock = new SessionBlock(
       { connection: this.#block, replicationUser, own: () => this.#own() },
@@ -124,7 +149,11 @@ export class MariadbEngine implements Engine {
     });
   }
 
-  async observe(): Promise<Observation> {
+  observe(rights?: Rights): Promise<Observation> {
+    return this.#conditions.observe(() => this.#observe(), rights?.orders);
+  }
+
+  async #observe(): Promise<Observation> {
     const observation = await this.#probe.observe();
     const { report, receiver } = observation;
     const isReplica = report.state === "running" && report.inRecovery;
@@ -237,6 +266,8 @@ export class MariadbEngine implements Engine {
 
   async unblockSessions(deadlineMs: number): Promise<EngineOutcome> {
     await this.#sessionBlock.end(deadlineMs);
+    // The server also counts the commits of sessions that the block has terminated.
+    this.#probe.unacknowledged.forget();
     return { ok: true };
   }
 
@@ -465,7 +496,7 @@ export class MariadbEngine implements Engine {
         connection: this.#control,
         own: () => this.#own(),
         apart: (use) => this.#apart(use),
-      }),
+      }).finally(() => (this.#lastTaskEndMs = performance.now())),
     );
   }
 

@@ -3,6 +3,7 @@ import { Deadline } from "../../deadline.ts";
 import type { EngineCheck } from "../engine.ts";
 import { failing, warning, well } from "../finding.ts";
 import { Refusal } from "../host/refusal.ts";
+import { checkConditions } from "../mariadb/conditions/watch.ts";
 import { ServerConnection, textOf } from "../mariadb/connection/connection.ts";
 import type { Dialect } from "../mariadb/dialect.ts";
 import { checkFilesOutside } from "../mariadb/rebuild/files-outside.ts";
@@ -11,6 +12,7 @@ import { checkConnections } from "../mariadb/replication/named-connections.ts";
 import { readDefaults } from "../mariadb/server/defaults.ts";
 import { readKept } from "../mariadb/server/kept.ts";
 import { CLONE_PLUGIN } from "./clone.ts";
+import { MYSQL_CONDITIONS } from "./conditions.ts";
 import { countOf, type GtidSet, parseGtidSet, union } from "./gtid.ts";
 import { heldBefore, walkBinlog } from "./log.ts";
 import { MysqlLogReader } from "./log-reader.ts";
@@ -22,7 +24,9 @@ import { adopt, follow, promote, equipPrimary } from "./steering.ts";
 export const MYSQL: Dialect = {
   engine: "mysql",
   program: MYSQLD,
-  columns: "@@global.log_bin AND @@global.log_replica_updates AS logs_all, 0 AS is_sync",
+  columns:
+    "@@global.log_bin AND @@global.log_replica_updates AS logs_all, 0 AS is_sync, @@global.super_read_only AS super_read_only",
+  conditions: MYSQL_CONDITIONS,
   logStatus: (version) => (/^8\.[01]\./.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS"),
   committing:
     "SELECT id AS id FROM information_schema.processlist WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')",
@@ -47,8 +51,11 @@ export const MYSQL: Dialect = {
     const connection = new ServerConnection(own);
     try {
       const row = await connection.askOne("SELECT @@version AS version", ANSWER_MS);
+      const version = checkVersion(textOf(row["version"]));
+      if (!version.ok) return [version];
       return [
-        checkVersion(textOf(row["version"])),
+        version,
+        ...(await checkConditions((sql) => connection.ask(sql, ANSWER_MS), MYSQL, options)),
         await checkConnections((sql) => connection.ask(sql, ANSWER_MS), "mysql"),
         ...checkFilesOutside(options, await readDefaults(options, new Deadline(ANSWER_MS), MYSQLD.name)),
       ];

@@ -1,28 +1,5 @@
 import { argumentsOf, type Program } from "../mariadb/server/start.ts";
+import { correctPersisted } from "./persisted.ts";
+import { START_SETTINGS } from "./start-settings.ts";
 
-/** What every start needs. An option on the command line outweighs option files and persisted variables. Spec: OPEN-4 */
-const SETTINGS: Readonly<Record<string, string>> = {
-  "read-only": "1",
-  "super-read-only": "1",
-  "skip-replica-start": "1",
-  "gtid-mode": "ON",
-  "enforce-gtid-consistency": "ON",
-  "log-replica-updates": "1",
-  "binlog-format": "ROW",
-  "sync-binlog": "1",
-  // Otherwise a server that cannot write its log would serve on without one.
-  "binlog-error-action": "ABORT_SERVER",
-  "innodb-flush-log-at-trx-commit": "1",
-  // It would discard what a replica has received and not applied yet.
-  "relay-log-recovery": "0",
-  // How many transactions a server has says how far its log reaches only if all come in one order.
-  "replica-preserve-commit-order": "1",
-  // A server that was restored from a backup would skip what it has lost of its own writes.
-  "replicate-same-server-id": "1",
-  // Another port for writes, which no lease firewall closes.
-  mysqlx: "0",
-  // Any member may be copied.
-  "plugin-load-add": "mysql_clone.so",
-};
-
-export const MYSQLD: Program = { name: "mysqld", args: argumentsOf(SETTINGS) };
+export const MYSQLD: Program = { name: "mysqld", args: argumentsOf(START_SETTINGS), beforeStart: correctPersisted };

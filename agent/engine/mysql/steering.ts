@@ -14,6 +14,7 @@ import { endOlderSessions, whileApplying } from "../mariadb/replication/readers.
 import { forChannel, replicaStatus } from "../mariadb/replication/replica-status.ts";
 import { keep } from "../mariadb/server/kept.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
+import { AT_EACH_START } from "./persisted.ts";
 import { applyAtOnce, applyReceived } from "./received.ts";
 
 /** How soon a replica tries its upstream again, and how long silence may last before it asks. */
@@ -42,6 +43,8 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   );
   await restoreDelay(control, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY =", forChannel(status));
   await ask(control, "START REPLICA");
+  // A replica that its operator has started may lack it.
+  await ask(control, "SET GLOBAL super_read_only = 1");
   await startReadOnly((sql) => ask(control, sql));
 }
 
@@ -106,9 +109,6 @@ export async function equipPrimary(say: (sql: string) => Promise<unknown>): Prom
   // It is there already, or the server was built without it: a copy would say so.
   await say("INSTALL PLUGIN clone SONAME 'mysql_clone.so'").catch(() => {});
 }
-
-/** What every start needs, also one by hand. The server keeps it in its data directory. */
-const AT_EACH_START = ["read_only", "super_read_only", "skip_replica_start"];
 
 async function startReadOnly(say: (sql: string) => Promise<unknown>): Promise<void> {
   for (const name of AT_EACH_START) await say(`SET PERSIST_ONLY ${name} = ON`);

@@ -9,6 +9,8 @@ import { serverProcesses } from "../../host/processes.ts";
 import { AWAITS_ITS_DELAY, troubleOf } from "../../trouble.ts";
 import { isLogClosed, LogStart, stateOfLog } from "../binlog/files.ts";
 import type { Place } from "../binlog/newest-file.ts";
+import type { Look } from "../conditions/facts.ts";
+import { semiSyncStatus, Unacknowledged } from "../conditions/semi-sync.ts";
 import { CommitWatch } from "./commit-watch.ts";
 import {
   codeOf,
@@ -28,6 +30,7 @@ import { DisabledEvents } from "../server/events.ts";
 import { keep, readKept } from "../server/kept.ts";
 import { isWithoutTables } from "../server/without-tables.ts";
 import type { LogReader } from "./log-reader.ts";
+import { StoppedApplier } from "./stopped-applier.ts";
 
 const FACTS_SQL = `
   SELECT @@global.read_only AS read_only, @@version AS version, @@global.log_bin_index AS log_index,
@@ -55,6 +58,8 @@ export interface ProbeOptions {
   timeoutMs: number;
   /** Called when the server ends the connection. */
   onLost: () => void;
+  /** Whether the agent has run no task on the server since this time of `performance.now`. */
+  isAtRestSince: (ms: number) => boolean;
 }
 
 export class Probe {
@@ -67,6 +72,14 @@ export class Probe {
   readonly #events = new DisabledEvents();
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
+  readonly #applier = new StoppedApplier();
+  readonly unacknowledged = new Unacknowledged();
+  /** What the last probe read for the conditions; null if a task ran meanwhile. */
+  look: Look | null = null;
+  /** The state of replication at the last probe. */
+  replica: Row | undefined;
+  /** Grows whenever the server may have been restarted. */
+  life = 0;
   /** Whether the server was seen to write no log any more: then its files do not say what it has. */
   #hasLogStopped = false;
   /** Since when a replica has not reached its upstream. */
@@ -88,7 +101,10 @@ export class Probe {
     this.#options = options;
     this.#log = options.dialect.logReader(options.member);
     this.#logStart = new LogStart(options.dialect.numberBefore);
-    this.#connection = new ServerConnection(options.target, options.onLost);
+    this.#connection = new ServerConnection(options.target, () => {
+      this.life += 1;
+      options.onLost();
+    });
   }
 
   get isConnected(): boolean {
@@ -131,6 +147,12 @@ export class Probe {
     return !receiverOf(slave).streaming;
   }
 
+  /** For statements that never wait. Rejects if the server cannot be asked. */
+  async ask(sql: string): Promise<Row[]> {
+    if (this.isStopping) throw new Error("the server is being stopped");
+    return this.#connection.ask(sql);
+  }
+
   close(): void {
     this.#connection.discard();
   }
@@ -165,6 +187,7 @@ export class Probe {
   async #look(): Promise<Observation> {
     const { dataDirectory, stateDirectory, dialect } = this.#options;
     if (this.isStopping) throw new Error("the server is being stopped");
+    const beganMs = performance.now();
     const facts = await this.#connection.askOne(`${FACTS_SQL}, ${dialect.columns}, ${this.#log.columns}`);
     const connections = await connectionsOf((sql) => this.#connection.ask(sql), dialect.engine);
     const slave = connections.steered;
@@ -173,7 +196,12 @@ export class Probe {
     const isReadOnly = Number(facts["read_only"]) === 1;
     if (isReadOnly) this.#events.forget();
     const events = isReadOnly ? [] : await this.#events.look((sql) => this.#connection.ask(sql));
-    this.waiting = isReadOnly || Number(facts["is_sync"]) === 0 ? null : await this.#waiting();
+    const semiSync = isReadOnly || Number(facts["is_sync"]) === 0 ? null : await semiSyncStatus((sql) => this.ask(sql));
+    this.waiting = Number(semiSync?.["wait_sessions"]) > 0 ? await this.#streams() : null;
+    const unacknowledged = this.unacknowledged.after(semiSync);
+    const isAtRest = this.#options.isAtRestSince(beganMs);
+    this.look = isAtRest ? { settings: facts, semiSync, unacknowledged } : null;
+    this.replica = slave;
     const relayIndex = relayIndexOf(facts["relay_index"], slave, dataDirectory);
     const logIndex = facts["log_index"] ? resolve(dataDirectory, textOf(facts["log_index"])) : null;
     const disks = diskTroubles([dataDirectory, logIndex === null ? undefined : dirname(logIndex), stateDirectory]);
@@ -204,7 +232,7 @@ export class Probe {
     const position = systemId !== null && logsAll && !this.#hasLogStopped && !isUnsteered ? log.position : null;
     if (this.#hasLogStopped) missing.push(troubleOf("log-stopped", "it could not begin a new file"));
     if (!logsAll) missing.push(troubleOf("log-incomplete", "log_bin and log_slave_updates are not both on"));
-    missing.push(...log.troubles);
+    missing.push(...log.troubles, ...this.#applier.troubles(isReadOnly ? slave : undefined, isAtRest));
     const troubles = [...missing, ...this.#replicationTroubles(isReadOnly ? slave : undefined), ...disks, ...events];
     return {
       engine: dialect.engine,
@@ -265,9 +293,7 @@ export class Probe {
     );
   }
 
-  async #waiting(): Promise<{ streams: string } | null> {
-    const [row] = await this.#connection.ask("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'");
-    if (Number(row?.["Value"] ?? 0) === 0) return null;
+  async #streams(): Promise<{ streams: string }> {
     const streams = await this.#connection.ask(
       "SELECT id AS id FROM information_schema.processlist WHERE command = 'Binlog Dump' ORDER BY id",
     );
@@ -286,6 +312,8 @@ export class Probe {
 
   async #stopped(): Promise<Observation> {
     this.#commits.end();
+    this.life += 1;
+    this.#applier.forget();
     this.acknowledgesAlone = false;
     const seen = this.#unseen({ state: "stopped" });
     if (isWithoutTables(this.#options.dataDirectory)) return { ...seen, isEmpty: true };

@@ -22,7 +22,7 @@ const OFFER_MS = 5_000;
 const OFFER_LOOK_MS = 50;
 const WAKE_MS = 30_000;
 /** Ten years, in ms: after that time the server would go on without a replica. */
-const ENDLESS_MS = 315_360_000_000;
+export const ENDLESS_MS = 315_360_000_000;
 
 export interface Syncing extends Control {
   /** Whether a newer set has been requested. */

@@ -50,6 +50,8 @@ const WAIT_FOR_NOBODY = "--loose-rpl-semi-sync-master-enabled=0";
 export interface Program {
   name: string;
   args: readonly string[];
+  /** Corrects what would outweigh the arguments. Throws a Refusal. */
+  beforeStart?: (dataDirectory: string) => void;
 }
 
 export const MARIADBD: Program = {
@@ -80,6 +82,7 @@ export async function startServer(context: StartContext, program = MARIADBD): Pr
   // Nothing is awaited from here to the spawn: a fence in between would find no process, and the server would outlive it.
   if (!isGone()) return awaitRunning();
   mustNotBeFenced({ isCalledOff });
+  program.beforeStart?.(options.dataDirectory);
   const log = openSync(options.logFile, "a+", 0o600);
   try {
     const beforeBytes = fstatSync(log).size;

@@ -189,6 +189,10 @@ const PURGE = "Make room there: `PURGE BINARY LOGS` removes old logs. Never dele
 
 /** What is done otherwise on MariaDB and MySQL. */
 const BINLOG_TROUBLES: Troubles = {
+  "replay-paused": (member, said) => ({
+    detail: `${member} receives the log and does not apply it: ${said}`,
+    remedy: `Unless a backup is running there, run \`START REPLICA SQL_THREAD\` on ${member}.`,
+  }),
   "login-refused": (member, said) => ({
     detail: `The server of ${member} refuses its agent's login: ${said}`,
     remedy:

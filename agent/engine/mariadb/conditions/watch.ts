@@ -1,0 +1,77 @@
+/** Compares a MariaDB or MySQL server with its table of conditions: all the time, and for `rex agent --check`. */
+import { checksOf, Conditions } from "../../conditions.ts";
+import type { EngineCheck } from "../../engine.ts";
+import { type Orders, UNFOUNDED } from "../../orders.ts";
+import type { Dialect } from "../dialect.ts";
+import type { MariadbOptions } from "../options.ts";
+import type { Probe } from "../probe/probe.ts";
+import { replicaStatus } from "../replication/replica-status.ts";
+import { readKept } from "../server/kept.ts";
+import type { Ask, Look, Means, Survey } from "./facts.ts";
+import { NO_FILTERS } from "./rows.ts";
+import { semiSyncStatus, strangersOf } from "./semi-sync.ts";
+import { type Fixed, readFixed, readSettings } from "./survey.ts";
+
+interface Watching {
+  dialect: Dialect;
+  options: MariadbOptions;
+  probe: Probe;
+  means: Means;
+  isAtRest: () => boolean;
+  /** Lends a connection of its own. */
+  apart: <T>(use: (ask: Ask) => Promise<T>) => Promise<T>;
+}
+
+/** Surveys use the probe's connection: a further session would be one more for each stop to wait for. */
+export function watchConditions(watching: Watching): Conditions<Look, Survey, Means> {
+  const { dialect, options, probe, means, isAtRest, apart } = watching;
+  let known: { life: number; fixed: Fixed } | null = null;
+  const survey = async (): Promise<Survey> => {
+    const { life, look, replica } = probe;
+    if (known?.life !== life) known = { life, fixed: await apart((ask) => readFixed(ask, dialect, options)) };
+    return { ...known.fixed, replica, ...(await readChanging((sql) => probe.ask(sql), { dialect, options, look })) };
+  };
+  return new Conditions({ table: dialect.conditions, means, look: () => probe.look, survey, isAtRest });
+}
+
+async function readChanging(
+  ask: Ask,
+  { dialect, options, look }: { dialect: Dialect; options: MariadbOptions; look: Look | null },
+): Promise<Pick<Survey, "settings" | "strangers" | "options">> {
+  const settings = await readSettings(ask, dialect);
+  const strangers = look?.semiSync ? await strangersOf(ask, options.replicationUser) : null;
+  return { settings, strangers, options };
+}
+
+/** The rows as lines of `rex agent --check`. Rejects with the server's error. */
+export async function checkConditions(ask: Ask, dialect: Dialect, options: MariadbOptions): Promise<EngineCheck[]> {
+  const [settings = {}] = await ask(`SELECT @@global.read_only AS read_only, ${dialect.columns}`);
+  const isReadOnly = Number(settings["read_only"]) === 1;
+  const semiSync = !isReadOnly && Number(settings["is_sync"]) === 1 ? await semiSyncStatus(ask) : null;
+  const look = { settings, semiSync, unacknowledged: 0 };
+  const survey = {
+    ...(await readFixed(ask, dialect, options)),
+    ...(await readChanging(ask, { dialect, options, look })),
+    replica: await replicaStatus(ask),
+  };
+  const orders = keptOrders(options.dataDirectory, isReadOnly);
+  const { often, seldom } = dialect.conditions;
+  return [...checksOf(often, look, orders), ...checksOf(seldom, survey, orders)].map(softened);
+}
+
+/** Some filters are meant, and none prevents a failover. */
+function softened(line: EngineCheck): EngineCheck {
+  return line.name === NO_FILTERS.code && !line.ok ? { ...line, ok: true, level: "warning" } : line;
+}
+
+/** What the agent has noted beside the data of its orders. */
+function keptOrders(dataDirectory: string, isReadOnly: boolean): Orders {
+  const { upstream, awaited } = readKept(dataDirectory);
+  if (upstream === null && awaited === 0) return UNFOUNDED;
+  return {
+    ...UNFOUNDED,
+    role: isReadOnly ? "replica" : "primary",
+    upstream,
+    sync: { version: 1, k: awaited, members: [] },
+  };
+}

@@ -1,0 +1,116 @@
+/**
+ * The conditions of MySQL. Those that the probe and the member's machine watch themselves are not here: `read_only` and the
+ * replication threads.
+ * Spec: WATCH-1
+ */
+import type { Often, Seldom, Table } from "../mariadb/conditions/facts.ts";
+import {
+  atRestart,
+  COMMON_VARIABLES,
+  DURABLE_LOG,
+  LOG_ON_DISK,
+  NO_FILTERS,
+  setting,
+} from "../mariadb/conditions/rows.ts";
+import { ask, mustBeReadOnly } from "../mariadb/control.ts";
+import { ALREADY_PRIMARY } from "../mariadb/replication/steering.ts";
+import { AT_EACH_START, comparePersisted } from "./persisted.ts";
+
+const REFUSES_ADMINISTRATORS: Often = {
+  code: "super-read-only",
+  guarantees: ["G1", "G6"],
+  must: "On a replica `super_read_only` is 1.",
+  judge: ({ settings }, { role }) =>
+    role === "replica" && Number(settings["read_only"]) === 1 && Number(settings["super_read_only"]) === 0
+      ? {
+          found: "super_read_only is 0, so administrators can write on this replica",
+          remedy: "Run `SET GLOBAL super_read_only = 1` there.",
+        }
+      : null,
+  restore: ({ run }) =>
+    run(async (control) => {
+      // A server that was opened by hand has to be seen as such.
+      await mustBeReadOnly(control, ALREADY_PRIMARY);
+      // It waits for writes that are under way, and a failover would wait behind it.
+      await control.apart(async (connection) => {
+        await ask({ ...control, connection }, "SET SESSION lock_wait_timeout = 1");
+        await ask({ ...control, connection }, "SET GLOBAL super_read_only = 1");
+      });
+    }),
+};
+
+/** What is wrong with the next start, and the statements that correct it. */
+function nextStart(dataDirectory: string): { found: string[]; statements: string[] } {
+  const { contrary, missing } = comparePersisted(dataDirectory);
+  const names = [...Object.keys(contrary), ...missing];
+  return {
+    found: names.map((name) => (name in contrary ? `${name} = ${contrary[name]}` : `no ${name}`)),
+    statements: [
+      ...names.filter((name) => !AT_EACH_START.includes(name)).map((name) => `RESET PERSIST IF EXISTS ${name}`),
+      ...names.filter((name) => AT_EACH_START.includes(name)).map((name) => `SET PERSIST_ONLY ${name} = ON`),
+    ],
+  };
+}
+
+const NEXT_START: Seldom = {
+  code: "persisted-variables",
+  guarantees: ["G6"],
+  must: "`read_only`, `super_read_only` and `skip_replica_start` are persisted as `ON`, and no persisted variable contradicts the options with which the agent starts the server.",
+  judge: ({ options }) => {
+    try {
+      const { found, statements } = nextStart(options.dataDirectory);
+      if (found.length === 0) return null;
+      return {
+        found: `its next start would read ${found.join(", ")} in mysqld-auto.cnf`,
+        remedy: `Run \`${statements.join("; ")}\` there.`,
+      };
+    } catch {
+      return {
+        found: "mysqld-auto.cnf cannot be read",
+        remedy: "Run `SET PERSIST_ONLY read_only = ON` there, which writes it again.",
+      };
+    }
+  },
+  restore: ({ run }) =>
+    run(async (control) => {
+      for (const sql of nextStart(control.options.dataDirectory).statements) await ask(control, sql);
+    }),
+};
+
+export const MYSQL_CONDITIONS: Table = {
+  often: [REFUSES_ADMINISTRATORS],
+  seldom: [
+    NEXT_START,
+    setting("persisted_globals_load", "1", ["G6"], atRestart("persisted_globals_load")),
+    ...DURABLE_LOG,
+    setting("binlog_error_action", "ABORT_SERVER", ["G2", "G5"]),
+    // The agent reads the log of a stopped server.
+    setting("binlog_encryption", "0", []),
+    setting(
+      "gtid_mode",
+      "ON",
+      ["G2", "G5"],
+      "Raise gtid_mode there one step at a time, up to `SET GLOBAL gtid_mode = ON`.",
+    ),
+    setting(
+      "replica_preserve_commit_order",
+      "1",
+      ["G2", "G5"],
+      "Run `STOP REPLICA SQL_THREAD; SET GLOBAL replica_preserve_commit_order = 1; START REPLICA SQL_THREAD` there.",
+    ),
+    setting("replica_exec_mode", "STRICT", ["G5"]),
+    setting("replica_skip_errors", "OFF", ["G5"], atRestart("replica_skip_errors")),
+    NO_FILTERS,
+    LOG_ON_DISK,
+  ],
+  variables: [
+    ...COMMON_VARIABLES,
+    "persisted_globals_load",
+    "binlog_error_action",
+    "binlog_encryption",
+    "gtid_mode",
+    "replica_preserve_commit_order",
+    "replica_exec_mode",
+    "replica_skip_errors",
+  ],
+};
