@@ -64,7 +64,7 @@ export class Routes {
     this.#isAskingRoute = false;
     // A member speaks only for itself.
     if (this.#shell.isStopped || route?.service !== "read-write" || route.target?.member !== member) return;
-    this.#take([route], sent);
+    this.#take([{ ...route, heardMsAgo: 0 }], sent);
     void this.#askReaders(route, sent);
   }
 

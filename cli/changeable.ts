@@ -8,7 +8,7 @@ const KEYS = Object.keys(zSettingsChange.shape) as Key[];
 /** The meaning of each setting; times are in milliseconds. */
 const MEANINGS: Record<Key, string> = {
   autoRejoin: "whether a failed member is recovered by itself in AUTOMATIC",
-  stallMs: "how long commits of the primary may hang before another member takes over",
+  stallMs: "how long commits or new connections of the primary may hang before another member takes over",
   bootWaitMs: "how long members are waited for that may hold more, after all were away at once",
   maxLatencyMs: "a replica with older data is not read from",
   maxLossBytes: "how much of a PostgreSQL primary's log a successor may lack",

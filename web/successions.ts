@@ -142,6 +142,7 @@ const CAUSES: Record<string, string> = {
   "promotion-failed": "its promotion failed",
   "promotion-timed-out": "its promotion took too long",
   "commit-stalled": "its disk stands still",
+  "not-accepting": "it answers no new connection",
   "log-lost": "its data is an older copy",
   "identity-forked": "two agents speak for it",
   retry: "the failover is tried again",

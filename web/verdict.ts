@@ -24,6 +24,9 @@ export function verdictOf(status: Status): Verdict {
   if (problems.some(({ code }) => code === "primary-silent")) {
     return { tone: "busy", headline: `${primary} is the primary, and its agent is silent` };
   }
+  if (problems.some(({ code }) => code === "not-accepting")) {
+    return { tone: "bad", headline: `New connections to ${primary} hang` };
+  }
   if (problems.some(({ code, member }) => HANGING.has(code) && (member === null || member === primary))) {
     return { tone: "bad", headline: `Writes to ${primary} may hang` };
   }

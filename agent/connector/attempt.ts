@@ -24,8 +24,11 @@ export interface AttemptOptions {
   onConnected: () => void;
   /** The server has answered. The answer is kept until `handOver`. */
   onAnswer: () => void;
-  /** No answer will come: refused, timed out, closed too early, or "not now". Called at most once. */
-  onFailed: (why: string) => void;
+  /**
+   * No answer will come: refused, timed out, closed too early, or "not now". Called at most once. `isDown`: nothing
+   * listens there, or the server is starting or stopping.
+   */
+  onFailed: (why: string, isDown: boolean) => void;
 }
 
 export class Attempt {
@@ -96,7 +99,7 @@ export class Attempt {
     const answer = this.#options.protocol.readFirstAnswer(this.#answer);
     if (answer.kind === "incomplete") return;
     if (answer.kind === "not-now") {
-      this.#fail(`not now (${answer.sqlState})`);
+      this.#fail(`not now (${answer.sqlState})`, true);
       return;
     }
     this.#socket.pause();
@@ -109,12 +112,13 @@ export class Attempt {
     this.#fail(`closed without an answer${remedy}`);
   };
 
-  readonly #onError = (error: NodeJS.ErrnoException): void => this.#fail(error.code ?? error.message);
+  readonly #onError = (error: NodeJS.ErrnoException): void =>
+    this.#fail(error.code ?? error.message, error.code === "ECONNREFUSED");
 
-  #fail(why: string): void {
+  #fail(why: string, isDown = false): void {
     if (this.#isOver) return;
     this.abandon();
-    this.#options.onFailed(why);
+    this.#options.onFailed(why, isDown);
   }
 
   /** The error listener stays: a socket that is being torn down may still report an error. */

@@ -43,6 +43,8 @@ export interface ConnectionContext {
   refusal: () => Refusal;
   /** A server could not be reached, or ended a session that its client had not ended. */
   failed: (member: MemberName, why: string) => void;
+  /** No server runs on this course. */
+  foundDown: (course: Course) => void;
   /** A server ended a session in good order that had just begun: it has refused the login, or was killed at that moment. */
   endedEarly: () => void;
   openingBegan: (member: MemberName) => void;
@@ -184,7 +186,10 @@ export class Connection {
     const attempt = this.#attempt(course, {
       onConnected: () => this.#feed(),
       onAnswer: () => this.#feed(),
-      onFailed: (why) => this.#attemptFailed(course.target.member, why),
+      onFailed: (why, isDown) => {
+        if (isDown) this.#context.foundDown(course);
+        this.#attemptFailed(course.target.member, why);
+      },
     });
     const edit = course.isFallback ? readOnlyStartup() : asItIs;
     this.#phase = { kind: "opening", course, attempt, sent: 0, edit, sinceMs: this.#context.now() };

@@ -291,6 +291,9 @@ export class Listener<State, AnyRoute extends Route> {
       isSuperseded: (course) => rules.isSuperseded(this.#route, course),
       refusal: () => (this.#isEnabled ? refusals.unavailable : refusals.offline),
       failed: (member, why) => this.#failed(member, why),
+      foundDown: (course) => {
+        this.#route = rules.foundDown?.(this.#route, course, now()) ?? this.#route;
+      },
       endedEarly: () => {
         if (this.#isListening) this.#earlyEnds.raise();
       },

@@ -22,6 +22,10 @@ export interface RouteState {
   proof: RouteProof | null;
   /** Whether new connections may go to the proof's target; false when the newest route named no target or held them. */
   accepting: boolean;
+  /** The latest instant at which the target's agent is known to have reported it open; absent if routes do not say. */
+  heardMs?: number;
+  /** When a client last found no server running at the target. */
+  downMs?: number;
 }
 
 export const NO_ROUTE: RouteState = { epoch: 0, sentMs: Number.NEGATIVE_INFINITY, proof: null, accepting: false };
@@ -52,6 +56,23 @@ export function acceptRoute(
   return decided({ ...state, sentMs }, false);
 }
 
+/** `acceptRoute`, and how recent the route's knowledge of its target is. Spec: DOOR-7 */
+function acceptDated(before: RouteState, route: ReadWriteRoute, sentMs: number): ReturnType<typeof acceptRoute> {
+  const { state, change } = acceptRoute(before, route, sentMs);
+  if (change === "ignored" || route.heardMsAgo === undefined) return { state, change };
+  const dated = { ...state, heardMs: Math.max(state.heardMs ?? -Infinity, sentMs - route.heardMsAgo) };
+  return { state: dated, change: isInDoubt(state) && !isInDoubt(dated) ? "changed" : change };
+}
+
+/**
+ * Whether the target was found down after its agent's last report. Every server starts read-only, so one that answers
+ * there next is no primary, although the proof still runs.
+ * Spec: DOOR-7
+ */
+function isInDoubt({ heardMs = Infinity, downMs = -Infinity }: RouteState): boolean {
+  return heardMs <= downMs;
+}
+
 /** Whether bytes may pass on `course` at `nowMs`. Spec: DOOR-1 */
 export function covers(state: RouteState, course: Course, nowMs: number): boolean {
   const proof = state.proof;
@@ -74,13 +95,15 @@ export function isSuperseded(state: RouteState, course: Course): boolean {
 
 /** The proof under which a new connection may be dialled at `nowMs`; null when it has to wait. */
 export function dialable(state: RouteState, nowMs: number): RouteProof | null {
+  if (isInDoubt(state)) return null;
   return state.accepting && state.proof && nowMs < state.proof.validUntilMs ? state.proof : null;
 }
 
 /** The rules of the listener for writers. */
 export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   unheard: NO_ROUTE,
-  accept: acceptRoute,
+  accept: acceptDated,
+  foundDown: (state, course, nowMs) => (isSuperseded(state, course) ? state : { ...state, downMs: nowMs }),
   dialable: (state, nowMs) => {
     const proof = dialable(state, nowMs);
     return proof ? [proof] : [];

@@ -22,6 +22,8 @@ export interface RouteRules<State, AnyRoute extends Route> {
   unheard: State;
   /** Takes a route that answers a request sent at `sentMs`. */
   accept: (state: State, route: AnyRoute, sentMs: number) => { state: State; change: RouteChange };
+  /** Takes note that no server was running on `course` at `nowMs`; absent where that changes nothing. */
+  foundDown?: (state: State, course: Course, nowMs: number) => State;
   /** Where a new connection may be dialled at `nowMs`; none when it has to wait. */
   dialable: (state: State, nowMs: number) => Course[];
   /** Where sessions may be open at `nowMs`, also while new connections have to wait. */

@@ -148,6 +148,8 @@ export interface ServerHealth {
   troubles: Trouble[];
   /** How long a commit of the agent's own has been waiting on this primary; null while none waits. */
   commitWaitMs: number | null;
+  /** How long this primary has answered no new connection; absent while it does. Protocol version 3. */
+  acceptWaitMs?: number | undefined;
   /** Where the log on this disk begins. A replica that needs an earlier part cannot stream from here. */
   logStart: Lsn | null;
   /** How many bytes hold no records because the last whole log files were ended early. */
@@ -359,7 +361,15 @@ export interface LogPoint {
 /** Where a connector sends traffic. The proof holds for `validMs`, counted from sending the poll. */
 export type Route =
   /** While `hold` is set, open sessions go on and new connections wait. */
-  | { service: "read-write"; epoch: Epoch; target: Upstream | null; hold: boolean; validMs: number }
+  | {
+      service: "read-write";
+      epoch: Epoch;
+      target: Upstream | null;
+      hold: boolean;
+      validMs: number;
+      /** The age of the target's last poll; protocol version 3. */
+      heardMsAgo?: number | undefined;
+    }
   /** The replicas that may serve readers. None has data older than `maxLatencyMs`. */
   | { service: "read-only"; epoch: Epoch; targets: Upstream[]; maxLatencyMs: number; validMs: number };
 

@@ -13,7 +13,7 @@ export interface Settings {
   pollTimeoutMs: number;
   /** A replica whose agent is silent for this long is FAILED(MANAGER STOPPED). */
   silentMs: number;
-  /** How long a commit of the primary's agent may go unanswered before another member takes over, if one can. */
+  /** How long a commit or a new connection of the primary's agent may go unanswered before another member takes over, if one can. */
   stallMs: number;
   /** After all members were away at once: how long to wait for those that are not back and may hold more log. */
   bootWaitMs: number;

@@ -11,6 +11,7 @@
  *   restored (`Repair`).
  *   A reply can ask for a check of the host (`Reply.check`).
  *   Polls and replies name the coordinator's installation (`SignedInstallation`).
+ *   A poll says how long new connections have waited (`acceptWaitMs`), and a route how old its news is (`heardMsAgo`).
  */
 export const PROTOCOL_VERSION = 3;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -129,6 +129,7 @@ export const zHealth = z.strictObject({
     )
     .max(MOST_TROUBLES.count),
   commitWaitMs: z.number().min(0).nullable(),
+  acceptWaitMs: zCount.optional(),
   logStart: zLsn.nullable(),
   paddingBytes: zCount,
   paddingEnd: zLsn.optional(),
@@ -310,6 +311,7 @@ export const zRoute = z.discriminatedUnion("service", [
     target: zUpstream.nullable(),
     hold: z.boolean(),
     validMs: zCount,
+    heardMsAgo: zCount.optional(),
   }),
   /** The replicas that may serve readers. */
   z.strictObject({

@@ -5,6 +5,7 @@ import {
   dialable,
   isSuperseded,
   NO_ROUTE,
+  READ_WRITE,
   type RouteState,
 } from "../../agent/connector/route-proof.ts";
 import type { ReadWriteRoute } from "../../agent/connector/route-rules.ts";
@@ -120,4 +121,30 @@ test("in any order of arrival, a moment is covered only if a proof of the newest
       expect(covered.length).toBeLessThanOrEqual(1);
     }),
   );
+});
+
+// Spec: DOOR-7
+describe("a primary whose server was found down", () => {
+  const dated = { service: "read-write", epoch: 1, target, hold: false, validMs: 5_000, heardMsAgo: 0 } as const;
+  const first = READ_WRITE.accept(NO_ROUTE, dated, 0).state;
+  const down = READ_WRITE.foundDown?.(first, { epoch: 1, target }, 500) ?? first;
+
+  test("gets no new clients by a proof that rests on an earlier report, and keeps its sessions", () => {
+    const { state } = READ_WRITE.accept(down, { ...dated, heardMsAgo: 600 }, 1_000);
+    expect(READ_WRITE.dialable(state, 1_000)).toEqual([]);
+    expect(READ_WRITE.covers(state, { epoch: 1, target }, 1_000)).toBe(true);
+  });
+
+  test.each([
+    ["its agent was heard since", { ...dated, heardMsAgo: 400 }],
+    ["it is opened again", { ...dated, epoch: 2, heardMsAgo: 600 }],
+  ])("gets them again when %s", (_, next) => {
+    const { state, change } = READ_WRITE.accept(down, next, 1_000);
+    expect([change, READ_WRITE.dialable(state, 1_000).length]).toEqual(["changed", 1]);
+  });
+
+  test("keeps nobody from a later primary", () => {
+    const { state } = READ_WRITE.accept(first, { ...dated, epoch: 2 }, 100);
+    expect(READ_WRITE.foundDown?.(state, { epoch: 1, target }, 500)).toBe(state);
+  });
 });

@@ -23,7 +23,7 @@ export const LIVING_FAULTS: readonly Fault[] = [
     rule: "FENCE-2",
     what: "a primary whose disk stands still reigns for as long as that lasts",
     file: STALLED,
-    search: "if ((host.poll.server?.health.commitWaitMs ?? 0) < settings.stallMs) return false;",
+    search: "if (Math.max(commitWaitMs ?? 0, acceptWaitMs ?? 0) < settings.stallMs) return false;",
     replace: "if (settings.stallMs > 0) return false;",
     tests: ["test/core/failover/stalled-commit.test.ts"],
   },

@@ -29,6 +29,8 @@ export type FailoverCause =
   | "log-lost"
   /** A commit by the agent itself got no answer for too long: the disk hangs. */
   | "commit-stalled"
+  /** Its server has answered no new connection for too long. */
+  | "not-accepting"
   | "retry";
 
 /**

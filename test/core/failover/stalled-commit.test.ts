@@ -1,8 +1,10 @@
 /** A primary whose disk stands still: its agent's own commit goes unanswered. Spec: FENCE-2 */
 import { expect, test } from "vitest";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
 import { NOTHING_SAID } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { ask, phaseOf, runningCluster, type Cluster } from "../builders.ts";
+import { listen, reasonsOf } from "../listening.ts";
 import { further, killServer, live, say, serverOf } from "../living.ts";
 
 const { stallMs } = DEFAULT_SETTINGS;
@@ -56,4 +58,22 @@ test("goes on where nobody could take over, and where an operator decides", () =
   waiting(byHand, stallMs);
   live(byHand, 3_000);
   expect(phaseOf(byHand)).toMatchObject({ kind: "reigning", epoch: 1 });
+});
+
+// Spec: FENCE-8
+test("that answers no new connection is a problem at once, and is succeeded once that has lasted", () => {
+  const cluster = runningCluster();
+  const told = listen(cluster);
+  const after = (acceptWaitMs: number) => {
+    say(cluster, "db1", { server: { health: { ...NOTHING_SAID, acceptWaitMs } } });
+    live(cluster, 2_000);
+    return problemsOf(cluster.state).map(({ code }) => code);
+  };
+  expect(after(0)).not.toContain("not-accepting");
+  expect(after(1_000)).toContain("not-accepting");
+  after(stallMs - 1);
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
+  after(stallMs);
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
+  expect(reasonsOf(told, "primary-fencing")).toMatchObject([{ member: "db1", cause: "not-accepting" }]);
 });

@@ -11,6 +11,8 @@ import { isLogClosed, LogStart, stateOfLog } from "../binlog/files.ts";
 import type { Place } from "../binlog/newest-file.ts";
 import type { Look } from "../conditions/facts.ts";
 import { semiSyncStatus, Unacknowledged } from "../conditions/semi-sync.ts";
+import type { AcceptWatch } from "../../host/accept-watch.ts";
+import { watchListener } from "./accepting.ts";
 import { CommitWatch } from "./commit-watch.ts";
 import {
   codeOf,
@@ -72,6 +74,7 @@ export class Probe {
   readonly #events = new DisabledEvents();
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
+  readonly #accepts: AcceptWatch;
   readonly #applier = new StoppedApplier();
   readonly unacknowledged = new Unacknowledged();
   /** What the last probe read for the conditions; null if a task ran meanwhile. */
@@ -99,6 +102,7 @@ export class Probe {
 
   constructor(options: ProbeOptions) {
     this.#options = options;
+    this.#accepts = watchListener(options.target);
     this.#log = options.dialect.logReader(options.member);
     this.#logStart = new LogStart(options.dialect.numberBefore);
     this.#connection = new ServerConnection(options.target, () => {
@@ -154,11 +158,17 @@ export class Probe {
   }
 
   close(): void {
+    this.#accepts.close();
     this.#connection.discard();
   }
 
   /** Answers within the probe timeout and never rejects. While an earlier question hangs, no second one is asked. */
   async observe(): Promise<Observation> {
+    const observation = await this.#observe();
+    return this.isStopping ? observation : this.#accepts.after(observation);
+  }
+
+  async #observe(): Promise<Observation> {
     try {
       this.#pending ??= this.#question();
       const answer = await within(this.#pending, this.#options.timeoutMs, "the server");

@@ -4,6 +4,9 @@ import type { Endpoint, ServerHealth, ServerReport, Trouble } from "#shared/doma
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
 import type { Observation } from "../../engine.ts";
 import { configuredConninfo } from "../files/configuration.ts";
+import type { AcceptWatch } from "../../host/accept-watch.ts";
+import { socketPathOf } from "../options.ts";
+import { watchPostmaster } from "./accepting.ts";
 import { CommitWatch } from "./commit-watch.ts";
 import {
   codeOf,
@@ -60,6 +63,7 @@ export class Probe {
   readonly #archive = new ArchiveWatch();
   readonly #restores: RestoreWatch;
   readonly #commits: CommitWatch;
+  readonly #accepts: AcceptWatch;
   #pending: Promise<Answer> | null = null;
   #last: Observation | null = null;
   #hbaFile: string | null = null;
@@ -96,6 +100,8 @@ export class Probe {
     this.#restores = new RestoreWatch(options.dataDirectory);
     this.#target = options.target;
     this.#commits = new CommitWatch({ ...options.target, applicationName: "interrex-commit" });
+    const socketPath = socketPathOf({ socketDirectory: options.target.host, port: options.target.port });
+    this.#accepts = watchPostmaster(options.dataDirectory, socketPath);
     const onLost = () => {
       this.#histories.forget();
       this.#hasReadItsLog = false;
@@ -158,7 +164,7 @@ export class Probe {
   /** Answers within the probe timeout and never rejects. While an earlier query hangs, no second one is sent. */
   async observe(): Promise<Observation> {
     try {
-      return await this.#observe();
+      return this.#accepts.after(await this.#observe());
     } catch {
       // A look that fails does not prove that the server has ended.
       return this.#unseen({ state: "unresponsive" });
@@ -192,6 +198,7 @@ export class Probe {
 
   close(): void {
     this.#commits.close();
+    this.#accepts.close();
     this.#withReplication.discard();
     this.#plain.discard();
   }

@@ -60,6 +60,7 @@ export const CONSEQUENCES: Record<FailoverCause, Consequence> = {
   "server-died": { ...UNFORESEEN, overtakesOperator: true, awaitsHolder: "while-held-back" },
   "agent-silent": { ...UNFORESEEN, overtakesOperator: true, failsAs: AGENT_GONE },
   "commit-stalled": UNFORESEEN,
+  "not-accepting": UNFORESEEN,
   "log-lost": { ...UNFORESEEN, leaves: { state: "shunned", reason: { kind: "log-lost" } } },
   "identity-forked": { ...UNFORESEEN, leaves: { state: "failed", reason: { kind: "identity-forked" } } },
   "release-unexplained": UNFORESEEN,

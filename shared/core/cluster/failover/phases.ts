@@ -32,7 +32,7 @@ import { advanceRecovery } from "../operations/recovery.ts";
 import { considerRejoin } from "../operations/rejoin.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
-import { isStalled } from "./stalled-commit.ts";
+import { isStalled, stallCause } from "./stalled-commit.ts";
 import { advanceSwitch } from "../operations/switchover.ts";
 import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
 import { watchNoPrimary } from "./no-primary.ts";
@@ -133,7 +133,7 @@ function reign(work: StepContext, phase: PhaseOf<"reigning">): void {
   if (phase.opened) {
     // No primary goes on with a log that is shorter than what it may have acknowledged, whoever opened its server.
     if (hasLostLog(work, phase.primary)) return fencePrimary(work, phase, "log-lost");
-    return isStalled(work, phase) ? fencePrimary(work, phase, "commit-stalled") : suspect(work, phase);
+    return isStalled(work, phase) ? fencePrimary(work, phase, stallCause(work, phase)) : suspect(work, phase);
   }
   const server = host?.poll.server;
   const isOpen =

@@ -1,6 +1,7 @@
 /**
  * A primary whose disk hangs: its processes live, and its clients wait. Its agent then tries a commit of its own. If
- * that gets no answer for `stallMs`, the reign is ended, provided that another member can take over.
+ * that gets no answer for `stallMs`, the reign is ended, provided that another member can take over. The same holds
+ * for a primary that answers no new connection.
  */
 import { eligibleMembers } from "./candidates.ts";
 import { isHeard } from "../datasources.ts";
@@ -11,15 +12,22 @@ import type { StepContext } from "../context.ts";
 
 type Reigning = PhaseOf<"reigning">;
 
-/** Whether the living primary answers no commit, and another member can take over. Spec: FENCE-2 */
+/** Whether the living primary answers no commit or no new connection, and another member can take over. Spec: FENCE-2, FENCE-8 */
 export function isStalled(work: StepContext, { primary, epoch }: Reigning): boolean {
   const { policy, settings, plan } = work.durable;
   const host = work.live.hosts[primary];
   // An older report says nothing about the disk now. A switch ends, or is undone, by itself.
   if (policy !== "automatic" || plan?.kind === "switch" || host?.handledAt !== work.live.at) return false;
-  if ((host.poll.server?.health.commitWaitMs ?? 0) < settings.stallMs) return false;
+  const { commitWaitMs, acceptWaitMs } = host.poll.server?.health ?? {};
+  if (Math.max(commitWaitMs ?? 0, acceptWaitMs ?? 0) < settings.stallMs) return false;
   const others = eligibleMembers(work, { epoch }).filter((name) => name !== primary && isHeard(work, name));
   if (others.length === 0 || missingQuorums(work, others).length > 0) return false;
   // If only an operator could allow the successor, the disk is waited for.
   return isProtected(work) || !isLossBeyondLimit(work, { epoch, deposed: primary });
+}
+
+/** Which of the two ends the reign of a stalled primary. A disk that hangs may cause both. */
+export function stallCause({ durable, live }: StepContext, { primary }: Reigning): "commit-stalled" | "not-accepting" {
+  const commitWaitMs = live.hosts[primary]?.poll.server?.health.commitWaitMs ?? 0;
+  return commitWaitMs >= durable.settings.stallMs ? "commit-stalled" : "not-accepting";
 }

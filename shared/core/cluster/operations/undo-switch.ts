@@ -35,10 +35,9 @@ export function servingPrimary(state: ClusterState, { target }: SwitchPlan, code
   const primary = livingPrimary(state);
   const server = primary === null ? null : state.live.hosts[primary]?.poll.server;
   if (server?.phase !== "open" || server.report.state !== "running" || !server.report.writable) return null;
-  if (server.health.troubles.some((trouble) => KEEPS_CLIENTS_OUT.has(trouble.code))) return null;
+  const { troubles, acceptWaitMs = 0 } = server.health;
+  if (acceptWaitMs > 0 || troubles.some((trouble) => trouble.code === "server-stopping")) return null;
   const { k = 0, members = [] } = server.sync ?? {};
   const left = members.filter((name) => isOnline(state, name) && (name !== target || code !== "target-lost"));
   return left.length >= k ? primary : null;
 }
-
-const KEEPS_CLIENTS_OUT: ReadonlySet<string> = new Set(["server-stopping", "not-accepting"]);

@@ -17,6 +17,8 @@ export const COMMIT_STALLED = "commit-stalled";
 
 /** A commit that takes longer is reported as stalled. It normally takes milliseconds. */
 const COMMIT_MS = 2_000;
+/** The same for a new connection. Its time counts from the first probe that found it unanswered. */
+const ACCEPT_MS = 500;
 
 /** The problems that a member's agent reports about its server, in the agent's own words where none are better. */
 export function serverProblems(state: ClusterState, member: MemberName): ProblemView[] {
@@ -36,7 +38,9 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
     return { member, code, detail: words?.detail ?? `${member}: ${detail}`, remedy: words?.remedy ?? remedy };
   });
   const isStalled = livingPrimary(state) === member && (health.commitWaitMs ?? 0) >= COMMIT_MS;
-  return isStalled ? [stalled(state, member), ...reported] : reported;
+  if (isStalled) return [stalled(state, member), ...reported];
+  const isClosed = livingPrimary(state) === member && (health.acceptWaitMs ?? 0) >= ACCEPT_MS;
+  return isClosed ? [notAccepting(state, member), ...reported] : reported;
 }
 
 /** Logs that a server has begun to refuse its agent. No state changes by that, so no other event would tell. */
@@ -76,15 +80,29 @@ function primaryRestart(member: MemberName, said: string): Words {
 }
 
 function stalled({ durable, live }: ClusterState, member: MemberName): ProblemView {
-  const { policy, settings } = durable;
   const { log } = factsOfEngine({ live }, member);
-  const after = `If it stays so for ${settings.stallMs / 1_000} s, another member takes over.`;
   return {
     member,
     code: COMMIT_STALLED,
     detail: `Commits on ${member} hang: its disk may no longer respond.`,
-    remedy: `Look at the disk of its log (${log}). ${policy === "automatic" ? after : `To give it up, type \`datasource ${member} fail\` and \`failover\`.`}`,
+    remedy: `Look at the disk of its log (${log}). ${afterStall(durable, member)}`,
   };
+}
+
+/** Spec: FENCE-8 */
+function notAccepting({ durable }: ClusterState, member: MemberName): ProblemView {
+  return {
+    member,
+    code: "not-accepting",
+    detail: `The server of ${member} answers no new connection. Open sessions may still work.`,
+    remedy: `Check whether its main process is stopped by a signal or a debugger. ${afterStall(durable, member)}`,
+  };
+}
+
+function afterStall({ policy, settings }: ClusterState["durable"], member: MemberName): string {
+  return policy === "automatic"
+    ? `If it stays so for ${settings.stallMs / 1_000} s, another member takes over.`
+    : `To give it up, type \`datasource ${member} fail\` and \`failover\`.`;
 }
 
 type Troubles = Record<string, (member: MemberName, said: string, engine: string) => Words>;

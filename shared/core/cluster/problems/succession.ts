@@ -121,6 +121,8 @@ function fallOf({ deposed, cause }: Over): string {
       return `${deposed} was not heard any more`;
     case "commit-stalled":
       return `Commits on ${deposed} were hanging`;
+    case "not-accepting":
+      return `${deposed} answered no new connection`;
     case "log-lost":
       return `The data directory of ${deposed} is an older copy`;
     case "identity-forked":

@@ -201,7 +201,16 @@ function provenForMs(work: StepContext, holder: MemberName, lease: LeaseRecord):
 /** The connectors' routes. An unknown route is left out, and the one sent before stays valid for its time. */
 function routesOf(work: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
   const readOnly = isReaderUnheard(work) ? null : readOnlyRoute(work, protocol);
-  return [writers, readOnly].filter((route) => route !== null);
+  return [protocol >= KNOWS_AGES ? dated(work, writers) : writers, readOnly].filter((route) => route !== null);
+}
+
+/** The first protocol version with `heardMsAgo`. */
+const KNOWS_AGES = 3;
+
+/** Adds the age of the poll that a route for writers rests on. Spec: DOOR-7 */
+function dated({ live }: StepContext, route: Route | null): Route | null {
+  if (route?.service !== "read-write" || route.target === null) return route;
+  return { ...route, heardMsAgo: Math.ceil(live.at - (live.hosts[route.target.member]?.handledAt ?? 0)) };
 }
 
 /** Whether a replica that serves readers was not heard yet, and this coordinator is too young to call it silent. */
