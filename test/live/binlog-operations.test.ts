@@ -161,6 +161,11 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   /** One that the agent cannot steer. */
   const NAME = kind === "mariadb" ? "main" : "main.link";
 
+  async function receivers(): Promise<unknown[]> {
+    const rows = await db2.sql(kind === "mariadb" ? "SHOW ALL SLAVES STATUS" : "SHOW REPLICA STATUS");
+    return rows.map((row) => row["Slave_IO_Running"] ?? row["Replica_IO_Running"]);
+  }
+
   // Spec: FREEZE-2
   test("a named connection fails the check, whose statements remove it", async () => {
     await replicateAs(NAME);
@@ -177,6 +182,28 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     await db2.sql(...statements);
     expect(await checkOf("upstreams")).toMatchObject({ level: "ok" });
     await expectToReplicate();
+  });
+
+  // Spec: FREEZE-2
+  test("a named connection that appears later is reported, and receives nothing from a former primary", async () => {
+    await replicateAs(NAME);
+    const { position, health } = await db2.engine.observe();
+    expect(position).toBeNull();
+    expect(health.troubles.map(({ code }) => code)).toEqual(["named-connection"]);
+    const refused = { ok: false, code: "named-connection" };
+    expect(await db2.engine.follow(db1.engine.endpoint, STEP_MS)).toMatchObject(refused);
+    expect(await db2.engine.promote(3, STEP_MS)).toMatchObject(refused);
+    expect(await receivers()).not.toContain("No");
+    expect(await db2.engine.freeze(STEP_MS)).toEqual(OK);
+    expect(await receivers()).toEqual(["No"]);
+
+    await db2.sql(kind === "mariadb" ? "START ALL SLAVES" : "START REPLICA");
+    expect(await db2.engine.follow(await absentServer(), STEP_MS)).toMatchObject(refused);
+    expect(await receivers()).toEqual(["No"]);
+
+    await db2.sql(...(/`(.*?)`/.exec(health.troubles[0]?.remedy ?? "")?.[1]?.split("; ") ?? []));
+    await follow(db2, db1);
+    expect((await db2.engine.observe()).health.troubles).toEqual([]);
   });
 
   // Spec: CHOOSE-10

@@ -25,7 +25,7 @@ import {
 } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 import { isLoginRefused } from "../replication/login.ts";
-import { connectionsOf, isRunning } from "../replication/named-connections.ts";
+import { connectionsOf, isRunning, namedTroubles } from "../replication/named-connections.ts";
 import { relayIndexOf } from "../replication/relay-index.ts";
 import { replicaStatus } from "../replication/replica-status.ts";
 import { DisabledEvents } from "../server/events.ts";
@@ -240,6 +240,7 @@ export class Probe {
     this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readKept(dataDirectory).awaited > 0);
     const isUnsteered = isReadOnly && connections.named.some(isRunning);
     const position = systemId !== null && logsAll && !this.#hasLogStopped && !isUnsteered ? log.position : null;
+    missing.push(...namedTroubles(connections, this.#options.member));
     if (this.#hasLogStopped) missing.push(troubleOf("log-stopped", "it could not begin a new file"));
     if (!logsAll) missing.push(troubleOf("log-incomplete", "log_bin and log_slave_updates are not both on"));
     missing.push(...log.troubles, ...this.#applier.troubles(isReadOnly ? slave : undefined, isAtRest));

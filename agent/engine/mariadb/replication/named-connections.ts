@@ -2,10 +2,11 @@
  * Replication connections that the agent does not steer: those that MariaDB's `CHANGE MASTER 'name' TO` makes, and MySQL's channels
  * where there are several. The agent never removes one, because it may be all that is left of its login.
  */
-import type { Endpoint } from "#shared/domain/messages.ts";
+import { type Endpoint, MOST_TROUBLES, type Trouble } from "#shared/domain/messages.ts";
 import type { EngineCheck } from "../../engine.ts";
 import { failing, well } from "../../finding.ts";
 import { Refusal } from "../../host/refusal.ts";
+import { troubleOf } from "../../trouble.ts";
 import { quoted, type Row, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
 import { masterWords, tlsOfReplica } from "./master-words.ts";
@@ -58,6 +59,13 @@ export async function assertSteerable(control: Control, engine: Engine, upstream
   const astray = [...named, ...(steered ? [steered] : [])].filter((row) => isReceiving(row) && !isToUpstream(row));
   for (const row of astray) await ask(control, statement("STOP", row, "IO_THREAD"));
   throw refusalOf(connections);
+}
+
+/** Its remedy leaves the rest to the agent. */
+export function namedTroubles(connections: Connections, member: string): Trouble[] {
+  if (connections.named.length === 0) return [];
+  const remedy = `Run \`${removal(connections).join("; ")}\` on ${member}. If it is a replica and FAILED, type \`datasource ${member} recover\`.`;
+  return [{ ...troubleOf("named-connection", described(connections)), remedy: remedy.slice(0, MOST_TROUBLES.detail) }];
 }
 
 /** For `--check`, and so for setup. */
