@@ -63,3 +63,13 @@ test("neither the server's defaults nor init_connect change an answer, also for 
     GLOBAL init_connect = 'SET NAMES utf8mb3, character_set_results = utf16'`);
   expect(await answers()).toEqual(usual);
 });
+
+// Spec: FOUND-5
+test("a default that breaks the replicas' own sessions is named by the check, until its remedy is typed", async () => {
+  const named = async () => (await engine.check()).find(({ name }) => name === "sql_select_limit");
+  await ask("SET GLOBAL sql_select_limit = 0");
+  const check = await named();
+  expect(check).toMatchObject({ ok: false });
+  await ask(check?.remedy?.split(";")[0] ?? "");
+  expect(await named()).toBeUndefined();
+});

@@ -31,6 +31,7 @@ import { literalPasswordOf, optionsOf, passwordOf } from "./connection/passwords
 import { tlsIn } from "./connection/tls.ts";
 import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
+import { limitChecks } from "./limits.ts";
 import { MARIADB } from "./mariadb-dialect.ts";
 import { assertOptions, type MariadbOptions, socketPathOf } from "./options.ts";
 import { Probe } from "./probe/probe.ts";
@@ -388,8 +389,9 @@ export class MariadbEngine implements Engine {
     return outcome.ok ? { ...outcome, value: String(taken) } : outcome;
   }
 
-  check(): Promise<EngineCheck[]> {
-    return this.#dialect.check(this.#options, { own: this.#local(), replicator: this.#remote(this.endpoint) });
+  async check(): Promise<EngineCheck[]> {
+    const targets = { own: this.#local(), replicator: this.#remote(this.endpoint) };
+    return [...(await limitChecks(targets)), ...(await this.#dialect.check(this.#options, targets))];
   }
 
   async close(): Promise<void> {

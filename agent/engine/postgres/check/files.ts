@@ -2,8 +2,13 @@
 import type { EngineCheck } from "../../engine.ts";
 import { failing, warning, well } from "../../finding.ts";
 import type { ServerFacts } from "./facts.ts";
+import { limitChecks } from "./limits.ts";
 
-export function fileChecks({ badLines, pendingRestart, settings }: ServerFacts): EngineCheck[] {
+export function fileChecks(facts: ServerFacts): EngineCheck[] {
+  return [...lineChecks(facts), ...limitChecks(facts)];
+}
+
+function lineChecks({ badLines, pendingRestart, settings }: ServerFacts): EngineCheck[] {
   const name = "configuration of the server";
   const [fault] = badLines ?? [];
   if (fault) {
