@@ -22,6 +22,8 @@ export interface Deviation {
 export interface Condition<Facts, Means> {
   /** The stable code of its trouble and its repair. */
   code: string;
+  /** The name of its line in `rex agent --check`, if that is not the code. */
+  line?: string;
   /** The guarantees that rest on it. What breaks G2 alone is no problem of an asynchronous dataservice. */
   guarantees: Guarantee[];
   /** What must hold, as a sentence of the manual. */
@@ -222,10 +224,10 @@ export function checksOf<Facts, Means>(
 ): EngineCheck[] {
   return rows.map((row) => {
     const deviation = deviationOf(row, facts, orders);
-    if (deviation === null)
-      return well(row.code, isJudged(row, orders) ? row.must : "the agent compares and restores it");
+    const name = row.line ?? row.code;
+    if (deviation === null) return well(name, isJudged(row, orders) ? row.must : "the agent compares and restores it");
     const isHarmless = (deviation.breaks ?? row.guarantees).every((each) => each === "G2" && !orders.sync?.k);
-    return (isHarmless ? warning : failing)(row.code, deviation.found, deviation.remedy);
+    return (isHarmless ? warning : failing)(name, deviation.found, deviation.remedy);
   });
 }
 

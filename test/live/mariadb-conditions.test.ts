@@ -138,7 +138,8 @@ test("what is the operator's is reported, `--check` has the same rows, and each 
     "SET GLOBAL replicate_ignore_table = 'app.logs'",
   );
   const troubles = await replica.untilTroubles(...codes, "replay-paused");
-  expect(await replica.complaints()).toEqual(expect.arrayContaining(codes));
+  const lines = [...Object.keys(changes).map((code) => code.replaceAll("-", "_")), "replication filters"];
+  expect(await replica.complaints()).toEqual(expect.arrayContaining(lines));
   expect(troubles.find(({ code }) => code === "replication-filters")?.detail).toContain(
     "(replicate_ignore_table = app.logs)",
   );

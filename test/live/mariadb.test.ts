@@ -725,7 +725,7 @@ test("the checks pass, and name what is missing", async () => {
   const found = (await engineOf(1).check()).filter(({ level }) => level !== "ok");
   const names = [
     "GTID domains",
-    "replication-filters",
+    "replication filters",
     "accounts that write on replicas",
     "tables without transactions",
   ];

@@ -52,7 +52,8 @@ test("what is the operator's is reported, `--check` has the same rows, and each 
     "CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (app.logs)",
   );
   const troubles = await replica.untilTroubles(...codes, "replay-paused");
-  expect((await replica.complaints()).toSorted()).toEqual(codes.toSorted());
+  const lines = [...Object.keys(changes).map((code) => code.replaceAll("-", "_")), "replication filters"];
+  expect((await replica.complaints()).toSorted()).toEqual(lines.toSorted());
   await replica.run("CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = ()");
   for (const { code, remedy } of troubles) if (code in changes) await replica.run(...statementsIn(remedy));
   await replica.untilTroubles();

@@ -7,6 +7,7 @@ import type { Seldom } from "./facts.ts";
 export function setting(name: string, wanted: string, guarantees: Guarantee[], remedy?: string): Seldom {
   return {
     code: name.replaceAll("_", "-"),
+    line: name,
     guarantees,
     must: `\`${name}\` is ${wanted}.`,
     judge: ({ settings }) =>
@@ -49,6 +50,7 @@ export const LOG_ON_DISK: Seldom = {
 /** Positions do not show what is left out: members that differ count as equal. */
 export const NO_FILTERS: Seldom = {
   code: "replication-filters",
+  line: "replication filters",
   guarantees: ["G2", "G5"],
   must: "No filter leaves anything out of the binary log, or out of what a replica applies.",
   judge: ({ settings, replica, logFilters }) => {

@@ -61,7 +61,7 @@ export async function checkConditions(ask: Ask, dialect: Dialect, options: Maria
 
 /** Some filters are meant, and none prevents a failover. */
 function softened(line: EngineCheck): EngineCheck {
-  return line.name === NO_FILTERS.code && !line.ok ? { ...line, ok: true, level: "warning" } : line;
+  return line.name === NO_FILTERS.line && !line.ok ? { ...line, ok: true, level: "warning" } : line;
 }
 
 /** What the agent has noted beside the data of its orders. */
