@@ -3,17 +3,9 @@ import { writeFileSync } from "node:fs";
 import { relative } from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import type { Reporter, TestModule } from "vitest/node";
+import "./old-node.ts";
 import { ROOT } from "./suites.ts";
 import { type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
-
-// vitest prints failures with this, and Node 20 lacks it.
-if (!Object.hasOwn(Map, "groupBy")) Object.assign(Map, { groupBy });
-
-function groupBy<T>(items: Iterable<T>, keyOf: (item: T) => unknown): Map<unknown, T[]> {
-  const groups = new Map<unknown, T[]>();
-  for (const item of items) groups.set(keyOf(item), [...(groups.get(keyOf(item)) ?? []), item]);
-  return groups;
-}
 
 export default class OutcomeReporter implements Reporter {
   onTestRunEnd(modules: readonly TestModule[]): void {

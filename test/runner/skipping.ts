@@ -1,5 +1,6 @@
 /** Skips what needs a database server that is not installed, wherever that shows: in an import, a hook or a test. */
 import { type RunnerTask, type RunnerTestSuite, test, TestRunner } from "vitest";
+import "./old-node.ts";
 
 const isNotInstalled = (error: unknown): boolean => (error as Error | undefined)?.name === "NotInstalled";
 
