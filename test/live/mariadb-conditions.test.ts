@@ -138,7 +138,14 @@ test("what is the operator's is reported, `--check` has the same rows, and each 
     "SET GLOBAL replicate_ignore_table = 'app.logs'",
   );
   const troubles = await replica.untilTroubles(...codes, "replay-paused");
-  const lines = [...Object.keys(changes).map((code) => code.replaceAll("-", "_")), "replication filters"];
+  const variables = [
+    "sync_binlog",
+    "innodb_flush_log_at_trx_commit",
+    "binlog_format",
+    "gtid_strict_mode",
+    "slave_exec_mode",
+  ];
+  const lines = [...variables, "gtid-domain-id", "replication filters"];
   expect(await replica.complaints()).toEqual(expect.arrayContaining(lines));
   expect(troubles.find(({ code }) => code === "replication-filters")?.detail).toContain(
     "(replicate_ignore_table = app.logs)",
