@@ -20,8 +20,8 @@ import { SERVICE_TABLE_SQL } from "./server/service-table.ts";
 import { checkWriters } from "./server/writers.ts";
 
 const ANSWER_MS = 3_000;
-/** With many tables the server takes long to say what they are like. */
-const TABLES_MS = 30_000;
+/** With many tables the server takes long to say what they are like, and the whole check must not time out for that. */
+const TABLES_MS = 4_000;
 const TRIED = /^10\.11\./;
 /** Before these versions a replica could lose what it had acknowledged. */
 const TOO_OLD = /^(?:[0-9]\.|10\.[0-9]\.|10\.10\.)/;
@@ -61,9 +61,11 @@ export async function checkServer(
 ): Promise<EngineCheck[]> {
   if (isWithoutTables(options.dataDirectory)) return checkEmpty(options);
   const connection = new ServerConnection(own);
+  let rights: EngineCheck | undefined;
   try {
     const ask = (sql: string) => connection.ask(sql, ANSWER_MS);
     const [version] = await ask("SELECT @@version AS value");
+    rights = await checkRights(ask);
     const defaults = await readDefaults(options, new Deadline(ANSWER_MS));
     const [slave] = await ask("SHOW SLAVE STATUS");
     return [
@@ -81,15 +83,17 @@ export async function checkServer(
       await checkTable(ask),
       ...(await checkIds(ask)),
       ...(await checkConditions(ask, dialect, options)),
-      await checkRights(ask),
+      rights,
       await checkWriters(ask, options.user),
       await checkXa(ask),
       checkTls(slave, options),
       await checkPasswords(ask),
       await checkReplicator(replicator),
-      await checkTables((sql) => connection.ask(sql, TABLES_MS)),
+      await checkTables((sql) => connection.ask(sql, TABLES_MS)).catch(tablesUnknown),
     ];
   } catch (error) {
+    // Other queries need these rights.
+    if (rights?.ok === false) return [rights];
     const found = `${options.user} cannot ask the server: ${error instanceof Error ? error.message : String(error)}`;
     return [failing("server", found, "start the server, or correct server.user and server.password_file")];
   } finally {
@@ -124,7 +128,11 @@ function checkSettings([row = {}]: Row[]): EngineCheck[] {
   return Object.entries(SETTINGS).map(([name, wanted]) => {
     const found = String(row[name]);
     if (found === wanted) return well(name, found);
-    return failing(name, `it is ${found}`, `write ${name} = ${wanted} to the server's option file, and restart it`);
+    return failing(
+      name,
+      `it is ${found}`,
+      `write ${name} = ${name === "log_bin" ? "binlog" : wanted} to the server's option file, and restart it`,
+    );
   });
 }
 
@@ -195,7 +203,15 @@ async function checkRights(ask: Ask): Promise<EngineCheck> {
   const had = new Set(rows.map((row) => String(row["name"])));
   const missing = RIGHTS.filter((right) => !had.has(right));
   if (missing.length === 0) return well("rights of the agent", "all that it needs");
-  return failing("rights of the agent", `it lacks ${missing.join(", ")}`, `GRANT ${missing.join(", ")} ON *.* to it`);
+  return failing("rights of the agent", `it lacks ${missing.join(", ")}`, await grant(ask, missing));
+}
+
+/** Gives rights to the account that asks, with the host part that has matched. */
+async function grant(ask: Ask, rights: readonly string[]): Promise<string> {
+  const [row = {}] = await ask(
+    `SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1))) AS account`,
+  );
+  return `on the primary: GRANT ${rights.join(", ")} ON *.* TO ${String(row["account"])}`;
 }
 
 /** The server answers `XA PREPARE` without waiting for a replica. */
@@ -238,6 +254,10 @@ async function checkTables(ask: Ask): Promise<EngineCheck> {
   return warning(name, found, "ALTER TABLE ... ENGINE=InnoDB");
 }
 
+function tablesUnknown(error: unknown): EngineCheck {
+  return warning("tables without transactions", `not known: ${error instanceof Error ? error.message : String(error)}`);
+}
+
 /** A primary forgets how it logged in as a replica, so the file must say that. */
 function checkTls(slave: Row | undefined, { passwordFile, replicationUser }: MariadbOptions): EngineCheck {
   const name = "TLS between the servers";
@@ -255,7 +275,8 @@ async function checkReplicator(target: ConnectionTarget): Promise<EngineCheck> {
     const grants = await connection.ask("SHOW GRANTS", ANSWER_MS);
     const text = grants.flatMap((row) => Object.values(row)).join(" ");
     if (/REPLICATION SLAVE(?! ADMIN)|ALL PRIVILEGES/.test(text)) return well(name, target.user);
-    return failing(name, `${target.user} may not replicate`, `GRANT REPLICATION SLAVE ON *.* TO ${target.user}`);
+    const remedy = await grant((sql) => connection.ask(sql, ANSWER_MS), ["REPLICATION SLAVE"]);
+    return failing(name, `${target.user} may not replicate`, remedy);
   } catch (error) {
     const found = `${target.user} cannot log in at the server's port: ${error instanceof Error ? error.message : String(error)}`;
     return failing(

@@ -108,6 +108,8 @@ const SAME = new Map<string, readonly string[]>([
   ["server", NOT_ASKED],
   ["data directory", ["needs-provision", "provisioning"]],
   ["superuser", ["question-refused"]],
+  ["fsync", ["fsync-off"]],
+  ["recovery target", ["recovery-target-set"]],
   ["synchronous_standby_names", ["own-standby-names"]],
   ["server certificate", ["certificate-ends"]],
   ["room for WAL", ["disk-low", "disk-full"]],
