@@ -229,10 +229,12 @@ export function describeContract(name: string, lab: Lab): void {
       await write(node(0), 20);
       await untilReceived(replica, node(0));
       await freeze(replica);
+      // An idle PostgreSQL primary goes on writing WAL now and then.
+      const received = await positionOf(replica);
       kill(replica);
       await untilGone(replica);
       expect(await replica.engine.start(STEP_MS)).toEqual({ ok: true });
-      expect(comparePositions(await positionOf(replica), await positionOf(node(0)))).toBe("equal");
+      expect(comparePositions(await positionOf(replica), received)).toBe("equal");
       await follow(replica, node(0));
       expect(await missingOn(replica)).toEqual([]);
     });
