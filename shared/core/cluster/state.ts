@@ -332,7 +332,7 @@ export interface Installation {
   standing: "unconfirmed" | "forced" | "confirmed";
   /** The higher number that a host has named; null while none has. */
   supersededBy: number | null;
-  /** The installations that this state has gone through, oldest first, each with the version at which it was left. */
+  /** The installations that this state has gone through, oldest first, each with the last version that is known of it. */
   past: { number: number; version: number }[];
 }
 

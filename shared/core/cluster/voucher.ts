@@ -57,6 +57,17 @@ function isOfAnotherPast(
   return installation !== number && !past.some((left) => left.number === installation && version <= left.version);
 }
 
+/** Notes how far another installation's history is known. Hosts may return that voucher for days to come. Spec: ONE-5 */
+export function withLearnt(durable: DurableState, { installation: number, version }: Voucher): DurableState {
+  const { installation } = durable;
+  if (number === installation.number) return durable;
+  const known = installation.past.some((left) => left.number === number) ? [] : [{ number, version }];
+  const past = [...known, ...installation.past].map((left) =>
+    left.number === number ? { number, version: Math.max(left.version, version) } : left,
+  );
+  return { ...durable, installation: { ...installation, past } };
+}
+
 /** Whether a voucher is ahead of this state, or contradicts it. Spec: ID-9 */
 export function isBeyond(durable: DurableState, voucher: Voucher): boolean {
   if (isOfAnotherPast(durable, voucher)) return true;

@@ -214,8 +214,12 @@ test("a dataservice that was created again takes over, and `restored` with force
   confirm(created, ["db1", "db2", "db3"]);
   expect(passWithout(created, WAIT_MS, ["db4"]).map((result) => leaseIn(result))).not.toContainEqual(expect.anything());
   expect(ask(created, { kind: "coordinator-restored" }, { force: true }).answer.kind).toBe("accepted");
-  expect(shown(created).state).toBe("restored");
   expect(leaseIn(poll(created, "db1", { leaseRemainingMs: 1_000 }))).toMatchObject({ epoch: 1 });
+  expect(shown(created).state).toBe("restored");
+  ask(created, { kind: "set-policy", policy: "automatic" });
+  // It returns with a voucher that the others have shown already.
+  poll(created, "db4");
+  expect(statusOf(created.state, "c")).toMatchObject({ policy: "automatic", coordinator: { state: "online" } });
 });
 
 // Spec: ONE-5

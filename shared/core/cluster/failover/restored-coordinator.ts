@@ -20,7 +20,16 @@ import { isHeard, livingPrimary, recordReports, streamsFrom } from "../datasourc
 import { adoptNewerVersion } from "../lease/electorate.ts";
 import { restartExpiryWait } from "../lease/lease.ts";
 import type { DurableState, LiveHost } from "../state.ts";
-import { isBeyond, isHolder, isOfAnother, isRestoring, lastVouchedFor, merged, voucherOf } from "../voucher.ts";
+import {
+  isBeyond,
+  isHolder,
+  isOfAnother,
+  isRestoring,
+  lastVouchedFor,
+  merged,
+  voucherOf,
+  withLearnt,
+} from "../voucher.ts";
 import { forgetSets } from "../durability/sync-sets.ts";
 import {
   type StepContext,
@@ -108,6 +117,7 @@ function learn(work: StepContext, { host }: Poll, voucher: Voucher): void {
     markForReclone(work, host, voucher.epoch);
   if (!isRestoring(work)) beginReporting(work);
   raise(work, voucher);
+  work.durable = withLearnt(work.durable, voucher);
 }
 
 function markForReclone(work: StepContext, name: MemberName, epoch: Epoch): void {
