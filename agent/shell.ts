@@ -92,7 +92,8 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS);
     routes.hear(reply.routes, poll.clocks);
     ports.peers?.learn(reply);
-    if (reply.installation?.decides === false) void routes.askPeers();
+    // A coordinator that takes over, or that the primary has left, knows of no lease. Spec: DOOR-6
+    if (!reply.routes.some(({ service }) => service === "read-write")) void routes.askPeers();
     then(reply);
     // Before the founding a server belongs to its owner.
     if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);
