@@ -1,6 +1,6 @@
 /** Finds what a server listens on, in the kernel's tables: no setting of any engine has to be known for that. */
 import { readFileSync } from "node:fs";
-import { isServerOf, serverProcesses } from "../engine/host/processes.ts";
+import { isServerOf, parentOf, serverProcesses } from "../engine/host/processes.ts";
 import { socketsOf } from "../engine/host/sockets.ts";
 import { readTcpTables } from "./orphans.ts";
 
@@ -25,9 +25,15 @@ export function tcpListeners(): { port: number; inode: string }[] {
   });
 }
 
+/** Only these listen. Reading the descriptors of a thousand backends would hold the agent up for seconds. */
+function mainProcesses(dataDirectory: string): number[] {
+  const pids = new Set(serverProcesses(dataDirectory));
+  return [...pids].filter((pid) => !pids.has(parentOf(pid) ?? 0));
+}
+
 /** The Unix sockets on which a server listens. Abstract ones begin with `@`. Throws if they cannot be read. */
 export function unixListeners(dataDirectory: string): string[] {
-  const own = serverProcesses(dataDirectory).map(socketsOf);
+  const own = mainProcesses(dataDirectory).map(socketsOf);
   return readFileSync("/proc/self/net/unix", "utf8")
     .split("\n")
     .flatMap((line) => {
@@ -72,7 +78,7 @@ export class OtherPorts {
   }
 
   #readPorts(isSettled: boolean): void {
-    const pids = serverProcesses(this.#dataDirectory);
+    const pids = mainProcesses(this.#dataDirectory);
     const listeners = pids.length === 0 ? [] : tcpListeners();
     const held = pids.flatMap((pid) => {
       const sockets = socketsOf(pid);
