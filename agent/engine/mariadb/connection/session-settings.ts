@@ -24,7 +24,6 @@ const BOTH = {
   sql_big_selects: 1,
   sql_safe_updates: 0,
   // Temporary tables on disk would fail when that is full.
-  big_tables: 0,
   sql_buffer_result: 0,
   tmp_table_size: 16_777_216,
   max_heap_table_size: 16_777_216,
