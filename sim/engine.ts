@@ -42,7 +42,7 @@ export interface EnginePorts {
   taskFailureP: number;
   /** Whether a promotion takes the given timeline number, like the real engine, or the first unknown to the server. */
   reservesTimelines: boolean;
-  /** Whether servers answer the question whether they are writable. */
+  /** Whether servers say truly whether they are writable. */
   answersUpstream: boolean;
   /** The dead server of a peer, if its agent would now give away its log. */
   deadServerOf: (task: FetchTailTask) => Server | null;
@@ -224,7 +224,7 @@ export class Engine {
         const takesMs = random.between(1, 150);
         let answer: string = "no-answer";
         this.#later(running, takesMs / 2, () => {
-          if (this.#ports.answersUpstream) answer = upstream?.answerTo(server.name) ?? "no-answer";
+          answer = this.#ports.answersUpstream ? (upstream?.answerTo(server.name) ?? "no-answer") : "read-only";
         });
         return { takesMs, outcome: () => (fails ? failed : { ok: true, value: answer }) };
       }

@@ -133,7 +133,7 @@ export interface Scenario {
   reignStays: { fromMs: number; rule: "G7" | "healthy" } | null;
   /** Whether a reply that arrives after the poll's timeout still reaches the state machine. */
   hasLateReplies: boolean;
-  /** Whether servers say on a replication connection whether they are writable. Those before PostgreSQL 14 do not. */
+  /** Whether servers say truly whether they are writable. Otherwise they deny it, and leases must be safe alone. */
   answersUpstream: boolean;
   /** Whether agents can read the end of a dead server's log. */
   readsTails: boolean;

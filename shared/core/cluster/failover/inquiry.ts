@@ -31,7 +31,9 @@ export function mustAsk(work: StepContext, ended: { epoch: number; primary: Memb
   const isClear = (name: MemberName): boolean => {
     const answer = earlyAnswer(work, name);
     const isFresh = answer !== null && work.live.at - answer.askedAt <= marginMs + pollMs;
-    return isFresh && answer.value !== "writable" && !receivesStill(work, name, primary);
+    return (
+      isFresh && answer.value !== "writable" && (answer.value === "read-only" || !receivesStill(work, name, primary))
+    );
   };
   return asked.length === 0 || !asked.every(isClear);
 }
@@ -68,7 +70,9 @@ export function inquire(work: StepContext, phase: PhaseOf<"collecting">): void {
   const asked = eligibleMembers(work, phase).filter((name) => name !== deposed);
   const answers = asked.map((name) => ({ name, result: resultOf(work, name, { kind: "ask-upstream", op }) }));
   const waited = work.live.at - work.live.phaseAt;
-  const receiving = asked.filter((name) => receivesStill(work, name, deposed));
+  // What a read-only server still sends, it has written in time.
+  const unsure = answers.filter(({ result }) => result?.value !== "read-only").map(({ name }) => name);
+  const receiving = unsure.filter((name) => receivesStill(work, name, deposed));
   const writable = answers.filter(({ result }) => result?.outcome === "done" && result.value === "writable");
   const isFlowing = writable.length === 0 && waited >= work.durable.settings.failoverMs;
   const alarmed = isFlowing ? receiving : writable.map(({ name }) => name);
