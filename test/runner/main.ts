@@ -12,6 +12,7 @@ import { runNode, runVitest } from "./vitest.ts";
 
 /** What gives way to the tests of real servers may take its time. */
 const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
+const PARTS = 8;
 const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
 
 /** In two lanes. The first begins with the tests of real servers, the second with the others; then each helps the other. */
@@ -20,7 +21,11 @@ async function runSuite(title: string, { others, live }: Suite): Promise<FileOut
   const queue = new LiveQueue(live);
   const outcomes: FileOutcome[] = isOldNode ? others.map(skipOf) : [];
   const isOnWorkerd = (file: string): boolean => file.startsWith("test/worker/");
-  const parts = isOldNode ? [] : [others.filter((file) => !isOnWorkerd(file)), others.filter(isOnWorkerd)];
+  const parts = isOldNode
+    ? []
+    : [others.filter(isOnWorkerd), ...dealt(others.filter((file) => !isOnWorkerd(file)))].filter(
+        (part) => part.length > 0,
+      );
   const runLive = async (next: () => string[]): Promise<void> => {
     for (let files = next(); files.length > 0; files = next())
       outcomes.push(...(await runVitest(["--project=live", ...files], { isInLane: true })));
@@ -36,6 +41,11 @@ async function runSuite(title: string, { others, live }: Suite): Promise<FileOut
   times.push(`${title} took ${minutesSince(beganAtMs)}`);
   const notRun = [...others, ...live].filter((name) => !outcomes.some(({ file }) => file === name));
   return [...outcomes, ...notRun.map((file) => failureOf(file, "it was not run"))];
+}
+
+/** Vitest runs one file at a time on two cores. In parts, both lanes can work on them, and end together. */
+function dealt(files: string[]): string[][] {
+  return Array.from({ length: PARTS }, (_, part) => files.filter((__, index) => index % PARTS === part));
 }
 
 function minutesSince(atMs: number): string {

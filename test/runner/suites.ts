@@ -18,6 +18,7 @@ const SHORT_LIVE = [
 /** Of all other tests, those that are left to `npm run test:all`. */
 const LONG_OTHERS = [
   "test/package/**/*.test.ts",
+  "test/cli/rex.test.ts",
   "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,attack,older-data,copies,living-servers}.test.ts",
 ];
 
