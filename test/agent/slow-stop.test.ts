@@ -19,7 +19,8 @@ const WORK = "for step in $(seq 20); do head -c 200000 /dev/zero > /dev/null; sl
 /** Returns the outcome, and the signal that has ended the process. */
 async function stop(atTerm: string, limits: FenceLimits): Promise<unknown> {
   const cwd = mkdtempSync(join(directory, "data-"));
-  const script = `trap '${atTerm}; exit 0' TERM; echo ready; while :; do sleep 0.1; done`;
+  // Until its exec, a child has the server's name too, and may get a SIGTERM of its own.
+  const script = `trap 'trap "" TERM; ${atTerm}; exit 0' TERM; echo ready; while :; do sleep 0.1; done`;
   const child = spawn(program, ["-c", script], { cwd, stdio: ["ignore", "pipe", "ignore"] });
   await once(child.stdout, "data");
   const ended = once(child, "exit");
