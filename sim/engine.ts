@@ -95,6 +95,8 @@ export class Engine {
   run(task: Task, finished: (outcome: Outcome) => void, during: Copying): void {
     // A fence cancels everything else that is to be done to the server.
     if (task.kind === "fence") this.#cancelDeeds(() => true);
+    // As in the real engines, a block that has not begun yet never does after its end was asked for.
+    if (task.kind === "reopen") this.#cancelDeeds((kind) => kind === "shut");
     const running: RunningTask = { task, during, deeds: [], pending: 0, end: null, finished };
     if (task.kind === "provision") during.onProgress(copyProgressValue({ copiedBytes: 1, totalBytes: null, forMs: 0 }));
     this.#running.push(running);
