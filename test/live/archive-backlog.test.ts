@@ -88,6 +88,8 @@ describe("an archive that has the older segments", () => {
       settings: (directory) => [
         "archive_mode = on",
         "wal_keep_size = 0",
+        // Only the tests' own checkpoints may let the standby delete segments.
+        "max_wal_size = 2GB",
         `archive_command = 'cd ${directory}/archive && test ! -e down && test ! -e %f -o -e %f.replaceable && cp "$OLDPWD/%p" %f'`,
         `restore_command = 'test ! -e ${directory}/archive/%f.hidden && cp ${directory}/archive/%f "%p"'`,
       ],
