@@ -5,7 +5,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { addWitness } from "../../harness/evidence.ts";
 import { makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
-import { filesOf, LiveQueue, PATTERNS, suites } from "../runner/suites.ts";
+import { filesOf, lanesOf, PATTERNS, suites } from "../runner/suites.ts";
 import { failureOf, summaryOf } from "../runner/summary.ts";
 
 describe("the suites", () => {
@@ -21,9 +21,7 @@ describe("the suites", () => {
   });
 
   test("give each file of real servers to one lane, and Debian's clusters to the first", () => {
-    const queue = new LiveQueue(rest.live);
-    const second = rest.live.flatMap(() => queue.forSecondLane());
-    const first = rest.live.flatMap(() => queue.forFirstLane());
+    const { first, second } = lanesOf(rest.live);
     expect([...first, ...second].toSorted()).toEqual(rest.live);
     expect(first).toEqual(expect.arrayContaining(["test/live/packaged.test.ts", "test/live/setup.test.ts"]));
   });

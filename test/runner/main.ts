@@ -6,7 +6,7 @@ import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../../harness/binaries.ts";
 import { FETCH_VARIABLE, provideAll } from "../../harness/provide.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
-import { LiveQueue, type Suite, suites } from "./suites.ts";
+import { lanesOf, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
@@ -15,10 +15,10 @@ const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
 const PARTS = 8;
 const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
 
-/** In two lanes. The first begins with the tests of real servers, the second with the others; then each helps the other. */
+/** In two lanes. The first runs the tests of real servers, and then helps with the others. The second begins with those. */
 async function runSuite(title: string, { others, live }: Suite): Promise<FileOutcome[]> {
   const beganAtMs = performance.now();
-  const queue = new LiveQueue(live);
+  const { first, second } = lanesOf(live);
   const outcomes: FileOutcome[] = isOldNode ? others.map(skipOf) : [];
   const isOnWorkerd = (file: string): boolean => file.startsWith("test/worker/");
   const parts = isOldNode
@@ -26,24 +26,21 @@ async function runSuite(title: string, { others, live }: Suite): Promise<FileOut
     : [others.filter(isOnWorkerd), ...dealt(others.filter((file) => !isOnWorkerd(file)))].filter(
         (part) => part.length > 0,
       );
-  const runLive = async (next: () => string[]): Promise<void> => {
-    for (let files = next(); files.length > 0; files = next())
-      outcomes.push(...(await runVitest(["--project=live", ...files], { isInLane: true })));
+  const runLive = async (files: string[]): Promise<void> => {
+    for (const part of dealt(files).filter(({ length }) => length > 0))
+      outcomes.push(...(await runVitest(["--project=live", ...part], { isInLane: true })));
   };
   const runOthers = async (): Promise<void> => {
     for (let files = parts.shift(); files?.length; files = parts.shift())
       outcomes.push(...(await runVitest([...NOT_LIVE, ...PATIENT, ...files], { isInLane: true, givesWay: true })));
   };
-  await Promise.all([
-    runLive(() => queue.forFirstLane()).then(runOthers),
-    runOthers().then(() => runLive(() => queue.forSecondLane())),
-  ]);
+  await Promise.all([runLive(first).then(runOthers), runOthers().then(() => runLive(second))]);
   times.push(`${title} took ${minutesSince(beganAtMs)}`);
   const notRun = [...others, ...live].filter((name) => !outcomes.some(({ file }) => file === name));
   return [...outcomes, ...notRun.map((file) => failureOf(file, "it was not run"))];
 }
 
-/** Vitest runs one file at a time on two cores. In parts, both lanes can work on them, and end together. */
+/** Vitest runs one file at a time on two cores. Parts can be shared between the lanes, and each reports when it ends. */
 function dealt(files: string[]): string[][] {
   return Array.from({ length: PARTS }, (_, part) => files.filter((__, index) => index % PARTS === part));
 }

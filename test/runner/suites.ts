@@ -1,4 +1,4 @@
-/** Which test files `npm test` runs, and in which order two lanes take the tests of real servers. */
+/** Which test files `npm test` runs, and how two lanes share the tests of real servers. */
 import { readdirSync } from "node:fs";
 import { join, matchesGlob } from "node:path";
 
@@ -22,23 +22,14 @@ const LONG_OTHERS = [
   "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,attack,older-data,copies,living-servers}.test.ts",
 ];
 
-/** These share something of the machine: Debian's clusters, nftables' names, loop devices, the processors. One lane runs them all. */
-const EXCLUSIVE = [
-  "test/live/{packaged*,setup*,firewall,firewall-find,firewall-ports,*disk*,restarted-under-load}.test.ts",
-  "test/live/stories/installed.test.ts",
-];
-
-/** These mostly wait, for a lease or a deadline to end. They are long and disturb others least, so the second lane begins with them. */
+/** These mostly wait, for a lease or a deadline to end. They use no fixed name, path or port of the machine. */
 const WAITING = [
   "test/live/{alone,archive-backlog,bad-days,firewall-failover,guardian,older-data,rebuild,replicating}.test.ts",
-  "test/live/{restarted-alone,slots,troubles-told,upgrade}.test.ts",
+  "test/live/{moved-coordinator,restarted-alone,slots,troubles-told,upgrade}.test.ts",
   "test/live/stories/states.test.ts",
 ];
 
-export const PATTERNS = [...SHORT_LIVE, ...LONG_OTHERS, ...EXCLUSIVE, ...WAITING];
-
-/** A batch is this share of what is left: few starts of vitest at first, and lanes that end together. */
-const BATCH_SHARE = 1 / 6;
+export const PATTERNS = [...SHORT_LIVE, ...LONG_OTHERS, ...WAITING];
 
 export interface Suite {
   others: string[];
@@ -63,29 +54,13 @@ export function suites(): { short: Suite; rest: Suite } {
   };
 }
 
-/** The first lane takes from the front, the second from the back. An empty batch is the lane's end. */
-export class LiveQueue {
-  readonly #exclusive: string[];
-  readonly #shared: string[];
-
-  constructor(files: string[]) {
-    const [exclusive, waiting] = [filesOf(EXCLUSIVE), filesOf(WAITING)];
-    this.#exclusive = files.filter((file) => exclusive.includes(file));
-    const shared = without(files, exclusive);
-    this.#shared = [...without(shared, waiting), ...shared.filter((file) => waiting.includes(file))];
-  }
-
-  forFirstLane(): string[] {
-    return this.#exclusive.length > 0 ? this.#exclusive.splice(0) : this.#shared.splice(0, this.#batch);
-  }
-
-  forSecondLane(): string[] {
-    return this.#shared.splice(this.#shared.length - this.#batch);
-  }
-
-  get #batch(): number {
-    return Math.ceil(this.#shared.length * BATCH_SHARE);
-  }
+/**
+ * Two busy dataservices on two cores upset each other's timeouts, and end no sooner. So the second lane gets only files that
+ * mostly wait.
+ */
+export function lanesOf(files: string[]): { first: string[]; second: string[] } {
+  const first = without(files, filesOf(WAITING));
+  return { first, second: without(files, first) };
 }
 
 function without(files: string[], others: string[]): string[] {
