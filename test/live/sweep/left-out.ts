@@ -16,7 +16,7 @@ export const LEFT_OUT: readonly Row[] = [
   {
     reason: "a path, which has no list of values",
     postgres: named(`config_file data_directory hba_file ident_file external_pid_file log_directory log_filename
-      dynamic_library_path extension_control_path stats_temp_directory promote_trigger_file`),
+      dynamic_library_path extension_control_path extension_destdir stats_temp_directory promote_trigger_file`),
     ...both(`basedir datadir *tmpdir *_home_dir *_sets_dir *_messages_dir *_dir_path plugin_dir innodb_*_dir
       *dirs *_directory *_directories *_log_file *_file_path *_filename *_key_path log_error pid_file init_file
       relay_log relay_log_index relay_log_info_file log_bin_index log_slow_query_file ft_stopword_file secure_file_priv`),

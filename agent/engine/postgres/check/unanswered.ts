@@ -28,6 +28,8 @@ export async function unanswered(error: unknown, options: PostgresOptions): Prom
       return failing(name, found, "end some sessions, or raise max_connections");
     case "3D000":
       return failing(name, found, "set server.database to one that exists");
+    case "25P04":
+      return failing("transaction_timeout", found, "raise that setting in the server's files, and reload the server");
     case "57P03":
       return failing(name, found, "wait until it has started, and check again");
     default:
