@@ -1,4 +1,5 @@
 /** Stops that take long and make progress: over a slow link to the replicas, and with a slow last restartpoint. */
+import { readFileSync } from "node:fs";
 import { connect, createServer, type AddressInfo, type Server } from "node:net";
 import { pipeline } from "node:stream/promises";
 import { setTimeout as pause } from "node:timers/promises";
@@ -6,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { comparePositions, type Position } from "#shared/domain/position.ts";
 import { Deadline } from "../../agent/deadline.ts";
-import { signal } from "../../agent/engine/host/processes.ts";
+import { isAlive, signal } from "../../agent/engine/host/processes.ts";
 import { readControlFile } from "../../agent/engine/postgres/files/control-file.ts";
 import { stopInOrder } from "../../agent/engine/postgres/server/orderly-stop.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
@@ -53,6 +54,15 @@ async function followSlowly(replica: Node, primary: Node, bytesPerMs: number): P
   await cluster.eventually("the new stream", async () => {
     return (await cluster.sql(primary, sql)).some(({ pid }) => pid !== before?.["pid"]);
   });
+}
+
+/** How many bytes a process has written; null when it has ended. */
+function writtenBy(pid: number): string | null {
+  try {
+    return /^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1] ?? null;
+  } catch {
+    return null;
+  }
 }
 
 async function hasAllOf(replica: Node, stopped: Node): Promise<boolean> {
@@ -107,13 +117,15 @@ test("the stop of a standby lasts while its last restartpoint is written, and no
   const stop = (idleMs: number) => stopInOrder(dataDirectory, { idleMs, deadline: new Deadline(STEP_MS) });
 
   const slow = await holdCheckpointer();
-  const stopping = stop(2_000);
-  // For longer than that, it gets a millisecond in three hundred.
-  for (let turn = 0; turn < 10; turn += 1) {
+  const stopping = stop(6_000);
+  // For longer than that, it runs only until it has written something, once a second.
+  for (let turn = 0; turn < 8 && isAlive(slow); turn += 1) {
+    const before = writtenBy(slow);
     signal(slow, "SIGCONT");
-    await pause(1);
+    do await pause(1);
+    while (isAlive(slow) && writtenBy(slow) === before);
     signal(slow, "SIGSTOP");
-    await pause(300);
+    await pause(1_000);
   }
   signal(slow, "SIGCONT");
   mustBeOk(await stopping);
