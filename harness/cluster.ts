@@ -268,12 +268,17 @@ export class RealCluster {
 
   #untilStatus<T>(what: string, deadlineMs: number, judge: (status: Status) => Look<T>): Promise<T> {
     return until(what, { deadlineMs, everyMs: LOOK_EVERY_MS }, async () => {
-      try {
-        return judge(await this.status());
-      } catch (error) {
-        return { missing: (error as Error).message };
-      }
+      const seen = await this.status()
+        .then(judge)
+        .catch((error: Error) => ({ missing: error.message }));
+      return "found" in seen ? seen : { missing: [seen.missing, ...(await this.#endedAgents())].join("; ") };
     });
+  }
+
+  /** On one line, because a run's summary keeps only the first of a failure. */
+  async #endedAgents(): Promise<string[]> {
+    const failures = await Promise.all([...this.hosts.values()].map((host) => host.agentFailure()));
+    return failures.filter((text) => text !== null).map((text) => text.replace(/\n(?:.*\n)*/, " "));
   }
 
   async #lastEvents(): Promise<string> {

@@ -10,14 +10,14 @@ import { createServer } from "node:net";
 const LOWEST = 10_000;
 const TRIES = 200;
 
-/** Ports on 127.0.0.1 that were free a moment ago, all different. */
+/** Free ports on 127.0.0.1. None is given out again while this process lives, by it or by another. */
 export async function fixedPorts(count: number): Promise<number[]> {
   const ports = new Set<number>();
   for (let tries = 0; ports.size < count; tries += 1) {
     if (tries === TRIES)
       throw new Error(`no ${count} free ports between ${LOWEST} and ${firstOutgoingPort()} on 127.0.0.1`);
     const port = randomInt(LOWEST, firstOutgoingPort());
-    if (!ports.has(port) && (await isFree(port))) ports.add(port);
+    if ((await reserve(port)) && (await isFree(port))) ports.add(port);
   }
   return [...ports];
 }
@@ -25,6 +25,18 @@ export async function fixedPorts(count: number): Promise<number[]> {
 function firstOutgoingPort(): number {
   const first = Number(readFileSync("/proc/sys/net/ipv4/ip_local_port_range", "ascii").trim().split(/\s+/)[0]);
   return first > LOWEST + TRIES ? first : 32_768;
+}
+
+/**
+ * A port looks free until its server has started, and while that is down. So an abstract socket of its number is held
+ * instead, which the kernel frees with this process.
+ */
+function reserve(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const server = createServer().unref();
+    server.once("error", () => resolve(false));
+    server.listen(`\0interrex-port-${port}`, () => resolve(true));
+  });
 }
 
 function isFree(port: number): Promise<boolean> {
