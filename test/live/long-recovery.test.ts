@@ -1,15 +1,16 @@
 /** A server that reads its log after a crash is waited for as long as it gets on, however long that takes. */
+import { execFileSync } from "node:child_process";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { serverProcesses, titleOf } from "../../agent/engine/host/processes.ts";
-import { mustBeOk, Replicated, type Node } from "./replicated.ts";
+import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "./servers.ts";
 
-/** Far less than the recovery takes. */
-const START_MS = 1_500;
-const HELD_MS = 800;
+/** Less than the held recovery takes, and more than a busy host stands still by itself. */
+const START_MS = 6_000;
+const HELD_MS = 2_000;
 /** So many files are held. There are more, of which a busy host may show this test only some. */
-const HOLDS = 2;
+const HOLDS = 3;
 const SETTINGS = ["max_wal_size = '4GB'", "checkpoint_timeout = '1h'", "full_page_writes = on"];
 
 let cluster: Replicated;
@@ -27,6 +28,8 @@ async function crash(): Promise<void> {
   await cluster.sql(node, "CHECKPOINT");
   await cluster.sql(node, "INSERT INTO kept SELECT generate_series(1, 2500000)");
   await cluster.kill(node);
+  // The server's own sync of one large file would show no progress.
+  execFileSync("sync", ["--file-system", node.member.dataDirectory]);
 }
 
 /** Who reads the log, and which file of it. */
@@ -66,5 +69,5 @@ test("a start waits for a server that reads on, and tells of one that stands sti
   const told = expect.stringMatching(/stands still: postgres: startup recovering [0-9A-F]{24}$/) as string;
   expect(await again).toEqual({ ok: false, code: "not-ready", detail: told });
   process.kill(pid, "SIGCONT");
-  mustBeOk(await node.engine.start(START_MS));
+  mustBeOk(await node.engine.start(STEP_MS));
 });
