@@ -3,8 +3,11 @@ import type { Lsn } from "#shared/domain/position.ts";
 import type { Row } from "../connection/connection.ts";
 import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
 
-/** A receiver without a message counts as streaming after this time. Until then its upstream may still refuse it. */
-const SILENT_STREAM_MS = 100;
+/**
+ * A receiver without a message counts as streaming after this time. Until then its upstream may still refuse it. A stream begins at
+ * the start of a segment, so only an idle upstream whose WAL ends there sends nothing.
+ */
+const SILENT_STREAM_MS = 2_000;
 
 /**
  * Every column works on servers 13 to 18, on a primary and on a standby, even if a promotion ends between two of them.
