@@ -53,7 +53,7 @@ describe.each(servers)("on PostgreSQL $major", (tested) => {
     const [at] = await query(
       node.member,
       `SELECT pg_current_xact_id()::text AS xid, pg_sleep(1.1), clock_timestamp()::text AS time,
-        pg_current_wal_insert_lsn()::text AS lsn`,
+        (clock_timestamp() AT TIME ZONE 'Pacific/Honolulu')::text AS local, pg_current_wal_insert_lsn()::text AS lsn`,
     );
     await query(node.member, "DELETE FROM kept");
     await kill();
@@ -70,6 +70,9 @@ describe.each(servers)("on PostgreSQL $major", (tested) => {
       aimAt(line);
       expect(await node.engine.start(STEP_MS)).toEqual(refusal(line));
     }
+    const local = `recovery_target_time = '${String(at?.["local"])}'`;
+    aimAt(`timezone = 'Pacific/Honolulu'\n${local}`);
+    expect(await node.engine.start(STEP_MS)).toEqual(refusal(local));
     writeDurably(file("recovery.signal"), "");
     const time = `recovery_target_time = '${String(at?.["time"])}'`;
     for (const line of ["recovery_target = 'immediate'", "recovery_target_name = 'before'", time]) {
@@ -86,6 +89,13 @@ describe.each(servers)("on PostgreSQL $major", (tested) => {
     await stopServer(node.member, "fast");
     await open();
     expect(await rows()).toEqual([1]);
+
+    // As after a restore with both signal files, under an agent of an earlier version.
+    writeDurably(file("recovery.signal"), "");
+    await setOptions(stage, { stateDirectory: file("../state") });
+    await untilSeen(node.engine, "the primary", ({ report }) => "writable" in report && report.writable);
+    await kill();
+    await open();
   });
 
   /** From version 15 on there is no exclusive backup: the test writes the label that it would have written. */

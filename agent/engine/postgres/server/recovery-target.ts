@@ -7,7 +7,8 @@ import { join } from "node:path";
 import { lsnBytes } from "#shared/domain/position.ts";
 import type { Setting } from "../files/configuration.ts";
 import { readCheckpoint, type Checkpoint } from "../files/control-file.ts";
-import { operatorValues } from "../files/operator-arguments.ts";
+import { operatorSetting, operatorValues } from "../files/operator-arguments.ts";
+import { instantOf } from "../files/timestamps.ts";
 import type { PostgresOptions } from "../options.ts";
 
 const SIGNAL = "recovery.signal";
@@ -27,15 +28,16 @@ export function pendingTarget(server: Pick<PostgresOptions, "dataDirectory" | "c
   if (targets.length === 0) return null;
   if (existsSync(join(server.dataDirectory, SIGNAL))) return targets[0] ?? null;
   const checkpoint = readCheckpoint(server.dataDirectory);
-  return targets.find((target) => checkpoint !== null && isAfter(target, checkpoint)) ?? null;
+  const timezone = operatorSetting(server, "timezone") ?? "GMT";
+  return targets.find((target) => checkpoint !== null && isAfter(target, checkpoint, timezone)) ?? null;
 }
 
 /** Where a restore point or `immediate` lies is not known. */
-function isAfter({ name, value }: Setting, checkpoint: Checkpoint): boolean {
+function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: string): boolean {
   switch (name) {
     case "recovery_target_time":
       // The checkpoint's time is cut to whole seconds.
-      return Date.parse(value) >= checkpoint.wallMs + 1_000;
+      return instantOf(value, timezone) >= checkpoint.wallMs + 1_000;
     case "recovery_target_lsn":
       return /^[0-9a-f]{1,8}\/[0-9a-f]{1,8}$/i.test(value) && lsnBytes(value.toUpperCase()) > lsnBytes(checkpoint.lsn);
     case "recovery_target_xid":

@@ -7,7 +7,7 @@ import { Refusal } from "../../host/refusal.ts";
 import { troubleOf } from "../../trouble.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isLabelInDoubt, LABEL_ASIDE, labelIdentity, recordLabel } from "./backup-label.ts";
-import { pendingTarget } from "./recovery-target.ts";
+import { endRestore, pendingTarget } from "./recovery-target.ts";
 
 /** The files of a server that has just died are not read: clients wait for its successor. */
 const FIRST_CHECK_MS = 1_000;
@@ -52,6 +52,8 @@ export class StartWatch {
   after(report: ServerReport): Trouble | null {
     try {
       const isPrimary = report.state === "running" && report.writable;
+      // Earlier versions have adopted servers without this.
+      if (isPrimary && this.#wasPrimary.isOver) endRestore(this.#options.dataDirectory);
       if (isPrimary) this.#wasPrimary = new Deadline(JUST_NOW_MS);
       // A backup may have begun between the last probe and the kill.
       if (!this.#wasPrimary.isOver) this.#noteLabel();
