@@ -59,7 +59,7 @@ import { followUnasked, freezeUnasked, syncUnasked } from "./replication/unasked
 import { takeTail, type Tail } from "./replication/take-tail.ts";
 import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
 import { askUpstream } from "./replication/upstream-question.ts";
-import { homeOf, loginTo } from "./connection/upstream-login.ts";
+import { homeOf, loginTo, tryPassword } from "./connection/upstream-login.ts";
 import { tlsOf } from "./connection/tls.ts";
 import { majorOfCluster, mustBeKnown } from "./server/version.ts";
 import type { ServerAccount } from "./connection/ways-in.ts";
@@ -74,6 +74,7 @@ const CHECKPOINT_DEADLINE_MS = 600_000;
 /** A standby whose settings are too low is restarted at most this often. */
 const ROOM_EVERY_MS = 60_000;
 const ROOM_DEADLINE_MS = 60_000;
+const PASSWORD_TRIAL_MS = 2_000;
 const SLOTS_MS = 5_000;
 /** Most failovers are over by then. Each look at the slots costs the server a process. */
 const SLOTS_PAUSE_MS = 600;
@@ -268,7 +269,7 @@ export class PostgresEngine implements Engine {
     return this.#exclusively(deadlineMs, async (control) => {
       const isUnasked = awaitsSnapshot(control.options.dataDirectory);
       if (!isUnasked) await untilAnswering(control);
-      this.#keepConninfo();
+      await this.#prepareLogin(upstream);
       const { memberSlots, applicationName } = this.#options;
       // The slot usually exists already, so the stream does not wait for the answer.
       const slot =
@@ -403,7 +404,7 @@ export class PostgresEngine implements Engine {
     this.#copying = ending;
     const outcome = await this.#exclusively(deadlineMs, async (control) => {
       this.#watchUpstream(null);
-      this.#keepConninfo();
+      await this.#prepareLogin(upstream);
       const options = { ...control.options, ...sourceLogin(upstream, control.options) };
       const { signal } = ending;
       detail = await work({ ...control, options, upstream, signal, onExit: this.#onExit, ...copying });
@@ -635,6 +636,14 @@ export class PostgresEngine implements Engine {
       .askWithin("CHECKPOINT", CHECKPOINT_DEADLINE_MS)
       .catch((error: unknown) => this.#options.log.warn({ code: codeOf(error) }, "no checkpoint after the promotion"))
       .finally(() => this.#checkpoint.discard());
+  }
+
+  #prepareLogin(upstream: Endpoint): Promise<void> {
+    this.#keepConninfo();
+    return tryPassword(upstream, this.#options, () => {
+      const connection = new ServerConnection(this.#remote(upstream, "check"));
+      return connection.askWithin("IDENTIFY_SYSTEM", PASSWORD_TRIAL_MS).finally(() => connection.discard());
+    });
   }
 
   /** Runs one task at a time; never rejects. Spec: OPEN-7 */

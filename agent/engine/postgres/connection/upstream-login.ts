@@ -9,6 +9,7 @@ import { basename, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { parseWords, renderWords, type Words } from "./conninfo-words.ts";
 import { readIfThere, writeDurably } from "../../host/durable-file.ts";
+import { codeOf } from "./connection.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findPassword, whyIgnored } from "../files/password-file.ts";
 
@@ -23,6 +24,11 @@ export type StreamIdentity = Pick<
   PostgresOptions,
   "dataDirectory" | "replicationUser" | "passwordFile" | "applicationName" | "runAs"
 >;
+
+const INVALID_PASSWORD = "28P01";
+
+/** By data directory: the password from the operator's files that an upstream has refused at the last trial. */
+const refusedPasswords = new Map<string, string>();
 
 interface UpstreamLogin {
   user: string;
@@ -68,32 +74,64 @@ export function loginTo(upstream: Endpoint, identity: StreamIdentity, words: Wor
   const user = words.get("user") ?? identity.replicationUser;
   const others = new Map(words);
   for (const name of [...PLACE, "user", "password", "passfile"]) others.delete(name);
-  return { user, ...passwordFor(upstream, identity, { user, words }), others };
+  const { written, kept, login } = passwordsFor(upstream, identity, words);
+  const isStale =
+    kept !== undefined && written !== undefined && written === refusedPasswords.get(identity.dataDirectory);
+  return { user, ...(isStale ? { passwordFile: null, password: kept } : login), others };
 }
 
 /**
- * A role has the same password on all members, so the one for the last upstream is also right for the next. The operator's
- * files come before the agent's copy, and before the word that it is made of: there a changed password is written.
+ * Where the operator's files have another password than the agent has kept, finds out which one counts. `logIn` must use
+ * `loginTo`. Never rejects.
+ * Spec: FOUND-10
  */
-function passwordFor(
+export async function tryPassword(
   upstream: Endpoint,
-  { passwordFile: configured, runAs }: StreamIdentity,
-  { user, words }: { user: string; words: Words },
-): Pick<UpstreamLogin, "passwordFile" | "password"> {
+  identity: StreamIdentity,
+  logIn: () => Promise<unknown>,
+): Promise<void> {
+  const { dataDirectory } = identity;
+  const { written, kept } = passwordsFor(upstream, identity, keptWords(dataDirectory));
+  if (written === undefined || kept === undefined || written === kept) return;
+  refusedPasswords.delete(dataDirectory);
+  try {
+    await logIn();
+    keepPassword(dataDirectory, written);
+  } catch (error) {
+    if (codeOf(error) === INVALID_PASSWORD) refusedPasswords.set(dataDirectory, written);
+  }
+}
+
+interface Passwords {
+  /** In the operator's files, where a changed password is written. */
+  written: string | undefined;
+  /** In the words, or in the agent's copy of that word. */
+  kept: string | undefined;
+  /** With the first of the two that exists. */
+  login: Pick<UpstreamLogin, "passwordFile" | "password">;
+}
+
+/** A role has the same password on all members, so the one for the last upstream is also right for the next. */
+function passwordsFor(upstream: Endpoint, identity: StreamIdentity, words: Words): Passwords {
+  const { passwordFile: configured, runAs } = identity;
+  const user = words.get("user") ?? identity.replicationUser;
   const uid = runAs?.uid ?? process.getuid?.() ?? 0;
   const home = homeOf(runAs);
   const named = words.get("passfile") ?? null;
-  const own = named !== null && basename(named) === PASSWORDS ? null : named;
+  const copy = named !== null && basename(named) === PASSWORDS ? named : null;
+  const own = copy === null ? named : null;
   const files = [configured, own, home && join(home, ".pgpass")].filter((path) => path !== null);
   const usable = files.filter((path) => whyIgnored(path, uid) === null);
   const look = (path: string, { host, port }: Endpoint) =>
     passwordIn(path, { host, port, database: "replication", user });
+  const kept = words.get("password") ?? (copy === null ? undefined : look(copy, upstream));
   const passwordFile = usable.find((path) => look(path, upstream) !== undefined);
-  if (passwordFile !== undefined) return { passwordFile, password: null };
+  if (passwordFile !== undefined)
+    return { written: look(passwordFile, upstream), kept, login: { passwordFile, password: null } };
   const last = { host: words.get("host") ?? "", port: Number(words.get("port") ?? 5432) };
-  const password = usable.map((path) => look(path, last)).find((found) => found !== undefined) ?? words.get("password");
-  if (password !== undefined) return { passwordFile: null, password };
-  return { passwordFile: named === own ? (configured ?? own) : named, password: null };
+  const written = usable.map((path) => look(path, last)).find((found) => found !== undefined);
+  const password = written ?? words.get("password") ?? null;
+  return { written, kept, login: { passwordFile: password === null ? (copy ?? configured ?? own) : null, password } };
 }
 
 /** Where the server's own libpq looks for passwords and certificates that no word names. */
