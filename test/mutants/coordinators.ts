@@ -99,8 +99,8 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     rule: "KERNEL-4",
     what: "behind a lease firewall nobody asks the old primary's server",
     file: INQUIRY,
-    search: 'if (proof !== "expired" || ',
-    replace: 'if (proof !== "expired" || work.lease?.hasLeaseDoor || ',
+    search: 'return proof === "expired" && ',
+    replace: 'return proof === "expired" && !work.lease?.hasLeaseDoor && ',
   },
   {
     id: "early-writable-ignored",

@@ -20,12 +20,17 @@ import { eligibleMembers } from "./candidates.ts";
 const DRY_MS = 1_000;
 
 /**
- * Whether the replicas must be asked after a reign has ended by `proof`. Not if they have answered while the margin ran.
- * If the old primary has a duplicate agent, both may still live on promises: the freeze ends those.
+ * Whether a reign that has ended by `proof` calls for the question. If the old primary has a duplicate agent, both may
+ * still live on promises: the freeze ends those.
  */
+export function needsInquiry(work: StepContext, primary: MemberName, proof: EndProof): boolean {
+  return proof === "expired" && !hasDuplicateAgent(work, primary);
+}
+
+/** Whether the replicas must be asked when a reign ends. Not if they have answered while the margin ran. */
 export function mustAsk(work: StepContext, ended: { epoch: number; primary: MemberName }, proof: EndProof): boolean {
   const { epoch, primary } = ended;
-  if (proof !== "expired" || hasDuplicateAgent(work, primary)) return false;
+  if (!needsInquiry(work, primary, proof)) return false;
   const asked = eligibleMembers(work, { epoch }).filter((name) => name !== primary);
   const { marginMs, pollMs } = work.durable.settings;
   const isClear = (name: MemberName): boolean => {

@@ -4,9 +4,10 @@ import type { MemberName } from "../../../domain/names.ts";
 import { candidatesOf, choose, eligibleMembers, ineligible } from "./candidates.ts";
 import { emitCandidates, isBeyondLimit, logLost } from "./election.ts";
 import { markFailedUnlessMaintenance } from "./old-primary.ts";
-import { hasReleased, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
+import { hasReleased } from "../identity/duplicate-agents.ts";
 import type { FailoverCause } from "../events.ts";
 import type { EndProof, OperationRecord, PhaseOf } from "../state.ts";
+import { needsInquiry } from "./inquiry.ts";
 import { membersAwaited } from "./outage.ts";
 import { isOfTime, provenBy } from "../lease/promises.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
@@ -119,8 +120,7 @@ export function retrySuccession(work: StepContext, phase: PhaseOf<"vacant">, att
   const proof = bestProof(work, phase);
   if (!work.durable.operation) beginOperation(work, op, kind, byOperator);
   emit(work, { kind: "failover-started", op, epoch, deposed, cause }, op);
-  const mustAsk = proof === "expired" && !isForced && !hasDuplicateAgent(work, deposed);
-  const inquiry = { kind: mustAsk ? "asking" : "clear" } as const;
+  const inquiry = { kind: !isForced && needsInquiry(work, deposed, proof) ? "asking" : "clear" } as const;
   setPhase(work, {
     kind: "collecting",
     epoch,
