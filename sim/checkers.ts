@@ -10,6 +10,7 @@ import { type Durability, isSetByOperator } from "#shared/domain/datasource.ts";
 import type { Command, Poll, Reply } from "#shared/domain/messages.ts";
 import { hasReached, isPageBorder, lsnDistance, type Position } from "#shared/domain/position.ts";
 import type { Host } from "./host.ts";
+import { ReportedGaps } from "./reported-gaps.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Server, Write } from "./server.ts";
 import { UndoneSwitches } from "./undone-switches.ts";
@@ -69,6 +70,7 @@ export class Checkers {
   #commands = new Map<string, Command>();
   #servers = new Map<string, Server>();
   readonly #undone = new UndoneSwitches((what) => this.fail("switch", what));
+  readonly gaps = new ReportedGaps(this.#servers, (what) => this.fail("G2", what));
   #answered = new WeakSet<ReplyBody>();
   /** The furthest log position that each agent had stored when its data directory was replaced by an older copy. */
   #putBack = new Map<string, Position>();
@@ -392,6 +394,7 @@ export class Checkers {
   #judgeSuccession(before: DurableState, reason: LogEvent): void {
     const { plan } = before;
     this.#undone.stored(reason, (member) => this.#imagesOf(member));
+    this.gaps.stored(reason);
     if (reason.kind === "tail-salvaged") this.#judgeSalvage(reason);
     // A copied machine holds what the original had when it was copied.
     if (reason.kind === "log-lost" && !this.#putBack.has(reason.member) && this.#imagesOf(reason.member).length === 1)

@@ -275,6 +275,8 @@ export class Coordinator {
     // A refused event advances no time in the state machine, and sets no alarm.
     if (result.answer.kind !== "refused" || result.state !== before) this.#wakeLater(incarnation);
     if (result.answer.kind === "reply") checkers.answers(result.answer.reply, this.stored);
+    if (result.answer.kind === "reply" && event.kind === "poll")
+      checkers.gaps.answered(event.poll, before, result.state);
     return result;
   }
 

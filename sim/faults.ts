@@ -17,6 +17,7 @@ import {
   promoteByHand,
   refuseAgent,
   removeLog,
+  resetSync,
   restartAgentSlowly,
   restartServer,
   stickDisk,
@@ -102,6 +103,12 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return endLogFile(ports);
     case "promoted-by-hand":
       return promoteByHand(ports, host);
+    case "sync-reset":
+      return resetSync(ports, forMs);
+    case "postmaster-stopped":
+      host.server.setClosed(true);
+      world.after(forMs, () => host.server.setClosed(false));
+      return;
     case "written-on-replica":
       return host.server.writeOnReplica();
     case "server-restart":

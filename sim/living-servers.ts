@@ -42,6 +42,30 @@ export const LIVING_SERVERS = {
     faultEveryMs: 4_000,
     faults: ["disk-stuck", "disk-stuck", "disk-stuck", "agent-partition", "operator-recover"],
   },
+  // Sessions and streams go on, and no new connection is answered.
+  "stopped-postmasters": {
+    ...CALM,
+    settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000 },
+    faultEveryMs: 3_000,
+    faults: ["postmaster-stopped", "postmaster-stopped", "agent-partition", "operator-switch", "operator-recover"],
+  },
+  // Commits stop waiting for replicas behind the agent's back, shortly before their primary fails.
+  "reset-settings": {
+    ...CALM,
+    durability: "sync",
+    syncPolicy: { k: 1, onLoss: "block" },
+    faultEveryMs: 1_500,
+    faults: [
+      "sync-reset",
+      "sync-reset",
+      "server-crash",
+      "machine-reboot",
+      "agent-partition",
+      "coordinator-crash",
+      "operator-switch",
+      "operator-recover",
+    ],
+  },
   // Packages are upgraded: servers are stopped in good order and started again by hand, and agents are restarted.
   upgrades: {
     ...CALM,

@@ -14,6 +14,7 @@ import * as logs from "./log.ts";
 import type { Log } from "./log.ts";
 import type { Network } from "./network.ts";
 import type { Random } from "./random.ts";
+import { SyncResets } from "./sync-resets.ts";
 import type { World } from "./world.ts";
 
 const RECONNECT_MS = 200;
@@ -27,6 +28,12 @@ export interface Write {
   branch: number;
   lsn: number;
   isGuarded: boolean;
+}
+
+/** The replicas that a commit waits for. */
+export interface SyncNames {
+  k: number;
+  members: readonly string[];
 }
 
 type Process =
@@ -89,8 +96,9 @@ export class Server {
   refusal: Trouble | null = null;
   /** Where the last orderly stop's shutdown checkpoint begins. Null after any other end, and while the server runs. */
   shutdownLsn: number | null = null;
-  /** The replicas that a commit waits for. Stored in the data directory. */
-  syncNames: { k: number; members: readonly string[] } = { k: 0, members: [] };
+  /** Stored in the data directory. */
+  syncNames: SyncNames = { k: 0, members: [] };
+  readonly syncResets = new SyncResets();
   /** The acknowledged writes of this server's own clients. */
   readonly acknowledged: Write[] = [];
   stream: Stream | null = null;
@@ -110,6 +118,8 @@ export class Server {
   /** Since when the server has completed nothing, because its disk or the whole server hangs. */
   #stuckSinceMs: number | null = null;
   #isDiskStuck = false;
+  /** Since when the postmaster alone stands still: sessions and streams go on, and no new one begins. */
+  #closedSinceMs: number | null = null;
   /** Killed while the disk stands still. Processes that wait for the disk end only when it continues. */
   #isDying = false;
   #heldReplay: HeldReplay | null = null;
@@ -227,6 +237,7 @@ export class Server {
   view(): ServerView {
     if (this.process.kind === "running" && !this.isHung && !this.#isDying && this.refusal === null) {
       const { applied } = this;
+      if (!this.process.inRecovery) this.#restoreSoon();
       this.#lastView = {
         engine: this.#ports.engine,
         report: { state: "running", inRecovery: this.process.inRecovery, writable: !this.process.inRecovery },
@@ -281,12 +292,26 @@ export class Server {
       commitWaitMs: isWaiting ? this.#ports.world.nowMs - (this.#stuckSinceMs ?? 0) : null,
       logStart: logs.lsnText(log.start),
       paddingBytes: log.end - log.recordsEnd,
+      ...(isPrimary && this.#closedSinceMs !== null && { acceptWaitMs: this.#ports.world.nowMs - this.#closedSinceMs }),
+      ...(this.syncResets.repairs.length > 0 && { repairs: this.syncResets.repairs }),
     };
   }
 
   #troubles(): Trouble[] {
     const paused = this.#heldReplay?.isPaused ? [{ code: "replay-paused", detail: "" }] : [];
-    return this.refusal ? [this.refusal, ...paused] : paused;
+    const isPrimary = this.process.kind === "running" && !this.process.inRecovery;
+    return [...(this.refusal ? [this.refusal] : []), ...paused, ...(isPrimary ? this.syncResets.troubles : [])];
+  }
+
+  /** A probe finds the reset. The agent restores the setting, sometimes only after failed attempts. */
+  #restoreSoon(): void {
+    const { world, random } = this.#ports;
+    const reset = this.syncResets.current;
+    if (!reset || reset.isSeen) return;
+    reset.isSeen = true;
+    world.after(random.between(5, random.chance(0.3) ? 8_000 : 300), () => {
+      if (this.syncResets.current === reset) this.waitFor(reset.before);
+    });
   }
 
   #lastPosition(endOfStopped: string | null): Position | null {
@@ -380,6 +405,7 @@ export class Server {
     this.isHung = false;
     this.#noteStuck();
     this.isByHand = false;
+    this.#closedSinceMs = null;
     this.refusal = null;
     this.#heldReplay = null;
     this.stream = null;
@@ -487,6 +513,16 @@ export class Server {
     this.#changed();
   }
 
+  /** The postmaster alone stands still, or continues. */
+  setClosed(isClosed: boolean): void {
+    if (this.process.kind !== "running") return;
+    this.#closedSinceMs = isClosed ? (this.#closedSinceMs ?? this.#ports.world.nowMs) : null;
+  }
+
+  get #admits(): boolean {
+    return this.#isAnswering && this.#closedSinceMs === null;
+  }
+
   /** The disk stands still, or continues. Everything that needs it waits, and a killed server ends only afterwards. */
   setDiskStuck(isStuck: boolean): void {
     if (this.#isDiskStuck === isStuck) return;
@@ -526,8 +562,7 @@ export class Server {
   /** This server's answer to a host `from` that asks whether it accepts writes. */
   answerTo(from: string): "writable" | "read-only" | "no-answer" {
     const { network } = this.#ports;
-    if (!this.#isAnswering || !network.reaches(from, this.name) || !network.reaches(this.name, from))
-      return "no-answer";
+    if (!this.#admits || !network.reaches(from, this.name) || !network.reaches(this.name, from)) return "no-answer";
     return this.process.kind === "running" && this.process.inRecovery ? "read-only" : "writable";
   }
 
@@ -619,14 +654,24 @@ export class Server {
     while (this.#waiting[0] && isDone(this.#waiting[0])) {
       const write = { ...(this.#waiting.shift() as Write), isGuarded: k > 0 };
       this.acknowledged.push(write);
+      if (this.syncResets.current) this.syncResets.current.lastUnguarded = write;
       this.#ports.onAcknowledge(this, write);
     }
   }
 
   /** Sets `synchronous_standby_names`. */
-  waitFor(syncNames: { k: number; members: readonly string[] }): void {
+  waitFor(syncNames: SyncNames): void {
+    this.syncResets.end();
     this.syncNames = syncNames;
     if (this.accepts) this.#release();
+  }
+
+  /** A person types `ALTER SYSTEM RESET ALL` on a primary whose commits wait, and reloads. */
+  resetSyncNames(): void {
+    if (!this.accepts || this.syncNames.k === 0) return;
+    this.syncResets.begin(this.syncNames);
+    this.syncNames = { k: 0, members: [] };
+    this.#release();
   }
 
   #connectSoon(): void {
@@ -672,7 +717,7 @@ export class Server {
   #mayStreamFrom(upstream: Server): boolean {
     const { network } = this.#ports;
     if (
-      !upstream.#isAnswering ||
+      !upstream.#admits ||
       this.#beforeOwn !== null ||
       upstream.#beforeOwn !== null ||
       !network.reaches(this.name, upstream.name) ||

@@ -61,6 +61,19 @@ export function promoteByHand(ports: FaultPorts, host: Host): void {
   world.after(random.between(500, 8_000), () => coordinator.command({ kind: "datasource-recover", member: host.name }));
 }
 
+/** A person resets the primary's settings. Often its replicas are out of reach then, so that they lack its next commits. */
+export function resetSync(ports: FaultPorts, forMs: number): void {
+  const { world, random, hosts } = ports;
+  const primary = reigning(ports);
+  if (!primary) return;
+  primary.server.resetSyncNames();
+  if (random.chance(0.4)) return;
+  for (const { server } of hosts.filter((host) => host !== primary)) {
+    server.setHung(true);
+    world.after(forMs, () => server.setHung(false));
+  }
+}
+
 /** A package upgrade stops the server in good order and starts it again, while its agent goes on. */
 export function restartServer({ world, random }: FaultPorts, host: Host): void {
   if (!host.isManaged) return;

@@ -2,6 +2,7 @@
 import type { Fault } from "./fault.ts";
 
 const DURABILITY = "shared/core/cluster/durability/change.ts";
+const OBSERVED = "shared/core/cluster/durability/observed.ts";
 const SYNC = "shared/core/cluster/durability/sync-sets.ts";
 
 export const DURABILITY_FAULTS: readonly Fault[] = [
@@ -20,6 +21,38 @@ export const DURABILITY_FAULTS: readonly Fault[] = [
     file: SYNC,
     search: "if (durable.syncGap) return false;",
     replace: "",
+  },
+  {
+    id: "gap-ends-with-repair",
+    rule: "WATCH-4",
+    what: "durability is claimed again when the setting is restored, though no replica has the commits of the gap",
+    file: OBSERVED,
+    search: " && holdersOf(work, { ...newest, from: until }).length >= newest.k",
+    replace: "",
+  },
+  {
+    id: "repair-leaves-no-gap",
+    rule: "WATCH-4",
+    what: "a setting that was restored between two polls counts as never broken",
+    file: OBSERVED,
+    search: "const cause = trouble ?? repairs.find(breaksDurability);",
+    replace: "const cause = trouble;",
+  },
+  {
+    id: "gap-of-the-deposed-ignored",
+    rule: "WATCH-4",
+    what: "a gap that a primary reports after the end of its reign is not noted",
+    file: OBSERVED,
+    search: 'if (durability !== "sync" || phase.kind === "founding") return;',
+    replace: 'if (durability !== "sync" || phase.kind !== "reigning") return;',
+  },
+  {
+    id: "unprotected-untold",
+    rule: "WATCH-4",
+    what: "a failover does not say that its winner may lack the commits of an open gap",
+    file: OBSERVED,
+    search: "if (syncGap.until !== null && coversPosition(",
+    replace: "if (syncGap.until === null || coversPosition(",
   },
   {
     id: "promised-when-told",

@@ -121,6 +121,8 @@ describe("a replica", () => {
 test.each([
   ["removed-logs", "log removed and"],
   ["standing-disks", "processes-left"],
+  ["stopped-postmasters", '"cause":"not-accepting"'],
+  ["reset-settings", "durability-regained"],
   ["upgrades", "fault server-restart"],
 ])("the world %s holds %s", (world, text) => {
   const outcomes = Array.from({ length: 25 }, (_, index) => runSeed(index + 1, { scenario: WORLDS[world] ?? {} }));

@@ -5,7 +5,12 @@ import { WORLDS } from "../../sim/worlds.ts";
 
 const SEEDS = 12;
 /** Once broken in these worlds. */
-const BROKEN: Record<string, number[]> = { "synchronous-two": [1, 52, 93], switches: [42], mariadb: [44002003] };
+const BROKEN: Record<string, number[]> = {
+  "synchronous-two": [1, 52, 93],
+  switches: [42],
+  mariadb: [44002003],
+  "reset-settings": [171],
+};
 
 test.each(Object.entries(WORLDS))("%s: nothing is broken", { timeout: 120_000 }, (world, scenario) => {
   const seeds = new Set([...Array.from({ length: SEEDS }, (_, index) => index + 1), ...(BROKEN[world] ?? [])]);

@@ -75,7 +75,9 @@ export function noteRepairs(work: StepContext, { host: member, startCount, serve
     setIdentity(work, member, { repaired: { startCount, seq } });
   }
   const { durability, phase, syncGap } = work.durable;
-  if (durability !== "sync" || phase.kind !== "reigning" || phase.primary !== member) return;
+  if (durability !== "sync" || phase.kind === "founding") return;
+  // A primary that was cut off reports its gap only after its reign has ended.
+  if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return;
   const trouble = server.health.troubles.find(breaksDurability);
   const cause = trouble ?? repairs.find(breaksDurability);
   if (!cause || (syncGap?.until === null && syncGap.epoch === phase.epoch)) return;
