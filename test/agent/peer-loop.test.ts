@@ -173,6 +173,16 @@ describe("a coordinator that does not answer is asked again", () => {
   });
 });
 
+// Spec: DOOR-6
+test("a coordinator that answers without a route for writers is made up for by the primary's agent", async () => {
+  const target = { member: "db1", host: "127.0.0.1", port: 5_432 };
+  const writers = { service: "read-write", epoch: 2, target, hold: false, validMs: 400 } as const;
+  const { routes } = run((poll) => reply(poll, { routes: poll.seq === 1 ? [writers] : [], nextPollMs: 50 }), {
+    askRoute: () => Promise.resolve(writers),
+  });
+  await expect.poll(() => routes, SOON).toContainEqual({ ...writers, heardMsAgo: 0 });
+});
+
 // Spec: READ-2
 describe("without a coordinator the readers' port", () => {
   const at = (member: string) => ({ member, host: "127.0.0.1", port: 5_432 });
