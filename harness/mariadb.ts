@@ -16,12 +16,11 @@ import { makeMembers } from "./members.ts";
 import { mariadbDirectory } from "./binaries.ts";
 import type { Database, SqlSession } from "./database.ts";
 import type { ClusterPlan, RealMember } from "./postgres.ts";
-import type { ServerSoftware, StopMode } from "./server.ts";
+import { PROBE_TIMEOUT_MS, type ServerSoftware, type StopMode } from "./server.ts";
 import { until } from "./until.ts";
 
 const run = promisify(execFile);
 const INSTALL_MS = 60_000;
-const PROBE_TIMEOUT_MS = 1_000;
 const START_MS = 30_000;
 const LOOK_EVERY_MS = 20;
 

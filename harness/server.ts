@@ -13,7 +13,8 @@ import { until } from "./until.ts";
 const START_MS = 30_000;
 const STOP_MS = 30_000;
 const LOOK_EVERY_MS = 10;
-const PROBE_TIMEOUT_MS = 1_000;
+/** A test looks once where an agent would look again, so on a busy machine its look must not run out. */
+export const PROBE_TIMEOUT_MS = 20_000;
 /** How many lines of a server's log an error quotes. */
 const LAST_WORDS = 3;
 

@@ -6,6 +6,8 @@ import { findPostgres } from "../../harness/binaries.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { createCluster, demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { launchServer, type ServerSoftware, stopServer } from "../../harness/server.ts";
+import { withSession } from "../../harness/session.ts";
+import { eventually } from "../live/eventually.ts";
 import { CANCEL_REQUEST, holding, inTime, request, route, Stage } from "./peers.ts";
 
 let software: ServerSoftware;
@@ -48,6 +50,12 @@ test("a statement can be cancelled while new connections are held", async () => 
   expect(rows).toEqual([{ pid: processID }]);
   const sleeping = client.query("select pg_sleep(60)");
   const ended = inTime(sleeping, "the end of the statement").catch((error: Error) => error);
+  // A cancel that comes before the statement does nothing.
+  await withSession({ port: member.port, deadlineMs: 60_000 }, (other) =>
+    eventually("the statement runs", async () => {
+      return (await other.query("select from pg_stat_activity where wait_event = 'PgSleep'")).rowCount === 1;
+    }),
+  );
   connector.setRoute(holding(route(1, member.port)), 1_001);
 
   const key = Buffer.alloc(8);

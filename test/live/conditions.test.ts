@@ -68,6 +68,8 @@ async function repaired(node: Node, orders: Orders, code: string, act: () => unk
 /** One statement at a time, as psql sends them. */
 async function type({ member }: Node, statements: string): Promise<void> {
   for (const statement of statements.split(/(?<=;) /)) await query(member, statement);
+  // The postmaster passes a reload on before it admits another session.
+  await query(member, "SELECT");
 }
 
 async function shown({ member }: Node, name: string): Promise<unknown> {

@@ -7,7 +7,17 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
 import { run } from "./disks.ts";
-import { connect, mustSucceed, query, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
+import {
+  connect,
+  mustSucceed,
+  query,
+  setOptions,
+  setStage,
+  STEP_MS,
+  untilSeen,
+  type Node,
+  type Stage,
+} from "./members.ts";
 import { server } from "./servers.ts";
 
 /** Longer than any one look takes. */
@@ -23,6 +33,8 @@ async function begin(prepare: (node: Node) => void = () => {}): Promise<void> {
   prepare(node);
   await mustSucceed(node.engine.start(STEP_MS));
   await mustSucceed(node.engine.promote(2, STEP_MS));
+  // The engine that has promoted would write a checkpoint in the middle of a test.
+  await setOptions(stage, { probeTimeoutMs: STALL_MS / 2 });
   await query(node.member, "CREATE TABLE kept (id int)");
 }
 
@@ -88,7 +100,9 @@ describe.runIf(process.getuid?.() === 0)("a disk that stands still", () => {
     let written: Promise<unknown>;
     try {
       written = client.query("INSERT INTO kept VALUES (1)");
-      const seen = await untilStalled();
+      const seen = await untilSeen(node.engine, "an answer, and a commit that waits", ({ report, health }) => {
+        return report.state !== "unresponsive" && (health.commitWaitMs ?? 0) > STALL_MS;
+      });
       expect(seen.report).toEqual({ state: "running", inRecovery: false, writable: true });
     } finally {
       run("fsfreeze", "-u", disk);

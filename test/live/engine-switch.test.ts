@@ -27,13 +27,13 @@ import {
   type SharedMemory,
 } from "../../harness/postgres.ts";
 import { engineOf } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { server } from "./servers.ts";
 import { killServer } from "./kill-server.ts";
 import { eventually } from "./eventually.ts";
 
-const PROBE_TIMEOUT_MS = 500;
 const STEP_MS = 30_000;
-const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 1_500 };
+const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: STEP_MS };
 /** Much longer than anything that does not wait for it takes on a busy machine. */
 const DRAIN = { drainMs: 30_000, successor: "nobody", deadlineMs: 40_000 };
 const BEFORE_DRAIN_MS = 10_000;
@@ -79,7 +79,7 @@ afterAll(async () => {
 });
 
 function makeNode(member: RealMember): Node {
-  return { member, engine: engineOf(member, { binDirectory, account }, PROBE_TIMEOUT_MS) };
+  return { member, engine: engineOf(member, { binDirectory, account }) };
 }
 
 async function open({ engine }: Node): Promise<void> {
@@ -135,8 +135,9 @@ function startByHand({ member }: Node): { gone: Promise<unknown> } {
 describe("a fence divides its time", () => {
   // Spec: SWITCH-5, FENCE-1
   test("in thirds, of which the orderly stop gets the patience", () => {
-    expect(fenceLimits({ patienceMs: 0, deadlineMs: 1_500 })).toEqual(FENCE);
-    expect(fenceLimits({ patienceMs: 300, deadlineMs: 1_500 })).toEqual(FENCE);
+    const thirds = { fastMs: 500, killMs: 1_000, deadlineMs: 1_500 };
+    expect(fenceLimits({ patienceMs: 0, deadlineMs: 1_500 })).toEqual(thirds);
+    expect(fenceLimits({ patienceMs: 300, deadlineMs: 1_500 })).toEqual(thirds);
     expect(fenceLimits({ patienceMs: 4_000, deadlineMs: 1_500 })).toEqual({
       fastMs: 4_000,
       killMs: 4_500,
@@ -261,6 +262,8 @@ describe("the session block", () => {
       );
       return rows[0]?.names === "nobody";
     });
+    // Commits wait once the checkpointer has read the setting.
+    await admin.query("CHECKPOINT");
     const waiting = client.query("INSERT INTO drained VALUES (5)").then(
       () => "acknowledged",
       () => "cut off",
@@ -305,7 +308,7 @@ describe("the session block", () => {
   });
 
   test("opens by itself at its deadline", async () => {
-    const deadlineMs = 2_000;
+    const deadlineMs = 4_000;
     expect(await primary.engine.blockSessions({ drainMs: 100, successor: "nobody", deadlineMs })).toMatchObject({
       ok: true,
     });
@@ -323,7 +326,9 @@ describe("the session block", () => {
   test("that cannot be shut in time is open again", async () => {
     const client = await connect(primary);
     await client.query("BEGIN");
-    expect(await primary.engine.blockSessions({ drainMs: 5_000, successor: "nobody", deadlineMs: 200 })).toMatchObject({
+    expect(
+      await primary.engine.blockSessions({ drainMs: STEP_MS, successor: "nobody", deadlineMs: 2_000 }),
+    ).toMatchObject({
       ok: false,
       code: "sessions-left",
     });
@@ -390,8 +395,11 @@ describe("the session block", () => {
     for (const pid of own) signal(pid, "SIGTERM");
     await pause(100);
     const newcomer = await connect(primary).catch(() => null);
-    await pause(50);
-    expect(newcomer === null || !(await isOpenTo(newcomer))).toBe(true);
+    // Well before the block ends by itself.
+    const limits = { deadlineMs: DRAIN.deadlineMs / 2, everyMs: 5, isExact: true };
+    await until("the newcomer is disconnected", limits, async () =>
+      newcomer !== null && (await isOpenTo(newcomer)) ? { missing: "it stays" } : { found: true },
+    );
     expect(await primary.engine.unblockSessions(STEP_MS)).toEqual({ ok: true });
   });
 });
@@ -400,9 +408,9 @@ describe("the session block", () => {
 describe("an upstream is asked", () => {
   test("whether it accepts writes", async () => {
     const { engine } = replica;
-    const writable = await timed("ask upstream", () => engine.askUpstream(primary.engine.endpoint, 2_000));
+    const writable = await timed("ask upstream", () => engine.askUpstream(primary.engine.endpoint, STEP_MS));
     expect(writable).toEqual({ ok: true, value: "writable" });
-    expect(await engine.askUpstream(replica.engine.endpoint, 2_000)).toEqual({ ok: true, value: "read-only" });
+    expect(await engine.askUpstream(replica.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "read-only" });
   });
 
   test("and one that hangs, is not there, or only takes connections gives no answer in time", async () => {
@@ -435,7 +443,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
     expect(await timed("prepare the stop", () => primary.engine.prepareStop(STEP_MS))).toEqual({ ok: true });
     expect(await primary.engine.blockSessions(DRAIN)).toMatchObject({ ok: true });
     const before = await primary.engine.observe();
-    const stop = primary.engine.fence(fenceLimits({ patienceMs: 3_000, deadlineMs: 1_500 }));
+    const stop = primary.engine.fence(fenceLimits({ patienceMs: STEP_MS, deadlineMs: STEP_MS }));
     expect(await timed("stop after the block", () => stop)).toEqual({ ok: true });
     const stopped = await primary.engine.observe();
     expect(stopped.report).toEqual({ state: "stopped" });
@@ -465,8 +473,9 @@ describe("the shutdown checkpoint of a stopped server", () => {
   });
 
   test("is not claimed of a standby that was stopped, nor of a crash", async () => {
+    await eventually("its position", async () => (await primary.engine.observe()).position);
     const before = await primary.engine.observe();
-    expect(await primary.engine.fence(FENCE)).toEqual({ ok: true });
+    expect(await primary.engine.fence(fenceLimits({ patienceMs: STEP_MS, deadlineMs: STEP_MS }))).toEqual({ ok: true });
     const stopped = await primary.engine.observe();
     const still = { report: { state: "stopped" }, shutdownLsn: null, tail: null, position: before.position };
     expect(stopped).toMatchObject(still);

@@ -5,7 +5,7 @@ import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { Client } from "pg";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { comparePositions, type Position } from "#shared/domain/position.ts";
 import type { EngineHint, Observation } from "../../agent/engine/engine.ts";
 import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
@@ -28,7 +28,7 @@ import { server } from "./servers.ts";
 import { killServer } from "./kill-server.ts";
 import { eventually } from "./eventually.ts";
 
-const PROBE_TIMEOUT_MS = 500;
+const SHORT_PROBE_MS = 1_000;
 const STEP_MS = 30_000;
 /** Numbers are left out on purpose: those who follow must get over the gap, and a restart too. */
 const FIRST_TIMELINE = 5;
@@ -74,7 +74,7 @@ afterAll(async () => {
 });
 
 function makeNode(member: RealMember): Node {
-  const engine = engineOf(member, { binDirectory, account }, PROBE_TIMEOUT_MS);
+  const engine = engineOf(member, { binDirectory, account });
   const hints: Node["hints"] = [];
   engine.onHint((hint) => hints.push({ hint, atMs: performance.now() }));
   return { member, engine, hints };
@@ -135,9 +135,7 @@ async function timed<T>(name: string, work: () => Promise<T>): Promise<T> {
 }
 
 async function positionOf({ engine }: Node): Promise<Position> {
-  const { position } = await engine.observe();
-  if (!position) throw new Error("no position");
-  return position;
+  return eventually("its position", async () => (await engine.observe()).position);
 }
 
 async function untilCaughtUp(replica: Node, primary: Node): Promise<Observation> {
@@ -211,6 +209,11 @@ describe("a cluster of three", () => {
     expect(position).toMatchObject({ timeline: FIRST_TIMELINE, history: [{ timeline: 1 }] });
     expect(await engine.promote(FIRST_TIMELINE + 1, STEP_MS)).toMatchObject({ ok: false, code: "not-in-recovery" });
     expect(await engine.follow(node(1).engine.endpoint, STEP_MS)).toMatchObject({ ok: false, code: "not-in-recovery" });
+
+    // This engine would write a checkpoint while the next tests compare positions.
+    await engine.close();
+    nodes[0] = makeNode(member);
+    await withClient(node(0), (other) => other.query("CHECKPOINT"));
   });
 
   test("the others follow onto the new timeline and hold the same", async () => {
@@ -275,21 +278,24 @@ describe("a cluster of three", () => {
     await pause(700);
     const after = await frozen.engine.observe();
     expect(after.receiver).toEqual({ streaming: false, configured: null });
-    expect(comparePositions(after.position as Position, before)).toBe("equal");
+    expect(comparePositions(await positionOf(frozen), before)).toBe("equal");
     expect(await frozen.engine.follow(primary.engine.endpoint, STEP_MS)).toEqual({ ok: true });
     await untilCaughtUp(frozen, primary);
   });
 
   // Spec: FENCE-2
   test("a primary that hangs is unresponsive, and is asked only once", async () => {
-    const { engine, member } = node(0);
+    const { member } = node(0);
+    const engine = engineOf(member, { binDirectory, account }, SHORT_PROBE_MS);
+    onTestFinished(() => engine.close());
+    await eventually("it answers", async () => (await engine.observe()).report.state === "running");
     const pids = serverProcesses(member.dataDirectory);
     for (const pid of pids) signal(pid, "SIGSTOP");
     try {
       for (let round = 0; round < 2; round += 1) {
         const beganMs = performance.now();
         expect((await engine.observe()).report).toEqual({ state: "unresponsive" });
-        expect(performance.now() - beganMs).toBeLessThan(PROBE_TIMEOUT_MS * 10);
+        expect(performance.now() - beganMs).toBeLessThan(SHORT_PROBE_MS * 10);
       }
       expect(serverProcesses(member.dataDirectory)).toEqual(pids);
     } finally {

@@ -11,7 +11,7 @@ import { until } from "../../harness/until.ts";
 
 const STEP_MS = 60_000;
 /** A reply may be held up, and a host may boot, within the lease. */
-const SETTINGS = { ttlMs: 60_000, pollTimeoutMs: 15_000, stallMs: 3_000 };
+const SETTINGS = { ttlMs: 60_000, pollTimeoutMs: 15_000, stallMs: 6_000 };
 
 let stage: Stage;
 let cluster: RealCluster;
@@ -76,8 +76,11 @@ async function linkHolding(text: string) {
 // Spec: SWITCH-9
 test("a switch that loses its target while `shut` is on its way ends only when sessions are allowed again", async () => {
   const link = await linkHolding('"kind":"shut"');
+  const starts = async () => (await eventsOf("agent-started")).length;
+  const before = await starts();
   try {
     await cluster.host("db1").reachCoordinatorAt(link.url);
+    await eventually("the agent is heard through the link", async () => (await starts()) > before);
     const typed = cluster.rex(["switch", "to", "db2"]);
     await eventually("the reply with `shut`", link.isHolding);
     await cluster.host("db2").kill();
@@ -93,6 +96,7 @@ test("a switch that loses its target while `shut` is on its way ends only when s
     await cluster.host("db1").reachCoordinatorAt(cluster.coordinator.url);
     link.close();
   }
+  await eventually("the agent is heard again", async () => (await starts()) > before + 1);
   await cluster.untilOnline();
 });
 

@@ -28,7 +28,6 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
   beforeAll(async () => {
     stage = await Stage.open(() => {}, database);
     cluster = await stage.cluster({
-      create: { settings: { stallMs: STALL_MS } },
       startServers: async (members, pristine) => {
         disk = members[0]?.dataDirectory ?? "";
         moveToDisk(disk, { mib: 400 });
@@ -58,7 +57,10 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
     // Nobody learns of a disk that nobody writes to.
     const hanging = write(2).catch(() => {});
     try {
+      // Only now, and only until the failover: a disk that is merely slow may take as long.
+      await cluster.client.changeSettings(DATASERVICE, { stallMs: STALL_MS });
       const { primary } = await cluster.untilPrimary({ afterEpoch: epoch });
+      await cluster.client.changeSettings(DATASERVICE, { stallMs: STEP_MS });
       expect(["db2", "db3"]).toContain(primary);
       await write(3);
       const { events } = await cluster.client.events(DATASERVICE, 0);

@@ -5,7 +5,17 @@ import type { Observation } from "../../agent/engine/engine.ts";
 import { segmentFile } from "../../agent/engine/postgres/wal/pages.ts";
 import { stopServer } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
-import { mustSucceed, query, replicate, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
+import {
+  mustSucceed,
+  query,
+  replicate,
+  setOptions,
+  setStage,
+  STEP_MS,
+  untilSeen,
+  type Node,
+  type Stage,
+} from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { servers } from "./servers.ts";
 
@@ -23,7 +33,10 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     stage = await setStage(tested, 2, ["wal_keep_size = 0", "archive_mode = on", "archive_command = '/bin/true'"]);
     [primary, replica] = stage.nodes as [Node, Node];
     await replicate(stage);
-    await query(primary.member, "CREATE TABLE kept (id int)");
+    // No checkpoint of the promotion may write into a segment that a test expects to be empty.
+    await setOptions(stage, {});
+    await query(primary.member, "CHECKPOINT");
+    await query(primary.member, "CREATE TABLE kept (id int) WITH (autovacuum_enabled = off)");
   });
 
   afterAll(() => stage.close());
@@ -108,7 +121,8 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   test("a crash right after the end of a segment leaves the same", async () => {
     await mustSucceed(primary.engine.start(STEP_MS));
     await mustSucceed(primary.engine.promote(3, STEP_MS));
-    // That of the promotion would write into the next segment.
+    // Those of the promotion would write into the next segment.
+    await setOptions(stage, {});
     await query(primary.member, "CHECKPOINT");
     await writeMuch();
     await primary.engine.observe();

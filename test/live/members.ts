@@ -18,14 +18,13 @@ import {
   type Account,
   type RealMember,
 } from "../../harness/postgres.ts";
-import { engineOf } from "../../harness/server.ts";
+import { engineOf, PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import { STRANGER } from "../agent/certificates.ts";
 import type { TestedServer } from "./servers.ts";
 
 export const STEP_MS = 30_000;
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 20_000 };
-const PROBE_TIMEOUT_MS = 1_000;
 const LOOK_EVERY_MS = 10;
 
 export interface Node {
@@ -55,7 +54,7 @@ export async function setStage(tested: TestedServer, count: number, settings: st
   for (const member of members) configure(member, settings);
   const nodes = members.map((member) => ({
     member,
-    engine: engineOf(member, { binDirectory, account }, PROBE_TIMEOUT_MS),
+    engine: engineOf(member, { binDirectory, account }),
   }));
   const close = async (): Promise<void> => {
     for (const { engine, member } of nodes) {

@@ -95,14 +95,17 @@ describe.skipIf(!existsSync(PROMETHEUS))("Prometheus (skipped where it is not in
     const asking = [...dashboard.annotations.list, ...dashboard.panels.flatMap(({ targets = [] }) => targets)];
     const questions = asking.map(({ expr }) => expr);
     expect(questions.length).toBeGreaterThan(15);
-    const unanswered = await Promise.all(questions.map(async (expr) => ((await query(expr)).length > 0 ? [] : [expr])));
-    expect(unanswered.flat()).toEqual([]);
+    // A rate needs two samples.
+    for (const expr of questions) await untilSome(expr);
     expect(await ask("label/dataservice/values", { "match[]": "interrex_epoch" })).toEqual(["alpha"]);
 
-    const { groups } = await ask<{ groups: { rules: { name: string; health: string; lastError?: string }[] }[] }>(
-      "rules",
-    );
-    const rules = groups.flatMap((group) => group.rules);
+    const rules = await until("every rule is evaluated", LOOK, async () => {
+      const { groups } = await ask<{ groups: { rules: { name: string; health: string; lastError?: string }[] }[] }>(
+        "rules",
+      );
+      const found = groups.flatMap((group) => group.rules);
+      return found.some(({ health }) => health === "unknown") ? { missing: JSON.stringify(found) } : { found };
+    });
     expect(rules.length).toBeGreaterThan(10);
     expect(rules.filter(({ health }) => health !== "ok")).toEqual([]);
 

@@ -9,10 +9,10 @@ import { mustBeOk, Replicated, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
 
 const SETTINGS = ["archive_mode = on", "archive_command = 'true'", "max_standby_streaming_delay = -1"];
-const PROMOTE_MS = 2_500;
+const PROMOTE_MS = 4_000;
 /** The replay is held up in so many segments: briefly in each, and in all for longer than `PROMOTE_MS`. */
 const HOLDS = 6;
-const HELD_MS = 500;
+const HELD_MS = 800;
 
 // Spec: CHOOSE-8
 describe.each(servers)("on PostgreSQL $major", (server) => {

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import type { RealCluster } from "../../harness/cluster.ts";
+import { freezeAll, thawAll } from "../../harness/freeze.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import type { RealMember } from "../../harness/postgres.ts";
 import { launchServer, stopServer } from "../../harness/server.ts";
@@ -129,12 +130,26 @@ test("synchronous_commit = local refuses the promise, and its remedy lets it be 
 
 // Spec: WATCH-1
 test("after ALTER SYSTEM RESET ALL commits wait again, and the gap is an event", async () => {
-  await query(primary, "ALTER SYSTEM RESET ALL");
-  reload(primary);
+  const before = (await eventsOf(shared)).length;
+  // Between the two steps the agent would put the file right, and there would be no gap.
+  const agent = await freezeAll("the agent of db1", () => [shared.host("db1").agentPid].filter((pid) => pid !== null));
+  try {
+    await query(primary, "ALTER SYSTEM RESET ALL");
+    reload(primary);
+    await untilSo(
+      "no names",
+      () => query(primary, "SHOW synchronous_standby_names"),
+      ([row]) => row?.["synchronous_standby_names"] === "",
+    );
+  } finally {
+    thawAll(agent);
+  }
   const events = await untilSo(
     "the end of the gap",
-    () => eventsOf(shared),
-    (all) => all.some(({ kind }) => kind === "durability-regained"),
+    async () => (await eventsOf(shared)).slice(before),
+    (all) =>
+      all.some(({ kind }) => kind === "durability-regained") &&
+      all.some(({ kind, code }) => kind === "condition-restored" && code === "standby-names-changed"),
   );
   expect(
     events.filter(({ code, kind }) => kind === "condition-restored" && code === "standby-names-changed"),
@@ -152,6 +167,19 @@ test("a copy of a replica that streams under its name is named, and acknowledges
   await launchServer(copy, software);
   await untilProblem(shared, "stranger-streams");
   await untilNames(primary, "ANY 2 ");
+  // The agent ends all streams when it changes the number.
+  const changing = "SELECT FROM pg_stat_activity WHERE application_name = 'interrex-sync'";
+  await untilSo(
+    "the end of the change",
+    () => query(primary, changing),
+    (rows) => rows.length === 0,
+  );
+  const streams = "SELECT FROM pg_stat_replication WHERE application_name IN ('db2', 'db3') AND state = 'streaming'";
+  await untilSo(
+    "all streams",
+    () => query(primary, streams),
+    (rows) => rows.length === 3,
+  );
   await expectCommitWaits(primary, copy);
 
   // The remedy.

@@ -2,6 +2,7 @@
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { signal } from "../../agent/engine/host/processes.ts";
 import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
 import type { RealMember } from "../../harness/postgres.ts";
@@ -62,6 +63,7 @@ test("with `degrade`, commits go on although the WAL senders hang", async () => 
   } finally {
     for (const pid of senders) signal(pid, "SIGCONT");
   }
+  await cluster.client.changeSettings(DATASERVICE, { silentMs: DEFAULT_SETTINGS.silentMs });
   await cluster.untilOnline();
   await rex("set", "durability", "async");
 });
@@ -94,12 +96,15 @@ test("a restore_command that keeps a replica from the new primary is named", asy
   await cluster.host(primary ?? "").kill();
   const after = await cluster.untilPrimary({ afterEpoch: epoch });
   const other = replicas.find((name) => name !== after.primary);
-  const isNamed = async () => (await cluster.status()).problems?.some(({ code }) => code === "restore-command-hangs");
-  await eventually("the problem", async () => (await isNamed()) === true, WAIT_MS);
+  const named = async () => {
+    const { problems = [] } = await cluster.status();
+    return problems.flatMap(({ code, member }) => (code === "restore-command-hangs" ? [member] : []));
+  };
+  await eventually("the problem", async () => (await named()).includes(other ?? ""), WAIT_MS);
   expect((await cluster.rex(["ls"])).stderr).toContain(`${other}: it waits for its WAL archive`);
   for (const name of replicas) rmSync(join(memberOf(name).dataDirectory, HANGS));
   await cluster.untilOnline(() => [primary ?? ""]);
-  expect(await isNamed()).toBe(false);
+  await eventually("the end of the problem", async () => (await named()).length === 0);
 });
 
 // Spec: OPEN-4

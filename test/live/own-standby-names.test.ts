@@ -30,6 +30,8 @@ test("they are said, and the dataservice's own take their place", async () => {
   await query(primary.member, "SELECT pg_reload_conf()");
   const seen = await untilSeen(primary.engine, "the names", ({ health }) => health.troubles.length > 0);
   expect(seen.health.troubles).toEqual([{ code: "own-standby-names", detail: "ANY 1 (replica1, replica2)" }]);
+  // Commits wait once the checkpointer has read the setting.
+  await query(primary.member, "CHECKPOINT");
   const client = await connect(primary.member);
   const commit = client.query("CREATE TABLE kept (n int)");
   await until("a commit that waits", { deadlineMs: STEP_MS, everyMs: 10 }, async () => {

@@ -3,10 +3,9 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { comparePositions, type Position } from "#shared/domain/position.ts";
 import { Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "./servers.ts";
+import { OUTLASTED_MS, withSlowReplay } from "./slow-replay.ts";
 
-const ROWS = 4_000_000;
-/** Less than all these rows take to replay. */
-const SHORT_MS = 1_000;
+const ROWS = 500_000;
 
 let cluster: Replicated;
 
@@ -38,8 +37,11 @@ test("a standby whose replay is paused is not promoted, and once it goes on it o
   expect(await standby.engine.promote(3, STEP_MS)).toMatchObject({ ok: false, code: "replay-paused" });
   expect((await standby.engine.observe()).report).toEqual({ state: "running", inRecovery: true, writable: false });
 
-  await cluster.sql(standby, "SELECT pg_wal_replay_resume()");
-  expect(await standby.engine.promote(3, SHORT_MS)).toEqual({ ok: true });
+  const promoted = await withSlowReplay(cluster, standby, async () => {
+    await cluster.sql(standby, "SELECT pg_wal_replay_resume()");
+    return standby.engine.promote(3, OUTLASTED_MS);
+  });
+  expect(promoted).toEqual({ ok: true });
   expect((await standby.engine.observe()).report).toEqual({ state: "running", inRecovery: false, writable: true });
   expect(await cluster.count(standby)).toBe(ROWS);
 });

@@ -21,7 +21,7 @@ import {
   type RealMember,
   type SharedMemory,
 } from "../../harness/postgres.ts";
-import { engineOf } from "../../harness/server.ts";
+import { engineOf, PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import type { TestedServer } from "./servers.ts";
 import { killServer } from "./kill-server.ts";
@@ -103,7 +103,7 @@ export class Replicated {
       listenHost: host,
       replicationUser: "postgres",
       applicationName: name,
-      probeTimeoutMs: 1_000,
+      probeTimeoutMs: PROBE_TIMEOUT_MS,
       binDirectory: this.binDirectory,
       runAs: this.account,
       log: pino({ level: "silent" }),

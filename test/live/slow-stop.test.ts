@@ -78,9 +78,10 @@ test("the successor of a switch gets the padded segment over 100 Mbit/s, and a s
   await cluster.sql(primary, "INSERT INTO kept VALUES (1)");
   for (const replica of [successor, remote]) await cluster.untilSame(primary, replica);
   await followSlowly(successor, primary, 100 * MBIT);
-  await followSlowly(remote, primary, 20 * MBIT);
+  await followSlowly(remote, primary, 5 * MBIT);
   mustBeOk(await primary.engine.blockSessions({ drainMs: 0, successor: "db2", deadlineMs: STEP_MS }));
-  mustBeOk(await cluster.fence(primary));
+  // Time enough for the slower one, if it were waited for.
+  mustBeOk(await cluster.fence(primary, { fastMs: 60_000, killMs: 70_000, deadlineMs: 80_000 }));
   expect(await hasAllOf(successor, primary)).toBe(true);
   expect(await hasAllOf(remote, primary)).toBe(false);
 });

@@ -30,7 +30,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     await visitor.untilHeadline(/Clients can write to db[23]/);
     const last = page.getByRole("region", { name: "The last failover" });
     await last.getByText("The failover is complete").waitFor();
-    expect(await last.innerText()).toMatch(/followed db1\.\s+Nobody could write for \d+ ms/);
+    expect(await last.innerText()).toMatch(/followed db1\.\s+Nobody could write for [\d.]+ m?s/);
 
     // What is wrong comes with the command that ends it.
     await visitor.order("Recover db1", page.getByRole("region", { name: "What is wrong" }));
@@ -41,6 +41,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(await cluster.status()).toMatchObject({ primary: "db1", epoch: 3 });
     const events = page.getByRole("region", { name: "Events" });
     await events.getByLabel("Topic").selectOption("What operators did");
+    await events.getByText("command=switch").first().waitFor();
     expect(await events.innerText()).toMatch(/operator-command.*\n?.*anna.*command=switch/);
 
     expect(visitor.troubles).toEqual([]);

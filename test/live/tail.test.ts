@@ -9,8 +9,7 @@ import type { TailRange } from "../../agent/engine/engine.ts";
 import { eventually } from "./eventually.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
-
-const TAKE_MS = 2_000;
+import { OUTLASTED_MS, withSlowReplay } from "./slow-replay.ts";
 
 // Spec: CHOOSE-10
 describe.each(servers)("the tail of a killed primary of version $major", (server) => {
@@ -33,8 +32,9 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     const { primary, replica } = pair;
     await cluster.eventually("the stream", async () => {
       const [ahead, behind] = await Promise.all([primary.engine.observe(), replica.engine.observe()]);
-      const isLevel = comparePositions(behind.position as Position, ahead.position as Position) === "equal";
-      return behind.receiver.streaming && isLevel;
+      if (!behind.position || !ahead.position) return false;
+      const isLevel = comparePositions(behind.position, ahead.position) === "equal";
+      return behind.receiver.streaming && isLevel && behind.latencyMs === 0;
     });
   }
 
@@ -45,8 +45,8 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     const { primary, replica } = pair;
     const at = (await primary.engine.observe()).position as Position;
     const beyond = { timeline: at.timeline, lsn: "F/0" };
-    expect(await replica.engine.takeTail(beyond, fetch, TAKE_MS)).toMatchObject({ code: "still-receiving" });
-    expect(await primary.engine.takeTail(beyond, fetch, TAKE_MS)).toMatchObject({ code: "not-in-recovery" });
+    expect(await replica.engine.takeTail(beyond, fetch, STEP_MS)).toMatchObject({ code: "still-receiving" });
+    expect(await primary.engine.takeTail(beyond, fetch, STEP_MS)).toMatchObject({ code: "not-in-recovery" });
   });
 
   test("is known, taken, and all that was acknowledged is on the successor", async () => {
@@ -66,13 +66,13 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
 
     const broken = (range: TailRange) =>
       range.from === "" ? fetch(range) : Promise.reject(new Error("the agent is gone"));
-    expect(await replica.engine.takeTail(dead.tail, broken, TAKE_MS)).toMatchObject({ code: "tail-not-had" });
+    expect(await replica.engine.takeTail(dead.tail, broken, STEP_MS)).toMatchObject({ code: "tail-not-had" });
     const other = async (range: TailRange) => Buffer.alloc(range.bytes, 7);
-    expect(await replica.engine.takeTail(dead.tail, other, TAKE_MS)).toMatchObject({ code: "tail-differs" });
+    expect(await replica.engine.takeTail(dead.tail, other, STEP_MS)).toMatchObject({ code: "tail-differs" });
     expect((await replica.engine.observe()).position).toEqual(before.position);
 
     const startedMs = performance.now();
-    const outcome = await replica.engine.takeTail(dead.tail, fetch, TAKE_MS * 5);
+    const outcome = await replica.engine.takeTail(dead.tail, fetch, STEP_MS);
     const tookMs = performance.now() - startedMs;
     const bytes = Number(lsnDistance(dead.tail.lsn, before.position.lsn));
     expect(outcome).toEqual({ ok: true, value: String(bytes) });
@@ -108,11 +108,9 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     expect(await replica.engine.takeTail(tail, cut, 300)).toMatchObject({ code: "not-in-time" });
     await cluster.kill(replica);
     mustBeOk(await replica.engine.start(STEP_MS));
-    const { position } = await replica.engine.observe();
-    expect(comparePositions(position as Position, (await primary.engine.observe()).position as Position)).toBe(
-      "behind",
-    );
-    mustBeOk(await replica.engine.takeTail(tail, fetch, TAKE_MS));
+    const position = await eventually("its position", async () => (await replica.engine.observe()).position);
+    expect(comparePositions(position, (await primary.engine.observe()).position as Position)).toBe("behind");
+    mustBeOk(await replica.engine.takeTail(tail, fetch, STEP_MS));
     mustBeOk(await replica.engine.promote(4, STEP_MS));
     expect(await cluster.count(replica)).toBe(3_001);
   });
@@ -130,18 +128,8 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
     const { primary, replica } = await comeBack();
     await killWithTail("INSERT INTO bulk SELECT '' FROM generate_series(1, 100000)", "INSERT INTO kept VALUES (4001)");
     const { tail } = await primary.engine.observe();
-    const [startup] = await cluster.sql(replica, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'");
-    if (!tail || !startup) throw new Error("no tail, or no replay");
-    // The replay gets a few milliseconds in fifty.
-    const pid = Number(startup["pid"]);
-    const taking = replica.engine.takeTail(tail, fetch, 1_000);
-    do {
-      process.kill(pid, "SIGCONT");
-      await pause(1);
-      process.kill(pid, "SIGSTOP");
-    } while (!(await Promise.race([taking, pause(50, null)])));
-    process.kill(pid, "SIGCONT");
-    expect(await taking).toMatchObject({ ok: true });
+    if (!tail) throw new Error("no tail");
+    mustBeOk(await withSlowReplay(cluster, replica, () => replica.engine.takeTail(tail, fetch, OUTLASTED_MS)));
     mustBeOk(await replica.engine.promote(5, STEP_MS));
     expect(await cluster.count(replica)).toBe(3_002);
   });
@@ -153,8 +141,9 @@ describe.each(servers)("the tail of a killed primary of version $major", (server
       "INSERT INTO kept VALUES (0)",
     );
     const tail = await eventually("the end of its log", async () => (await primary.engine.observe()).tail);
-    const slowly = (range: TailRange) => pause(600).then(() => fetch(range));
-    mustBeOk(await replica.engine.takeTail(tail, slowly, 2_000));
+    // It has five pieces.
+    const slowly = (range: TailRange) => pause(OUTLASTED_MS / 4).then(() => fetch(range));
+    mustBeOk(await replica.engine.takeTail(tail, slowly, OUTLASTED_MS));
     expect(await cluster.count(replica)).toBe(3_003);
   });
 });

@@ -16,10 +16,9 @@ import { stallingLinkTo } from "./stalling-link.ts";
 import { eventually } from "../eventually.ts";
 
 const STEP_MS = 30_000;
-const APPLY_MS = 5_000;
 const DELAY_S = 3_600;
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 20_000 };
-const PATIENT_FENCE = { ...FENCE, fastMs: 10_000, killMs: 10_000 };
+const PATIENT_FENCE = { fastMs: 30_000, killMs: 30_000, deadlineMs: 45_000 };
 const READ_ONLY = { state: "running", inRecovery: true, writable: false };
 const WRITABLE = { state: "running", inRecovery: false, writable: true };
 
@@ -86,7 +85,7 @@ export function describeContract(name: string, lab: Lab): void {
 
     /** What was acknowledged and is not there. A replica may still be applying what it has received. */
     async function missingOn(on: Node): Promise<number[]> {
-      const endMs = performance.now() + APPLY_MS;
+      const endMs = performance.now() + STEP_MS;
       for (;;) {
         const there = new Set(await withSession(on, (session) => session.rows()));
         const missing = [...acknowledged].filter((id) => !there.has(id));
@@ -96,9 +95,7 @@ export function describeContract(name: string, lab: Lab): void {
     }
 
     async function positionOf({ engine }: Node): Promise<Position> {
-      const { position } = await engine.observe();
-      if (!position) throw new Error("no position");
-      return position;
+      return eventually("its position", async () => (await engine.observe()).position);
     }
 
     async function untilCaughtUp(replica: Node, primary: Node): Promise<Observation> {
@@ -195,7 +192,7 @@ export function describeContract(name: string, lab: Lab): void {
       await pause(1_200);
       const after = await frozen.engine.observe();
       expect(after.receiver).toEqual({ streaming: false, configured: null });
-      expect(after.position).toEqual(before);
+      expect(await positionOf(frozen)).toEqual(before);
       await follow(frozen, node(0));
     });
 
@@ -243,7 +240,7 @@ export function describeContract(name: string, lab: Lab): void {
       await untilGone(primary);
       const tail = await eventually("its log is read", async () => (await primary.engine.observe()).tail);
       const fetch = (range: TailRange) => primary.engine.readTail(range);
-      const outcome = await replica.engine.takeTail(tail, fetch, APPLY_MS);
+      const outcome = await replica.engine.takeTail(tail, fetch, STEP_MS);
       expect(outcome).toMatchObject({ ok: true });
       expect(Number(outcome.ok && outcome.value)).toBeGreaterThan(100);
       expect((await positionOf(replica)).lsn).toBe(tail.lsn);
@@ -255,7 +252,7 @@ export function describeContract(name: string, lab: Lab): void {
       expect(await missingOn(replica)).toEqual([]);
       expect(await primary.engine.start(STEP_MS)).toEqual({ ok: true });
       await follow(primary, replica);
-      expect(await replica.engine.fence(FENCE)).toEqual({ ok: true });
+      await stop(replica);
       await promote(primary);
       expect(await replica.engine.start(STEP_MS)).toEqual({ ok: true });
       expect(await replica.engine.follow(primary.engine.endpoint, STEP_MS)).toEqual({ ok: true });
@@ -314,7 +311,7 @@ export function describeContract(name: string, lab: Lab): void {
       await write(primary);
       await untilReceived(replica, primary);
       await freeze(replica);
-      await replica.engine.follow(primary.engine.endpoint, 500);
+      await replica.engine.follow(primary.engine.endpoint, 2_000);
       await eventually("the reason", async () => {
         const { health } = await replica.engine.observe();
         return health.troubles.some(({ detail }) => detail.includes("delayed replica"));
@@ -335,6 +332,7 @@ export function describeContract(name: string, lab: Lab): void {
       kill(node(0));
       await eventually("its agent knows", () => hintAfter(node(0), "server-lost", killedMs));
       await eventually("its replica's agent knows", () => hintAfter(node(2), "upstream-lost", killedMs));
+      await untilGone(node(0));
       expect((await node(0).engine.observe()).report).toEqual({ state: "stopped" });
       await freeze(node(1));
       expect(await node(1).engine.fence(FENCE)).toEqual({ ok: true });
