@@ -1,18 +1,24 @@
 /** Where the members of a real cluster lie. All have the data of the first. */
 import { execFile } from "node:child_process";
-import { chown, mkdir } from "node:fs/promises";
+import { createHash } from "node:crypto";
+import { existsSync } from "node:fs";
+import { chown, mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import type { Account, ClusterPlan, RealMember } from "./postgres.ts";
 
 const run = promisify(execFile);
-const COPY_TIMEOUT_MS = 30_000;
+const COPY_TIMEOUT_MS = 60_000;
+
+/** Names a directory that keeps the first data made with each server's programs, so that later clusters are copies. */
+export const TEMPLATES_VARIABLE = "INTERREX_TEMPLATES";
 
 /** Makes each member's directories, has the first one's data made, and copies these to the others. Starts nothing. */
 export async function makeMembers(
-  { directory, members, account }: ClusterPlan,
+  plan: ClusterPlan,
   { logName, initialise }: { logName: string; initialise: (first: RealMember) => Promise<void> },
 ): Promise<RealMember[]> {
+  const { directory, members, account } = plan;
   const made = members.map(({ name, port }) => {
     const home = join(directory, name);
     const [dataDirectory, socketDirectory] = [join(home, "data"), join(home, "socket")];
@@ -21,11 +27,42 @@ export async function makeMembers(
   for (const member of made) await makeHome(member, account);
   const [first, ...others] = made;
   if (!first) return [];
-  await initialise(first);
-  for (const { dataDirectory } of others) {
-    await run("cp", ["-a", "--reflink=auto", first.dataDirectory, dataDirectory], { timeout: COPY_TIMEOUT_MS });
+  const template = templateOf(plan, logName);
+  if (template !== null && existsSync(template)) await copy(template, first.dataDirectory);
+  else {
+    await initialise(first);
+    if (template !== null) await keepAs(template, first.dataDirectory);
   }
+  for (const { dataDirectory } of others) await copy(first.dataDirectory, dataDirectory);
   return made;
+}
+
+function templateOf({ binDirectory, account, isOwnSystem }: ClusterPlan, logName: string): string | null {
+  const templates = process.env[TEMPLATES_VARIABLE];
+  if (!templates || isOwnSystem) return null;
+  return join(
+    templates,
+    createHash("sha256")
+      .update(JSON.stringify([logName, binDirectory, account]))
+      .digest("hex"),
+  );
+}
+
+/** A template appears whole. If two processes make it at once, the first one's stays. */
+async function keepAs(template: string, dataDirectory: string): Promise<void> {
+  const scratch = await mkdtemp(`${template}-`);
+  try {
+    await copy(dataDirectory, join(scratch, "data"));
+    await rename(join(scratch, "data"), template);
+  } catch (error) {
+    if (!existsSync(template)) throw error;
+  } finally {
+    await rm(scratch, { recursive: true });
+  }
+}
+
+async function copy(from: string, to: string): Promise<void> {
+  await run("cp", ["-a", "--reflink=auto", from, to], { timeout: COPY_TIMEOUT_MS });
 }
 
 async function makeHome({ dataDirectory, socketDirectory }: RealMember, account: Account): Promise<void> {

@@ -51,6 +51,8 @@ export interface ClusterPlan {
   directory: string;
   members: { name: string; port: number }[];
   account: Account;
+  /** No other cluster may have its system identifier, so it is not copied from a template. */
+  isOwnSystem?: boolean;
 }
 
 /** Makes a cluster of stopped, read-only members with one system identifier, superuser `postgres`. Starts nothing. */

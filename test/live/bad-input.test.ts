@@ -25,7 +25,8 @@ const stopAsking = new AbortController();
 
 test.beforeAll(async ({ stage }) => {
   ({ tempdir } = stage);
-  cluster = await stage.cluster();
+  // A member whose agent a test has ended stays as it is.
+  cluster = await stage.cluster({ create: { settings: { silentMs: 300_000 } } });
   await cluster.untilOnline();
 });
 
@@ -310,7 +311,13 @@ async function strangers(plans: readonly HostPlan[]): Promise<RealHost[]> {
     const directory = newPlace();
     mkdirSync(directory, { mode: 0o711 });
     const [port = 0] = await fixedPorts(1);
-    const members = await createCluster({ binDirectory, directory, account, members: [{ name: plan.name, port }] });
+    const members = await createCluster({
+      binDirectory,
+      directory,
+      account,
+      members: [{ name: plan.name, port }],
+      isOwnSystem: true,
+    });
     await startReadOnly(members, { binDirectory, account });
     const [member] = members;
     if (member) hosts.push(new RealHost({ ...plan, server: { member, binDirectory, account } }));

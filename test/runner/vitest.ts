@@ -4,6 +4,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { setPriority, tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { TEMPLATES_VARIABLE } from "../../harness/members.ts";
 import { ROOT } from "./suites.ts";
 import { failureOf, type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
 
@@ -81,7 +82,7 @@ export async function runVitest(words: string[], manner: Manner = {}): Promise<F
   reports += 1;
   const report = join(scratch, `${reports}.json`);
   const reporters = ["--reporter=default", `--reporter=${join(import.meta.dirname, "reporter.ts")}`];
-  const environment = { ...manner.environment, [REPORT_VARIABLE]: report };
+  const environment = { ...manner.environment, [REPORT_VARIABLE]: report, [TEMPLATES_VARIABLE]: scratch };
   const how = await runNode(["node_modules/vitest/vitest.mjs", "run", ...reporters, ...words], {
     ...manner,
     environment,
