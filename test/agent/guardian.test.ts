@@ -93,6 +93,11 @@ function opened(patch: Partial<MemberDurable> = {}): MemberDurable {
   return { ...fresh, founded: true, epochSeen: 1, attempted: 1, lease, ...patch };
 }
 
+/** Its lease is long enough to be written and renewed in, on a busy machine. */
+function renewable(): MemberDurable {
+  return opened({ lease: { ...opened().lease!, ttlMs: 5_000 } });
+}
+
 const OPEN: MemberPhase = { kind: "open", epoch: 1, running: null, sessionBlock: null };
 const FENCING: MemberPhase = {
   kind: "fencing",
@@ -126,11 +131,11 @@ function between(least: number, most: number): (value: number) => boolean {
 
 test("an agent that is gone: the server ends with the lease that was told last, though it could not be written", async () => {
   const link = await meet();
-  const first = opened();
+  const first = renewable();
   new StateFile(stateDirectory).write(first, true);
   link.tell({ durable: first, phase: OPEN });
   await pause(TTL_MS / 2);
-  const renewed = opened();
+  const renewed = renewable();
   link.tell({ durable: renewed, phase: OPEN });
   await pause(20);
   link.stop();
@@ -139,10 +144,10 @@ test("an agent that is gone: the server ends with the lease that was told last, 
 
 test("an agent that had no time to tell what it kept: the file counts", async () => {
   const link = await meet();
-  const first = opened();
+  const first = renewable();
   link.tell({ durable: first, phase: OPEN });
   await pause(TTL_MS / 2);
-  const renewed = opened();
+  const renewed = renewable();
   new StateFile(stateDirectory).write(renewed, true);
   link.stop();
   expect(await deathAfter(renewed)).toSatisfy(between(-10, LATENESS_MS));

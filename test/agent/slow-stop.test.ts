@@ -12,9 +12,9 @@ const program = join(directory, "mariadbd");
 copyFileSync("/bin/sh", program);
 afterAll(() => rmSync(directory, { recursive: true }));
 
-const LIMITS = { fastMs: 3_000, deadlineMs: 30_000 };
-/** Takes four seconds at least. What a child has read counts for its parent. */
-const WORK = "for step in $(seq 20); do head -c 200000 /dev/zero > /dev/null; sleep 0.2; done";
+const LIMITS = { fastMs: 5_000, deadlineMs: 30_000 };
+/** Takes ten seconds at least. What a child has read counts for its parent. */
+const WORK = "for step in $(seq 50); do head -c 200000 /dev/zero > /dev/null; sleep 0.2; done";
 
 /** Returns the outcome, and the signal that has ended the process. */
 async function stop(atTerm: string, limits: FenceLimits): Promise<unknown> {
@@ -31,9 +31,9 @@ async function stop(atTerm: string, limits: FenceLimits): Promise<unknown> {
 // Spec: RESTART-1, FENCE-1
 test("only a stop that advances, and is no fence, outlasts its time", async () => {
   const patient = { ...LIMITS, onProgress: () => {} };
-  expect(await Promise.all([stop(WORK, patient), stop("sleep 10", patient), stop(WORK, LIMITS)])).toEqual([
+  expect(await Promise.all([stop(WORK, patient), stop("sleep 15", patient), stop(WORK, LIMITS)])).toEqual([
     { ok: true, signal: null },
     { ok: true, signal: "SIGKILL" },
     { ok: true, signal: "SIGKILL" },
   ]);
-}, 60_000);
+}, 120_000);

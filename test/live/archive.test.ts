@@ -33,7 +33,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     archive = join(primary.member.dataDirectory, "..", "..", "archive");
     mkdirSync(archive);
     if (stage.account) chownSync(archive, stage.account.uid, stage.account.gid);
-    configure(primary.member, [`archive_command = 'cp %p ${archive}/%f'`]);
+    configure(primary.member, [`archive_command = 'cp %p ${archive}/part && mv ${archive}/part ${archive}/%f'`]);
     configure(replica.member, [`restore_command = 'cp ${archive}/%f %p'`]);
     await replicate(stage);
   });

@@ -10,7 +10,7 @@ import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { type TailRange, UNWATCHED } from "../../agent/engine/engine.ts";
 import { bytesMovedBy } from "../../agent/engine/host/disk-progress.ts";
-import { isAlive, processSeen, signal } from "../../agent/engine/host/processes.ts";
+import { processSeen, signal } from "../../agent/engine/host/processes.ts";
 import { optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
@@ -247,11 +247,13 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       await untilLevel(db2, db1);
       expect(await engine.fence(KILL)).toEqual(OK);
       const starting = engine.start(SHORT_MS);
+      const ended = new AbortController();
+      void starting.then(() => ended.abort());
       const pid = await eventually("its process", () => processSeen(member.dataDirectory));
       // A disk that pauses after each read or write, for longer than the start may take in all.
       for (let held = 0; held < HOLDS; held += 1) {
         const before = bytesMovedBy(pid);
-        while (bytesMovedBy(pid) < before + 100_000 && isAlive(pid)) await nextTurn();
+        while (bytesMovedBy(pid) < before + 100_000 && !ended.signal.aborted) await nextTurn();
         signal(pid, "SIGSTOP");
         await pause((1.2 * SHORT_MS) / HOLDS);
         signal(pid, "SIGCONT");
@@ -259,7 +261,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       expect(await starting).toEqual(OK);
 
       expect(await engine.fence(KILL)).toEqual(OK);
-      const hanging = engine.start(1_000);
+      const hanging = engine.start(SHORT_MS);
       const stopped = await eventually("its process", () => processSeen(member.dataDirectory));
       signal(stopped, "SIGSTOP");
       expect(await hanging).toMatchObject({ ok: false, code: "not-ready" });

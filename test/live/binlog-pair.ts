@@ -52,11 +52,7 @@ export async function makePair(kind: "mariadb" | "mysql"): Promise<Pair> {
     // A test can add to the copy what this machine lacks of two hosts.
     writeFileSync(join(home, "after-copy"), "");
     const copy = `${String(MARIADB.settings(member)["clone_command"])} && . ${home}/after-copy`;
-    const options = {
-      ...engineOptionsOf(member, { binDirectory, account }, copy),
-      passwordFile,
-      probeTimeoutMs: 10_000,
-    };
+    const options = { ...engineOptionsOf(member, { binDirectory, account }, copy), passwordFile };
     const { sql, sh } = toolsOf(member, account);
     return { member, home, passwordFile, engine: new MariadbEngine(options, dialect), sql, sh };
   }) as [Server, Server];

@@ -10,9 +10,6 @@ import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { beginLoad } from "./savepoints.ts";
 import { servers } from "./servers.ts";
 
-/** Far less than the agent gives a server. */
-const START_MS = 5_000;
-
 // Spec: OPEN-12
 describe.each(servers)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
@@ -42,7 +39,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     await cluster.sql(primary, "INSERT INTO kept SELECT generate_series(1, 1000)");
     await crash(primary);
     const { position } = await primary.engine.observe();
-    expect(await primary.engine.start(START_MS)).toEqual({ ok: true });
+    expect(await primary.engine.start(STEP_MS)).toEqual({ ok: true });
     const report = { state: "running", inRecovery: true, writable: false };
     expect(await primary.engine.observe()).toMatchObject({ report, position, isWhole: true });
     mustBeOk(await primary.engine.promote(3, STEP_MS));
@@ -53,7 +50,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     const primary = cluster.node(0);
     await load(primary);
     await crash(primary);
-    mustBeOk(await primary.engine.start(START_MS));
+    mustBeOk(await primary.engine.start(STEP_MS));
     // As if the clock was set back by an hour since the start.
     const startedAt = new Date(Date.now() + 3_600_000);
     utimesSync(join(primary.member.dataDirectory, "postmaster.opts"), startedAt, startedAt);
@@ -80,7 +77,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     await crash(primary);
     mustBeOk(await successor.engine.promote(5, STEP_MS));
     await cluster.sql(successor, "INSERT INTO kept SELECT generate_series(1, 1000)");
-    mustBeOk(await primary.engine.start(START_MS));
+    mustBeOk(await primary.engine.start(STEP_MS));
     expect(await primary.engine.follow(successor.engine.endpoint, STEP_MS)).toEqual({ ok: true });
     await cluster.eventually("it streams", async () => (await primary.engine.observe()).receiver.streaming);
     await cluster.untilSame(successor, primary);

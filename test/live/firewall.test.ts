@@ -227,7 +227,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     const line = await converse();
     const first = leaseOf(LEASE_MS);
     await firewall.set({ kind: "lease", lease: first });
-    const second = leaseOf(LEASE_MS + 2 * SECOND_MS);
+    const second = leaseOf(LEASE_MS + 4 * SECOND_MS);
     expect(await firewall.set({ kind: "lease", lease: second })).toMatchObject({ ok: true });
     await untilOver(first);
     await isPassing(line);

@@ -13,7 +13,8 @@ import type { RealHost } from "../../harness/host.ts";
 import { until } from "../../harness/until.ts";
 import { test } from "./fixtures.ts";
 
-const LEASE_MS = 5_000;
+/** Long enough for an agent to be restarted in, on a busy machine. */
+const LEASE_MS = 10_000;
 const LOOK_EVERY_MS = 1;
 const ONLINE_MS = 30_000;
 const figures: string[] = [];
@@ -21,7 +22,7 @@ const figures: string[] = [];
 let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
-  cluster = await stage.cluster();
+  cluster = await stage.cluster({ create: { settings: { ttlMs: LEASE_MS } } });
   await cluster.untilOnline();
 });
 
@@ -68,7 +69,7 @@ test("an agent restarted inside its lease finds its server untouched, and the gu
   const [postmaster, guardian] = [postmasterOf(host), host.guardianPid];
   expect(guardian).not.toBeNull();
   await host.endAgent();
-  await pause(LEASE_MS / 5);
+  await pause(LEASE_MS / 10);
   await host.startAgent();
   await pause(LEASE_MS * 1.5);
   expect(postmasterOf(host)).toBe(postmaster);

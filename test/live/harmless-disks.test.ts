@@ -40,6 +40,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
   beforeAll(async () => {
     stage = await Stage.open(() => {}, database);
     cluster = await stage.cluster({
+      create: { settings: { stallMs: STEP_MS } },
       startServers: async (members, pristine) => {
         const data = members[0]?.dataDirectory ?? "";
         state = join(dirname(dirname(data)), `${FIRST_PRIMARY}-agent`, STATE_DIRECTORY);

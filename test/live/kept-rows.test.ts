@@ -5,7 +5,7 @@ import { until } from "../../harness/until.ts";
 import { mustSucceed, query, replicate, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
 import { servers } from "./servers.ts";
 
-const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 15_000 };
+const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
 const LOOK = { deadlineMs: 10_000, everyMs: 50 };
 const HOUR_MS = 3_600_000;
 

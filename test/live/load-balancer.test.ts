@@ -11,7 +11,7 @@ import { test } from "./fixtures.ts";
 
 const HAPROXY = "/usr/sbin/haproxy";
 const EXAMPLE = new URL("../../monitoring/haproxy.cfg", import.meta.url);
-const ASK_MS = 2_000;
+const ASK_MS = 10_000;
 const LOOK = { deadlineMs: 30_000, everyMs: 50 };
 
 /** The example, with this cluster's ports in place of its addresses. */

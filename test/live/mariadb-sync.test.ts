@@ -142,6 +142,7 @@ test("a commit that waits goes on with the next set, though its members have had
 test("a commit that waits is not acknowledged when its server is stopped, and is in its log", async () => {
   expect(await engines[2].freeze(STEP_MS)).toEqual({ ok: true });
   const written = await Promise.all([write(), write(), write()]);
+  for (const { id } of written) await untilThere(1, id);
   await pause(WAIT_MS);
   expect(await engines[0].fence(FENCE)).toEqual({ ok: true });
   for (const { end } of written) expect(await end).toBe("failed");

@@ -30,8 +30,6 @@ import {
 import { killServer } from "./kill-server.ts";
 import { servers } from "./servers.ts";
 
-/** As long as a coordinator gives, and more on a busy machine. */
-const ASK_MS = 5_000;
 const LOCAL = ["local all all trust", "local replication all trust"];
 const TLS_ALONE = ["hostssl all all 127.0.0.1/32 trust", "hostssl replication all 127.0.0.1/32 trust"];
 
@@ -52,7 +50,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
 
   afterAll(() => stage.close());
 
-  const ask = (of: Node = primary): Promise<EngineOutcome> => replica.engine.askUpstream(of.engine.endpoint, ASK_MS);
+  const ask = (of: Node = primary): Promise<EngineOutcome> => replica.engine.askUpstream(of.engine.endpoint, STEP_MS);
 
   async function rule(...rules: string[]): Promise<void> {
     setLogins(primary.member, [...LOCAL, ...rules]);
@@ -114,11 +112,11 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
       passwordFile: null,
       applicationName: replica.member.name,
       runAs: stage.account,
-      probeTimeoutMs: ASK_MS,
+      probeTimeoutMs: STEP_MS,
       log: pino({ level: "silent" }),
     });
     try {
-      expect(await engine.askUpstream(primary.engine.endpoint, ASK_MS)).toEqual({ ok: true, value: "writable" });
+      expect(await engine.askUpstream(primary.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "writable" });
       const lost = new Promise((resolve) => engine.onHint(resolve));
       await engine.observe();
       await until("its watch", { deadlineMs: STEP_MS, everyMs: 10 }, async () => {

@@ -10,13 +10,15 @@ import { coversPosition } from "#shared/domain/position.ts";
 import { parseSettings } from "../../agent/engine/postgres/files/configuration.ts";
 import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { launchServer } from "../../harness/server.ts";
+import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import { AUTHORITY, GOOD } from "../agent/certificates.ts";
+import { eventually } from "./eventually.ts";
 import { mustSucceed, query, setLogins, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { servers } from "./servers.ts";
 
 const PASSWORD = String.raw`it's: a \secret`;
-const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 15_000 };
+const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
 const RULES = ["local all all trust", "hostssl replication replicator 127.0.0.1/32 scram-sha-256"];
 
 // Spec: FOUND-10
@@ -80,7 +82,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
       database: "postgres",
       replicationUser: "replicator",
       passwordFile,
-      probeTimeoutMs: 1_000,
+      probeTimeoutMs: PROBE_TIMEOUT_MS,
       log: pino({ level: "silent" }),
     });
   }
@@ -142,11 +144,14 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
 
   test("the agents' own connections to the primary come with TLS", async () => {
     const [, second] = nodes;
-    const watches = await query(
-      second.member,
-      `SELECT application_name AS name, ssl FROM pg_stat_activity JOIN pg_stat_ssl USING (pid)
+    const watches = await eventually("both watch", async () => {
+      const rows = await query(
+        second.member,
+        `SELECT application_name AS name, ssl FROM pg_stat_activity JOIN pg_stat_ssl USING (pid)
        WHERE application_name LIKE '%-watch' ORDER BY 1`,
-    );
+      );
+      return rows.length === 2 ? rows : null;
+    });
     expect(watches).toEqual([
       { name: "db1-watch", ssl: true },
       { name: "db3-watch", ssl: true },

@@ -9,6 +9,7 @@ import { optionsOf } from "../../agent/engine/make.ts";
 import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { demoDirectory, removeLeftovers, sharedMemoryOf } from "../../harness/postgres.ts";
+import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { postmasterOf } from "./members.ts";
 import { isNamed } from "./servers.ts";
 
@@ -87,7 +88,7 @@ export class PackagedServer {
         foreign_slots: "keep",
         rebuild: "refuse",
         keep_directory: join(this.directory, "kept"),
-        probe_timeout_ms: 1_000,
+        probe_timeout_ms: PROBE_TIMEOUT_MS,
         kernel_door: "off",
         ...more,
       },

@@ -71,7 +71,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     await cluster.killWithTail({ primary, replica }, [...statements, "INSERT INTO kept VALUES (1)"]);
     const { tail, position } = await primary.engine.observe();
     if (!tail) throw new Error("no tail");
-    const outcome = await replica.engine.takeTail(tail, (range) => primary.engine.readTail(range), 2_000);
+    const outcome = await replica.engine.takeTail(tail, (range) => primary.engine.readTail(range), STEP_MS);
     expect(outcome).toMatchObject({ ok: true });
     expect((await replica.engine.observe()).position).toEqual(position);
     expect(await cluster.count(replica)).toBe(501);

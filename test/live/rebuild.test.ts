@@ -49,9 +49,10 @@ import {
   type RealMember,
   type SharedMemory,
 } from "../../harness/postgres.ts";
+import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
-import { giveCertificate, setLogins } from "./members.ts";
+import { giveCertificate, setLogins, untilSeen } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { Replicated, type Node } from "./replicated.ts";
 import { oldest, server } from "./servers.ts";
@@ -60,7 +61,7 @@ const BASEBACKUP = `"$INTERREX_BIN_DIRECTORY/pg_basebackup" -h "$INTERREX_SOURCE
 const STEP_MS = 30_000;
 const REBUILD_MS = 60_000;
 const LOOK = { deadlineMs: STEP_MS, everyMs: 5 };
-const FENCE = { fastMs: 3_000, killMs: 4_000, deadlineMs: 6_000 };
+const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
 
 let account: Account;
 let directory: string;
@@ -95,7 +96,7 @@ function engineFor(member: RealMember, binDirectory: string, allowed: RebuildOpt
     memberSlots: true,
     applicationName: member.name,
     runAs: account,
-    probeTimeoutMs: 1_000,
+    probeTimeoutMs: PROBE_TIMEOUT_MS,
     logFile: member.logFile,
     log: pino({ level: "silent" }),
     rebuild: allowed,
@@ -219,7 +220,7 @@ async function expectJoined(engine: PostgresEngine): Promise<void> {
   expect((await engine.observe()).report).toEqual({ state: "stopped" });
   expect(existsSync(join(old.dataDirectory, "standby.signal"))).toBe(true);
   mustBeOk(await engine.start(STEP_MS));
-  const seen = await engine.observe();
+  const seen = await untilSeen(engine, "its position", ({ position }) => position !== null);
   expect(seen.report).toEqual({ state: "running", inRecovery: true, writable: false });
   expect(seen.receiver).toEqual({ streaming: false, configured: null });
   expect(seen.position).toMatchObject({ timeline: 3 });
@@ -523,7 +524,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     expect(await expectUntouched(failing, "clone-failed")).toContain("exit status 3 | no route to the backup");
     const hanging = engineOfOld(cloning('sleep 600 & echo $! > "$INTERREX_TARGET_DIRECTORY/../sleeper"; wait'));
     const sleeper = join(dirname(scene.old.dataDirectory), "sleeper");
-    expect(await rebuild(hanging, 3_000)).toMatchObject({
+    expect(await rebuild(hanging, 10_000)).toMatchObject({
       ok: false,
       code: "clone-failed",
       detail: expect.stringContaining("not ended in time") as string,

@@ -90,7 +90,11 @@ describe("a replica that was down while the primary removed log that it needs", 
     await writeAndForget(FIRST_PRIMARY, [1, 2, 3, 4, 5, 6]);
     await cluster.host("db3").startAgent();
     await untilCause("db3", "failed log-removed");
-    expect(await readersReach()).toEqual(new Set([portOf("db2")]));
+    // The connector hears of it with its next poll.
+    await until("readers on db2 alone", LOOK, async () => {
+      const ports = await readersReach().then((reached) => [...reached].join(), String);
+      return ports === String(portOf("db2")) ? { found: true } : { missing: ports };
+    });
     await recover("db3");
     expect(causeOf(await cluster.status(), "db3")).toBe("online none");
     expect(await sqlOn("db3", "select max(n)::int as max from story")).toEqual([{ max: 6 }]);

@@ -15,6 +15,7 @@ import { REX } from "../../harness/rex.ts";
 import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
 import { hasMariadb, PackagedMariadb } from "./packaged-mariadb.ts";
+import { LONG_LEASE, PATIENT } from "./patience.ts";
 import { ServiceManager } from "./service-manager.ts";
 
 const run = promisify(execFile);
@@ -140,6 +141,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       members: sites.map(({ name }) => ({ name })),
       primary: "db1",
       routers: [],
+      settings: { ...PATIENT, ...LONG_LEASE },
     });
     for (const { host, token } of tokens) writeFileSync(join(directory, `${host}.token`), token, { mode: 0o600 });
     await siteOf("db1").server.sql("CREATE TABLE shop.old (id INT) ENGINE=MyISAM");

@@ -15,6 +15,7 @@ import { clientFor, RealCoordinator } from "../../harness/coordinator.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { REX } from "../../harness/rex.ts";
 import { until } from "../../harness/until.ts";
+import { LONG_LEASE } from "./patience.ts";
 import { ServiceManager } from "./service-manager.ts";
 
 const BIN = "/usr/lib/postgresql/15/bin";
@@ -129,7 +130,13 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
   const APPLY = { apply: true, json: false };
 
   test("is found, and nothing is changed by looking", async () => {
-    const created = await client.create({ name: "alpha", members: [{ name: "db1" }], primary: "db1", routers: [] });
+    const created = await client.create({
+      name: "alpha",
+      members: [{ name: "db1" }],
+      primary: "db1",
+      routers: [],
+      settings: LONG_LEASE,
+    });
     writeFileSync(join(directory, "token"), `${created.tokens[0]?.token}\n`, { mode: 0o600 });
     const { status, text } = await saying(() => setupMain(words(), LOOK, host));
     expect(text).toContain(`PostgreSQL 15/${NAME} runs and accepts writes.`);

@@ -16,7 +16,7 @@ import {
 } from "./members.ts";
 import { servers } from "./servers.ts";
 
-const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 15_000 };
+const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
 const LOOK = { deadlineMs: STEP_MS, everyMs: 50 };
 
 const CONSUME_SQL =

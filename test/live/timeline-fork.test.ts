@@ -7,7 +7,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { comparePositions, lsnBytes, type Position } from "#shared/domain/position.ts";
+import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
 import { readControlFile } from "../../agent/engine/postgres/files/control-file.ts";
 import { historyFile, newestTimeline, parseHistory } from "../../agent/engine/postgres/wal/history.ts";
 import type { TailRange } from "../../agent/engine/engine.ts";
@@ -83,7 +83,7 @@ describe.each(servers)("a standby of version $major that is cut off near a fork"
   async function untilLevel(behind: Node, ahead: Node): Promise<void> {
     await cluster.eventually("the stream", async () => {
       const [a, b] = await Promise.all([ahead.engine.observe(), behind.engine.observe()]);
-      return comparePositions(b.position as Position, a.position as Position) === "equal";
+      return a.position !== null && b.position !== null && comparePositions(b.position, a.position) === "equal";
     });
   }
 
@@ -184,7 +184,7 @@ describe.each(servers)("a standby of version $major that is cut off near a fork"
       const piece = await first.engine.readTail(range);
       return piece.fill(0, piece.length - 50_000);
     };
-    expect(await second.engine.takeTail(tail, cutOff, 300)).toMatchObject({ code: "not-in-time" });
+    expect(await second.engine.takeTail(tail, cutOff, 2_000)).toMatchObject({ code: "not-in-time" });
     mustBeOk(await second.engine.promote(3, STEP_MS));
     await cluster.sql(second, "INSERT INTO kept VALUES (1)");
     mustBeOk(await cluster.fence(second));

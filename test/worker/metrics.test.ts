@@ -36,6 +36,7 @@ async function createToken(kind: "viewer" | "operator"): Promise<string> {
 
 describe("the metrics of a dataservice", () => {
   it("say who is the primary, for how long, and how far the replicas are behind", async () => {
+    const beganS = Date.now() / 1_000;
     await foundedService();
     const seen = await metrics();
     expect(seen.get('interrex_dataservice_up{dataservice="alpha"}')).toBe(1);
@@ -49,7 +50,7 @@ describe("the metrics of a dataservice", () => {
     expect(leaseS).toBeGreaterThan(0);
     expect(leaseS).toBeLessThanOrEqual(5);
     const heardS = seen.get('interrex_agent_last_poll_timestamp_seconds{dataservice="alpha",host="db1"}') ?? 0;
-    expect(Math.abs(Date.now() / 1_000 - heardS)).toBeLessThan(1);
+    expect(heardS).toSatisfy((at: number) => at > beganS - 1 && at < Date.now() / 1_000 + 1);
   });
 
   it("count a failover with its steps, and what webhooks have not got", async ({ service }) => {

@@ -21,6 +21,7 @@ import {
   type Company,
 } from "../company.ts";
 import { BIN, hasPackages, type PackagedServer } from "../packaged.ts";
+import { PATIENT } from "../patience.ts";
 import { Writers } from "../writers.ts";
 
 const SHOP = "shop";
@@ -72,7 +73,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
       routers: ["app1"],
       durability: "sync",
       sync: { k: 1, onLoss: "block" },
-      settings: { budget: 1_000 },
+      settings: { ...PATIENT, budget: 1_000 },
     });
     for (const { host, token } of tokens) hosts.set(host, hostOf(host, token));
     await Promise.all([...hosts.values()].map((host) => host.startAgent()));

@@ -3,6 +3,7 @@
  * Spec: STATE-1
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
+import { eventually } from "../eventually.ts";
 import { ENGINES, isIn, Story } from "./story.ts";
 
 const WATCH_MS = 2_000;
@@ -100,7 +101,7 @@ describe.each(ENGINES)("$title", (database) => {
     it("is FAILED, started again and ONLINE by itself in AUTOMATIC", async () => {
       const after = await story.lastEvent();
       await story.cluster.host("db3").kill();
-      await story.until("db3 is FAILED", (status) => isIn(status, "db3", "failed"));
+      await eventually("db3 was FAILED", async () => (await statesOf("db3", after)).includes("failed"));
       await story.cluster.untilOnline();
       expect(await statesOf("db3", after)).toEqual(["failed", "online"]);
     });
