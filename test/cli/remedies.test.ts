@@ -9,11 +9,12 @@ import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/recovery.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { freshLive, type ClusterStep, type OperatorRequest } from "#shared/core/cluster/state.ts";
+import { freshLive, type ClusterStep, type OperatorRequest, type PhaseOf } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { NOTHING_SAID, type Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { zOperatorCommand } from "#shared/protocol/api.ts";
 import { runWords } from "../../cli/run.ts";
 import { freshState, type Screen } from "../../cli/session.ts";
@@ -50,10 +51,11 @@ interface Scene {
   failures: FailedRecovery[];
 }
 
-/** The problems of `ls`, and what `why` says of each member. */
-function remedyOf({ cluster, failures }: Scene, code: string): string | undefined {
-  const { members } = readinessOf(cluster.state, failures);
-  return [...problemsOf(cluster.state, failures), ...members].find((each) => each.code === code)?.remedy;
+/** Unless the case says otherwise: from the problems of `ls`, and what `why` says of each member. */
+function remedyOf({ cluster, failures }: Scene, { code, by }: Case): string | undefined {
+  const { members, findings } = readinessOf(cluster.state, failures);
+  const shown = by ? { validate: findings, why: members }[by] : [...problemsOf(cluster.state, failures), ...members];
+  return shown.find((each) => each.code === code)?.remedy;
 }
 
 function changeHosts(cluster: Cluster, change: HostChange): ClusterStep {
@@ -87,7 +89,8 @@ async function type({ cluster, fault }: Scene, line: string): Promise<void> {
   let answer: ClusterStep["answer"];
   if (list === undefined) {
     const command = zOperatorCommand.parse(body);
-    const request = { to: null, from: null, sync: null, ...command, kind: command.command } as OperatorRequest;
+    const usual = { to: null, from: null, sync: null, random: 0.5 };
+    const request = { ...usual, ...command, kind: command.command } as OperatorRequest;
     ({ answer } = ask(cluster, request, { force: "force" in command && command.force }));
   } else {
     const kind = list === "members" ? "set-member" : "order-connector";
@@ -182,13 +185,73 @@ function restoredBeforeFailover(scene: Scene): void {
   Object.assign(scene, { cluster, fault: { silent: ["db1"] } });
 }
 
+/** A restored coordinator finds the last primary read-only, and an operator gives db4 up. */
+function restoredWithoutPrimary(scene: Scene): void {
+  const { cluster } = scene;
+  ask(cluster, { kind: "coordinator-restored" });
+  say(cluster, "db1", { ...releasedPatch(1), server: { phase: "closed", report: IN_RECOVERY } });
+  scene.fault = { silent: ["db4"] };
+  waitForLease(scene);
+  ask(cluster, { kind: "coordinator-restored" }, { force: true });
+  ask(cluster, { kind: "set-policy", policy: "automatic" });
+}
+
+function diverged(scene: Scene): void {
+  const cluster = expiredCluster();
+  for (const host of REPLICAS) poll(cluster, host);
+  for (const host of ["db3", "db4", "db2"]) poll(cluster, host, frozenPatch(cluster));
+  const written = { report: IN_RECOVERY, position: position("0/3000500", 2, [[1, "0/3000000"]]) };
+  say(cluster, "db2", { ...releasedPatch(2), server: written });
+  say(cluster, "db3", { server: { position: position("0/3000800") } });
+  Object.assign(scene, { cluster, fault: { silent: ["db1"] } });
+}
+
+/** Every agent has heard the number of this installation. */
+function installed({ cluster }: Scene): void {
+  send(cluster, { kind: "placed", place: "here", random: 0 });
+  for (const host of [...MEMBERS, ROUTER]) say(cluster, host, { protocol: PROTOCOL_VERSION });
+  live(cluster, 1_000);
+}
+
+/** The same storage, started in another place. The same agents poll either of the two. */
+function copyOf({ state, atMs, polls }: Cluster): Cluster {
+  const copy = { state: { ...state, live: freshLive(2, atMs) }, atMs, polls };
+  send(copy, { kind: "placed", place: "there", random: 0.5 });
+  return copy;
+}
+
+/** In MANUAL db1 has stopped, and nobody has taken over. */
+function vacated(scene: Scene): void {
+  stoppedIn("manual")(scene);
+  live(scene.cluster, 2_000);
+}
+
+/** An operator's failover has ended without a primary. */
+function abortedWith(code: PhaseOf<"vacant">["code"]): (scene: Scene) => void {
+  return (scene) => {
+    vacated(scene);
+    setDurable(scene.cluster, { phase: { ...(scene.cluster.state.durable.phase as PhaseOf<"vacant">), code } });
+  };
+}
+
+/** The members that may hold acknowledged writes fall silent with the primary. */
+function quorumLost(scene: Scene): void {
+  const cluster = synchronous();
+  for (let turn = 0; turn < 3; turn += 1) round(cluster);
+  Object.assign(scene, { cluster, fault: { silent: ["db1", "db3", "db4"] } });
+}
+
 interface Case {
   code: string;
+  /** The command that prints this remedy. */
+  by?: "validate" | "why";
   /** The commands of its remedy, as they are printed. `MEMBER` is a blank there. */
   typed: string[];
   provoke: (scene: Scene) => unknown;
   /** What the remedy says to do by hand first, or what the servers do once the commands reach them. */
   first?: (scene: Scene) => unknown;
+  /** What is typed for the problem that is left when this one has ended. */
+  last?: string;
   member?: string;
   /** How soon the problem must end: so soon that the command has ended it, and not the time. */
   withinMs?: number;
@@ -367,15 +430,16 @@ const CASES: Case[] = [
     code: "candidates-diverged",
     typed: ["datasource MEMBER shun", "failover"],
     member: "db2",
-    provoke: (scene) => {
-      const cluster = expiredCluster();
-      for (const host of REPLICAS) poll(cluster, host);
-      for (const host of ["db3", "db4", "db2"]) poll(cluster, host, frozenPatch(cluster));
-      const written = { report: IN_RECOVERY, position: position("0/3000500", 2, [[1, "0/3000000"]]) };
-      say(cluster, "db2", { ...releasedPatch(2), server: written });
-      say(cluster, "db3", { server: { position: position("0/3000800") } });
-      Object.assign(scene, { cluster, fault: { silent: ["db1"] } });
-    },
+    provoke: diverged,
+  },
+  {
+    code: "candidates-diverged",
+    by: "why",
+    typed: ["datasource MEMBER shun"],
+    member: "db2",
+    provoke: diverged,
+    first: ({ cluster, fault }) => liveUntil(cluster, () => cluster.state.durable.operation === null, fault),
+    last: "failover",
   },
   {
     code: "upstream-writable",
@@ -404,11 +468,13 @@ const CASES: Case[] = [
   {
     code: "read-quorum-missing",
     typed: ["failover --force"],
-    provoke: (scene) => {
-      const cluster = synchronous();
-      for (let turn = 0; turn < 3; turn += 1) round(cluster);
-      Object.assign(scene, { cluster, fault: { silent: ["db1", "db3", "db4"] } });
-    },
+    provoke: quorumLost,
+  },
+  {
+    code: "failover-under-way",
+    typed: ["failover --force"],
+    provoke: quorumLost,
+    first: ({ cluster, fault }) => liveUntil(cluster, () => cluster.state.durable.operation === null, fault),
   },
   {
     code: "failover-under-way",
@@ -425,20 +491,158 @@ const CASES: Case[] = [
     typed: ["set policy automatic"],
     provoke: ({ cluster }) => ask(cluster, { kind: "coordinator-restored" }),
   },
+  ...["failover to MEMBER", "datasource db1 recover"].map((line) => ({
+    code: "coordinator-restored",
+    typed: [line],
+    member: "db3",
+    provoke: restoredWithoutPrimary,
+  })),
+  {
+    code: "of-another-life",
+    typed: ["restored"],
+    provoke: ({ cluster }) => say(cluster, "db3", { opSeen: cluster.state.durable.op + 5 }),
+  },
+  // Only earlier versions have stored the last code.
+  ...(["promotion-failed", "target-behind", "failover-budget-spent"] as const).map((code) => ({
+    code,
+    typed: ["failover"],
+    provoke: abortedWith(code),
+  })),
+  {
+    code: "not-automatic",
+    by: "validate",
+    typed: ["set policy automatic"],
+    provoke: ({ cluster }) => policy(cluster, "manual"),
+  },
+  { code: "server-down", typed: ["datasource db1 recover"], provoke: vacated },
+  {
+    code: "offline",
+    typed: ["datasource db1 online"],
+    provoke: ({ cluster }) => {
+      policy(cluster, "manual");
+      ask(cluster, { kind: "datasource-offline", member: "db1" }, { force: true });
+    },
+  },
+  {
+    code: "offline",
+    typed: ["failover to db3"],
+    provoke: (scene) => {
+      policy(scene.cluster, "manual");
+      ask(scene.cluster, { kind: "datasource-offline", member: "db3" });
+      vacated(scene);
+    },
+  },
+  {
+    code: "not-on-lineage",
+    typed: ["datasource db3 recover"],
+    provoke: (scene) => {
+      vacated(scene);
+      say(scene.cluster, "db3", { server: { position: position("0/3000500", 7, [[1, "0/2000000"]]) } });
+    },
+    first: (scene) => type(scene, "failover"),
+  },
+  {
+    code: "log-lost",
+    typed: ["datasource db3 recover"],
+    provoke: ({ cluster }) => {
+      policy(cluster, "manual");
+      say(cluster, "db1", { server: { position: position("0/3000A28") } });
+      live(cluster, 1_000);
+      say(cluster, "db3", { server: { position: position("0/3000128"), receiver: { state: "none" } } });
+    },
+  },
+  {
+    code: "wrong-system",
+    typed: ["datasource db1 upgraded"],
+    withinMs: 6_000,
+    provoke: (scene) => {
+      stoppedIn("maintenance")(scene);
+      live(scene.cluster, 2_000);
+      const systemId = "7400000000000000001";
+      say(scene.cluster, "db1", { server: { systemId, position: { ...position("0/5000000"), systemId } } });
+      // Their turn comes afterwards.
+      scene.fault = { silent: REPLICAS };
+    },
+  },
+  {
+    code: "replay-failed",
+    typed: ["datasource db3 provision"],
+    provoke: ({ cluster }) => trouble(cluster, "db3", "replay-failed"),
+    first: endsWithRestart,
+  },
+  {
+    code: "own-standby-names",
+    typed: ["set durability sync 1"],
+    provoke: ({ cluster }) => trouble(cluster, "db1", "own-standby-names", "replica1"),
+  },
+  {
+    code: "slot-let-go",
+    typed: ["recover"],
+    provoke: (scene) => {
+      const { cluster } = scene;
+      policy(cluster, "manual");
+      killServer(cluster, "db3");
+      const logStart = "0/9000000";
+      const troubles = [{ code: "slot-let-go", detail: "" }];
+      say(cluster, "db1", {
+        server: { position: position("0/A000000"), health: { ...NOTHING_SAID, logStart, troubles } },
+      });
+      say(cluster, "db3", { server: { receiver: { state: "none" } } });
+      live(cluster, 2_000);
+      // No stream begins before the rebuild, and then the primary keeps its log again.
+      scene.fault = {
+        obey: (host, { kind }) => {
+          if (kind === "rebuild") trouble(cluster, "db1", null);
+          return kind === "follow" && serverOf(cluster, host).position?.lsn === "0/3000000" ? {} : undefined;
+        },
+      };
+    },
+  },
+  {
+    code: "coordinator-superseded",
+    typed: ["takeover"],
+    withinMs: 6_000,
+    provoke: (scene) => {
+      installed(scene);
+      live(copyOf(scene.cluster), 200);
+    },
+  },
+  {
+    code: "coordinator-superseded",
+    typed: ["takeover"],
+    withinMs: 6_000,
+    provoke: (scene) => {
+      installed(scene);
+      // This coordinator cannot verify the other's signature.
+      const { cluster } = scene;
+      say(cluster, "db3", { installation: { electorate: [], number: 1, mac: "" } });
+      cluster.stepWith = (state, event) => step(state, event.kind === "poll" ? { ...event, installation: 0 } : event);
+    },
+  },
+  {
+    code: "coordinator-taking-over",
+    typed: ["takeover --force"],
+    provoke: (scene) => {
+      installed(scene);
+      Object.assign(scene, { cluster: copyOf(scene.cluster), fault: { silent: ["db4"] } });
+    },
+  },
 ];
 
-test.each(CASES)("$code: $typed", async ({ code, typed, provoke, first, member = "", withinMs = 2_000 }) => {
+test.each(CASES)("$code: $typed", async (one) => {
+  const { typed, provoke, first, last, member = "", withinMs = 2_000 } = one;
   const scene: Scene = { cluster: runningCluster(), fault: {}, failures: [] };
   for (const host of [...MEMBERS, ROUTER]) say(scene.cluster, host, { protocol: 2 });
   live(scene.cluster, 3_000);
   provoke(scene);
   const { cluster } = scene;
-  const isPrinted = () => typed.every((line) => remedyOf(scene, code)?.includes(`\`${line}\``));
+  const isPrinted = () => typed.every((line) => remedyOf(scene, one)?.includes(`\`${line}\``));
   liveUntil(cluster, isPrinted, scene.fault);
-  first?.(scene);
+  await first?.(scene);
   for (const line of typed) await type(scene, line.replace("MEMBER", member));
   live(cluster, withinMs, scene.fault);
-  expect(remedyOf(scene, code)).toBeUndefined();
+  expect(remedyOf(scene, one)).toBeUndefined();
+  if (last !== undefined) await type(scene, last);
   const primary = livingPrimary(cluster.state);
   expect(primary && serverOf(cluster, primary).report).toMatchObject({ writable: true });
 });

@@ -9,51 +9,79 @@ import { expect, test } from "vitest";
 const ROOT = join(import.meta.dirname, "..", "..");
 const SOURCES = [
   "agent/check/*.ts",
-  "agent/engine/*/check.ts",
-  "agent/engine/*/check/*.ts",
+  "agent/engine/*/{check,conditions,limits}.ts",
+  "agent/engine/*/{check,conditions}/*.ts",
+  "agent/engine/mariadb/{replication/named-connections,server/writers,server/defaults,server/grant}.ts",
+  "shared/core/cluster/outlook.ts",
   "shared/core/cluster/problems/*.ts",
 ];
 
 const COMMANDS = [
   // Between backticks in a text.
   /\\`[a-z][^`]*\\`|(?:^|[\s(])"[^"]*`[a-z][^`"]*`[^"]*"/i,
-  /\b(?:ALTER|GRANT|REVOKE|CREATE ROLE|FLUSH|PURGE BINARY|RESET SLAVE|CHANGE MASTER|SET GLOBAL|SELECT pg_(?:reload|drop))/,
+  /\b(?:ALTER|GRANT\b|REVOKE|CREATE ROLE|FLUSH|PURGE BINARY|RESET SLAVE|CHANGE MASTER|SET GLOBAL|SELECT pg_(?:reload|drop))/,
   /\b(?:chmod|chown|systemctl|timedatectl|pg_ctl\w*|openssl|kill|rm|rex) [-$\w]/,
-  /\bsetting(?:AtStart)?\(|\b(?:write|set) \S+ = |\b(?:this|the) line\b|\badd (?:to|")|\$\{RELOAD\}/,
+  /\bsetting(?:AtStart)?\(|\b(?:write|set) \S+ = |\b(?:this|the) line\b|\ba line each\b|\badd (?:to|")|\$\{RELOAD\}/,
 ];
 
-const POSTGRES = "test/live/remedies/postgres.test.ts";
-const MARIADB = "test/live/remedies/mariadb.test.ts";
-const CORE = "test/cli/remedies.test.ts";
-const VALIDATE = "test/live/validate.test.ts";
+/** What the agent sends itself, a condition's sentence for the manual, and a row whose remedy is made elsewhere. */
+const NO_REMEDY = /^(?:\/\*|\*|\/\/|export function |must: |setting\((?:$|"\w+", "\w+", \[))|\bawait ask\(/;
 
-/** By the end of a file's path: the test that types its remedies, and how many of its lines hold one. */
-const TYPED: Record<string, [test: string, lines: number]> = {
-  "postgres/check.ts": [POSTGRES, 1],
+const live = (...names: string[]) => names.map((name) => `test/live/${name}.test.ts`);
+const POSTGRES = live("remedies/postgres");
+const MARIADB = live("remedies/mariadb");
+const CONDITIONS = live("mariadb-conditions", "mysql-conditions");
+const CORE = ["test/cli/remedies.test.ts"];
+const VALIDATE = live("validate");
+
+/** By the end of a file's path: the tests that type its remedies, and how many of its lines hold one. */
+const TYPED: Record<string, [tests: string[], lines: number]> = {
+  "postgres/check.ts": [[...POSTGRES, ...live("provisioning")], 2],
+  "postgres/conditions.ts": [live("conditions"), 4],
   "check/among.ts": [POSTGRES, 1],
   "check/archive.ts": [POSTGRES, 1],
-  "check/logins.ts": [POSTGRES, 4],
+  "check/files.ts": [POSTGRES, 1],
+  "check/limits.ts": [POSTGRES, 1],
+  "check/logins.ts": [POSTGRES, 7],
   "check/mend.ts": [POSTGRES, 2],
   "check/own-rule.ts": [POSTGRES, 1],
-  "check/rebuild.ts": [POSTGRES, 2],
+  "check/rebuild.ts": [POSTGRES, 3],
   "check/refusals.ts": [POSTGRES, 5],
   "check/rewind-source.ts": [POSTGRES, 1],
   "check/room.ts": [POSTGRES, 1],
   "check/settings.ts": [POSTGRES, 9],
-  "check/slot-copies.ts": [POSTGRES, 4],
+  "check/slot-copies.ts": [POSTGRES, 7],
   "check/slots.ts": [POSTGRES, 2],
-  "check/tls-files.ts": [POSTGRES, 1],
-  "check/unanswered.ts": [POSTGRES, 3],
+  "check/tls-files.ts": [POSTGRES, 2],
+  "check/unanswered.ts": [[...POSTGRES, ...live("packaged")], 4],
   "check/coordinator.ts": [VALIDATE, 1],
   "check/results.ts": [VALIDATE, 1],
-  "mariadb/check.ts": [MARIADB, 5],
+  "mariadb/check.ts": [[...MARIADB, ...live("mariadb-cluster", "mariadb-tls")], 7],
+  "mariadb/limits.ts": [[...MARIADB, ...CONDITIONS], 3],
+  "conditions/mariadb.ts": [CONDITIONS, 5],
+  "conditions/rows.ts": [CONDITIONS, 1],
+  "replication/named-connections.ts": [live("binlog-operations"), 2],
+  "server/defaults.ts": [MARIADB, 1],
+  "server/grant.ts": [MARIADB, 1],
+  "server/writers.ts": [CONDITIONS, 1],
+  "mysql/conditions.ts": [CONDITIONS, 3],
+  "cluster/outlook.ts": [CORE, 2],
   "problems/dataservice.ts": [CORE, 4],
+  "problems/installation.ts": [CORE, 2],
   "problems/member.ts": [CORE, 7],
-  "problems/obstacles.ts": [CORE, 1],
+  "problems/obstacles.ts": [CORE, 7],
   "problems/recovery.ts": [CORE, 1],
-  "problems/refused.ts": [CORE, 2],
-  "problems/server.ts": [CORE, 4],
-  "problems/succession.ts": [CORE, 11],
+  "problems/refused.ts": [CORE, 3],
+  "problems/server.ts": [
+    [
+      ...CORE,
+      ...POSTGRES,
+      ...MARIADB,
+      ...live("troubles-told", "promoted-slots", "mariadb", "mariadb-cluster", "mariadb-disk", "mariadb-watch-cluster"),
+    ],
+    14,
+  ],
+  "problems/succession.ts": [CORE, 16],
 };
 
 /** Why not, and a piece of each line that this is true of. */
@@ -61,72 +89,39 @@ const NOT_TYPED: Record<string, string[]> = {
   "it only shows something, or the line is no remedy": [
     "rex agent --check",
     "Type `validate`",
-    "SHOW GRANTS",
+    "`why` says what keeps",
+    'HELD_BACK, detail, remedy: "Find out why',
     "systemctl cat",
     "openssl x509",
     "waits for ever",
     "An operator has chosen",
     "`recover` refuses",
   ],
-  "it changes the machine that runs the tests": [
+  "it changes the machine that runs the tests, or opens a port beyond loopback": [
     "timedatectl",
     "systemctl disable",
     "systemctl edit",
     "systemctl mask",
-    "pg_ctlcluster",
     'settingAtStart("listen_addresses"',
   ],
   "a person must choose values, or do most of it by hand": [
     "rex create",
-    "correct that line",
     "then chown or chmod it",
-    "renew ${path}",
-    "Renew it",
     "Add a line that admits",
     "Type \\`set\\`",
-    "PURGE BINARY LOGS",
-    "DELETE_DOMAIN_ID",
     "free some space",
     "Do not fail over",
-    "ALTER EVENT",
+    "Raise gtid_mode",
     "rex agent remove",
     "rex agent setup",
   ],
   "it is for another server than the members": ["ALTER SUBSCRIPTION", "to use a restored copy"],
-  "no case provokes it yet; other tests type the command, but not from this text": [
-    "when the agent runs: rex datasource",
-    "Only if \\`pg_upgrade",
-    "Put the newer directory back",
-    "If somebody has written on it",
-    "Once it is back",
-    "was put back, type `restored`",
-    "End one of the two",
-    "START REPLICA SQL_THREAD",
-    "type `takeover",
-    "brokenLimits(",
-    "REVOKE ",
-    "const recover = (member",
-    "offline: (member)",
-    "const FAILOVER =",
-    "`failover` works at once",
-    "rejects ${user}",
-    "or this line in server.password_file",
-    "`failover` starts it at once",
-    "wait until the search has ended",
-    "Compare `progress`",
-    "Empty it there",
-    "select pg_wal_replay_resume()",
-    "Write \\`log_bin",
-    'settingAtStart("wal_log_hints"',
-    'settingAtStart("wal_level", "logical")',
-    "set member_slots",
-    "strict_password_validation = 0",
-  ],
+  "it takes a plugin that the tests' package of MariaDB lacks": ["strict_password_validation = 0"],
 };
 
 function commandsIn(path: string): string[] {
   const lines = readFileSync(join(ROOT, path), "utf8").split("\n");
-  const code = lines.map((line) => line.trim()).filter((line) => !/^(?:\/\*|\*|\/\/|export function )/.test(line));
+  const code = lines.map((line) => line.trim()).filter((line) => !NO_REMEDY.test(line));
   const excused = Object.values(NOT_TYPED).flat();
   return code.filter(
     (line) => COMMANDS.some((each) => each.test(line)) && !excused.some((piece) => line.includes(piece)),
@@ -139,5 +134,6 @@ test("every remedy with a command is typed by a test, or has a reason why not", 
   const more = paths.filter((path) => commandsIn(path).length > typed(path));
   expect(more.map((path) => ({ path, typed: typed(path), found: commandsIn(path) }))).toEqual([]);
   expect(paths.flatMap((path) => commandsIn(path)).length).toBeGreaterThan(50);
-  expect(Object.values(TYPED).filter(([file]) => !existsSync(join(ROOT, file)))).toEqual([]);
+  const named = Object.values(TYPED).flatMap(([tests]) => tests);
+  expect(named.filter((file) => !existsSync(join(ROOT, file)))).toEqual([]);
 });

@@ -19,6 +19,8 @@ import { AGENT, CLIENT, MARIADB, REPLICATOR } from "../../harness/mariadb.ts";
 import type { RealMember } from "../../harness/postgres.ts";
 import { Stage } from "../../harness/stage.ts";
 import { until } from "../../harness/until.ts";
+import { wordsForEmpty } from "./remedies/printed.ts";
+import { statementsIn } from "./watched.ts";
 
 const WRITES_MS = 60_000;
 const LOOK_EVERY_MS = 20;
@@ -169,8 +171,26 @@ test("a new member with an empty data directory is filled by a copy of another",
     const codes = problems.flatMap(({ code, member }) => (member === "db4" ? [code] : []));
     return codes.includes("needs-provision") ? { found: true } : { missing: codes.join() };
   });
-  expect(await cluster.rex(["datasource", "db4", "provision"])).toMatchObject({ status: 0 });
+  const words = await wordsForEmpty(memberOf("db4"), await stage.pristine());
+  expect(await cluster.rex(words)).toMatchObject({ status: 0 });
   await cluster.untilOnline();
+});
+
+// Spec: PROVISION-1
+test("a replica whose data differs, though its log does not, stops at an error, and the remedy ends that", async () => {
+  const { primary } = await cluster.status();
+  const insert = `INSERT INTO ${CLIENT}.old VALUES (3)`;
+  await run(memberOf("db4"), `SET STATEMENT sql_log_bin = 0 FOR ${insert}`);
+  await run(memberOf(primary), insert);
+  const remedy = await until("its problem", LOOK, async () => {
+    const { problems = [] } = await cluster.status();
+    const problem = problems.find(({ code, member }) => code === "replay-failed" && member === "db4");
+    return problem ? { found: problem.remedy } : { missing: JSON.stringify(problems) };
+  });
+  const [command = ""] = statementsIn(remedy);
+  expect(await cluster.rex(command.split(" "))).toMatchObject({ status: 0 });
+  const { problems = [] } = await cluster.untilOnline();
+  expect(problems.map(({ code }) => code)).not.toContain("replay-failed");
 });
 
 // Spec: RESTART-1, RESTART-2

@@ -130,11 +130,16 @@ test("what is the operator's is reported, `--check` has the same rows, and each 
     "gtid-strict-mode": "gtid_strict_mode = 0",
     "gtid-domain-id": "gtid_domain_id = 7",
     "slave-exec-mode": "slave_exec_mode = IDEMPOTENT",
+    // The agent's own are only reported in MAINTENANCE.
+    "replica-waits": "rpl_semi_sync_master_enabled = 1",
+    "acknowledgements-changed": "rpl_semi_sync_slave_enabled = 0",
+    "relay-log-unsynced": "sync_relay_log = 0",
   };
+  replica.maintainUntilTestEnds();
   const codes = [...Object.keys(changes), "replication-filters"];
   await replica.run(
-    ...Object.values(changes).map((change) => `SET GLOBAL ${change}`),
     "STOP SLAVE SQL_THREAD",
+    ...Object.values(changes).map((change) => `SET GLOBAL ${change}`),
     "SET GLOBAL replicate_ignore_table = 'app.logs'",
   );
   const troubles = await replica.untilTroubles(...codes, "replay-paused");

@@ -2,6 +2,8 @@
  * A MariaDB primary that answers every question while its disk stands still, and one that says nothing at all.
  * Spec: FENCE-2
  */
+import { readdirSync, statfsSync } from "node:fs";
+import { join } from "node:path";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
@@ -12,11 +14,15 @@ import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "..
 import { fixedPorts } from "../../harness/ports.ts";
 import { until } from "../../harness/until.ts";
 import { moveToDisk, run } from "./disks.ts";
+import { printedRemedy } from "./remedies/printed.ts";
+import { statementsIn } from "./watched.ts";
 
 const STEP_MS = 30_000;
 const LOOK = { deadlineMs: STEP_MS, everyMs: 100 };
 /** Longer than any one look takes. */
 const STALL_MS = 2_500;
+/** What is left free on a full disk. */
+const LEFT_BYTES = 24 * 1_048_576;
 /** A file system of its own stands still by the kernel's command, which takes root and a loop device. */
 const isRoot = process.getuid?.() === 0;
 
@@ -112,4 +118,27 @@ test("a server that says nothing lets its commits wait for as long", async () =>
     for (const pid of pids) signal(pid, "SIGCONT");
   }
   await untilWell();
+});
+
+test.runIf(isRoot)("a disk that is full of binary logs is named, and the remedy ends that", async () => {
+  const untilFull = (isFull: boolean, first: () => Promise<unknown> = async () => {}) =>
+    until(isFull ? "a full disk" : "room", LOOK, async () => {
+      await first();
+      const seen = await engine.observe();
+      const codes = seen.health.troubles.map(({ code }) => code);
+      const isSo = seen.report.state === "running" && codes.includes("disk-full") === isFull;
+      return isSo ? { found: seen } : { missing: JSON.stringify(seen.health.troubles) };
+    });
+  const client = await connect();
+  await client.query(`CREATE TABLE ${CLIENT}.wide AS SELECT 0 AS n, REPEAT('x', 1 << 20) AS filler`);
+  // Each logs the row twice.
+  for (let n = 1; n <= 20; n += 1) await client.query(`UPDATE ${CLIENT}.wide SET n = ${n}`);
+  await client.query("FLUSH BINARY LOGS");
+  const { bavail, bsize } = statfsSync(disk);
+  run("fallocate", "-l", String(bavail * bsize - LEFT_BYTES), join(disk, "filler"));
+  const [purge = ""] = statementsIn(printedRemedy(await untilFull(true), "disk-full"));
+  const files = readdirSync(disk).filter((name) => /^binlog\.\d+$/.test(name));
+  // The server keeps a file until it has written a checkpoint to the next.
+  await untilFull(false, () => client.query(purge.replace("FILE", files.toSorted().at(-1) ?? "")));
+  await client.end();
 });

@@ -104,8 +104,8 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
   test("a replica whose words the agent does not know is named, with the lines to write", async () => {
     const find = async () => (await engine(1).check()).find(({ name }) => name === "TLS between the servers");
     expect(await find()).toMatchObject({ ok: false });
-    expect((await find())?.remedy).toContain(`ssl-ca = ${authority}, ssl-verify-server-cert = 1`);
-    writeWords(`ssl-ca = ${authority}`, "ssl-verify-server-cert");
+    const [, lines = ""] = /\[replicator\] .* a line each: (.*)/.exec((await find())?.remedy ?? "") ?? [];
+    writeWords(...lines.split(", "));
     expect(await find()).toMatchObject({ ok: true });
   });
 

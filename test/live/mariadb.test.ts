@@ -34,6 +34,8 @@ import {
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { eventually } from "./eventually.ts";
+import { printedRemedy } from "./remedies/printed.ts";
+import { statementsIn } from "./watched.ts";
 
 const STEP_MS = 30_000;
 const FENCE = { fastMs: 10_000, killMs: 10_000, deadlineMs: 20_000 };
@@ -347,13 +349,24 @@ test("an administrator's event runs on the primary alone, and is named where it 
   await sql(0, "SET GLOBAL event_scheduler = ON");
   // It is due when the failover is over: a row that only the dead primary has would keep that from coming back.
   const schedule = "EVERY 1 SECOND STARTS CURRENT_TIMESTAMP + INTERVAL 4 SECOND";
-  await sql(0, `CREATE EVENT ${CLIENT}.e ON SCHEDULE ${schedule} DO INSERT INTO ${CLIENT}.kept (said) VALUES ('e')`);
+  const body = `INSERT INTO ${CLIENT}.kept (said) VALUES ('e')`;
+  await sql(0, `CREATE DEFINER = root@localhost EVENT ${CLIENT}.e ON SCHEDULE ${schedule} DO ${body}`);
   await untilReceived(1);
   await failOver(0);
-  expect((await engineOf(1).observe()).health.troubles).toMatchObject([{ code: "events-disabled", detail: "app.e" }]);
+  const seen = await engineOf(1).observe();
+  expect(seen.health.troubles).toMatchObject([{ code: "events-disabled", detail: "app.e" }]);
   await comeBack(0);
   await pause(5_000);
   expect((await positionOf(0)).own).toBeUndefined();
+
+  const [enable = ""] = statementsIn(printedRemedy(seen, "events-disabled"));
+  await sql(1, enable.replace("ACCOUNT", "root@localhost").replace("NAME", `${CLIENT}.e`));
+  const events = await sql(1, "SELECT definer, status FROM information_schema.events");
+  expect(events).toEqual([{ definer: "root@localhost", status: "ENABLED" }]);
+  await eventually("no trouble", async () => {
+    const { report, health } = await engineOf(1).observe();
+    return report.state === "running" && health.troubles.length === 0;
+  });
   await sql(1, `DROP EVENT ${CLIENT}.e`);
 });
 
@@ -639,9 +652,10 @@ test("a second GTID domain makes a server's position unknown, and is named", asy
   await sql(primary, "SET GLOBAL gtid_domain_id = 7");
   await write(primary, 1);
   await sql(primary, "SET GLOBAL gtid_domain_id = 0");
-  const { position, health } = await engineOf(primary).observe();
-  expect(position).toBeNull();
-  expect(health.troubles).toMatchObject([{ code: "several-domains", detail: "it has GTID domains 0 and 7" }]);
+  const seen = await engineOf(primary).observe();
+  expect(seen.position).toBeNull();
+  expect(seen.health.troubles).toMatchObject([{ code: "several-domains", detail: "it has GTID domains 0 and 7" }]);
+  const [remove = ""] = statementsIn(printedRemedy(seen, "several-domains"));
   await eventually("the replica has it too", async () => (await engineOf(1 - primary).observe()).position === null);
   for (const index of [0, 1]) {
     await sql(index, "FLUSH BINARY LOGS");
@@ -649,7 +663,7 @@ test("a second GTID domain makes a server's position unknown, and is named", asy
     // A log that a replica is still reading is not purged yet.
     await eventually("the domain is removed", async () => {
       await sql(index, `PURGE BINARY LOGS TO '${String(newest?.["File"])}'`);
-      const removed = sql(index, "FLUSH BINARY LOGS DELETE_DOMAIN_ID=(7)");
+      const removed = sql(index, remove.replace("(N)", "(7)"));
       return removed.then(
         () => true,
         () => false,

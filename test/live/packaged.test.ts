@@ -5,6 +5,8 @@ import { afterEach, describe, expect, test } from "vitest";
 import { commandOf } from "../../agent/engine/postgres/host/account.ts";
 import { serverProcesses } from "../../agent/engine/host/processes.ts";
 import { STRANGER } from "../agent/certificates.ts";
+import { run } from "./disks.ts";
+import { eventually } from "./eventually.ts";
 import { environmentOf, hasPackages, makeShared, PackagedServer } from "./packaged.ts";
 
 describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it, and without root)", () => {
@@ -27,6 +29,15 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
     server = await PackagedServer.make(["work_mem = '7MB'"]);
     expect(await server.startByAgent()).toEqual({ ok: true });
     expect(server.ask("SHOW work_mem")).toBe("7MB");
+  });
+
+  test("that is down is started by the command that `--check` prints", async () => {
+    server = await PackagedServer.make();
+    const engine = server.engine();
+    const line = async () => (await engine.check()).find(({ name }) => name === "server answers");
+    const [, words = ""] = /^pg_ctlcluster (.*), or /.exec((await line())?.remedy ?? "") ?? [];
+    run("pg_ctlcluster", "--skip-systemctl-redirect", ...words.split(" "));
+    await eventually("the server answers", async () => (await line())?.ok === true);
   });
 
   test("has its account's groups, home and environment, and nothing of the agent's", async () => {

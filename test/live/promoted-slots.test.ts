@@ -5,7 +5,9 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { until } from "../../harness/until.ts";
 import { moveToDisk, run } from "./disks.ts";
 import { mustSucceed, query, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
+import { printedRemedy } from "./remedies/printed.ts";
 import { server } from "./servers.ts";
+import { statementsIn } from "./watched.ts";
 
 const DISK_MIB = 512;
 /** What is left free: half of the log that the slot holds back. */
@@ -62,12 +64,16 @@ test.runIf(isPossible)("a copied slot that fills the disk of the next primary is
   }
   const { bavail, bsize } = statfsSync(dataDirectory);
   run("fallocate", "-l", String(bavail * bsize - LEFT_BYTES), join(dataDirectory, "filler"));
-  const troubles = await until("a trouble", LOOK, async () => {
-    await second.engine.observe();
-    second.engine.keepLog([{ member: "db1", from: null }]);
-    const { health } = await second.engine.observe();
-    const found = health.troubles.filter(({ code }) => code === "slot-holds-log");
-    return found.length > 0 ? { found } : { missing: JSON.stringify(health.troubles) };
-  });
-  expect(troubles[0]?.detail).toContain("logical slot cdc holds back");
+  const untilHeld = (isHeld: boolean) =>
+    until(isHeld ? "a trouble" : "its end", LOOK, async () => {
+      await second.engine.observe();
+      second.engine.keepLog([{ member: "db1", from: null }]);
+      const seen = await second.engine.observe();
+      const isSo = seen.health.troubles.some(({ code }) => code === "slot-holds-log") === isHeld;
+      return isSo ? { found: seen } : { missing: JSON.stringify(seen.health.troubles) };
+    });
+  const seen = await untilHeld(true);
+  expect(JSON.stringify(seen.health.troubles)).toContain("logical slot cdc holds back");
+  for (const sql of statementsIn(printedRemedy(seen, "slot-holds-log"))) await query(second.member, sql);
+  await untilHeld(false);
 });

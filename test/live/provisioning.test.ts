@@ -4,9 +4,11 @@ import { dirname, join } from "node:path";
 import { expect } from "vitest";
 import { CLONE_COMMAND } from "../../agent/engine/postgres/rebuild/clone-command.ts";
 import type { RealCluster } from "../../harness/cluster.ts";
+import type { RealMember } from "../../harness/postgres.ts";
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
 import { test } from "./fixtures.ts";
+import { wordsForEmpty } from "./remedies/printed.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 50 };
 const QUESTION_MS = 30_000;
@@ -58,7 +60,8 @@ test("a new member with an empty data directory is filled from a replica, and be
     const problem = await problemOf("db4");
     return problem.startsWith("needs-provision") ? { found: true } : { missing: problem };
   });
-  const transcript = await rex("datasource", "db4", "provision");
+  const member = cluster.host("db4").plan.server?.member as RealMember;
+  const transcript = await rex(...(await wordsForEmpty(member, pristine)));
   expect(transcript).toMatch(/^PROVISIONING 'db4@alpha' FROM 'db[23]@alpha'$/m);
   expect(transcript).toContain("PROVISION OF 'db4@alpha' WAS SUCCESSFUL");
   await cluster.untilOnline();

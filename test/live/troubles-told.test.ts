@@ -98,12 +98,12 @@ test("the data of a paused replica grows older while nobody writes, and `validat
   await untilProblem("replay-paused");
   const { status: exitStatus, screen } = await typed("validate");
   expect(exitStatus).toBe(1);
-  expect(screen).toContain("Run `select pg_wal_replay_resume()` on db3.");
+  const [, statement = ""] = /Run `(.+?)` on db3\./.exec(screen) ?? [];
   await untilStatus(
     "older data on db3 alone",
     (status) => ageOf(status, "db3") > ageOf(first, "db3") + 2 * pollMs && ageOf(status, "db2") === 0,
   );
-  await ask("db3", "select pg_wal_replay_resume()");
+  await ask("db3", statement);
   await untilStatus("fresh data", (status) => ageOf(status, "db3") === 0 && !hasProblem(status, "replay-paused"));
 });
 

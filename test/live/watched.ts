@@ -1,5 +1,5 @@
 /** MariaDB or MySQL servers whose engines are given orders and asked all the time, as by their agents. db1 is the primary. */
-import { expect } from "vitest";
+import { expect, onTestFinished } from "vitest";
 import type { SyncSet, Trouble } from "#shared/domain/messages.ts";
 import type { Engine, Observation } from "../../agent/engine/engine.ts";
 import { type Orders, UNFOUNDED } from "../../agent/engine/orders.ts";
@@ -35,6 +35,12 @@ export class WatchedServer {
 
   run(...statements: string[]): Promise<void> {
     return runAsAgent(this.member, ...statements);
+  }
+
+  maintainUntilTestEnds(): void {
+    const { orders } = this;
+    this.orders = orders && { ...orders, isMaintenance: true };
+    onTestFinished(() => void (this.orders = orders));
   }
 
   /** Waits until the agent reports these troubles and no others. */

@@ -14,6 +14,7 @@ import { linesOfReplica } from "./replication/master-words.ts";
 import { checkConnections } from "./replication/named-connections.ts";
 import { relayLogOf } from "./replication/relay-index.ts";
 import { logsNothing, readDefaults, startsReadOnly } from "./server/defaults.ts";
+import { grant } from "./server/grant.ts";
 import { namesRelayLog } from "./server/relay-log-name.ts";
 import { isWithoutTables } from "./server/without-tables.ts";
 import { SERVICE_TABLE_SQL } from "./server/service-table.ts";
@@ -206,14 +207,6 @@ async function checkRights(ask: Ask): Promise<EngineCheck> {
   return failing("rights of the agent", `it lacks ${missing.join(", ")}`, await grant(ask, missing));
 }
 
-/** Gives rights to the account that asks, with the host part that has matched. */
-async function grant(ask: Ask, rights: readonly string[]): Promise<string> {
-  const [row = {}] = await ask(
-    `SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1))) AS account`,
-  );
-  return `on the primary: GRANT ${rights.join(", ")} ON *.* TO ${String(row["account"])}`;
-}
-
 /** The server answers `XA PREPARE` without waiting for a replica. */
 async function checkXa(ask: Ask): Promise<EngineCheck> {
   const name = "XA transactions";
@@ -233,7 +226,11 @@ async function checkPasswords(ask: Ask): Promise<EngineCheck> {
   );
   if (rows.length === 0) return well(name, "can be made");
   const found = `${rows.map((row) => String(row["name"])).join(", ")} refuses them, and \`set durability sync\` waits for ever`;
-  return warning(name, found, "write strict_password_validation = 0 to the option file, and set it on the server");
+  return warning(
+    name,
+    found,
+    "write strict_password_validation = 0 to the option file, and run SET GLOBAL strict_password_validation = 0",
+  );
 }
 
 /**

@@ -66,12 +66,18 @@ function secureTransportFor(replicator: ConnectionTarget): Limit {
   };
 }
 
+/** What MySQL has persisted overrides its option files. */
+function inOptionFile(name: string, wanted: string, canPersist: boolean): string {
+  const reset = canPersist ? `run \`RESET PERSIST IF EXISTS ${name}\`, ` : "";
+  return `${reset}write ${name} = ${wanted} to the server's option file, and restart it`;
+}
+
 /** ER_WRONG_COMPRESSION_ALGORITHM_CLIENT of MySQL, which lets nobody in who could read the setting. */
 const WRONG_COMPRESSION = 3_922;
 const ONLY_COMPRESSED = failing(
   "protocol_compression_algorithms",
   "the server refuses agents and replicas, whose sessions are not compressed",
-  "write protocol_compression_algorithms = zlib,zstd,uncompressed to the server's option file, and restart it",
+  inOptionFile("protocol_compression_algorithms", "zlib,zstd,uncompressed", true),
 );
 
 /** Empty too where the server does not answer, which another check reports. */
@@ -89,9 +95,7 @@ export async function limitChecks({
     connection.discard();
   }
   const values = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), String(row["Value"])]));
-  return brokenLimits(
-    [...LIMITS, secureTransportFor(replicator)],
-    values,
-    ({ name, wanted }) => `write ${name} = ${wanted} to the server's option file, and restart it`,
+  return brokenLimits([...LIMITS, secureTransportFor(replicator)], values, ({ name, wanted }) =>
+    inOptionFile(name, wanted, "persisted_globals_load" in values),
   );
 }

@@ -175,7 +175,7 @@ const NO_TARGET: Row = {
     if (name === undefined) return null;
     return {
       found: `${name} is '${value}': the replica stops replaying there, or becomes writable`,
-      remedy: `take it out of that file, or ALTER SYSTEM RESET ${name}; then restart the server`,
+      remedy: `remove ${name} from the server's configuration files, also from postgresql.auto.conf; then restart the server`,
     };
   },
 };

@@ -48,6 +48,8 @@ export interface Outlook {
   members: MemberOutlook[];
 }
 
+const PUT_ASIDE = "Put aside whose may be lost: `datasource MEMBER shun`.";
+
 type Verdict = Pick<Outlook, "code" | "detail" | "remedy">;
 /** The reign whose successor is looked for, and its primary. */
 type Fall = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
@@ -131,8 +133,7 @@ function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candid
   }
   if (choice.kind === "diverged") {
     const detail = `${nobody}: ${listed(choice.members)} hold different transactions.`;
-    const remedy = "Put aside whose may be lost: `datasource MEMBER shun`.";
-    return { code: "candidates-diverged", detail, remedy };
+    return { code: "candidates-diverged", detail, remedy: PUT_ASIDE };
   }
   const { member, position } = choice.winner;
   const isBehind = !hasReceivedAll(state, member) && !isProtected(state) && isLossBeyondLimit(beginWork(state), fall);
@@ -159,8 +160,7 @@ function electable(candidate: Candidate, winner: Candidate): MemberOutlook {
 
 function undecided(member: MemberName): MemberOutlook {
   const detail = `${member} cannot take over by itself: others hold different transactions.`;
-  const remedy = "Put aside whose may be lost: `datasource MEMBER shun`.";
-  return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy };
+  return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: PUT_ASIDE };
 }
 
 function reasonFor(winner: Candidate, other: Candidate): string {
@@ -192,11 +192,13 @@ function excluded(
   if (why === null && isHeard(state, name))
     return { ...about, code: "behind", detail: `${cannot}: others have more.`, remedy: "" };
   const code = why ?? "silent";
+  const { phase } = state.durable;
+  const lacksPrimary = phase.kind === "vacant" && phase.deposed !== name;
   const isOwnChoice = why === null || why === "never-primary" || problem === undefined;
   return {
     ...about,
     code,
     detail: isOwnChoice ? `${cannot}: ${ineligibleText(code)}.` : `${cannot}. ${problem.detail}`,
-    remedy: why !== "never-primary" && problem ? problem.remedy : remedyFor(code, name),
+    remedy: why !== "never-primary" && problem ? problem.remedy : remedyFor(code, name, lacksPrimary),
   };
 }

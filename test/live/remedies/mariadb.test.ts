@@ -3,10 +3,12 @@
  * the finding ends. The server is started by hand, so that its option file alone decides.
  * Spec: FOUND-5
  */
-import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { EngineCheck } from "../../../agent/engine/engine.ts";
+import { limitChecks } from "../../../agent/engine/mariadb/limits.ts";
 import { MariadbEngine } from "../../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../../agent/engine/mariadb/options.ts";
 import {
@@ -23,7 +25,11 @@ import {
 import { fixedPorts } from "../../../harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory, type RealMember } from "../../../harness/postgres.ts";
 import type { ServerSoftware } from "../../../harness/server.ts";
+import { until } from "../../../harness/until.ts";
+import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
+
+const LOOK = { deadlineMs: 60_000, everyMs: 100 };
 
 let directory: string;
 let member: RealMember;
@@ -63,14 +69,30 @@ async function restart(): Promise<void> {
   await launchMariadb(member, software);
 }
 
+/** The server keeps a file until it has written a checkpoint to the next. */
+async function purge(): Promise<void> {
+  await sql("FLUSH BINARY LOGS");
+  await until("one binary log", LOOK, async () => {
+    const files = readdirSync(member.dataDirectory).filter((name) => /^binlog\.\d+$/.test(name));
+    if (files.length === 1) return { found: true };
+    await sql(`PURGE BINARY LOGS TO '${files.toSorted().at(-1)}'`);
+    return { missing: files.join() };
+  });
+}
+
 const write = (...lines: string[]) => appendFileSync(optionFileOf(member), `${lines.join("\n")}\n`);
 const remove = (line: RegExp) =>
   writeFileSync(optionFileOf(member), readFileSync(optionFileOf(member), "utf8").replace(line, ""));
 
 const PHRASES: Phrase[] = [
   [/write (\w+ = \S+)(?: and (\w+ = \S+))? to (?:the server's|an) option file/, (one, other = "") => write(one, other)],
-  [/restart it/, restart],
+  [/Write `(.+?)` and `(.+?)` to the option file of db1/, write],
+  [/restart its? ?(?:server)?/, restart],
+  [/(SET GLOBAL [^;]+)/, sql],
   [/(?:run this )?on the primary: (.*)/, sql],
+  [/let all sessions write under one gtid_domain_id/, () => {}],
+  [/purge the logs with the others/, purge],
+  [/run (FLUSH .*)\(N\) on every member/, (statement) => sql(`${statement}(7)`)],
   [/(ALTER TABLE) \.\.\. (.*)/, (verb, rest) => sql(`${verb} ${CLIENT}.old ${rest}`)],
 ];
 
@@ -88,6 +110,11 @@ const CASES: [string, () => unknown][] = [
   ["rights of the agent", () => sql(`REVOKE PROCESS, BINLOG REPLAY ON *.* FROM ${AGENT}@localhost`)],
   ["replication account", () => sql(`DROP USER ${REPLICATOR}; CREATE USER ${REPLICATOR}@'127.0.0.%'`)],
   ["tables without transactions", () => sql(`CREATE TABLE ${CLIENT}.old (id INT) ENGINE=MyISAM`)],
+  [
+    "accounts that write on replicas",
+    () => sql(`REVOKE SELECT ON *.* FROM ${AGENT}@localhost; GRANT SELECT ON interrex.* TO ${AGENT}@localhost`),
+  ],
+  ["GTID domains", () => sql(`SET gtid_domain_id = 7; CREATE TABLE ${CLIENT}.apart (id INT)`)],
   [
     "log_bin",
     // The next cases find theirs from the same start.
@@ -107,4 +134,59 @@ test.each(CASES)("%s", async (name, provoke) => {
   expect(line).toMatchObject({ name, remedy: expect.any(String) });
   await type(line?.remedy ?? "", PHRASES);
   expect(await lineOf(name)).toMatchObject({ name, level: "ok" });
+});
+
+test("a server that does not log all, as `ls` prints it and the check of a host without data", async () => {
+  const untilSeen = (isLogging: boolean) =>
+    until("the agent's report", LOOK, async () => {
+      const seen = await engine.observe();
+      const codes = seen.health.troubles.map(({ code }) => code);
+      const isSo = seen.report.state === "running" && codes.includes("log-incomplete") !== isLogging;
+      return isSo ? { found: seen } : { missing: JSON.stringify(seen) };
+    });
+  const logNothing = () => remove(/^log[-_](?:bin|slave[-_]updates) = .*$/gm);
+  logNothing();
+  await restart();
+  await type(printedRemedy(await untilSeen(false), "log-incomplete"), PHRASES);
+  await untilSeen(true);
+
+  logNothing();
+  const dataDirectory = join(directory, "empty");
+  mkdirSync(dataDirectory);
+  const empty = new MariadbEngine({ ...engineOptionsOf(member, software, ""), dataDirectory });
+  onTestFinished(() => empty.close());
+  const line = async () => (await empty.check()).find(({ name }) => name === "log_bin");
+  await type((await line())?.remedy ?? "", PHRASES);
+  expect(await line()).toMatchObject({ level: "ok" });
+});
+
+test("the limits, with one restart for all", async () => {
+  const broken = {
+    skip_networking: "ON",
+    innodb_read_only: "ON",
+    thread_handling: "no-threads",
+    max_user_connections: "2",
+    slave_max_allowed_packet: "1024",
+    require_secure_transport: "ON",
+  };
+  // Such a server serves one session at a time, so no engine may hold one.
+  await engine.close();
+  const own = { at: { socketPath: socketPathOf(member) }, user: AGENT, password: () => "" };
+  const check = () => limitChecks({ own, replicator: own });
+  write(...Object.entries(broken).map((pair) => pair.join(" = ")));
+  await restart();
+  await sql("SET GLOBAL sql_select_limit = 0");
+  const untilLines = (...names: string[]) =>
+    until("the lines of the check", LOOK, async () => {
+      const lines = await check();
+      const found = lines.map(({ name }) => name).toSorted();
+      return found.join() === names.toSorted().join() ? { found: lines } : { missing: found.join() };
+    });
+  const lines = await untilLines(...Object.keys(broken), "sql_select_limit");
+  for (const { remedy = "" } of lines) await type(remedy, [[/restart it/, () => {}], ...PHRASES]);
+  await untilLines(...Object.keys(broken));
+  await restart();
+  expect(await check()).toEqual([]);
+  const client = await createConnection({ host: member.host, port: member.port, user: CLIENT });
+  await client.end();
 });

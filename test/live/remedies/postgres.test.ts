@@ -8,16 +8,18 @@ import { X509Certificate } from "node:crypto";
 import { appendFileSync, chmodSync, chownSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
-import type { EngineCheck } from "../../../agent/engine/engine.ts";
+import type { EngineCheck, Observation } from "../../../agent/engine/engine.ts";
 import { levelOf } from "../../../agent/engine/finding.ts";
 import { checkServer, localTarget } from "../../../agent/engine/postgres/check.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
 import { PostgresEngine } from "../../../agent/engine/postgres/postgres-engine.ts";
 import { until } from "../../../harness/until.ts";
-import { AUTHORITY, GOOD } from "../../agent/certificates.ts";
-import { giveCertificate, reload, setLogins } from "../members.ts";
+import { AUTHORITY, EXPIRED, GOOD } from "../../agent/certificates.ts";
+import { giveCertificate, postmasterOf, reload, setLogins } from "../members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "../replicated.ts";
 import { server } from "../servers.ts";
+import { statementsIn } from "../watched.ts";
+import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
 
 const LOOK = { deadlineMs: 2 * STEP_MS, everyMs: 200 };
@@ -93,6 +95,12 @@ function rules(node: Node, lines: string[]): void {
   reload(node.member);
 }
 
+/** Rules that the server has not read yet. It lets the test in only after it has dealt with an earlier reload. */
+function nextRules(node: Node, lines: string[]): void {
+  psql(node, "SELECT;");
+  setLogins(node.member, [BACKDOOR, ...lines]);
+}
+
 function psql({ member }: Node, input: string): void {
   const words = ["-Xq", "-v", "ON_ERROR_STOP=1", "-h", member.host, "-p", String(member.port), "-U", "postgres"];
   execFileSync(join(stage.binDirectory, "psql"), words, { input, timeout: STEP_MS, stdio: "pipe" });
@@ -135,12 +143,16 @@ async function check(node: Node): Promise<EngineCheck[]> {
 }
 
 /** A reload takes a moment, and so does replication. */
-function untilLine(node: Node, name: string, isSo: (line?: EngineCheck) => boolean): Promise<EngineCheck[]> {
+function untilLine(
+  node: Node,
+  name: string,
+  isSo: (line: EngineCheck | undefined, all: EngineCheck[]) => boolean,
+): Promise<EngineCheck[]> {
   return until(`the line "${name}" of ${node.member.name}`, LOOK, async () => {
     const all = await check(node);
     const line = all.find((each) => each.name === name);
     const unwell = all.filter((each) => levelOf(each) !== "ok" || each === line);
-    return isSo(line) ? { found: all } : { missing: JSON.stringify(unwell) };
+    return isSo(line, all) ? { found: all } : { missing: JSON.stringify(unwell) };
   });
 }
 
@@ -149,12 +161,12 @@ async function remedyOf(node: Node, name: string, part = ""): Promise<string> {
   return all.find((each) => each.name === name)?.remedy ?? "";
 }
 
-const hasEnded = (line?: EngineCheck) => line === undefined || levelOf(line) === "ok";
-
 /** A line is also missing when the server does not answer. */
 async function untilEnded(node: Node, name: string): Promise<void> {
-  const all = await untilLine(node, name, hasEnded);
-  expect(all.find((each) => each.name === "server answers")).toMatchObject({ ok: true });
+  await untilLine(node, name, (line, all) => {
+    const answers = all.some((each) => each.name === "server answers" && each.ok);
+    return answers && (line === undefined || levelOf(line) === "ok");
+  });
 }
 
 /** What an operator on the host of `here` does. Where a remedy leaves a blank, it is filled in. */
@@ -200,6 +212,14 @@ function phrasesOn(here: Node): Phrase[] {
         ),
     ],
     [/add to (\S+) the line (\S+)/, password],
+    [/this line in server.password_file: (\S+)/, (line) => password(passwordFile, line)],
+    [
+      /correct that line/,
+      () => ["pg_hba.conf", "postgresql.conf"].map((file) => edit(file, (text) => text.replace(/^.*mistyped.*$/m, ""))),
+    ],
+    [/renew [^;]+/, () => giveCertificate(node.member, stage.account)],
+    [/set member_slots = "(\w+)" in \[server\] on every member/, (to) => change({ memberSlots: to === "on" })],
+    [/restart the agents/, () => Promise.all([db1, db2].map((each) => renewEngine(each)))],
     [/correct the line (\S+) in (\S+)/, (line, file) => password(file, line)],
     [
       /name a server.password_file with the line (\S+)/,
@@ -231,6 +251,11 @@ async function expectRemedyToWork(node: Node, name: string, part?: string): Prom
   await untilEnded(node, name);
 }
 
+function wantPassword(node: Node): void {
+  writeOwned(passwordFile, "");
+  nextRules(node, ["local all all scram-sha-256"]);
+}
+
 const change = (more: Partial<PostgresOptions>) => Object.assign(changes, more);
 const MEMBERS = { db1: () => db1, db2: () => db2, db3: () => db3 };
 
@@ -240,13 +265,12 @@ const CASES: [string, string, keyof typeof MEMBERS, (node: Node) => unknown][] =
   ["server answers", "pg_ctl", "db3", (node) => pgCtl(node, "stop")],
   ["server answers", "set port", "db3", () => change({ port: 1, socketDirectory: home })],
   ["server answers", "kill -HUP", "db3", (node) => rules(node, ["local all all reject"])],
-  ["the agent's next login", "put this line", "db3", ({ member }) => setLogins(member, [BACKDOOR])],
-  [
-    "the agent's next login",
-    "pg_ident.conf, and",
-    "db3",
-    ({ member }) => setLogins(member, [BACKDOOR, "local all all peer"]),
-  ],
+  ["the agent's next login", "put this line", "db3", (node) => nextRules(node, [])],
+  ["the agent's next login", "put this line", "db3", (node) => nextRules(node, ["local all all reject"])],
+  ["the agent's next login", "put this line", "db3", (node) => wantPassword(node)],
+  ["pg_hba.conf", "correct that line", "db3", (node) => nextRules(node, [LOCAL, "local all all mistyped"])],
+  ["configuration of the server", "correct that line", "db3", (node) => stage.configure(node, ["mistyped = 1"])],
+  ["the agent's next login", "pg_ident.conf, and", "db3", (node) => nextRules(node, ["local all all peer"])],
   [
     "superuser",
     "SUPERUSER",
@@ -258,6 +282,19 @@ const CASES: [string, string, keyof typeof MEMBERS, (node: Node) => unknown][] =
   ],
   ["fsync", "ALTER SYSTEM", "db3", (node) => configure(node, ["fsync = off"])],
   ["rewind", "full_page_writes", "db3", (node) => configure(node, ["full_page_writes = off"])],
+  ["full_page_writes", "'on'", "db3", (node) => configure(node, ["full_page_writes = off"])],
+  ["temp_file_limit", "1GB", "db3", (node) => configure(node, ["temp_file_limit = 512"])],
+  [
+    "rewind",
+    "wal_log_hints",
+    "db3",
+    (node) => {
+      stage.configure(node, ["wal_log_hints = off"]);
+      pgCtl(node, "stop");
+      asAccount(`pg_checksums --disable --no-sync ${node.member.dataDirectory}`, node);
+      pgCtl(node, "start");
+    },
+  ],
   ["max_standby_streaming_delay", "30s", "db3", (node) => configure(node, ["max_standby_streaming_delay = -1"])],
   ["synchronous_standby_names", "''", "db3", (node) => configure(node, ["synchronous_standby_names = 'other'"])],
   [
@@ -281,6 +318,7 @@ const CASES: [string, string, keyof typeof MEMBERS, (node: Node) => unknown][] =
   ],
   ["max_wal_senders", "'10'", "db3", () => {}],
   ["hot_standby", "'on'", "db3", () => {}],
+  ["wal_receiver_create_temp_slot", "'off'", "db3", (node) => configure(node, ["wal_receiver_create_temp_slot = on"])],
   ["max_replication_slots", "ALTER SYSTEM", "db3", () => {}],
   ["archiving", "archive_mode", "db3", (node) => configure(node, ["archive_mode = on"], "restart")],
   ["recovery target", "delete line", "db3", (node) => configure(node, ["recovery_target_name = 'then'"], "restart")],
@@ -338,9 +376,59 @@ const CASES: [string, string, keyof typeof MEMBERS, (node: Node) => unknown][] =
 test.each(CASES)("%s: %s", async (name, part, member, provoke) => {
   const node = MEMBERS[member]();
   await provoke(node);
-  await type(await remedyOf(node, name, part), phrasesOn(node));
-  const all = await untilLine(node, name, hasEnded);
-  expect(all.find((each) => each.name === "server answers")).toMatchObject({ ok: true });
+  await expectRemedyToWork(node, name, part);
+});
+
+test("the password of the agent's role lets it in, once the server asks for one", async () => {
+  psql(db3, `ALTER ROLE postgres PASSWORD '${PASSWORD}';`);
+  wantPassword(db3);
+  const [, other = ""] = (await remedyOf(db3, "the agent's next login")).split("; or ");
+  await type(other, phrasesOn(db3));
+  psql(db3, "SELECT pg_reload_conf();");
+  await untilEnded(db3, "the agent's next login");
+});
+
+test("a server that does not answer in time is not said to lack a rule of pg_hba.conf", async () => {
+  const postmaster = postmasterOf(db3.member.dataDirectory);
+  process.kill(postmaster, "SIGSTOP");
+  const lines = await check(db3).finally(() => process.kill(postmaster, "SIGCONT"));
+  expect(lines.find(({ name }) => name === "server answers")?.remedy).toMatch(/^check again; /);
+  await untilEnded(db3, "server answers");
+});
+
+/** What `ls` prints for a trouble of this server, once its agent has seen it. */
+async function remedyOfTrouble(node: Node, code: string): Promise<string> {
+  return printedRemedy(await untilTrouble(node, code, true), code);
+}
+
+function untilTrouble({ engine }: Node, code: string, isWanted: boolean): Promise<Observation> {
+  return until(`${isWanted ? "" : "the end of "}${code}`, LOOK, async () => {
+    const seen = await engine.observe();
+    const isSo =
+      seen.report.state === "running" && seen.health.troubles.some((each) => each.code === code) === isWanted;
+    return isSo ? { found: seen } : { missing: JSON.stringify([seen.report, seen.health.troubles]) };
+  });
+}
+
+test("own-standby-names, as `ls` prints it", async () => {
+  await configure(db3, ["synchronous_standby_names = 'other'"]);
+  psql(db3, statementsIn(await remedyOfTrouble(db3, "own-standby-names")).join(";"));
+  await untilTrouble(db3, "own-standby-names", false);
+});
+
+test("a certificate that has ended, as the check and `ls` print it", async () => {
+  const expire = () => writeOwned(join(db3.member.dataDirectory, "server.crt"), EXPIRED.cert);
+  giveCertificate(db3.member, stage.account);
+  await configure(db3, ["ssl = on"]);
+  await untilLine(db3, "server certificate", (line) => line !== undefined);
+  expire();
+  await expectRemedyToWork(db3, "server certificate", "renew");
+  expire();
+  await renewEngine(db3);
+  const remedy = await remedyOfTrouble(db3, "certificate-ends");
+  giveCertificate(db3.member, stage.account);
+  psql(db3, statementsIn(remedy).join(";"));
+  await untilTrouble(db3, "certificate-ends", false);
 });
 
 test("all that a rewind lacks is said at once, and its remedies end all of it", async () => {
@@ -351,6 +439,21 @@ test("all that a rewind lacks is said at once, and its remedies end all of it", 
   expect(lacking.map(({ name }) => name)).toEqual(names);
   for (const { remedy = "" } of lacking) await type(remedy, phrasesOn(db1));
   for (const name of names) await untilEnded(db1, name);
+});
+
+test.runIf(server.major >= 17)("a replica that is to copy slots needs wal_level and a slot of its own", async () => {
+  await configure(db2, ["sync_replication_slots = on", "wal_level = replica"], "restart");
+  await expectRemedyToWork(db2, "wal_level for copying slots");
+  for (const memberSlots of [true, false]) {
+    change({ memberSlots });
+    await configure(db2, ["primary_slot_name = ''"]);
+    await expectRemedyToWork(db2, "primary_slot_name for copying slots");
+    await stage.eventually("the stream by the slot", async () => {
+      const used = await stage.sql(db1, "SELECT FROM pg_replication_slots WHERE slot_name = 'interrex_db2' AND active");
+      return used.length === 1;
+    });
+  }
+  await configure(db2, ["sync_replication_slots = off"]);
 });
 
 test.runIf(server.major >= 17)("a failover slot is well only when the replica has a copy of it", async () => {

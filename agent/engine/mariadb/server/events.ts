@@ -12,6 +12,8 @@ import { troubleOf } from "../../trouble.ts";
 import { isOn, readDefaults } from "./defaults.ts";
 
 const LOOK_EVERY_MS = 30_000;
+/** While there are such events, so that the problem ends soon after its remedy. */
+const LOOK_AGAIN_MS = 3_000;
 const MOST_NAMED = 3;
 /** Reading the option files takes a process. The clients that have waited for a new primary come first, for this long. */
 const CLIENTS_FIRST_MS = 100;
@@ -48,6 +50,7 @@ export class DisabledEvents {
         "SELECT CONCAT(event_schema, '.', event_name) AS name FROM information_schema.events WHERE status IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED')",
       );
       this.#names = rows.map((row) => String(row["name"]));
+      if (rows.length > 0) this.#pause = new Deadline(LOOK_AGAIN_MS);
     }
     const { length } = this.#names;
     if (length === 0) return [];

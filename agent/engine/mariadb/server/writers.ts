@@ -3,6 +3,7 @@ import type { EngineCheck } from "../../engine.ts";
 import { warning, well } from "../../finding.ts";
 import type { Ask } from "../conditions/facts.ts";
 import { isServerRefusal, quoted, textOf } from "../connection/connection.ts";
+import { grant } from "./grant.ts";
 
 const NAME = "accounts that write on replicas";
 const MAX_NAMED = 5;
@@ -49,7 +50,7 @@ export async function checkWriters(ask: Ask, agent: string): Promise<EngineCheck
     );
   } catch (error) {
     if (!isServerRefusal(error)) throw error;
-    return warning(NAME, "the agent may not read who has which rights", `GRANT SELECT ON mysql.* to ${agent}`);
+    return warning(NAME, "the agent may not read who has which rights", await grant(ask, ["SELECT"], "mysql.*"));
   }
 }
 

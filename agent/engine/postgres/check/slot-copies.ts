@@ -4,8 +4,9 @@ import { warning, well } from "../../finding.ts";
 import { ServerConnection, type ConnectionTarget, type Row } from "../connection/connection.ts";
 import { parseWords } from "../connection/conninfo-words.ts";
 import type { PostgresOptions } from "../options.ts";
+import { slotOf } from "../replication/slots.ts";
 import type { ServerFacts } from "./facts.ts";
-import { settingAtStart } from "./mend.ts";
+import { setting, settingAtStart } from "./mend.ts";
 import { remedyFor } from "./refusals.ts";
 
 const ASK_MS = 2_000;
@@ -78,8 +79,7 @@ export async function copyingChecks(
   if (!database) checks.push(lacks("dbname", "primary_conninfo has none", `in psql: ${addDatabase(options)}`));
   if (settings["wal_level"] !== "logical")
     checks.push(lacks("wal_level", "it is not logical", settingAtStart("wal_level", "logical")));
-  if (!settings["primary_slot_name"])
-    checks.push(lacks("primary_slot_name", "it is empty", 'set member_slots = "on" in [server] on every member'));
+  if (!settings["primary_slot_name"]) checks.push(lacks("primary_slot_name", "it is empty", useOwnSlot(options)));
   const target = { ...primary.target, ...(database && { database }) };
   try {
     await new ServerConnection(target).askOnce("SELECT 1", ASK_MS);
@@ -88,6 +88,13 @@ export async function copyingChecks(
     if (isRefusal) checks.push(lacks("login", error instanceof Error ? error.message : String(error), text));
   }
   return checks;
+}
+
+/** The agent names the slot only when it repoints its server, which it does not do while that streams. */
+function useOwnSlot({ memberSlots, applicationName }: PostgresOptions): string {
+  const statement = setting("primary_slot_name", slotOf(applicationName));
+  if (memberSlots === true) return statement;
+  return `set member_slots = "on" in [server] on every member; then restart the agents; then ${statement}`;
 }
 
 /** The server composes the new value, because the present one may hold a password. */

@@ -1,6 +1,7 @@
 /** Why the server does not answer the agent, and the remedy. */
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { OutOfTime } from "../../../deadline.ts";
 import type { EngineCheck } from "../../engine.ts";
 import { failing } from "../../finding.ts";
 import { codeOf } from "../connection/connection.ts";
@@ -8,6 +9,8 @@ import type { PostgresOptions } from "../options.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 import { ownRule } from "./own-rule.ts";
+
+const OTHER_USER = "set server.user to a superuser of this server";
 
 export async function unanswered(error: unknown, options: PostgresOptions): Promise<EngineCheck> {
   const { socketDirectory, port, dataDirectory } = options;
@@ -32,15 +35,17 @@ export async function unanswered(error: unknown, options: PostgresOptions): Prom
       return failing("transaction_timeout", found, "raise that setting in the server's files, and reload the server");
     case "57P03":
       return failing(name, found, "wait until it has started, and check again");
+    case "42501":
+      return failing(name, found, OTHER_USER);
     default:
-      return failing(
-        name,
-        found,
-        words.includes("does not exist")
-          ? "set server.user to a superuser of this server"
-          : await letIn(options, postmaster),
-      );
+      break;
   }
+  if (error instanceof OutOfTime)
+    return failing(name, found, "check again; if it stays so, see whether the server is overloaded, or hangs");
+  // A missing password is an error of the driver, which has no code.
+  const isLogin = codeOf(error).startsWith("28") || (codeOf(error) === "" && /password/i.test(words));
+  if (!isLogin) return failing(name, found, "see the server's log, and check again");
+  return failing(name, found, words.includes("does not exist") ? OTHER_USER : await letIn(options, postmaster));
 }
 
 function startOf(dataDirectory: string): string {

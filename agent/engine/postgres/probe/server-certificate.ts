@@ -8,24 +8,24 @@ import { troubleOf } from "../../trouble.ts";
 
 const DAY_MS = 86_400_000;
 const NEAR_DAYS = 14;
-/** The file is read again after this time, because it may have been renewed. */
+/** The file is read again after this time, and when the server has been reloaded: it may have been renewed. */
 const READ_EVERY_MS = 600_000;
 
 export class ServerCertificate {
   readonly #dataDirectory: string;
-  #read: { path: string; atMs: number; trouble: Trouble | null } | null = null;
+  #read: { path: string; loaded: unknown; atMs: number; trouble: Trouble | null } | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
   }
 
   /** Reports a certificate that ends soon, or has ended. `row` is the server's answer. */
-  trouble({ ssl, ssl_cert_file: file }: Row): Trouble | null {
+  trouble({ ssl, ssl_cert_file: file, loaded }: Row): Trouble | null {
     if (ssl !== "on" || typeof file !== "string" || file === "") return null;
     const path = resolve(this.#dataDirectory, file);
     const nowMs = Date.now();
-    if (this.#read?.path !== path || Math.abs(nowMs - this.#read.atMs) >= READ_EVERY_MS)
-      this.#read = { path, atMs: nowMs, trouble: certificateTrouble(path, nowMs) };
+    if (this.#read?.path !== path || this.#read.loaded !== loaded || Math.abs(nowMs - this.#read.atMs) >= READ_EVERY_MS)
+      this.#read = { path, loaded, atMs: nowMs, trouble: certificateTrouble(path, nowMs) };
     return this.#read.trouble;
   }
 }

@@ -7,6 +7,7 @@ import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { copyInto } from "../operations/copies.ts";
 import { isOldAgent } from "../operations/old-agents.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
+import { endFork } from "./obstacles.ts";
 import type { ProblemView } from "./view.ts";
 
 type Words = Pick<ProblemView, "detail" | "remedy">;
@@ -99,7 +100,7 @@ function wordsOf(known: Known, reason: StateReason): Words | null {
     case "identity-forked":
       return {
         detail: `Two agents report as ${name}, probably because its machine was copied. The coordinator ignores both.`,
-        remedy: `Shut the copy down and make sure that it does not start again. Then type \`datasource ${name} recover --force\`.`,
+        remedy: endFork(name),
       };
     case "log-lost":
       return {

@@ -3,6 +3,7 @@ import { ENGINE_TITLES, type EngineName } from "../../../domain/position.ts";
 import { installing } from "../identity/other-engine.ts";
 import { refusedNow } from "../identity/refused-polls.ts";
 import type { ClusterState, Refusal } from "../state.ts";
+import { endFork } from "./obstacles.ts";
 import type { ProblemView } from "./view.ts";
 
 type Words = Pick<ProblemView, "detail" | "remedy">;
@@ -37,7 +38,7 @@ const WORDS: Partial<Record<Refusal["code"], (host: string) => Words>> = {
   }),
   "forked-identity": (host) => ({
     detail: `Two agents report as ${host}, probably because its machine was copied. The coordinator ignores both.`,
-    remedy: `Shut the copy down and make sure that it does not start again. Then type \`datasource ${host} recover --force\`.`,
+    remedy: endFork(host),
   }),
   "wrong-incarnation": (host) => ({
     detail: `The state directory of the agent on ${host} was lost or replaced, so the coordinator refuses this agent.`,

@@ -133,11 +133,12 @@ const TROUBLES: Troubles = {
   }),
   "replay-failed": (member, said) => ({
     detail: `${member} has stopped applying the log at an error: ${said}`,
-    remedy: `If somebody has written on it, \`datasource ${member} recover\` rebuilds it.`,
+    remedy: `If its data differs from the primary's, \`datasource ${member} provision\` replaces it by a copy.`,
   }),
   "events-disabled": (member, said) => ({
     detail: `${member} does not run events that were created on another server: ${said}`,
-    remedy: "Enable those that are to run: `ALTER EVENT name ENABLE`. `DISABLE` the others.",
+    remedy:
+      "For each that is to run: `ALTER DEFINER = ACCOUNT EVENT NAME ENABLE`, with its present definer, or it gets your rights. `DISABLE` the others.",
   }),
   "log-incomplete": (member, said) => ({
     detail: `${member} does not log all that it replicates, and so cannot take over: ${said}`,
@@ -181,7 +182,8 @@ const TROUBLES: Troubles = {
   },
   "own-standby-names": (member, said) => ({
     detail: `Commits on ${member} hang whenever it is the primary: its synchronous_standby_names is ${said}, and no member has such a name`,
-    remedy: "Empty it there and reload the server; for synchronous commits type `set durability sync 1`.",
+    remedy:
+      "Run `ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()` there. For synchronous commits type `set durability sync 1` instead.",
   }),
   "promise-missing": (member, said) => ({
     detail: `${member} had to stop writing: ${said}.`,
@@ -203,7 +205,8 @@ const TROUBLES: Troubles = {
   }),
 };
 
-const PURGE = "Make room there: `PURGE BINARY LOGS` removes old logs. Never delete these files yourself.";
+const PURGE =
+  "Make room there: `PURGE BINARY LOGS TO 'FILE'` removes the binary logs before FILE. Keep those that a replica or a backup still needs. Never delete these files yourself.";
 
 /** What is done otherwise on MariaDB and MySQL. */
 const BINLOG_TROUBLES: Troubles = {

@@ -226,7 +226,7 @@ function whyNoPrimary(state: ClusterState, phase: NoPrimary): Words {
     case "coordinator-restored":
       return {
         detail: "The coordinator was restored, and does not know who held the newest data.",
-        remedy: "Compare `progress` in `ls`, then type `failover to MEMBER` with the member that has the highest.",
+        remedy: `Compare \`progress\` in \`ls\`, then type \`failover to MEMBER\` with the member that has the highest. If that is ${deposed}, type ${reopen} instead.`,
       };
     default:
       return { detail: `The failover has ended with ${code}.`, remedy: FAILOVER };
