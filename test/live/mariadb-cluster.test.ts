@@ -19,7 +19,9 @@ import { AGENT, CLIENT, MARIADB, REPLICATOR } from "../../harness/mariadb.ts";
 import type { RealMember } from "../../harness/postgres.ts";
 import { Stage } from "../../harness/stage.ts";
 import { until } from "../../harness/until.ts";
+import { PATIENT } from "./patience.ts";
 import { wordsForEmpty } from "./remedies/printed.ts";
+import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";
 import { statementsIn } from "./watched.ts";
 
 const WRITES_MS = 60_000;
@@ -220,14 +222,12 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
 
 // Spec: CHOOSE-8, CHOOSE-10
 test("it is killed while its replicas still apply a transaction that takes longer than a promotion may", async () => {
-  expect(await cluster.rex(["set", "promote_ms", "1000"])).toMatchObject({ status: 0 });
-  expect(await cluster.rex(["set", "salvage_ms", "1000"])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["set", "promote_ms", String(OUTLASTED_MS)])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["set", "salvage_ms", String(OUTLASTED_MS)])).toMatchObject({ status: 0 });
   const { epoch, primary } = await cluster.status();
   const member = memberOf(primary);
   const replicas = ["db1", "db2", "db3"].filter((name) => name !== primary).map(memberOf);
-  const rows = `SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_300000`;
-  await run(member, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
-  await run(member, `INSERT INTO ${CLIENT}.large ${rows}`);
+  for (const statement of slowTransaction(2 * OUTLASTED_MS)) await run(member, statement);
   const [written] = await rowsOf(member, "SELECT @@gtid_binlog_pos AS gtid");
   for (const replica of replicas) {
     await until(`${replica.name} has received it`, LOOK, async () => {
@@ -248,7 +248,7 @@ test("it is killed while its replicas still apply a transaction that takes longe
 // Spec: SYNC-8
 test("made synchronous, it loses no acknowledged write with the primary's whole host", async () => {
   expect(await cluster.rex(["set", "promote_ms", String(DEFAULT_SETTINGS.promoteMs)])).toMatchObject({ status: 0 });
-  expect(await cluster.rex(["set", "salvage_ms", String(DEFAULT_SETTINGS.salvageMs)])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["set", "salvage_ms", String(PATIENT.salvageMs)])).toMatchObject({ status: 0 });
   expect(await cluster.rex(["recover"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   expect(await cluster.rex(["set", "durability", "sync", "1"])).toMatchObject({ status: 0 });

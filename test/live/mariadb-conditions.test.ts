@@ -72,8 +72,8 @@ async function freeze(): Promise<void> {
 
 test("servers that nobody has touched have no trouble, and pass `--check`", async () => {
   expect(await (await write()).end).toBe("acknowledged");
+  for (const server of [primary, replica]) await server.untilTroubles();
   expect([await primary.complaints(), await replica.complaints()]).toEqual([[], []]);
-  expect([primary.codes, replica.codes]).toEqual([[], []]);
 });
 
 test.each([

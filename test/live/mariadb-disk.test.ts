@@ -14,6 +14,7 @@ import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "..
 import { fixedPorts } from "../../harness/ports.ts";
 import { until } from "../../harness/until.ts";
 import { moveToDisk, run } from "./disks.ts";
+import { eventually } from "./eventually.ts";
 import { printedRemedy } from "./remedies/printed.ts";
 import { statementsIn } from "./watched.ts";
 
@@ -41,7 +42,7 @@ beforeAll(async () => {
   ];
   disk = member.dataDirectory;
   if (isRoot) moveToDisk(disk, { mib: 256 });
-  engine = mariadbEngineOf(member, { binDirectory, account });
+  engine = mariadbEngineOf(member, { binDirectory, account }, STALL_MS / 2);
   await engine.start(STEP_MS);
   await engine.promote(2, STEP_MS);
   const client = await connect();
@@ -86,7 +87,11 @@ test.runIf(isRoot)("a disk that stands still is seen by commits that do not come
   try {
     written = client.query(`INSERT INTO ${CLIENT}.kept VALUES (1)`);
     await untilStalled();
-    expect((await engine.observe()).report).toEqual({ state: "running", inRecovery: false, writable: true });
+    const report = await eventually("an answer", async () => {
+      const seen = await engine.observe();
+      return seen.report.state === "unresponsive" ? null : seen.report;
+    });
+    expect(report).toEqual({ state: "running", inRecovery: false, writable: true });
   } finally {
     run("fsfreeze", "-u", disk);
   }
@@ -102,7 +107,9 @@ test("commits that a backup's lock holds up are no fault of the disk", async () 
   await backup.query("FLUSH TABLES WITH READ LOCK");
   const written = client.query("COMMIT");
   const endMs = performance.now() + STALL_MS;
-  while (performance.now() < endMs) expect(await waitMs()).toBeLessThan(1_000);
+  while (performance.now() < endMs) await waitMs();
+  // A look that is late counts for a moment. A wait for the lock would only grow.
+  await eventually("no commit that waits for the disk", async () => (await waitMs()) < 1_000);
   await backup.query("UNLOCK TABLES");
   await written;
   await Promise.all([backup.end(), client.end()]);

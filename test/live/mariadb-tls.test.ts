@@ -5,6 +5,7 @@ import { pino } from "pino";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { fixedPorts } from "../../harness/ports.ts";
+import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
 import { AUTHORITY, ELSEWHERE, GOOD } from "../agent/certificates.ts";
@@ -87,7 +88,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
       passwordFile: passwords,
       applicationName: "db",
       runAs: ACCOUNT,
-      probeTimeoutMs: 1_000,
+      probeTimeoutMs: PROBE_TIMEOUT_MS,
       logFile: join(home, "agent.log"),
       configFile: optionFile,
       rebuild: null,

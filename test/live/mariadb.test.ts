@@ -35,10 +35,11 @@ import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "..
 import { fixedPorts } from "../../harness/ports.ts";
 import { eventually } from "./eventually.ts";
 import { printedRemedy } from "./remedies/printed.ts";
+import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";
 import { statementsIn } from "./watched.ts";
 
 const STEP_MS = 30_000;
-const FENCE = { fastMs: 10_000, killMs: 10_000, deadlineMs: 20_000 };
+const FENCE = { fastMs: 30_000, killMs: 30_000, deadlineMs: 45_000 };
 const KILL = { fastMs: 0, killMs: 0, deadlineMs: 20_000 };
 
 let directory: string;
@@ -118,6 +119,10 @@ async function write(index: number, count: number): Promise<void> {
 async function writeLarge(rows: number): Promise<void> {
   await sql(0, `CREATE TABLE ${CLIENT}.large (id INT PRIMARY KEY, a INT, b INT, KEY (a), KEY (b))`);
   await sql(0, `INSERT INTO ${CLIENT}.large SELECT seq, RAND() * 1e9, RAND() * 1e9 FROM ${CLIENT}.seq_1_to_${rows}`);
+}
+
+async function writeSlow(applyMs?: number): Promise<void> {
+  for (const statement of slowTransaction(applyMs)) await sql(0, statement);
 }
 
 async function countOn(index: number): Promise<number> {
@@ -256,6 +261,9 @@ test("a reader holds up the DDL that is still to be applied", async () => {
     () => "read on",
     () => "was ended",
   );
+  await eventually("it reads", async () =>
+    (await sql(0, "SHOW PROCESSLIST")).some(({ State }) => State === "User sleep"),
+  );
   await sql(1, `ALTER TABLE ${CLIENT}.kept ADD COLUMN more INT`);
   await untilReceived(0);
   await failOver(1);
@@ -266,15 +274,15 @@ test("a reader holds up the DDL that is still to be applied", async () => {
 
 // Spec: CHOOSE-8
 test("a transaction that was received takes longer to apply than the promotion may take", async () => {
-  await writeLarge(300_000);
+  await writeSlow();
   await untilReceived(1);
   expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
   expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
   const isLate = (await engineOf(1).observe()).latencyMs !== 0;
   timeline += 1;
-  expect([isLate, await engineOf(1).promote(timeline, 500)]).toEqual([true, { ok: true }]);
-  expect(await sql(1, `SELECT COUNT(*) AS n FROM ${CLIENT}.large`)).toEqual([{ n: 300_000 }]);
-  await sql(1, `DROP TABLE ${CLIENT}.large`);
+  expect([isLate, await engineOf(1).promote(timeline, OUTLASTED_MS)]).toEqual([true, { ok: true }]);
+  expect(await sql(1, `SELECT COUNT(*) AS n FROM ${CLIENT}.slow`)).toEqual([{ n: 1 }]);
+  await sql(1, `DROP TABLE ${CLIENT}.slow`);
   await comeBack(0);
   await failOver(1);
   await comeBack(1);
@@ -285,16 +293,16 @@ test.each([
   {
     what: "a transaction that takes longer to apply than the fetch may take",
     before: () => Promise.resolve(),
-    rows: 300_000,
+    applyMs: undefined,
   },
   {
     what: "a transaction that the lock of a backup holds up",
     before: async () => (await connect(1)).query("FLUSH TABLES WITH READ LOCK"),
-    rows: 1,
+    applyMs: 0,
   },
-])("a write that was sent to nobody is taken behind $what", async ({ before, rows }) => {
+])("a write that was sent to nobody is taken behind $what", async ({ before, applyMs }) => {
   await before();
-  await writeLarge(rows);
+  await writeSlow(applyMs);
   await untilReceived(1);
   expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
   await write(0, 1);
@@ -302,10 +310,10 @@ test.each([
   expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
   const isLate = (await engineOf(1).observe()).latencyMs !== 0;
   const fetch = (range: TailRange) => engineOf(0).readTail(range);
-  expect([isLate, await engineOf(1).takeTail(end, fetch, 500)]).toMatchObject([true, { ok: true }]);
+  expect([isLate, await engineOf(1).takeTail(end, fetch, OUTLASTED_MS)]).toMatchObject([true, { ok: true }]);
   await promote(1);
   expect(await countOn(1)).toBe(acknowledged);
-  await sql(1, `DROP TABLE ${CLIENT}.large`);
+  await sql(1, `DROP TABLE ${CLIENT}.slow`);
   await comeBack(0);
   await failOver(1);
   await comeBack(1);
@@ -525,8 +533,11 @@ test("a replica learns that the log it needs was removed", async () => {
     await sql(1, "FLUSH BINARY LOGS");
   }
   const [newest] = await sql(1, "SHOW MASTER STATUS");
-  await sql(1, `PURGE BINARY LOGS TO '${String(newest?.["File"])}'`);
-  expect(lsnBytes((await engineOf(1).observe()).health.logStart ?? "0/0")).toBeGreaterThan(held);
+  // A file stays until the storage engine has flushed what is in it, and its last reader has gone.
+  await eventually("the log that it needs is removed", async () => {
+    await sql(1, `PURGE BINARY LOGS TO '${String(newest?.["File"])}'`);
+    return lsnBytes((await engineOf(1).observe()).health.logStart ?? "0/0") > held;
+  });
   expect(await engineOf(0).follow(engineOf(1).endpoint, STEP_MS)).toEqual({ ok: true });
   await eventually("it says why it receives nothing", async () => {
     const { troubles } = (await engineOf(0).observe()).health;

@@ -20,13 +20,13 @@ beforeAll(async () => {
 afterAll(() => stage.close());
 
 test("servers that nobody has touched have no trouble, and pass `--check`", async () => {
+  for (const server of [primary, replica]) await server.untilTroubles();
   expect([await primary.complaints(), await replica.complaints()]).toEqual([[], []]);
-  expect([primary.codes, replica.codes]).toEqual([[], []]);
 });
 
 test("a replica refuses administrators again, and starts read-only whoever starts it", async () => {
   const found = await replica.untilRepaired(["super-read-only", "persisted-variables"], () =>
-    replica.run(
+    replica.runAtOnce(
       "SET PERSIST super_read_only = OFF",
       "RESET PERSIST read_only",
       "SET PERSIST_ONLY relay_log_recovery = ON",

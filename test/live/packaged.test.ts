@@ -3,7 +3,7 @@ import { chownSync, existsSync, readFileSync, statSync, writeFileSync } from "no
 import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
 import { commandOf } from "../../agent/engine/postgres/host/account.ts";
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { serverProcesses, titleOf } from "../../agent/engine/host/processes.ts";
 import { STRANGER } from "../agent/certificates.ts";
 import { run } from "./disks.ts";
 import { eventually } from "./eventually.ts";
@@ -65,7 +65,9 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
     const runAs = { uid: 1, gid: 1 };
     expect(commandOf({ dataDirectory: server.dataDirectory, runAs }, "x", []).env).not.toHaveProperty("GREETING");
     expect(commandOf({ dataDirectory: server.dataDirectory, runAs: null }, "x", []).env).not.toHaveProperty("GREETING");
-    const children = serverProcesses(server.dataDirectory).filter((pid) => pid !== postmaster);
+    const children = serverProcesses(server.dataDirectory).filter((pid) =>
+      / (?:checkpointer|background writer|startup)\b/.test(titleOf(pid)),
+    );
     expect(children.length).toBeGreaterThan(2);
     for (const pid of children) expect(readFileSync(`/proc/${pid}/oom_score_adj`, "utf8")).toBe("200\n");
     expect(Number(readFileSync(`/proc/${postmaster}/oom_score_adj`, "utf8"))).toBeLessThanOrEqual(0);

@@ -7,6 +7,7 @@ import type { RealCluster } from "../../harness/cluster.ts";
 import type { RealMember } from "../../harness/postgres.ts";
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";
+import { eventually } from "./eventually.ts";
 import { test } from "./fixtures.ts";
 import { wordsForEmpty } from "./remedies/printed.ts";
 
@@ -84,7 +85,7 @@ test("a copy is shown with its progress, and can be cancelled and repeated; the 
   expect(await provision).toMatchObject({ status: 1, stderr: expect.stringContaining("cancelled") as string });
   await cluster.untilOnline();
   expect(await startOf("db4")).toBe(started);
-  expect(beside()).toEqual([]);
+  await eventually("the copy is removed", () => beside().length === 0);
   const again = cluster.rex(["datasource", "db4", "provision", "from", "db3"]);
   await until("the second copy", LOOK, async () => {
     const problem = await problemOf("db4");

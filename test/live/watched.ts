@@ -43,6 +43,14 @@ export class WatchedServer {
     onTestFinished(() => void (this.orders = orders));
   }
 
+  /** Runs the statements while the agent compares nothing, so that it finds all of them at once. */
+  async runAtOnce(...statements: string[]): Promise<void> {
+    const { orders } = this;
+    this.orders = null;
+    await this.run(...statements);
+    this.orders = orders;
+  }
+
   /** Waits until the agent reports these troubles and no others. */
   untilTroubles(...codes: string[]): Promise<Trouble[]> {
     return until(`${codes.join(", ") || "no trouble"} on ${this.member.name}`, LOOK, () =>
