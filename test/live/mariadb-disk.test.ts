@@ -111,7 +111,7 @@ test("commits that a backup's lock holds up are no fault of the disk", async () 
   // A look that is late counts for a moment. A wait for the lock would only grow.
   await eventually("no commit that waits for the disk", async () => (await waitMs()) < 1_000);
   await backup.query("UNLOCK TABLES");
-  await written;
+  await expect(written).resolves.toBeDefined();
   await Promise.all([backup.end(), client.end()]);
 });
 
@@ -144,6 +144,7 @@ test.runIf(isRoot)("a disk that is full of binary logs is named, and the remedy 
   const { bavail, bsize } = statfsSync(disk);
   run("fallocate", "-l", String(bavail * bsize - LEFT_BYTES), join(disk, "filler"));
   const [purge = ""] = statementsIn(printedRemedy(await untilFull(true), "disk-full"));
+  expect(purge).toContain("PURGE BINARY LOGS");
   const files = readdirSync(disk).filter((name) => /^binlog\.\d+$/.test(name));
   // The server keeps a file until it has written a checkpoint to the next.
   await untilFull(false, () => client.query(purge.replace("FILE", files.toSorted().at(-1) ?? "")));

@@ -36,6 +36,7 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
     const engine = server.engine();
     const line = async () => (await engine.check()).find(({ name }) => name === "server answers");
     const [, words = ""] = /^pg_ctlcluster (.*), or /.exec((await line())?.remedy ?? "") ?? [];
+    expect(words).toMatch(/ start$/);
     run("pg_ctlcluster", "--skip-systemctl-redirect", ...words.split(" "));
     await eventually("the server answers", async () => (await line())?.ok === true);
   });

@@ -163,10 +163,13 @@ async function remedyOf(node: Node, name: string, part = ""): Promise<string> {
 
 /** A line is also missing when the server does not answer. */
 async function untilEnded(node: Node, name: string): Promise<void> {
-  await untilLine(node, name, (line, all) => {
-    const answers = all.some((each) => each.name === "server answers" && each.ok);
-    return answers && (line === undefined || levelOf(line) === "ok");
-  });
+  const all = await untilLine(node, name, hasEnded);
+  expect(all.find((each) => each.name === name)?.ok).not.toBe(false);
+}
+
+function hasEnded(line: EngineCheck | undefined, all: EngineCheck[]): boolean {
+  const answers = all.some((each) => each.name === "server answers" && each.ok);
+  return answers && (line === undefined || levelOf(line) === "ok");
 }
 
 /** What an operator on the host of `here` does. Where a remedy leaves a blank, it is filled in. */
@@ -383,6 +386,7 @@ test("the password of the agent's role lets it in, once the server asks for one"
   psql(db3, `ALTER ROLE postgres PASSWORD '${PASSWORD}';`);
   wantPassword(db3);
   const [, other = ""] = (await remedyOf(db3, "the agent's next login")).split("; or ");
+  expect(other).toContain("server.password_file");
   await type(other, phrasesOn(db3));
   psql(db3, "SELECT pg_reload_conf();");
   await untilEnded(db3, "the agent's next login");
@@ -414,6 +418,7 @@ test("own-standby-names, as `ls` prints it", async () => {
   await configure(db3, ["synchronous_standby_names = 'other'"]);
   psql(db3, statementsIn(await remedyOfTrouble(db3, "own-standby-names")).join(";"));
   await untilTrouble(db3, "own-standby-names", false);
+  expect(await stage.sql(db3, "SHOW synchronous_standby_names")).toEqual([{ synchronous_standby_names: "" }]);
 });
 
 test("a certificate that has ended, as the check and `ls` print it", async () => {

@@ -21,7 +21,8 @@ export async function wordsForEmpty(
   software: ServerSoftware & { database: Database },
 ): Promise<string[]> {
   const engine = software.database.engineOf(member, software);
-  const lines = await engine.check().finally(() => engine.close());
+  const lines = await engine.check();
+  await engine.close();
   const { remedy = "" } = lines.find(({ name }) => name === "data directory") ?? {};
   const [, words] = /^when the agent runs: rex (.*)/.exec(remedy) ?? [];
   if (words === undefined) throw new Error(`no command in ${JSON.stringify(lines)}`);

@@ -58,7 +58,7 @@ export async function checkWriters(ask: Ask, agent: string): Promise<EngineCheck
 function accountsWith(holder: Grantee, grants: readonly (Grantee & { role: string })[]): Grantee[] {
   const reached = new Map([[nameOf(holder), holder]]);
   for (const { user, host } of reached.values())
-    for (const grant of grants) if (host === "" && grant.role === user) reached.set(nameOf(grant), grant);
+    for (const each of grants) if (host === "" && each.role === user) reached.set(nameOf(each), each);
   return [...reached.values()].filter(({ user, host }) => host !== "" || user === "PUBLIC");
 }
 
