@@ -1,7 +1,8 @@
 /** Whether there is room for the members' replication slots, and what becomes of all others. */
 import type { EngineCheck } from "../../engine.ts";
-import { warning, well } from "../../finding.ts";
+import { failing, warning, well } from "../../finding.ts";
 import type { PostgresOptions } from "../options.ts";
+import { CLONE_COMMAND } from "../rebuild/clone-command.ts";
 import { isMemberSlot } from "../replication/slots.ts";
 import type { ServerFacts, Slot } from "./facts.ts";
 import { settingAtStart } from "./mend.ts";
@@ -22,7 +23,7 @@ export function slotChecks(facts: ServerFacts, options: PostgresOptions, among: 
 
 function checkRoom(
   { settings, slots }: ServerFacts,
-  { memberSlots }: PostgresOptions,
+  { memberSlots, cloneCommand = CLONE_COMMAND }: PostgresOptions,
   among: Surroundings | null,
 ): EngineCheck {
   const name = "max_replication_slots";
@@ -30,11 +31,14 @@ function checkRoom(
   const needed = memberSlots === true ? (among?.others.length ?? 0) : 0;
   const foreign = slots.filter(({ name: slot }) => !isMemberSlot(slot)).length;
   const found = `${room}, of which ${foreign} are in use by others than members`;
+  const remedy = settingAtStart(name, String(foreign + needed + 5));
+  if (room <= foreign && cloneCommand === CLONE_COMMAND)
+    return failing(name, `${found}, so pg_basebackup cannot copy this server: it needs a temporary slot`, remedy);
   if (room >= foreign + needed) return well(name, found);
   return warning(
     name,
     `${found}, and the members need ${needed}: WAL that a replica lacks may be gone when it comes back`,
-    settingAtStart(name, String(foreign + needed + 5)),
+    remedy,
   );
 }
 
