@@ -64,7 +64,7 @@ const BEFORE_STOP = 1 / 6;
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
 
 /** How long a replica waits before it looks again whether it may acknowledge, and how long the change may take. */
-const REVIEW_MS = { firstPause: 500, longestPause: 30_000, change: 10_000 };
+const REVIEW_MS = { firstPause: 500, longestPause: 30_000, change: 10_000, look: 20 };
 
 /** The time for the restoration of a condition. A failover may have to wait for it. */
 const RESTORE_MS = 3_000;
@@ -93,6 +93,8 @@ export class MariadbEngine implements Engine {
   #syncCalls = 0;
   #nextReview = new Deadline(0);
   #reviewPauseMs = REVIEW_MS.firstPause;
+  /** Set from the moment at which the agent ends a sound stream to change its login, until the next one runs. */
+  #newStream: { wait: Deadline; isStarted: boolean } | null = null;
   /** The members whose acknowledgements count. */
   #acknowledgers: readonly string[] = [];
   /** Who streamed when commits that wait were last helped. */
@@ -155,7 +157,7 @@ export class MariadbEngine implements Engine {
   }
 
   async #observe(): Promise<Observation> {
-    const observation = await this.#probe.observe();
+    const observation = await this.#probeAfterNewLogin();
     const { report, receiver } = observation;
     const isReplica = report.state === "running" && report.inRecovery;
     if (!this.#isClosed && (isReplica || report.state !== "unresponsive"))
@@ -165,6 +167,20 @@ export class MariadbEngine implements Engine {
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
     else if (!this.#isClosed && report.state === "running") void this.#holdCommits();
     return observation;
+  }
+
+  /** The coordinator would take the gap between two logins for a lost replica, and roll back a switch to it. */
+  async #probeAfterNewLogin(): Promise<Observation> {
+    for (;;) {
+      const wasStarted = this.#newStream?.isStarted === true;
+      const observation = await this.#probe.observe();
+      if (this.#newStream === null) return observation;
+      const { report, receiver } = observation;
+      const isOver = this.#newStream.wait.isOver || this.#isClosed || report.state !== "running";
+      if (isOver || (wasStarted && receiver.streaming)) this.#newStream = null;
+      if (isOver || receiver.streaming) return observation;
+      await pause(REVIEW_MS.look);
+    }
   }
 
   onHint(listener: (hint: EngineHint) => void): void {
@@ -479,8 +495,11 @@ export class MariadbEngine implements Engine {
     if (next.user === login?.user && (!isRefused || next.trial === "refused")) return;
     await this.#exclusively(REVIEW_MS.change, async (control) => {
       const { upstream: followed } = readKept(dataDirectory);
-      if (followed?.host === upstream.host && followed.port === upstream.port)
-        await this.#follow(control, upstream, next);
+      if (followed?.host !== upstream.host || followed.port !== upstream.port) return;
+      const newStream = { wait: new Deadline(2 * this.#options.probeTimeoutMs), isStarted: false };
+      if (observation.receiver.streaming) this.#newStream = newStream;
+      await this.#follow(control, upstream, next);
+      newStream.isStarted = true;
     });
   }
 
