@@ -7,8 +7,8 @@ import { setting } from "./mend.ts";
 /** For each of two replicas the slot that the agent makes, and a temporary one. */
 const MIN_SLOTS = 4;
 const MIN_TEMP_FILE_KB = 1_024;
-/** For the sessions of the server's own programs, which do not get the agent's settings. */
-const MIN_TIMEOUT_MS = 1_000;
+/** The stream of `pg_basebackup` has the server's own timeout. */
+const MIN_SENDER_TIMEOUT_MS = 1_000;
 
 const LIMITS: readonly Limit[] = [
   {
@@ -37,14 +37,8 @@ const LIMITS: readonly Limit[] = [
     wanted: "0",
   },
   {
-    name: "idle_session_timeout",
-    isBroken: isBelow(MIN_TIMEOUT_MS),
-    harm: "the server ends the sessions of replicas and of pg_basebackup between two commands",
-    wanted: "0",
-  },
-  {
     name: "wal_sender_timeout",
-    isBroken: isBelow(MIN_TIMEOUT_MS),
+    isBroken: isBelow(MIN_SENDER_TIMEOUT_MS),
     harm: "the server ends the stream of WAL that pg_basebackup needs for a copy",
     wanted: "60s",
   },
