@@ -98,8 +98,9 @@ const COMMITS_WAIT: Row = {
     const named = places.slice(0, 2);
     if (named.length === 0) return null;
     const more = places.length > named.length ? `, and not on in ${places.length - named.length} more places` : "";
+    const kept = others.length > 0 ? ". Open sessions keep such a default: end them after its reset" : "";
     return {
-      found: `synchronous_commit is ${named.map(({ found }) => found).join(" and ")}${more}: such commits wait for no replica's disk`,
+      found: `synchronous_commit is ${named.map(({ found }) => found).join(" and ")}${more}: such commits wait for no replica's disk${kept}`,
       remedy: named.map(({ remedy }) => remedy).join(" "),
     };
   },
