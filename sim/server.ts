@@ -156,6 +156,11 @@ export class Server {
     return this.#isDiskStuck;
   }
 
+  /** For how long its disk, or the whole server, has hung; null while neither does. */
+  get stuckForMs(): number | null {
+    return this.#stuckSinceMs === null ? null : this.#ports.world.nowMs - this.#stuckSinceMs;
+  }
+
   /** Whether it was killed, and some processes still exist. */
   get isDying(): boolean {
     return this.#isDying;

@@ -1,7 +1,13 @@
 /** Checks what an undone switch says about its primary against the server itself. Spec: SWITCH-9 */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
+import { HANGING_COMMIT_MS } from "#shared/core/cluster/operations/undo-switch.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import type { Server } from "./server.ts";
+
+/** A disk that has only just begun to hang looks like a busy one. */
+function seemsToAccept({ accepts, stuckForMs }: Server): boolean {
+  return accepts || (stuckForMs !== null && stuckForMs < HANGING_COMMIT_MS);
+}
 
 export class UndoneSwitches {
   readonly #fail: (what: string) => void;
@@ -24,8 +30,7 @@ export class UndoneSwitches {
   stored(event: LogEvent, serversOf: (member: string) => Server[]): void {
     if (event.kind === "command-issued" && event.command === "shut") this.#blocks.push(event.id);
     if (event.kind === "sessions-purging") this.#blocks = [];
-    if (event.kind === "switch-rolled-back")
-      this.#writers = new Set(serversOf(event.member).filter(({ accepts }) => accepts));
+    if (event.kind === "switch-rolled-back") this.#writers = new Set(serversOf(event.member).filter(seemsToAccept));
     if (event.kind !== "switch-undone" || event.serving === null) return;
     const { serving } = event;
     const servers = serversOf(serving).filter((server) => server.accepts || this.#writers.has(server));

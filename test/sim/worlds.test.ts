@@ -6,6 +6,7 @@ import { WORLDS } from "../../sim/worlds.ts";
 const SEEDS = 12;
 /** Once broken in these worlds. */
 const BROKEN: Record<string, number[]> = {
+  "as-the-seed-says": [1004617, 1032549],
   "synchronous-two": [1, 52, 93],
   switches: [42],
   mariadb: [44002003],

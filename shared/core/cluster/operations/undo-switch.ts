@@ -8,6 +8,9 @@ import type { SwitchFailure } from "../events.ts";
 import { counterOf } from "../identity/duplicate-agents.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 
+/** A commit of the agent's own that has waited for so long does not just meet a busy disk. */
+export const HANGING_COMMIT_MS = 1_000;
+
 /**
  * Whether the primary may block sessions: it says so, or it was told to and has not confirmed a `reopen` since.
  * Spec: SWITCH-9
@@ -26,7 +29,7 @@ export function mayBeBlocked({ durable, live }: ClusterState, { primary, op }: S
 export function wasProbedInStep({ live }: ClusterState, name: MemberName): boolean {
   const poll = live.hosts[name]?.poll;
   // Agents of protocol version 1 do not say when they have probed.
-  const counter = counterOf(live, poll?.server?.lookedAfter ?? poll?.nonce ?? null);
+  const counter = counterOf(live, poll?.protocol === 1 ? poll.nonce : (poll?.server?.lookedAfter ?? null));
   return counter !== null && counter > live.stepNonce;
 }
 
@@ -35,8 +38,9 @@ export function servingPrimary(state: ClusterState, { target }: SwitchPlan, code
   const primary = livingPrimary(state);
   const server = primary === null ? null : state.live.hosts[primary]?.poll.server;
   if (server?.phase !== "open" || server.report.state !== "running" || !server.report.writable) return null;
-  const { troubles, acceptWaitMs = 0 } = server.health;
-  if (acceptWaitMs > 0 || troubles.some((trouble) => trouble.code === "server-stopping")) return null;
+  const { troubles, commitWaitMs, acceptWaitMs = 0 } = server.health;
+  if (acceptWaitMs > 0 || (commitWaitMs ?? 0) >= HANGING_COMMIT_MS) return null;
+  if (troubles.some((trouble) => trouble.code === "server-stopping")) return null;
   const { k = 0, members = [] } = server.sync ?? {};
   const left = members.filter((name) => isOnline(state, name) && (name !== target || code !== "target-lost"));
   return left.length >= k ? primary : null;
