@@ -73,6 +73,11 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     mustBeOk(await first.engine.follow(third.engine.endpoint, STEP_MS));
     await write(third);
 
+    // A kill between a copy and its mark leaves a file at which this `archive_command` fails for ever.
+    await cluster.eventually("the archiver is idle", () => {
+      const marks = readdirSync(join(third.member.dataDirectory, "pg_wal", "archive_status"));
+      return isWithoutHoles(readdirSync(archive)) && !marks.some((name) => name.endsWith(".ready"));
+    });
     await lose(third, [first]);
     mustBeOk(await cluster.fence(third));
     mustBeOk(await third.engine.start(STEP_MS));
