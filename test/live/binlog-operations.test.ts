@@ -71,6 +71,11 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   async function expectToReplicate(): Promise<void> {
     await write();
     await untilLevel(db2, db1);
+    // Its position says what it has received.
+    await eventually(
+      "it is applied",
+      async () => (await db2.sql(`SELECT 1 FROM app.kept WHERE id = ${lastId}`))[0] ?? null,
+    );
     expect(await db2.sql("SELECT * FROM app.kept")).toEqual(await db1.sql("SELECT * FROM app.kept"));
   }
 
