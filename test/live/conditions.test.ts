@@ -9,6 +9,7 @@ import { launchServer, stopServer } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import {
   configure,
+  connect,
   mustSucceed,
   type Node,
   query,
@@ -133,6 +134,27 @@ test.each([
   expect((await primary.engine.check()).find(({ name }) => name === code)).toMatchObject({ remedy: trouble?.remedy });
   await type(primary, trouble?.remedy ?? "");
   await untilWell(primary, PRIMARY);
+});
+
+// Spec: WATCH-1
+test("sessions that have kept a default are named after its reset, and the remedy ends only them", async () => {
+  const open = async () => {
+    const client = await connect(primary.member);
+    client.on("error", () => {});
+    onTestFinished(() => client.end());
+    return async () => (await client.query("SHOW synchronous_commit")).rows[0].synchronous_commit;
+  };
+  await type(primary, "ALTER ROLE postgres SET synchronous_commit = off;");
+  const older = await open();
+  await type(primary, (await troubleOf(primary, PRIMARY, "commits-do-not-wait"))?.remedy ?? "");
+  const { troubles } = await untilHealth(primary, PRIMARY, (seen) => seen.troubles[0]?.code !== "commits-do-not-wait");
+  expect(troubles).toMatchObject([{ code: "sessions-do-not-wait", breaks: ["G2"] }]);
+  const newer = await open();
+  expect([await older(), await newer()]).toEqual(["off", "on"]);
+  await type(primary, troubles[0]?.remedy ?? "");
+  await untilWell(primary, PRIMARY);
+  await expect(older()).rejects.toThrow(/terminat|not queryable/);
+  expect(await newer()).toBe("on");
 });
 
 test("a replica that is given another member's name or slot gets its own back", async () => {

@@ -10,7 +10,8 @@ import { parseWords } from "./connection/conninfo-words.ts";
 import { configuredSetting, writeSetting } from "./files/configuration.ts";
 import { isSameDirectory } from "./files/packaging.ts";
 import { ensureStandbySignal, hasStandbySignal } from "./files/standby-signal.ts";
-import { type CommitDefault, type Facts, recoveryTargetOf } from "./probe/facts.ts";
+import { type CommitDefault, type Facts, recoveryTargetOf, waitsForReplicas } from "./probe/facts.ts";
+import { NOT_AGENTS } from "./probe/kept-defaults.ts";
 import { neededOf } from "./probe/strangers.ts";
 import { isMemberSlot, slotOf } from "./replication/slots.ts";
 import { renderStandbyNames, STANDBY_NAMES } from "./replication/sync.ts";
@@ -29,8 +30,6 @@ type Row = Condition<Facts, Means>;
 
 const AGENTS_OWN = "The agent restores it, unless the server's command line sets it.";
 const AFTER_MAINTENANCE = "The agent restores it, except in MAINTENANCE.";
-/** The values of `synchronous_commit` with which a commit waits until a replica has flushed it. */
-const WAITING = /^(?:on|true|yes|1|remote_apply)$/i;
 
 const STANDBY_NAMES_KEPT: Row = {
   code: "standby-names-changed",
@@ -88,20 +87,36 @@ const COMMITS_WAIT: Row = {
   code: "commits-do-not-wait",
   guarantees: ["G2"],
   must: "`synchronous_commit` is `on` or `remote_apply` for the server, each database and each role",
-  judge({ loaded, commitDefaults }) {
+  judge({ loaded, commitDefaults, isInRecovery }, { role }) {
     const server = loaded.settings["synchronous_commit"] ?? "on";
-    const others = commitDefaults.filter(({ value }) => !WAITING.test(value));
+    // A replica has the primary's catalogs, and cannot change them.
+    const isCopy = isInRecovery && role === "replica";
+    const others = commitDefaults.filter(({ value }) => !isCopy && !waitsForReplicas(value));
     const places = others.map((each) => ({ found: `${each.value} for ${placeOf(each)}`, remedy: resetOf(each) }));
-    if (!WAITING.test(server))
+    if (!waitsForReplicas(server))
       places.unshift({ found: `${server} for the server`, remedy: setting("synchronous_commit", "on") });
     // So many fit into a poll. The next are named when these are mended.
     const named = places.slice(0, 2);
     if (named.length === 0) return null;
     const more = places.length > named.length ? `, and not on in ${places.length - named.length} more places` : "";
-    const kept = others.length > 0 ? ". Open sessions keep such a default: end them after its reset" : "";
     return {
-      found: `synchronous_commit is ${named.map(({ found }) => found).join(" and ")}${more}: such commits wait for no replica's disk${kept}`,
+      found: `synchronous_commit is ${named.map(({ found }) => found).join(" and ")}${more}: such commits wait for no replica's disk`,
       remedy: named.map(({ remedy }) => remedy).join(" "),
+    };
+  },
+};
+
+const SESSIONS_WAIT: Row = {
+  code: "sessions-do-not-wait",
+  guarantees: ["G2"],
+  must: "no session is older than the reset of such a default for its role or database",
+  judge({ keptDefaults: [first, ...others], isInRecovery }) {
+    // A replica's sessions commit nothing, until it is promoted.
+    if (!first || isInRecovery) return null;
+    const more = others.length > 0 ? `, and so may sessions of ${others.length} more roles or databases` : "";
+    return {
+      found: `open sessions of ${placeOf(first)} may still use synchronous_commit = ${first.value}, their former default${more}`,
+      remedy: `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${first.filter} AND ${NOT_AGENTS};`,
     };
   },
 };
@@ -232,6 +247,7 @@ export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
     STRANGERS_NOT_COUNTED,
     NO_STRANGER,
     COMMITS_WAIT,
+    SESSIONS_WAIT,
     FSYNC,
     NO_RESTART,
     STARTS_READ_ONLY,

@@ -1,6 +1,7 @@
 /** What the conditions of the guarantees are judged by (`../conditions.ts`). The probe reads it with its other facts. */
 import type { Row } from "../connection/connection.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
+import type { KeptDefault } from "./kept-defaults.ts";
 import { textOrNull } from "./look.ts";
 import type { Contested } from "./strangers.ts";
 
@@ -10,6 +11,11 @@ export interface CommitDefault {
   role: string | null;
   database: string | null;
   value: string;
+}
+
+/** Whether with this `synchronous_commit` a commit waits until a replica has flushed it. */
+export function waitsForReplicas(value: string): boolean {
+  return /^(?:on|true|yes|1|remote_apply)$/i.test(value);
 }
 
 /** What changes only when the server reads its files. */
@@ -30,6 +36,7 @@ export interface Facts {
   slot: string;
   loaded: Loaded;
   commitDefaults: CommitDefault[];
+  keptDefaults: readonly KeptDefault[];
   contested: readonly Contested[];
 }
 

@@ -32,6 +32,7 @@ import { TimelineHistories } from "../wal/history.ts";
 import { LogExtent } from "../wal/extent.ts";
 import { factsOf, namesItsEnd, numberOrNull, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./look.ts";
 import { type CommitDefault, type Facts, type Loaded, LOADED_SQL, loadedOf, withServersCommit } from "./facts.ts";
+import { KeptDefaults, SESSIONS_SQL } from "./kept-defaults.ts";
 import { Strangers, STREAMS_SQL } from "./strangers.ts";
 import { livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { isArchiveShut } from "../archive/restore-command.ts";
@@ -60,6 +61,7 @@ export class Probe {
   readonly #certificate: ServerCertificate;
   readonly #extent: LogExtent;
   readonly #target: ConnectionTarget;
+  readonly #keptDefaults = new KeptDefaults();
   readonly #archive = new ArchiveWatch();
   readonly #restores: RestoreWatch;
   readonly #commits: CommitWatch;
@@ -228,11 +230,13 @@ export class Probe {
       this.#loaded = loadedOf((await connection.ask(LOADED_SQL))[0], loaded, this.#dataDirectory);
     if (row["in_recovery"] === true) this.strangers.forget();
     else await this.strangers.look(textOrNull(row["senders"])?.split("\n") ?? [], () => connection.ask(STREAMS_SQL));
-    this.#facts = this.#factsOf(row);
+    const commitDefaults = (row["commit_defaults"] ?? []) as CommitDefault[];
+    await this.#keptDefaults.look(commitDefaults, () => connection.ask(SESSIONS_SQL));
+    this.#facts = this.#factsOf(row, commitDefaults);
     return this.#observationOf(row, identified);
   }
 
-  #factsOf(row: Row): Omit<Facts, "member"> {
+  #factsOf(row: Row, commitDefaults: CommitDefault[]): Omit<Facts, "member"> {
     return {
       dataDirectory: this.#dataDirectory,
       isInRecovery: row["in_recovery"] === true,
@@ -240,7 +244,8 @@ export class Probe {
       conninfo: textOrNull(row["conninfo"]) ?? "",
       slot: textOrNull(row["slot"]) ?? "",
       loaded: this.#loaded,
-      commitDefaults: (row["commit_defaults"] ?? []) as CommitDefault[],
+      commitDefaults,
+      keptDefaults: this.#keptDefaults.kept,
       contested: this.strangers.contested,
     };
   }
