@@ -21,6 +21,7 @@ export type TranscriptEvent =
   | { kind: "candidate-chosen" | "replicator-frozen" | "most-advanced"; member: MemberName }
   | ({ kind: "tail-fetching" | "tail-salvaged" | "tail-lost" | "possible-loss"; member: MemberName } & LogAmount)
   | { kind: "commits-unprotected"; member: MemberName; deposed: MemberName }
+  | { kind: "durability-unobserved"; member: MemberName; deposed: MemberName; forMs: number }
   | { kind: "read-quorum-awaited"; missing: MemberName[] }
   | { kind: "read-quorum-overridden"; member: MemberName; missing: MemberName[] }
   | { kind: "durability-changing"; from: Durability; to: Durability; k: number }
@@ -120,6 +121,9 @@ const WORDS: Words = {
   ],
   "commits-unprotected": ({ member, deposed }, { dataservice: s }) => [
     `'${deposed}@${s}' HAS ACKNOWLEDGED WRITES WITHOUT WAITING FOR A REPLICA. '${member}@${s}' MAY LACK THEM`,
+  ],
+  "durability-unobserved": ({ member, deposed, forMs }, { dataservice: s }) => [
+    `'${deposed}@${s}' DID NOT ANSWER ITS AGENT FOR ${Math.round(forMs / 1_000)} S. IF IT STOPPED WAITING FOR REPLICAS IN THAT TIME, '${member}@${s}' MAY LACK WRITES`,
   ],
   "read-quorum-awaited": ({ missing }) => [
     `WAITING FOR WHO MAY HAVE ACKNOWLEDGED THE LAST WRITES: ${missing.join(", ")}`,

@@ -218,3 +218,26 @@ test("a role's default ends the claim, and the failover after it says that commi
   expect(events.filter(({ kind }) => kind === "commits-unprotected")).toMatchObject([{ deposed: "db1" }]);
   expect(events.findLast(({ kind }) => kind === "reign-ended")).toMatchObject({ proof: "expired" });
 });
+
+// Spec: WATCH-1, WATCH-4
+test("a failover after ALTER SYSTEM RESET ALL loses none of the rows that were acknowledged since the claim", async ({
+  ownStage,
+}) => {
+  const cluster = await ownStage.cluster({});
+  const first = serverOf(cluster, "db1").member;
+  await cluster.untilOnline();
+  await query(first, "CREATE TABLE kept (n int)");
+  expect((await cluster.rex(["set", "durability", "sync", "1"])).status).toBe(0);
+  await query(first, "ALTER SYSTEM RESET ALL");
+  reload(first);
+  const isRepaired = (all: Record<string, unknown>[]) => all.some(({ kind }) => kind === "condition-restored");
+  await untilSo("the repair", () => eventsOf(cluster), isRepaired);
+  await untilNames(first, "ANY 1 ");
+  await untilClaimed(cluster);
+  await expectCommitWaits(first);
+  for (let n = 2; n <= 20; n += 1) await query(first, `INSERT INTO kept VALUES (${n})`);
+  await cluster.host("db1").crash();
+  await cluster.untilPrimary({ afterEpoch: 1 });
+  const successor = serverOf(cluster, String((await cluster.status()).primary)).member;
+  expect(await query(successor, "SELECT count(*)::int AS n FROM kept")).toEqual([{ n: 20 }]);
+});

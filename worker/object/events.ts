@@ -45,6 +45,7 @@ const KINDS: Record<LoggedEvent["kind"], true> = {
   "durability-broken": true,
   "durability-regained": true,
   "commits-unprotected": true,
+  "durability-unobserved": true,
   "durability-changing": true,
   "durability-changed": true,
   "durability-unchanged": true,

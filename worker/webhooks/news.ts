@@ -84,6 +84,8 @@ const NOTES: Notes = {
   "durability-regained": (_, s) => `Commits of ${s} wait for replicas again.`,
   "commits-unprotected": ({ member, deposed }, s) =>
     `${member} may lack commits of ${s} that ${deposed} has acknowledged without waiting for a replica.`,
+  "durability-unobserved": ({ member, deposed, forMs }, s) =>
+    `${deposed} did not answer its agent for ${Math.round(forMs / 1_000)} s. If its commits stopped waiting for replicas in that time, ${member} may lack commits of ${s}.`,
   "coordinator-behind-members": (_, s) => `The coordinator's storage is older than what the members of ${s} know.`,
   "coordinator-taking-over": (_, s) =>
     `A coordinator takes ${s} over. Nothing fails over until its members confirm that.`,

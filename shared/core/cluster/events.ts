@@ -172,6 +172,8 @@ export type LogEvent =
   | { kind: "durability-regained"; member: MemberName }
   /** The winner may lack commits that `deposed` has acknowledged during such a gap. */
   | { kind: "commits-unprotected"; op: number; member: MemberName; deposed: MemberName }
+  /** The open server of `deposed` did not answer its agent for its last `forMs`: a gap in that time would be unknown. */
+  | { kind: "durability-unobserved"; op: number; member: MemberName; deposed: MemberName; forMs: number }
   /** The durability is being changed; `k` members are to acknowledge. */
   | { kind: "durability-changing"; op: number; from: Durability; to: Durability; k: number }
   | { kind: "durability-changed"; op: number; to: Durability }

@@ -400,6 +400,8 @@ export interface LiveHost {
   replay: Replay | null;
   /** Between the handling of which two polls its log has grown last, in `at`; null if it has not. */
   received: { after: number; at: number } | null;
+  /** The first and the last of the polls in a row by which its open server did not answer, in `at`; null once it answers. */
+  unanswered: { from: number; to: number } | null;
   /** The furthest position that its present data directory was seen to reach; null if none is known. */
   furthest: Position | null;
   /** The route for writers that its connector was last told; null if it has none, or was told nothing. */

@@ -33,7 +33,7 @@ import { removeFromElectorate } from "./lease/electorate.ts";
 import { assertClusterInvariants } from "./invariants.ts";
 import { restartExpiryWait, hasNoExpiry, witnessAfter } from "./lease/lease.ts";
 import { recordReplacedStart, isReplacedStart, releasedBy } from "./lease/relocated-agents.ts";
-import { noteRepairs } from "./durability/observed.ts";
+import { noteRepairs, unansweredAfter } from "./durability/observed.ts";
 import { emitRefusedLogin } from "./problems/server.ts";
 import { replyTo } from "./reply/reply.ts";
 import { noteVoucher, restoreFromMembers } from "./failover/restored-coordinator.ts";
@@ -244,6 +244,7 @@ function recordPoll(work: StepContext, poll: Poll, voucher: Voucher | null): voi
     stalledAt: known?.stalledAt ?? null,
     replay: known?.replay ?? null,
     received: receivedBy(sameStart ? known : undefined, poll, work.live.at),
+    unanswered: unansweredAfter(known, poll, work.live.at),
     writersRoute: sameStart ? known.writersRoute : null,
     reply: null,
     promisedUntil: promisedBefore(work, poll),

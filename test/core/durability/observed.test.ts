@@ -5,7 +5,17 @@ import { statusOf } from "#shared/core/cluster/status.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { NOTHING_SAID, type Repair, type ServerHealth, type Trouble } from "#shared/domain/messages.ts";
-import { ask, type Cluster, phaseOf, poll, position, releasedPatch, REPLICAS, runningCluster } from "../builders.ts";
+import {
+  ask,
+  type Cluster,
+  pass,
+  phaseOf,
+  poll,
+  position,
+  releasedPatch,
+  REPLICAS,
+  runningCluster,
+} from "../builders.ts";
 import { restartCoordinator } from "../living.ts";
 import { endStreams, round, synchronous, talk } from "../synchronous.ts";
 
@@ -108,3 +118,34 @@ test.each([
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
   expect(kinds.filter((kind) => kind === "commits-unprotected")).toHaveLength(count);
 });
+
+// Spec: WATCH-4
+test.each([
+  ["says so", { polls: 3 }, 1],
+  ["is silent about a moment", { polls: 1 }, 0],
+  ["is silent where the winner has all of its log", { polls: 3, isWhole: true }, 0],
+  ["is silent once the server was read again", { polls: 3, answersAgain: true }, 0],
+])(
+  "a failover from a server that did not answer its agent %s",
+  (_, { polls, answersAgain = false, isWhole = false }, count) => {
+    const cluster = settled();
+    const running = cluster.state.live.hosts["db1"]?.poll.server?.report;
+    for (let done = 0; done < polls; done += 1) {
+      pass(cluster, 1_000);
+      poll(cluster, "db1", { server: { report: { state: "unresponsive" } } });
+      for (const host of REPLICAS) talk(cluster, host);
+    }
+    if (answersAgain && running) poll(cluster, "db1", { server: { report: running } });
+    const kinds: string[] = [];
+    cluster.stepWith = (state, event) => {
+      const result = step(state, event);
+      kinds.push(...result.reasons.map(({ kind }) => kind));
+      return result;
+    };
+    const released = releasedPatch(1);
+    poll(cluster, "db1", { ...released, server: { ...released.server, isWhole } });
+    endStreams(cluster);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
+    expect(kinds.filter((kind) => kind === "durability-unobserved")).toHaveLength(count);
+  },
+);

@@ -7,11 +7,13 @@ import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
 import { emit, identity, setIdentity, type StepContext } from "../context.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
-import type { ClusterState, PhaseOf, SyncGap } from "../state.ts";
+import type { ClusterState, LiveHost, PhaseOf, SyncGap } from "../state.ts";
 import { holdersOf } from "./sync-sets.ts";
 
 /** The first protocol version whose agents compare their servers with the conditions. */
 const COMPARES_SINCE = 3;
+/** A server that dies is unresponsive for a moment, too. */
+const MIN_UNOBSERVED_MS = 1_000;
 
 /** Why synchronous durability is not claimed: something is known to be `broken`, or the primary is `unseen`. */
 export interface Doubt {
@@ -120,6 +122,29 @@ export function emitUnprotected(
   if (!syncGap || syncGap.member === winner.member) return;
   if (syncGap.until !== null && coversPosition(winner.position, syncGap.until)) return;
   emit(work, { kind: "commits-unprotected", op, member: winner.member, deposed: syncGap.member }, op);
+}
+
+/** A server that does not answer its agent may still serve its clients. What it does after its reign is of no interest. */
+export function unansweredAfter(known: LiveHost | undefined, { server }: Poll, at: number): LiveHost["unanswered"] {
+  const before = known?.unanswered ?? null;
+  if (server?.report.state === "running") return null;
+  const isOpen = server?.report.state === "unresponsive" && server.phase === "open";
+  return isOpen ? { from: before?.from ?? at, to: at } : before;
+}
+
+/** Says in a failover that nobody saw whether the last commits of the old primary waited. Spec: WATCH-4 */
+export function emitUnobserved(
+  work: StepContext,
+  { op, deposed }: PhaseOf<"collecting">,
+  winner: { member: MemberName; position: Position },
+): void {
+  const host = work.live.hosts[deposed];
+  const forMs = host?.unanswered ? Math.round(host.unanswered.to - host.unanswered.from) : 0;
+  if (work.durable.durability !== "sync" || forMs < MIN_UNOBSERVED_MS || winner.member === deposed) return;
+  const server = host?.poll.server;
+  const end = server?.report.state === "stopped" && server.isWhole ? server.position : null;
+  if (end !== null && coversPosition(winner.position, end)) return;
+  emit(work, { kind: "durability-unobserved", op, member: winner.member, deposed, forMs }, op);
 }
 
 function setGap(work: StepContext, syncGap: SyncGap | undefined): void {

@@ -42,7 +42,7 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 import { judgeHandover, resultOf, STOP_PATIENCE_MS } from "../operations/switchover.ts";
 import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease/promises.ts";
 import { emitFailoverSteps } from "../transcript-events.ts";
-import { emitUnprotected } from "../durability/observed.ts";
+import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { isProtected, type Missing, missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, emitOnce, member, setPhase, setStep } from "../context.ts";
 
@@ -299,6 +299,7 @@ function electWinner(work: StepContext, phase: PhaseOf<"collecting">, best: Cand
     return abort(work, phase, "loss-exceeds-limit", [winner.member]);
   }
   emitUnprotected(work, op, winner);
+  emitUnobserved(work, phase, winner);
   countFailover(work, phase);
   const { lsn, timeline } = winner.position;
   emit(work, { kind: "candidate-chosen", op, member: winner.member, lsn, timeline }, op);
