@@ -19,7 +19,7 @@ const SOURCES = [
 const COMMANDS = [
   // Between backticks in a text.
   /\\`[a-z][^`]*\\`|(?:^|[\s(])"[^"]*`[a-z][^`"]*`[^"]*"/i,
-  /\b(?:ALTER|GRANT\b|REVOKE|CREATE ROLE|FLUSH|PURGE BINARY|RESET SLAVE|CHANGE MASTER|SET GLOBAL|SELECT pg_(?:reload|drop))/,
+  /\b(?:ALTER|GRANT\b|REVOKE|CREATE ROLE|FLUSH|PURGE BINARY|RESET SLAVE|CHANGE MASTER|SET GLOBAL|SELECT pg_(?:reload|drop|terminate))/,
   /\b(?:chmod|chown|systemctl|timedatectl|pg_ctl\w*|openssl|kill|rm|rex) [-$\w]/,
   /\bsetting(?:AtStart)?\(|\b(?:write|set) \S+ = |\b(?:this|the) line\b|\ba line each\b|\badd (?:to|")|\$\{RELOAD\}/,
 ];
@@ -37,7 +37,7 @@ const VALIDATE = live("validate");
 /** By the end of a file's path: the tests that type its remedies, and how many of its lines hold one. */
 const TYPED: Record<string, [tests: string[], lines: number]> = {
   "postgres/check.ts": [[...POSTGRES, ...live("provisioning")], 2],
-  "postgres/conditions.ts": [live("conditions"), 4],
+  "postgres/conditions.ts": [live("conditions"), 5],
   "check/among.ts": [POSTGRES, 1],
   "check/archive.ts": [POSTGRES, 1],
   "check/files.ts": [POSTGRES, 1],
@@ -57,7 +57,7 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
   "check/coordinator.ts": [VALIDATE, 1],
   "check/results.ts": [VALIDATE, 1],
   "mariadb/check.ts": [[...MARIADB, ...live("mariadb-cluster", "mariadb-tls")], 7],
-  "mariadb/limits.ts": [[...MARIADB, ...CONDITIONS], 3],
+  "mariadb/limits.ts": [[...MARIADB, ...CONDITIONS], 4],
   "conditions/mariadb.ts": [CONDITIONS, 5],
   "conditions/rows.ts": [CONDITIONS, 1],
   "replication/named-connections.ts": [live("binlog-operations"), 2],

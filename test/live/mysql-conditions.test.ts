@@ -92,12 +92,13 @@ test("a damaged mysqld-auto.cnf is named, and its remedy writes it again", async
 test("limits that are persisted end with their remedies, and one restart for all", async () => {
   replica.orders = null;
   await replica.run("SET PERSIST offline_mode = ON, require_secure_transport = ON, replica_max_allowed_packet = 1024");
+  await replica.run("SET PERSIST max_allowed_packet = 1048576");
   const phrases: Phrase[] = [
     [/run `(.+?)`/, (sql) => replica.run(sql)],
     [/write (.+?) to the server's option file/, (line) => appendFileSync(optionFileOf(replica.member), `${line}\n`)],
   ];
   const broken = (await replica.engine.check()).filter(({ level }) => level !== "ok");
-  const names = ["offline_mode", "require_secure_transport", "replica_max_allowed_packet"];
+  const names = ["offline_mode", "require_secure_transport", "replica_max_allowed_packet", "max_allowed_packet"];
   expect(broken.map(({ name }) => name)).toEqual(expect.arrayContaining(names));
   for (const { remedy = "" } of broken) await type(remedy, phrases);
   expect(await replica.engine.restart(STEP_MS)).toEqual({ ok: true });

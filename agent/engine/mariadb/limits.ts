@@ -10,6 +10,31 @@ const MIN_CONNECTIONS = 3;
 /** The server writes events of its own, whatever clients may send. */
 const MIN_PACKET_BYTES = 1_048_576;
 
+/** `CLONE` refuses less. */
+const MIN_CLONE_PACKET_BYTES = 2_097_152;
+/** `mariadb-backup` reads all variables and the status with the server's defaults. */
+const MIN_BACKUP = { rows: 1_000, tableBytes: 1_048_576, memoryBytes: 16_777_216 };
+const MIN_EXAMINED_ROWS = 1_000;
+const MIN_STATEMENT_SECONDS = 1;
+
+/** Only MySQL has that variable. */
+function isMysql(all: Readonly<Record<string, string>>): boolean {
+  return "persisted_globals_load" in all;
+}
+
+function onlyOn(engine: "mariadb" | "mysql", limits: Limit[]): Limit[] {
+  return limits.map((limit) => ({
+    ...limit,
+    isBroken: (value, all) => isMysql(all) === (engine === "mysql") && limit.isBroken(value, all),
+  }));
+}
+
+/** For a variable that no option file can set. */
+function setAtRunTime(name: string): Pick<Limit, "name" | "wanted" | "remedy"> {
+  const remedy = `SET GLOBAL ${name} = DEFAULT; and remove it from init_file, or from what else sets it`;
+  return { name, wanted: "DEFAULT", remedy };
+}
+
 function mustBeOff(name: string, harm: string): Limit {
   return { name, isBroken: (value) => value === "ON", harm, wanted: "OFF" };
 }
@@ -35,11 +60,9 @@ const LIMITS: readonly Limit[] = [
     wanted: "one-thread-per-connection",
   },
   {
-    name: "sql_select_limit",
-    isBroken: (value) => value === "0",
-    harm: "a replica gets no answer to the queries with which it begins to stream",
-    wanted: "DEFAULT",
-    remedy: "SET GLOBAL sql_select_limit = DEFAULT; and remove it from init_file, or from what else sets it",
+    ...setAtRunTime("sql_select_limit"),
+    isBroken: (value, all) => Number(value) < (isMysql(all) ? 1 : MIN_BACKUP.rows),
+    harm: "replicas or backups get no whole answer to their first queries",
   },
   {
     name: "max_connections",
@@ -55,6 +78,72 @@ const LIMITS: readonly Limit[] = [
   },
   packetsOf("slave_max_allowed_packet"),
   packetsOf("replica_max_allowed_packet"),
+  ...onlyOn("mariadb", [
+    {
+      name: "max_join_size",
+      isBroken: isBelow(MIN_EXAMINED_ROWS),
+      harm: "the server refuses the queries with which a replica begins to stream",
+      wanted: "18446744073709551615",
+    },
+    {
+      name: "max_statement_time",
+      isBroken: isBelow(MIN_STATEMENT_SECONDS),
+      harm: "the server cancels statements of replicas and backups",
+      wanted: "0",
+    },
+    {
+      name: "tx_read_only",
+      isBroken: (value) => value === "ON",
+      harm: "a replica's SQL thread cannot apply anything",
+      wanted: "OFF",
+      remedy:
+        "SET GLOBAL tx_read_only = OFF; and remove it from init_file, or transaction_read_only from the option file",
+    },
+    {
+      name: "init_connect",
+      isBroken: (value) => /character_set_results\W+(?:ucs2|utf16|utf32)/i.test(value),
+      harm: "a replica cannot read the answers of its primary",
+      wanted: '""',
+    },
+    {
+      name: "tmp_disk_table_size",
+      isBroken: isBelow(MIN_BACKUP.tableBytes),
+      harm: "mariadb-backup cannot read the server's variables",
+      wanted: "18446744073709551615",
+    },
+    {
+      name: "max_session_mem_used",
+      isBroken: isBelow(MIN_BACKUP.memoryBytes),
+      harm: "the server cancels statements of mariadb-backup",
+      wanted: "9223372036854775807",
+    },
+  ]),
+  ...onlyOn("mysql", [
+    {
+      name: "max_allowed_packet",
+      isBroken: isBelow(MIN_CLONE_PACKET_BYTES),
+      harm: "CLONE refuses to copy the server",
+      wanted: "64M",
+    },
+    {
+      name: "innodb_force_recovery",
+      isBroken: (value) => value !== "0",
+      harm: "the server can neither replicate nor become the primary",
+      wanted: "0",
+    },
+    {
+      name: "replica_parallel_type",
+      isBroken: (value, all) => value === "DATABASE" && all["replica_parallel_workers"] !== "0",
+      harm: "replication does not start while it preserves the order of commits",
+      wanted: "LOGICAL_CLOCK",
+    },
+    {
+      name: "replica_compressed_protocol",
+      isBroken: (value, all) => value === "ON" && !all["protocol_compression_algorithms"]?.includes("zlib"),
+      harm: "a replica needs zlib, which such a primary does not offer",
+      wanted: "OFF",
+    },
+  ]),
 ];
 
 function secureTransportFor(replicator: ConnectionTarget): Limit {
@@ -96,6 +185,6 @@ export async function limitChecks({
   }
   const values = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), String(row["Value"])]));
   return brokenLimits([...LIMITS, secureTransportFor(replicator)], values, ({ name, wanted }) =>
-    inOptionFile(name, wanted, "persisted_globals_load" in values),
+    inOptionFile(name, wanted, isMysql(values)),
   );
 }

@@ -168,6 +168,11 @@ test("the limits, with one restart for all", async () => {
     max_user_connections: "2",
     slave_max_allowed_packet: "1024",
     require_secure_transport: "ON",
+    max_join_size: "1",
+    max_statement_time: "0.9",
+    init_connect: '"SET character_set_results = utf16"',
+    tmp_disk_table_size: "1024",
+    max_session_mem_used: "4M",
   };
   // Such a server serves one session at a time, so no engine may hold one.
   await engine.close();
@@ -175,14 +180,14 @@ test("the limits, with one restart for all", async () => {
   const check = () => limitChecks({ own, replicator: own });
   write(...Object.entries(broken).map((pair) => pair.join(" = ")));
   await restart();
-  await sql("SET GLOBAL sql_select_limit = 0");
+  await sql("SET GLOBAL sql_select_limit = 0, GLOBAL tx_read_only = ON");
   const untilLines = (...names: string[]) =>
     until("the lines of the check", LOOK, async () => {
       const lines = await check();
       const found = lines.map(({ name }) => name).toSorted();
       return found.join() === names.toSorted().join() ? { found: lines } : { missing: found.join() };
     });
-  const lines = await untilLines(...Object.keys(broken), "sql_select_limit");
+  const lines = await untilLines(...Object.keys(broken), "sql_select_limit", "tx_read_only");
   for (const { remedy = "" } of lines) await type(remedy, [[/restart it/, () => {}], ...PHRASES]);
   await untilLines(...Object.keys(broken));
   await restart();

@@ -205,7 +205,11 @@ function textOf(checks: readonly EngineCheck[]): string {
 
 /** A name without an underscore, such as `old` or `flush`, may be a plain word in the text. */
 function names({ name, detail }: EngineCheck, change: Change): boolean {
-  return name === change.name || (change.name.includes("_") && isMentionedIn(`${name} ${detail}`)(change));
+  // MySQL has many variables under a former name, too.
+  return (
+    [change.name, change.name.replace("slave_", "replica_")].includes(name) ||
+    (change.name.includes("_") && isMentionedIn(`${name} ${detail}`)(change))
+  );
 }
 
 function isMentionedIn(text: string): (change: Change) => boolean {

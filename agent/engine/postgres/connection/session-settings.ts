@@ -43,7 +43,18 @@ const SETTINGS: { name: string; value: string; since?: number }[] = [
  * Spec: LOGIN-1
  */
 export function sessionOptions(major: number | null): string {
-  return SETTINGS.filter(({ since = 0 }) => since <= (major ?? 0))
+  return optionsOf(SETTINGS, major);
+}
+
+/** The timeouts alone, for a command of the operator's. */
+export function withoutTimeouts(major: number | null): string {
+  const timeouts = SETTINGS.filter(({ name }) => name.endsWith("_timeout"));
+  return optionsOf(timeouts, major);
+}
+
+function optionsOf(settings: typeof SETTINGS, major: number | null): string {
+  return settings
+    .filter(({ since = 0 }) => since <= (major ?? 0))
     .map(({ name, value }) => `-c ${name}=${value.replaceAll(" ", String.raw`\ `)}`)
     .join(" ");
 }

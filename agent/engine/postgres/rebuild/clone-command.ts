@@ -1,7 +1,9 @@
 /** The default command that copies the primary, and the variables that every clone command gets. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { copyConninfo } from "../connection/conninfo.ts";
+import { withoutTimeouts } from "../connection/session-settings.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
+import { majorOfCluster } from "../server/version.ts";
 import { LOG, type Part } from "./parts.ts";
 
 /** Without a sync: the copy is synced afterwards, whichever command has made it. */
@@ -51,6 +53,7 @@ export function cloneVariables({ upstream, options, target, parts, locations }: 
     ...(log && { INTERREX_WAL_DIRECTORY: log.next }),
     ...(mapping.length > 0 && { INTERREX_TABLESPACE_MAPPING: mapping.join("\n") }),
     INTERREX_BASEBACKUP_OPTIONS: words.join("\n"),
+    PGOPTIONS: withoutTimeouts(majorOfCluster(options.dataDirectory)),
     ...(passwordFile !== null && { PGPASSFILE: passwordFile }),
   };
 }
