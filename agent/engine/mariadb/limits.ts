@@ -119,6 +119,7 @@ const LIMITS: readonly Limit[] = [
     },
   ]),
   ...onlyOn("mysql", [
+    mustBeOff("transaction_read_only", "a replica can neither store its position nor apply anything"),
     {
       name: "max_allowed_packet",
       isBroken: isBelow(MIN_CLONE_PACKET_BYTES),
