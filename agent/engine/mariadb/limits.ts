@@ -119,6 +119,12 @@ const LIMITS: readonly Limit[] = [
     },
   ]),
   ...onlyOn("mysql", [
+    {
+      name: "log_bin",
+      isBroken: (value) => value === "OFF",
+      harm: "the server can neither become the primary nor report its position",
+      wanted: "binlog",
+    },
     mustBeOff("transaction_read_only", "a replica can neither store its position nor apply anything"),
     {
       name: "max_allowed_packet",
