@@ -120,7 +120,7 @@ test.each([
 });
 
 // Spec: WATCH-4
-test.each([
+test.each<[string, { polls: number; isWhole?: boolean; answersAgain?: boolean }, number]>([
   ["says so", { polls: 3 }, 1],
   ["is silent about a moment", { polls: 1 }, 0],
   ["is silent where the winner has all of its log", { polls: 3, isWhole: true }, 0],
