@@ -76,6 +76,12 @@ const LIMITS: readonly Limit[] = [
     harm: "agents and replicas do not all get a session",
     wanted: "0",
   },
+  {
+    name: "init_connect",
+    isBroken: (value) => /character_set_results\W+(?:ucs2|utf16|utf32)/i.test(value),
+    harm: "a replica cannot read the answers of its primary",
+    wanted: '""',
+  },
   packetsOf("slave_max_allowed_packet"),
   packetsOf("replica_max_allowed_packet"),
   ...onlyOn("mariadb", [
@@ -98,12 +104,6 @@ const LIMITS: readonly Limit[] = [
       wanted: "OFF",
       remedy:
         "SET GLOBAL tx_read_only = OFF; and remove it from init_file, or transaction_read_only from the option file",
-    },
-    {
-      name: "init_connect",
-      isBroken: (value) => /character_set_results\W+(?:ucs2|utf16|utf32)/i.test(value),
-      harm: "a replica cannot read the answers of its primary",
-      wanted: '""',
     },
     {
       name: "tmp_disk_table_size",
