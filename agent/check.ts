@@ -7,11 +7,9 @@ import { checkPeers } from "./check/peers.ts";
 import { showChecks } from "./check/show.ts";
 import type { AgentConfig } from "./config.ts";
 import { checkFirewall } from "./firewall/find.ts";
-import type { EngineCheck } from "./engine/engine.ts";
+import type { EngineCheck, Surroundings } from "./engine/engine.ts";
 import { failing, warningOf } from "./engine/finding.ts";
-import { makeEngine, optionsOf } from "./engine/make.ts";
-import { checkServer, localTarget } from "./engine/postgres/check.ts";
-import type { Surroundings } from "./engine/postgres/check/others.ts";
+import { makeEngine } from "./engine/make.ts";
 import { within } from "./deadline.ts";
 
 /** The limit for each part of the checks. Every question in it has a shorter one. */
@@ -40,8 +38,7 @@ export async function agentChecks(
 ): Promise<EngineCheck[]> {
   const { server, host } = config;
   const log = pino({ level: "silent" });
-  const options = server?.engine === "postgres" ? optionsOf(server, host, log) : null;
-  const other = server && options === null ? await makeEngine(server, host, log) : null;
+  const engine = server && (await makeEngine(server, host, log));
   const awaited = new Set<string>();
   const timer = setInterval(() => onWait([...awaited]), PROGRESS_EVERY_MS);
   /** A part that fails or hangs becomes one line among the others. */
@@ -62,14 +59,13 @@ export async function agentChecks(
       ["the coordinator", asked.then((answer) => answer.checks)],
       ["the other agents", asked.then((answer) => checkPeers(answer.view))],
     ];
-    if (options) parts.push(["the servers", checkServer(options, localTarget(options), among)]);
-    if (other) parts.push(["the server", other.check()]);
-    if (server) parts.push(["the lease firewall", checkFirewall(config, server).then((check) => [byItsWords(check)])]);
+    if (engine) parts.push(["the servers", engine.check(among)]);
+    if (server) parts.push(["the lease firewall", checkFirewall(config, server).then((check) => [check])]);
     const found = await Promise.all(parts.map((each) => part(each)));
     return [...checkFile(config), ...hostChecks(config), ...found.flat()];
   } finally {
     clearInterval(timer);
-    await other?.close();
+    await engine?.close();
   }
 }
 
@@ -77,11 +73,6 @@ export async function agentChecks(
 function surroundingsOf({ host, durability, members }: HostView): Surroundings {
   const others = members.filter(({ member }) => member !== host);
   return { durability, others: others.map(({ member: name, role, server }) => ({ name, role, server })) };
-}
-
-/** If the agent may go on without a firewall, its absence is a warning. */
-function byItsWords(check: EngineCheck): EngineCheck {
-  return check.ok && check.detail.startsWith("none") ? warningOf(check.name, check.detail) : check;
 }
 
 function checkFile({ warnings }: AgentConfig): EngineCheck[] {

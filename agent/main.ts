@@ -30,7 +30,7 @@ import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
 import { CoordinatorClient } from "./coordinator-client.ts";
 import type { Engine } from "./engine/engine.ts";
-import { makeEngine, mendDataDirectory } from "./engine/make.ts";
+import { makeEngine } from "./engine/make.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { awaitState, LockError, lockData } from "./lock.ts";
 import { LogStream, stderrOut } from "./log-stream.ts";
@@ -49,6 +49,7 @@ import { logEvent } from "./event-log.ts";
 import { staySmall } from "./small.ts";
 import { StateFile, StateFileError } from "./state-file.ts";
 import { makeDirectory } from "./whole-file.ts";
+import { undoExchange } from "./engine/host/undo-exchange.ts";
 
 const ENDING = ["SIGTERM", "SIGINT"] as const;
 const DIAL_TIMEOUT_MS = 1_000;
@@ -132,7 +133,7 @@ async function lockDirectories(config: AgentConfig, log: Logger): Promise<boolea
   for (const signal of ENDING) process.off(signal, end);
   if (!isMine || server === undefined) return isMine;
   const { data_directory: data } = server;
-  const former = mendDataDirectory(server);
+  const former = undoExchange(server.data_directory);
   if (former !== null) log.warn({ former }, "the data directory was put back: its exchange for a copy had not ended");
   // Agents of two dataservices have state directories of their own, and must not both control one server.
   if (await naming("server.data_directory", data, async () => lockData(data))) return true;

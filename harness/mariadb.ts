@@ -9,7 +9,6 @@ import { pino } from "pino";
 import { serverProcesses, signal } from "../agent/engine/host/processes.ts";
 import { serverIdOf } from "../agent/engine/mariadb/binlog/gtid.ts";
 import { ServerConnection } from "../agent/engine/mariadb/connection/connection.ts";
-import { MariadbEngine } from "../agent/engine/mariadb/mariadb-engine.ts";
 import { SERVICE_TABLE_SQL } from "../agent/engine/mariadb/server/service-table.ts";
 import { type MariadbOptions, socketPathOf } from "../agent/engine/mariadb/options.ts";
 import { makeMembers } from "./members.ts";
@@ -18,6 +17,8 @@ import type { Database, SqlSession } from "./database.ts";
 import type { ClusterPlan, RealMember } from "./postgres.ts";
 import { PROBE_TIMEOUT_MS, type ServerSoftware, type StopMode } from "./server.ts";
 import { until } from "./until.ts";
+import { mariadbEngine } from "../agent/engine/mariadb/mariadb-dialect.ts";
+import type { Engine } from "../agent/engine/engine.ts";
 
 const run = promisify(execFile);
 const INSTALL_MS = 60_000;
@@ -251,8 +252,8 @@ export function mariadbEngineOf(
   member: RealMember,
   software: ServerSoftware,
   probeTimeoutMs = PROBE_TIMEOUT_MS,
-): MariadbEngine {
-  return new MariadbEngine({ ...engineOptionsOf(member, software, MARIADB_CLONE), probeTimeoutMs });
+): Engine {
+  return mariadbEngine({ ...engineOptionsOf(member, software, MARIADB_CLONE), probeTimeoutMs });
 }
 
 export function engineOptionsOf(

@@ -3,8 +3,6 @@ import { execFile } from "node:child_process";
 import { rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { MariadbEngine } from "../agent/engine/mariadb/mariadb-engine.ts";
-import { MYSQL as DIALECT } from "../agent/engine/mysql/dialect.ts";
 import { SERVICE_TABLE_SQL } from "../agent/engine/mysql/service-table.ts";
 import { mysqlDirectory } from "./binaries.ts";
 import type { Database } from "./database.ts";
@@ -12,6 +10,8 @@ import { AGENT, CLIENT, engineOptionsOf, launchMariadb, MARIADB, optionFileOf, R
 import { makeMembers } from "./members.ts";
 import type { ClusterPlan, RealMember } from "./postgres.ts";
 import type { ServerSoftware } from "./server.ts";
+import { mysqlEngine } from "../agent/engine/mysql/dialect.ts";
+import type { Engine } from "../agent/engine/engine.ts";
 
 const run = promisify(execFile);
 const INSTALL_MS = 60_000;
@@ -100,6 +100,6 @@ export const MYSQL: Database = {
 };
 
 /** An engine for the member's server; the caller must close it. */
-export function mysqlEngineOf(member: RealMember, software: ServerSoftware): MariadbEngine {
-  return new MariadbEngine(engineOptionsOf(member, software, ""), DIALECT);
+export function mysqlEngineOf(member: RealMember, software: ServerSoftware): Engine {
+  return mysqlEngine(engineOptionsOf(member, software, ""));
 }

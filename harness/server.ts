@@ -3,12 +3,13 @@ import { spawn } from "node:child_process";
 import { closeSync, openSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pino } from "pino";
-import { PostgresEngine } from "../agent/engine/postgres/postgres-engine.ts";
 import { livingPostmaster, readLockFile } from "../agent/engine/postgres/host/postmaster.ts";
 import { processState, serverProcesses } from "../agent/engine/host/processes.ts";
 import type { Database } from "./database.ts";
 import type { Account, RealMember } from "./postgres.ts";
 import { until } from "./until.ts";
+import { postgresEngine } from "../agent/engine/postgres/postgres-engine.ts";
+import type { Engine } from "../agent/engine/engine.ts";
 
 const START_MS = 30_000;
 const STOP_MS = 30_000;
@@ -33,8 +34,8 @@ export function engineOf(
   member: RealMember,
   { binDirectory, account }: ServerSoftware,
   probeTimeoutMs = PROBE_TIMEOUT_MS,
-): PostgresEngine {
-  return new PostgresEngine({
+): Engine {
+  return postgresEngine({
     dataDirectory: member.dataDirectory,
     binDirectory,
     socketDirectory: member.socketDirectory,

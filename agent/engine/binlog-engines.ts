@@ -1,4 +1,3 @@
-/** The engines whose servers keep binary logs. An agent loads them only when it needs one. */
-export { MariadbEngine } from "./mariadb/mariadb-engine.ts";
-export { MARIADB } from "./mariadb/mariadb-dialect.ts";
-export { MYSQL } from "./mysql/dialect.ts";
+/** The entry of a bundle of its own: an agent for PostgreSQL does without the memory that MariaDB's client takes. */
+export { mariadbEngine } from "./mariadb/mariadb-dialect.ts";
+export { mysqlEngine } from "./mysql/dialect.ts";

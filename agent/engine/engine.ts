@@ -44,6 +44,19 @@ export interface EngineCheck {
   remedy?: string;
 }
 
+export interface OtherMember {
+  name: string;
+  role: "primary" | "replica";
+  /** Null until its agent has reported for the first time. */
+  server: Endpoint | null;
+}
+
+/** The other members, as the coordinator knows them. After a failover this server replicates with them. */
+export interface Surroundings {
+  durability: "async" | "sync";
+  others: OtherMember[];
+}
+
 /** A piece of a log. */
 export interface TailRange {
   timeline: number;
@@ -171,8 +184,8 @@ export interface Engine {
    * of the same log, and may be promoted there.
    */
   takeTail(until: LogPoint, fetch: (range: TailRange) => Promise<Buffer>, deadlineMs: number): Promise<EngineOutcome>;
-  /** Looks at the server and its configuration without changing anything. */
-  check(): Promise<EngineCheck[]>;
+  /** Looks at the server and its configuration without changing anything. `among`: the other members, if known. */
+  check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]>;
   /** Closes connections, watches and timers. The server goes on. */
   close(): Promise<void>;
 }

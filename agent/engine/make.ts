@@ -1,4 +1,4 @@
-/** Makes the engine that a configuration describes. */
+/** Makes the engine that a configuration describes. What else differs by engine is in `shared/domain/engines.ts`. */
 import type { Logger } from "pino";
 import { ConfigError, type ServerConfig } from "../config.ts";
 import type { Engine } from "./engine.ts";
@@ -7,25 +7,22 @@ import { accountNamed, type RunAs } from "./host/account.ts";
 import { CLONE_COMMAND } from "./postgres/rebuild/clone-command.ts";
 import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
 import { CannotSeeProcesses, serverProcesses } from "./host/processes.ts";
-import { undoExchange } from "./host/undo-exchange.ts";
-import { PostgresEngine } from "./postgres/postgres-engine.ts";
+import { postgresEngine } from "./postgres/postgres-engine.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
+import type { EngineName } from "#shared/domain/position.ts";
 
-/**
- * Puts the old data directory back where a crash has interrupted its exchange for a copy. Returns the name that it had;
- * null where nothing was missing.
- */
-export function mendDataDirectory({ data_directory }: ServerConfig): string | null {
-  return undoExchange(data_directory);
-}
+type Factory = (server: ServerConfig, host: string, log: Logger) => Promise<Engine>;
 
-/** Makes the engine of a server section. `host`: the name of this member on its upstream. */
-export async function makeEngine(server: ServerConfig, host: string, log: Logger): Promise<Engine> {
-  if (server.engine === "postgres") return new PostgresEngine(optionsOf(server, host, log));
-  // An agent for PostgreSQL does without the memory that MariaDB's client takes.
-  const { MARIADB, MariadbEngine, MYSQL } = await import("./binlog-engines.ts");
-  return new MariadbEngine(mariadbOptionsOf(server, host, log), server.engine === "mysql" ? MYSQL : MARIADB);
-}
+const binlogEngines = () => import("./binlog-engines.ts");
+
+const FACTORIES: Readonly<Record<EngineName, Factory>> = {
+  postgres: async (...config) => postgresEngine(optionsOf(...config)),
+  mariadb: async (...config) => (await binlogEngines()).mariadbEngine(mariadbOptionsOf(...config)),
+  mysql: async (...config) => (await binlogEngines()).mysqlEngine(mariadbOptionsOf(...config)),
+};
+
+/** `host`: the name of this member on its upstream. */
+export const makeEngine: Factory = (server, host, log) => FACTORIES[server.engine](server, host, log);
 
 /** Throws as `optionsOf` does. */
 export function mariadbOptionsOf(server: ServerConfig, host: string, log: Logger): MariadbOptions {

@@ -13,6 +13,7 @@ import { OtherPorts, unixListeners } from "./listeners.ts";
 import { hasNeighbour } from "./neighbours.ts";
 import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
+import { warningOf } from "../engine/finding.ts";
 
 interface FoundFirewall {
   port: FirewallPort;
@@ -59,7 +60,8 @@ export async function checkFirewall(config: AgentConfig, server: ServerConfig): 
   const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
   if (why === null) return { name, ok: true, detail: `${table} closes the server's ${closed} when the lease ends` };
   const without = "going on without, a failover from a silent host waits for the fence, fence_ms";
-  return { name, ok: server.kernel_door === "auto", detail: `none, ${without}: ${why}` };
+  const detail = `none, ${without}: ${why}`;
+  return server.kernel_door === "auto" ? warningOf(name, detail) : { name, ok: false, detail };
 }
 
 function recordOf(config: AgentConfig, server: ServerConfig): FirewallRecord {

@@ -121,11 +121,11 @@ describe("an archive that has the older segments", () => {
     for (const file of files) writeFileSync(inArchive(file), "", { mode: 0o666 });
     await cluster.kill(primary);
     const warnings: string[] = [];
-    const { options, isCalledOff } = cluster.controlOf(primary);
+    const { options, signal } = cluster.controlOf(primary);
     const log = pino({ level: "warn" }, { write: (line) => warnings.push(line) });
     const stateDirectory = join(cluster.directory, "state");
     mkdirSync(stateDirectory);
-    archiveWhatIsLeft({ options: { ...options, log, stateDirectory }, isCalledOff });
+    archiveWhatIsLeft({ options: { ...options, log, stateDirectory }, signal });
     await cluster.eventually("archiving waits", () => warnings.some((line) => line.includes("archiving waits")));
     leaveArchiving(options.dataDirectory);
     expect(files.filter((file) => isReady(options.dataDirectory, file))).toEqual(files.slice(3));
@@ -161,9 +161,9 @@ describe("an archive that has the older segments", () => {
     // The former primary still has to archive them, too.
     rmSync(inArchive(hidden));
     const warnings: string[] = [];
-    const { options, isCalledOff } = cluster.controlOf(primary);
+    const { options, signal } = cluster.controlOf(primary);
     const log = pino({ level: "warn" }, { write: (line) => warnings.push(line) });
-    archiveWhatIsLeft({ options: { ...options, log }, isCalledOff });
+    archiveWhatIsLeft({ options: { ...options, log }, signal });
     await cluster.eventually("the last is archived", () => !isReady(options.dataDirectory, hidden));
     expect(warnings).toEqual([expect.stringContaining(`with ${copyOf(primary, piece)}`)]);
   });

@@ -4,10 +4,9 @@ import { dirname, join } from "node:path";
 import { writeFileSync } from "node:fs";
 import { createConnection } from "mysql2/promise";
 import { expect } from "vitest";
-import type { Observation } from "../../agent/engine/engine.ts";
+import type { Observation, Engine } from "../../agent/engine/engine.ts";
 import type { Row } from "../../agent/engine/mariadb/connection/connection.ts";
 import { MARIADB as MARIADB_DIALECT } from "../../agent/engine/mariadb/mariadb-dialect.ts";
-import { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import { MYSQL as MYSQL_DIALECT } from "../../agent/engine/mysql/dialect.ts";
 import { AGENT, engineOptionsOf, MARIADB, mariadbDirectory } from "../../harness/mariadb.ts";
@@ -15,6 +14,7 @@ import { MYSQL, mysqlDirectory } from "../../harness/mysql.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { type Account, demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { eventually } from "./eventually.ts";
+import { binlogEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 
 export const STEP_MS = 60_000;
 export const STOP = { fastMs: 30_000, killMs: 30_000, deadlineMs: 60_000 };
@@ -23,7 +23,7 @@ export const OK = { ok: true };
 
 export interface Server {
   member: RealMember;
-  engine: MariadbEngine;
+  engine: Engine;
   /** The directory around its data directory. */
   home: string;
   passwordFile: string;
@@ -54,7 +54,7 @@ export async function makePair(kind: "mariadb" | "mysql"): Promise<Pair> {
     const copy = `${String(MARIADB.settings(member)["clone_command"])} && . ${home}/after-copy`;
     const options = { ...engineOptionsOf(member, { binDirectory, account }, copy), passwordFile };
     const { sql, sh } = toolsOf(member, account);
-    return { member, home, passwordFile, engine: new MariadbEngine(options, dialect), sql, sh };
+    return { member, home, passwordFile, engine: binlogEngine(options, dialect), sql, sh };
   }) as [Server, Server];
   const remove = async () => {
     for (const { engine } of [db1, db2]) {

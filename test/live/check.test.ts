@@ -2,13 +2,12 @@
 import { appendFileSync, chmodSync, chownSync, readdirSync, readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { EngineCheck } from "../../agent/engine/engine.ts";
-import { checkServer, localTarget } from "../../agent/engine/postgres/check.ts";
-import type { OtherMember, Surroundings } from "../../agent/engine/postgres/check/others.ts";
+import type { EngineCheck, OtherMember, Surroundings } from "../../agent/engine/engine.ts";
 import type { PostgresOptions } from "../../agent/engine/postgres/options.ts";
 import { accountName, giveCertificate, reload, setLogins } from "./members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
+import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 
 /** What a test of its own needs, whatever else it forbids. */
 const BACKDOOR = "host postgres postgres 127.0.0.1/32 trust";
@@ -71,7 +70,8 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     const control = stage.controlOf(node);
     const options = { ...control.options, memberSlots: true, ...changes };
     control.connection.discard();
-    const checks = await checkServer(options, localTarget(options), Promise.resolve(surroundings));
+    const engine = postgresEngine(options);
+    const checks = await engine.check(Promise.resolve(surroundings)).finally(() => engine.close());
     // A name stands for one line.
     expect(new Set(checks.map(({ name }) => name)).size).toBe(checks.length);
     return new Map(checks.map((check) => [check.name, check]));

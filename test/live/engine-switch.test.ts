@@ -10,7 +10,6 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
 import { fenceLimits } from "../../agent/engine/carry-out.ts";
 import { parseControlFile } from "../../agent/engine/postgres/files/control-file.ts";
-import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal, titleOf } from "../../agent/engine/host/processes.ts";
 import { remainsOf, type Remains } from "../../agent/engine/postgres/server/old-processes.ts";
@@ -31,6 +30,7 @@ import { until } from "../../harness/until.ts";
 import { server } from "./servers.ts";
 import { killServer } from "./kill-server.ts";
 import { eventually } from "./eventually.ts";
+import type { Engine } from "../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: STEP_MS };
@@ -40,7 +40,7 @@ const BEFORE_DRAIN_MS = 10_000;
 
 interface Node {
   member: RealMember;
-  engine: PostgresEngine;
+  engine: Engine;
 }
 
 let account: Account;

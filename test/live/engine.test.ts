@@ -7,8 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { comparePositions, type Position } from "#shared/domain/position.ts";
-import type { EngineHint, Observation } from "../../agent/engine/engine.ts";
-import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import type { EngineHint, Observation, Engine } from "../../agent/engine/engine.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
 import { fixedPorts } from "../../harness/ports.ts";
@@ -36,7 +35,7 @@ const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 20_000 };
 
 interface Node {
   member: RealMember;
-  engine: PostgresEngine;
+  engine: Engine;
   hints: { hint: EngineHint; atMs: number }[];
 }
 

@@ -3,10 +3,10 @@ import { chownSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { writeSetting } from "../../agent/engine/postgres/files/configuration.ts";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { reload, setLogins } from "./members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "./servers.ts";
+import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 
 let stage: Replicated;
 let primary: Node, replica: Node;
@@ -20,7 +20,7 @@ beforeAll(async () => {
   vi.stubEnv("HOME", home);
   await replica.engine.close();
   const runAs = stage.account && { ...stage.account, home };
-  replica.engine = new PostgresEngine({ ...stage.controlOf(replica).options, runAs });
+  replica.engine = postgresEngine({ ...stage.controlOf(replica).options, runAs });
   mustBeOk(await primary.engine.start(STEP_MS));
   mustBeOk(await primary.engine.promote(2, STEP_MS));
   await stage.sql(primary, "CREATE ROLE replicator LOGIN REPLICATION PASSWORD 'right'; CREATE TABLE kept (n int)");

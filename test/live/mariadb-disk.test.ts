@@ -7,7 +7,6 @@ import { join } from "node:path";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
-import type { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import { AGENT, CLIENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf } from "../../harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
@@ -17,6 +16,7 @@ import { moveToDisk, run } from "./disks.ts";
 import { eventually } from "./eventually.ts";
 import { printedRemedy } from "./remedies/printed.ts";
 import { statementsIn } from "./watched.ts";
+import type { Engine } from "../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
 const LOOK = { deadlineMs: STEP_MS, everyMs: 100 };
@@ -30,7 +30,7 @@ const isRoot = process.getuid?.() === 0;
 let directory: string;
 let disk: string;
 let member: RealMember;
-let engine: MariadbEngine;
+let engine: Engine;
 
 beforeAll(async () => {
   const account = await demoAccount();

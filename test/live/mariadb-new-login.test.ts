@@ -1,12 +1,12 @@
 /** A MariaDB replica that joins the sync set ends its stream, and begins another with its own account. */
 import { expect, onTestFinished, test } from "vitest";
 import { ServerConnection } from "../../agent/engine/mariadb/connection/connection.ts";
-import type { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import { AGENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf, REPLICATOR } from "../../harness/mariadb.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory } from "../../harness/postgres.ts";
 import { until } from "../../harness/until.ts";
+import type { Engine } from "../../agent/engine/engine.ts";
 
 /** Also the probe timeout, so that a slow machine changes nothing. */
 const STEP_MS = 30_000;
@@ -19,7 +19,7 @@ test("a replica is not seen without its stream while its agent changes its login
   const named = (await fixedPorts(2)).map((port, index) => ({ name: `db${index + 1}`, port }));
   const members = await createMariadbCluster({ ...software, directory, members: named });
   const engines = members.map((member) => mariadbEngineOf(member, software, STEP_MS));
-  const [primary, replica] = engines as [MariadbEngine, MariadbEngine];
+  const [primary, replica] = engines as [Engine, Engine];
   const socketPath = members.map((member) => socketPathOf(member))[1] ?? "";
   const session = new ServerConnection({ at: { socketPath }, user: AGENT, password: () => "" });
   onTestFinished(async () => {

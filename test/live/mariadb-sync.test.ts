@@ -7,7 +7,6 @@ import { appendFileSync, chmodSync, renameSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import {
   AGENT,
@@ -22,6 +21,7 @@ import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "..
 import { fixedPorts } from "../../harness/ports.ts";
 import { until } from "../../harness/until.ts";
 import { runAsAgent } from "./contract/mysql-clients.ts";
+import type { Engine } from "../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
 const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 20_000 };
@@ -31,7 +31,7 @@ const WAIT_MS = 700;
 
 let directory: string;
 let members: RealMember[];
-let engines: [MariadbEngine, MariadbEngine, MariadbEngine];
+let engines: [Engine, Engine, Engine];
 let version = 0;
 let lastId = 0;
 /** Agents look at their servers all the time. */
@@ -54,7 +54,7 @@ beforeAll(async () => {
   await client.query("CREATE TABLE kept (id INT PRIMARY KEY)");
   client.destroy();
   // The primary last: by then the replicas offer to acknowledge.
-  for (const index of [1, 2, 0]) await sync(engines[index] as MariadbEngine, membersBut(index));
+  for (const index of [1, 2, 0]) await sync(engines[index] as Engine, membersBut(index));
 });
 
 afterAll(async () => {
@@ -70,11 +70,11 @@ function membersBut(index: number): string[] {
   return ["db1", "db2", "db3"].filter((_, other) => other !== index);
 }
 
-async function follow(replica: MariadbEngine, upstream = engines[0]): Promise<void> {
+async function follow(replica: Engine, upstream = engines[0]): Promise<void> {
   expect(await replica.follow(upstream.endpoint, STEP_MS)).toEqual({ ok: true });
 }
 
-async function sync(engine: MariadbEngine, names: string[], k = 1): Promise<void> {
+async function sync(engine: Engine, names: string[], k = 1): Promise<void> {
   version += 1;
   expect(await engine.sync({ version, k, members: names }, STEP_MS)).toEqual({ ok: true });
 }

@@ -3,13 +3,14 @@ import { chownSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pino } from "pino";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
 import { AUTHORITY, ELSEWHERE, GOOD } from "../agent/certificates.ts";
 import { ACCOUNT, hasMariadb, PackagedMariadb } from "./packaged-mariadb.ts";
+import { mariadbEngine } from "../../agent/engine/mariadb/mariadb-dialect.ts";
+import type { Engine } from "../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
 const FENCE = { fastMs: 10_000, killMs: 15_000, deadlineMs: 20_000 };
@@ -21,11 +22,8 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
   const authority = join(directory, "ca.pem");
   const passwords = join(directory, "passwords");
   const servers: PackagedMariadb[] = [];
-  const engines: MariadbEngine[] = [];
-  const [server, engine] = [
-    (at: number) => servers[at] as PackagedMariadb,
-    (at: number) => engines[at] as MariadbEngine,
-  ];
+  const engines: Engine[] = [];
+  const [server, engine] = [(at: number) => servers[at] as PackagedMariadb, (at: number) => engines[at] as Engine];
 
   beforeAll(async () => {
     writeFileSync(authority, AUTHORITY);
@@ -76,8 +74,8 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
     writeFileSync(passwords, ["[replicator]", "password = secret", ...more, ""].join("\n"), { mode: 0o600 });
   }
 
-  function engineFor({ dataDirectory, socket, port, optionFile, directory: home }: PackagedMariadb): MariadbEngine {
-    return new MariadbEngine({
+  function engineFor({ dataDirectory, socket, port, optionFile, directory: home }: PackagedMariadb): Engine {
+    return mariadbEngine({
       dataDirectory,
       binDirectory: "/usr/sbin",
       socketDirectory: join(socket, ".."),

@@ -17,10 +17,9 @@ import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { comparePositions, lsnBytes, type Position } from "#shared/domain/position.ts";
-import type { TailRange } from "../../agent/engine/engine.ts";
+import type { TailRange, Engine } from "../../agent/engine/engine.ts";
 import { serverProcesses } from "../../agent/engine/host/processes.ts";
 import { ServerConnection } from "../../agent/engine/mariadb/connection/connection.ts";
-import type { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import {
   AGENT,
@@ -44,7 +43,7 @@ const KILL = { fastMs: 0, killMs: 0, deadlineMs: 20_000 };
 
 let directory: string;
 let members: RealMember[];
-let engines: MariadbEngine[];
+let engines: Engine[];
 let timeline = 1;
 
 beforeAll(async () => {
@@ -69,7 +68,7 @@ afterAll(async () => {
   await removeDirectory(directory);
 });
 
-function engineOf(index: number): MariadbEngine {
+function engineOf(index: number): Engine {
   const engine = engines[index];
   if (!engine) throw new Error(`no member ${index}`);
   return engine;

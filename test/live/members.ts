@@ -3,10 +3,9 @@ import { appendFileSync, chownSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path";
 import { Client, type ClientConfig } from "pg";
 import { pino } from "pino";
-import type { Observation } from "../../agent/engine/engine.ts";
+import type { Observation, Engine } from "../../agent/engine/engine.ts";
 import { codeOf } from "../../agent/engine/postgres/connection/connection.ts";
 import type { PostgresOptions } from "../../agent/engine/postgres/options.ts";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
@@ -22,6 +21,7 @@ import { engineOf, PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import { STRANGER } from "../agent/certificates.ts";
 import type { TestedServer } from "./servers.ts";
+import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 
 export const STEP_MS = 30_000;
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 20_000 };
@@ -29,7 +29,7 @@ const LOOK_EVERY_MS = 10;
 
 export interface Node {
   member: RealMember;
-  engine: PostgresEngine;
+  engine: Engine;
 }
 
 export interface Stage {
@@ -73,7 +73,7 @@ export async function setOptions(stage: Stage, options: Partial<PostgresOptions>
   for (const node of stage.nodes) {
     await node.engine.close();
     const { member } = node;
-    node.engine = new PostgresEngine({
+    node.engine = postgresEngine({
       ...member,
       listenHost: member.host,
       applicationName: member.name,
@@ -107,11 +107,7 @@ export async function mustSucceed(outcome: Promise<{ ok: boolean }>): Promise<vo
 }
 
 /** Looks until `isSo`; returns what was seen then. */
-export function untilSeen(
-  engine: PostgresEngine,
-  what: string,
-  isSo: (seen: Observation) => boolean,
-): Promise<Observation> {
+export function untilSeen(engine: Engine, what: string, isSo: (seen: Observation) => boolean): Promise<Observation> {
   return until(what, { deadlineMs: STEP_MS, everyMs: LOOK_EVERY_MS }, async () => {
     const seen = await engine.observe();
     return isSo(seen) ? { found: seen } : { missing: JSON.stringify(seen) };

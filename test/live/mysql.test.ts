@@ -2,7 +2,6 @@
 import { appendFileSync } from "node:fs";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { MariadbEngine } from "../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
 import { fenceLimits } from "../../agent/engine/carry-out.ts";
 import { AGENT, optionFileOf } from "../../harness/mariadb.ts";
@@ -11,13 +10,14 @@ import { fixedPorts } from "../../harness/ports.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { until } from "../../harness/until.ts";
 import { STOP_PATIENCE_MS } from "../../shared/core/cluster/operations/switchover.ts";
+import type { Engine } from "../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
 const CLIENTS = 4;
 
 let directory: string;
 let member: RealMember;
-let engine: MariadbEngine;
+let engine: Engine;
 
 beforeAll(async () => {
   const account = await demoAccount();

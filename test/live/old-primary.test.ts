@@ -5,7 +5,6 @@
 import { pino } from "pino";
 import { afterAll, beforeAll, describe, expect } from "vitest";
 import type { EngineOutcome } from "../../agent/engine/engine.ts";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import type { StartServers } from "../../harness/cluster.ts";
 import { type Database, POSTGRES, withClient } from "../../harness/database.ts";
 import { Probe } from "../../harness/probe.ts";
@@ -29,6 +28,7 @@ import {
 } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { servers } from "./servers.ts";
+import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 
 const LOCAL = ["local all all trust", "local replication all trust"];
 const TLS_ALONE = ["hostssl all all 127.0.0.1/32 trust", "hostssl replication all 127.0.0.1/32 trust"];
@@ -102,7 +102,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   test("a role that may only replicate asks, too, and its watch hears of the end over TLS", async () => {
     await query(primary.member, "CREATE ROLE replicator REPLICATION LOGIN");
     await rule("hostssl replication all 127.0.0.1/32 trust");
-    const engine = new PostgresEngine({
+    const engine = postgresEngine({
       ...replica.member,
       listenHost: replica.member.host,
       binDirectory: stage.binDirectory,

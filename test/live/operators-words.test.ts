@@ -8,14 +8,14 @@ import { pino } from "pino";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { coversPosition } from "#shared/domain/position.ts";
 import { parseSettings } from "../../agent/engine/postgres/files/configuration.ts";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
-import { launchServer } from "../../harness/server.ts";
-import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
+import { launchServer, PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import { AUTHORITY, GOOD } from "../agent/certificates.ts";
 import { eventually } from "./eventually.ts";
 import { mustSucceed, query, setLogins, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { servers } from "./servers.ts";
+import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import type { Engine } from "../../agent/engine/engine.ts";
 
 const PASSWORD = String.raw`it's: a \secret`;
 const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
@@ -71,8 +71,8 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     if (stage.account) chownSync(path, stage.account.uid, stage.account.gid);
   }
 
-  function engineWith({ member }: Node, passwordFile: string): PostgresEngine {
-    return new PostgresEngine({
+  function engineWith({ member }: Node, passwordFile: string): Engine {
+    return postgresEngine({
       ...member,
       listenHost: member.host,
       applicationName: member.name,

@@ -6,12 +6,12 @@ import { pino } from "pino";
 import type { ServerConfig } from "../../agent/config.ts";
 import type { Engine, EngineOutcome } from "../../agent/engine/engine.ts";
 import { optionsOf } from "../../agent/engine/make.ts";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { demoDirectory, removeLeftovers, sharedMemoryOf } from "../../harness/postgres.ts";
 import { PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { postmasterOf } from "./members.ts";
 import { isNamed } from "./servers.ts";
+import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 
 export const STEP_MS = 30_000;
 const VERSION = "15";
@@ -95,7 +95,7 @@ export class PackagedServer {
       this.name,
       pino({ level: "silent" }),
     );
-    const engine = new PostgresEngine(options);
+    const engine = postgresEngine(options);
     this.#engines.push(engine);
     return engine;
   }

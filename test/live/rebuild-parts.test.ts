@@ -16,9 +16,9 @@ import { commonPoint, type Position } from "#shared/domain/position.ts";
 import type { EngineOutcome } from "../../agent/engine/engine.ts";
 import { CLONE_COMMAND } from "../../agent/engine/postgres/rebuild/clone-command.ts";
 import type { RebuildOptions } from "../../agent/engine/postgres/options.ts";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { oldest } from "./servers.ts";
+import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 
 const REBUILD_MS = 60_000;
 const PLAIN = `pg_basebackup -h "$INTERREX_SOURCE_HOST" -p "$INTERREX_SOURCE_PORT" -U "$INTERREX_SOURCE_USER" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast`;
@@ -105,7 +105,7 @@ describe("a former primary with a log and tablespaces elsewhere", () => {
     const keepDirectory = join(cluster.directory, "kept");
     const control = cluster.controlOf(old);
     control.connection.discard();
-    const engine = new PostgresEngine({
+    const engine = postgresEngine({
       ...control.options,
       rebuild: { ...allowed, keepDirectory } as RebuildOptions,
     });

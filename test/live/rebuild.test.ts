@@ -19,10 +19,9 @@ import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { commonPoint, lsnBytes, lsnOf, type Position } from "#shared/domain/position.ts";
-import type { EngineOutcome } from "../../agent/engine/engine.ts";
+import type { EngineOutcome, Engine } from "../../agent/engine/engine.ts";
 import { fenceServer } from "../../agent/engine/postgres/server/fence.ts";
 import type { RebuildOptions } from "../../agent/engine/postgres/options.ts";
-import { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { lockData } from "../../agent/lock.ts";
 import { serverProcesses, titleOf } from "../../agent/engine/host/processes.ts";
 import { CLONE_COMMAND } from "../../agent/engine/postgres/rebuild/clone-command.ts";
@@ -56,6 +55,7 @@ import { giveCertificate, setLogins, untilSeen } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { Replicated, type Node } from "./replicated.ts";
 import { oldest, server } from "./servers.ts";
+import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 
 const BASEBACKUP = `"$INTERREX_BIN_DIRECTORY/pg_basebackup" -h "$INTERREX_SOURCE_HOST" -p "$INTERREX_SOURCE_PORT" -U "$INTERREX_SOURCE_USER" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast`;
 const STEP_MS = 30_000;
@@ -77,13 +77,13 @@ interface Scene {
   old: RealMember;
   reigning: RealMember;
   keepDirectory: string;
-  engines: PostgresEngine[];
+  engines: Engine[];
   memory: SharedMemory[];
   fork: LogPoint;
 }
 
-function engineFor(member: RealMember, binDirectory: string, allowed: RebuildOptions | null): PostgresEngine {
-  return new PostgresEngine({
+function engineFor(member: RealMember, binDirectory: string, allowed: RebuildOptions | null): Engine {
+  return postgresEngine({
     dataDirectory: member.dataDirectory,
     binDirectory,
     socketDirectory: member.socketDirectory,
@@ -103,7 +103,7 @@ function engineFor(member: RealMember, binDirectory: string, allowed: RebuildOpt
   });
 }
 
-function engineOfOld(allowed: RebuildOptions | null): PostgresEngine {
+function engineOfOld(allowed: RebuildOptions | null): Engine {
   const engine = engineFor(scene.old, scene.binDirectory, allowed);
   scene.engines.push(engine);
   return engine;
@@ -117,10 +117,7 @@ async function makeScene(binDirectory: string): Promise<Scene> {
     RealMember,
   ];
   appendFileSync(join(old.dataDirectory, "postgresql.conf"), "work_mem = '7MB'\n");
-  const engines = [old, reigning].map((member) => engineFor(member, binDirectory, null)) as [
-    PostgresEngine,
-    PostgresEngine,
-  ];
+  const engines = [old, reigning].map((member) => engineFor(member, binDirectory, null)) as [Engine, Engine];
   const keepDirectory = join(directory, "kept");
   const made: Scene = {
     binDirectory,
@@ -155,7 +152,7 @@ async function bringDown(how: "crashed" | "stopped" | "read-only"): Promise<void
   memory.push(sharedMemoryOf(old.dataDirectory));
   // The primary does not have it any more.
   appendFileSync(join(old.dataDirectory, "postgresql.auto.conf"), "primary_slot_name = 'interrex_db1'\n");
-  const engine = engines[0] as PostgresEngine;
+  const engine = engines[0] as Engine;
   if (how === "crashed") {
     killServer(old.dataDirectory);
     await until("its end", LOOK, () => {
@@ -204,7 +201,7 @@ function listing(root: string): string[] {
 }
 
 /** Refused by this code, the data directory as it was, and nothing left beside it or among the kept logs. */
-async function expectUntouched(engine: PostgresEngine, code: string, deadlineMs?: number): Promise<string> {
+async function expectUntouched(engine: Engine, code: string, deadlineMs?: number): Promise<string> {
   const { dataDirectory } = scene.old;
   const before = { data: listing(dataDirectory), home: readdirSync(dirname(dataDirectory)) };
   const outcome = await rebuild(engine, deadlineMs);
@@ -215,7 +212,7 @@ async function expectUntouched(engine: PostgresEngine, code: string, deadlineMs?
 }
 
 /** It starts read-only, follows, streams, has the rows of the one that reigns, and its own configuration. */
-async function expectJoined(engine: PostgresEngine): Promise<void> {
+async function expectJoined(engine: Engine): Promise<void> {
   const { old, reigning } = scene;
   expect((await engine.observe()).report).toEqual({ state: "stopped" });
   expect(existsSync(join(old.dataDirectory, "standby.signal"))).toBe(true);
@@ -263,7 +260,7 @@ function expectTransactionsIn(kept: string): void {
   expect(records.match(/desc: COMMIT /g)).toHaveLength(2);
 }
 
-async function rebuild(engine: PostgresEngine, deadlineMs = REBUILD_MS): Promise<EngineOutcome> {
+async function rebuild(engine: Engine, deadlineMs = REBUILD_MS): Promise<EngineOutcome> {
   const { host, port } = scene.reigning;
   const beganMs = performance.now();
   const outcome = await engine.rebuild({ host, port }, scene.fork, deadlineMs);

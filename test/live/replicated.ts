@@ -3,12 +3,11 @@ import { appendFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { Client } from "pg";
 import { pino } from "pino";
-import type { EngineOutcome } from "../../agent/engine/engine.ts";
+import type { EngineOutcome, Engine } from "../../agent/engine/engine.ts";
 import { ServerConnection } from "../../agent/engine/postgres/connection/connection.ts";
 import type { Control } from "../../agent/engine/postgres/connection/control.ts";
 import { Deadline } from "../../agent/deadline.ts";
 import { serverProcesses } from "../../agent/engine/host/processes.ts";
-import type { PostgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,
@@ -32,7 +31,7 @@ const LOOK = { deadlineMs: STEP_MS, everyMs: 5 };
 
 export interface Node {
   member: RealMember;
-  engine: PostgresEngine;
+  engine: Engine;
 }
 
 /** Servers that are made stopped and read-only. The first is the primary once `open` was called. */
@@ -109,7 +108,7 @@ export class Replicated {
       log: pino({ level: "silent" }),
     };
     const connection = new ServerConnection({ ...role, host: socketDirectory, applicationName: "interrex-test" });
-    return { options, connection, deadline: new Deadline(STEP_MS), isCalledOff: () => false };
+    return { options, connection, deadline: new Deadline(STEP_MS), signal: new AbortController().signal };
   }
 
   /** Notes what a server holds that is about to be killed. */

@@ -1,6 +1,6 @@
 import type { EngineOutcome } from "../engine.ts";
 
-/** An operation was refused or failed. The engine turns this into an outcome. */
+/** An operation was refused or failed. The supervisor turns this into an outcome. */
 export class Refusal extends Error {
   readonly code: string;
 
@@ -10,18 +10,13 @@ export class Refusal extends Error {
   }
 }
 
-/** Asks the agent before a step that cannot be taken back. Throws its refusal. */
-export async function mustMay(ask: () => Promise<EngineOutcome>): Promise<void> {
-  const may = await ask();
-  if (!may.ok) throw new Refusal(may.code, may.detail);
+/** Throws the failure of an outcome. */
+export async function assertOk(pending: Promise<EngineOutcome>): Promise<void> {
+  const outcome = await pending;
+  if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
 }
 
-/** Throws once a fence has overtaken the task: what it does must not outlive the server. */
-export function mustNotBeFenced({ isCalledOff }: { isCalledOff: () => boolean }): void {
-  if (isCalledOff()) throw new Refusal("called-off", "a fence or a newer command has come");
-}
-
-/** The same task, which `signal` calls off as a fence does. */
-export function endedBy<Task extends { isCalledOff: () => boolean }>(signal: AbortSignal, task: Task): Task {
-  return { ...task, isCalledOff: () => signal.aborted || task.isCalledOff() };
+/** Throws once the task has been cancelled: after a fence, what it does must not outlive the server. */
+export function mustNotBeFenced({ signal }: { signal: AbortSignal }): void {
+  if (signal.aborted) throw new Refusal("called-off", "cancelled by a fence or a newer command");
 }

@@ -1,18 +1,15 @@
 /** What every operation on a running server is given, and how it asks. */
+import type { Task } from "../driver.ts";
 import { setTimeout as pause } from "node:timers/promises";
-import type { Deadline } from "../../deadline.ts";
 import { mustNotBeFenced, Refusal } from "../host/refusal.ts";
 import type { Row, ServerConnection } from "./connection/connection.ts";
 import type { MariadbOptions } from "./options.ts";
 
 const LOOK_EVERY_MS = 3;
 
-export interface Control {
+export interface Control extends Task {
   options: MariadbOptions;
   connection: ServerConnection;
-  deadline: Deadline;
-  /** Whether a fence has begun since the operation was requested. */
-  isCalledOff: () => boolean;
   /** The sessions of the agent itself. */
   own: () => number[];
   /** Lends another connection, which is among these. */
@@ -32,8 +29,8 @@ export async function mustBeReadOnly(control: Control, remedy: string): Promise<
   if (!(await isReadOnly(control))) throw new Refusal("not-in-recovery", remedy);
 }
 
-export async function untilNextLook({ deadline, isCalledOff }: Control, awaited: string): Promise<void> {
-  mustNotBeFenced({ isCalledOff });
+export async function untilNextLook({ deadline, signal }: Control, awaited: string): Promise<void> {
+  mustNotBeFenced({ signal });
   if (deadline.isOver) throw new Refusal("not-in-time", `${awaited} did not come in time`);
   await pause(LOOK_EVERY_MS);
 }

@@ -10,6 +10,13 @@ import { adopt, follow, promote } from "./replication/steering.ts";
 import { applySyncSet } from "./replication/sync.ts";
 import { startEvents } from "./server/events.ts";
 import { MARIADBD } from "./server/start.ts";
+import type { MariadbOptions } from "./options.ts";
+import type { Engine } from "../engine.ts";
+import { binlogEngine } from "./mariadb-engine.ts";
+
+export function mariadbEngine(options: MariadbOptions): Engine {
+  return binlogEngine(options, MARIADB);
+}
 
 export const MARIADB: Dialect = {
   engine: "mariadb",

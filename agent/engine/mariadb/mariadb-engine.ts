@@ -1,26 +1,24 @@
-/** The engine for one MariaDB server, version 10.11; by another dialect, for one MySQL server. */
+/** The driver for one server that replicates by binary log. Its `Dialect` has what MariaDB and MySQL do differently. */
 import { setTimeout as pause } from "node:timers/promises";
-import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
+import type { Endpoint, LogNeed, SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { Deadline, OutOfTime } from "../../deadline.ts";
+import { Deadline } from "../../deadline.ts";
 import type { Conditions } from "../conditions.ts";
 import type {
-  Copying,
   BlockTask,
   Engine,
   EngineCheck,
-  EngineHint,
   EngineOutcome,
   MayOpen,
   Observation,
   Rights,
   TailRange,
 } from "../engine.ts";
-import { always, UNWATCHED } from "../engine.ts";
+import type { CopyTask, Driver, Supervision, SyncTask, Tail, Task } from "../driver.ts";
+import { Supervisor } from "../supervisor.ts";
 import { processSeen, serverProcesses } from "../host/processes.ts";
-import { endedBy, Refusal } from "../host/refusal.ts";
+import { assertOk, Refusal } from "../host/refusal.ts";
 import { awaitOldProcess, type FenceLimits, fenceProcess } from "../host/single-process.ts";
-import { type Task, Tasks } from "../host/tasks.ts";
 import { UpstreamWatch } from "../host/upstream-watch.ts";
 import { logFiles } from "./binlog/files.ts";
 import { LogTail } from "./binlog/tail.ts";
@@ -32,7 +30,6 @@ import { tlsIn } from "./connection/tls.ts";
 import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
 import { limitChecks } from "./limits.ts";
-import { MARIADB } from "./mariadb-dialect.ts";
 import { assertOptions, type MariadbOptions, socketPathOf } from "./options.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
@@ -42,15 +39,12 @@ import { type Login, tryLogins } from "./replication/login.ts";
 import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replication/named-connections.ts";
 import { ALREADY_PRIMARY, freeze } from "./replication/steering.ts";
 import { accountsFor, wakeCommits } from "./replication/sync.ts";
-import { takeTail, type Tail } from "./replication/take-tail.ts";
+import { takeTail } from "./replication/take-tail.ts";
 import { askUpstream } from "./replication/upstream.ts";
 import { keep, readKept } from "./server/kept.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { startServer } from "./server/start.ts";
 
-/** How long, and how often, the agent looks for the end of a server whose connection was lost. */
-const END_PATIENCE_MS = 10_000;
-const END_LOOK_MS = 5;
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;
 
@@ -69,8 +63,15 @@ const REVIEW_MS = { firstPause: 500, longestPause: 30_000, change: 10_000, look:
 /** The time for the restoration of a condition. A failover may have to wait for it. */
 const RESTORE_MS = 3_000;
 
-export class MariadbEngine implements Engine {
+/** Throws a RangeError on options that cannot work; touches nothing. */
+export function binlogEngine(options: MariadbOptions, dialect: Dialect): Engine {
+  assertOptions(options);
+  return new Supervisor((supervisor) => new BinlogDriver(options, dialect, supervisor));
+}
+
+class BinlogDriver implements Driver {
   readonly endpoint: Endpoint;
+  readonly #supervisor: Supervision;
   readonly #options: MariadbOptions;
   readonly #dialect: Dialect;
   readonly #probe: Probe;
@@ -80,17 +81,10 @@ export class MariadbEngine implements Engine {
   readonly #commitLock: CommitLock;
   readonly #watch: UpstreamWatch;
   readonly #conditions: Conditions<Look, Survey, Means>;
-  #lastTaskEndMs = 0;
-  readonly #tasks = new Tasks(outcomeOf);
   /** Connections that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
-  readonly #listeners = new Set<(hint: EngineHint) => void>();
   /** What a successor is reading of the dead server's log. */
   #tail: LogTail | null = null;
-  /** Ends the copy that a rebuild or the fetch of a tail is making, or the wait of a `follow` for its backlog. */
-  #copying = new AbortController();
-  /** Counts the requests for a sync set. Only the newest one counts. */
-  #syncCalls = 0;
   #nextReview = new Deadline(0);
   #reviewPauseMs = REVIEW_MS.firstPause;
   /** Set from the moment at which the agent ends a sound stream to change its login, until the next one runs. */
@@ -99,12 +93,10 @@ export class MariadbEngine implements Engine {
   #acknowledgers: readonly string[] = [];
   /** Who streamed when commits that wait were last helped. */
   #helped = "";
-  #isClosed = false;
   #afterPromotion: Promise<void> = Promise.resolve();
 
-  /** Throws a RangeError on options that cannot work; touches nothing. */
-  constructor(options: MariadbOptions, dialect = MARIADB) {
-    assertOptions(options);
+  constructor(options: MariadbOptions, dialect: Dialect, supervisor: Supervision) {
+    this.#supervisor = supervisor;
     this.#options = options;
     this.#dialect = dialect;
     this.endpoint = { host: options.listenHost, port: options.port };
@@ -118,20 +110,17 @@ export class MariadbEngine implements Engine {
       stateDirectory: options.stateDirectory,
       target: this.#local(),
       timeoutMs: options.probeTimeoutMs,
-      onLost: () => void this.#serverLost(),
-      isAtRestSince: (ms) => this.#tasks.isIdle && this.#lastTaskEndMs <= ms,
+      onLost: () => supervisor.connectionLost(),
+      isAtRestSince: (ms) => supervisor.isAtRest && supervisor.lastTaskEndMs <= ms,
     });
     this.#conditions = watchConditions({
       dialect,
       options,
       probe: this.#probe,
-      isAtRest: () => this.#tasks.isIdle && !this.#isClosed,
+      isAtRest: () => supervisor.isAtRest,
       apart: (use) => this.#apart((connection) => use((sql) => connection.ask(sql))),
       means: {
-        run: async (work) => {
-          const outcome = await this.#exclusively(RESTORE_MS, work);
-          if (!outcome.ok) throw new Error(outcome.detail);
-        },
+        run: (work) => assertOk(this.#exclusively(RESTORE_MS, work)),
         follow: async (control, upstream) => this.#follow(control, upstream, await this.#loginAt(upstream)),
         wake: () => this.#apart(wakeCommits),
       },
@@ -148,7 +137,7 @@ export class MariadbEngine implements Engine {
     this.#watch = new UpstreamWatch({
       connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream), onEnd),
       hasReceiverEnded: () => this.#probe.hasReceiverEnded(),
-      onLost: () => this.#hint("upstream-lost"),
+      onLost: () => this.#supervisor.hint("upstream-lost"),
     });
   }
 
@@ -160,12 +149,13 @@ export class MariadbEngine implements Engine {
     const observation = await this.#probeAfterNewLogin();
     const { report, receiver } = observation;
     const isReplica = report.state === "running" && report.inRecovery;
-    if (!this.#isClosed && (isReplica || report.state !== "unresponsive"))
+    if (!this.#supervisor.isClosed && (isReplica || report.state !== "unresponsive"))
       this.#watch.watch(isReplica ? receiver.configured : null);
-    if (!this.#isClosed && isReplica && receiver.configured) void this.#reviewAccount(receiver.configured, observation);
-    if (!this.#isClosed && !isReplica) void this.#helpWaiting();
+    if (!this.#supervisor.isClosed && isReplica && receiver.configured)
+      void this.#reviewAccount(receiver.configured, observation);
+    if (!this.#supervisor.isClosed && !isReplica) void this.#helpWaiting();
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
-    else if (!this.#isClosed && report.state === "running") void this.#holdCommits();
+    else if (!this.#supervisor.isClosed && report.state === "running") void this.#holdCommits();
     return observation;
   }
 
@@ -176,189 +166,148 @@ export class MariadbEngine implements Engine {
       const observation = await this.#probe.observe();
       if (this.#newStream === null) return observation;
       const { report, receiver } = observation;
-      const isOver = this.#newStream.wait.isOver || this.#isClosed || report.state !== "running";
+      const isOver = this.#newStream.wait.isOver || this.#supervisor.isClosed || report.state !== "running";
       if (isOver || (wasStarted && receiver.streaming)) this.#newStream = null;
       if (isOver || receiver.streaming) return observation;
       await pause(REVIEW_MS.look);
     }
   }
 
-  onHint(listener: (hint: EngineHint) => void): void {
-    this.#listeners.add(listener);
+  get isConnected(): boolean {
+    return this.#probe.isConnected;
   }
 
-  start(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      await this.#start(control);
-      await this.observe();
-    });
+  watchProcess(): () => boolean {
+    return () => processSeen(this.#options.dataDirectory) === null;
   }
 
-  adopt(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      // A server whose option files let it start writable is taken over all the same: refusing would end its sessions.
-      // `rex agent --check` names it, and its agent starts it read-only.
-      await this.#dialect.adopt(control);
-    });
+  classify(error: unknown): ReturnType<Driver["classify"]> {
+    return { code: codeOf(error), isFromServer: isServerRefusal(error) };
   }
 
-  promote(timeline: number, deadlineMs: number, mayOpen: MayOpen = always): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      const connect = () => new ServerConnection(this.#local());
-      await assertPromotable(control, this.#dialect.engine);
-      await this.#dialect.promote(control, { timeline, mayOpen, connect });
-      this.#watch.watch(null);
-      this.#afterPromotion = this.#finishPromotion(control.isCalledOff);
-    });
+  async start(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    await this.#start(control);
+    await this.observe();
   }
 
-  follow(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
-    const { signal } = this.#copying;
-    return this.#exclusively(deadlineMs, async (control) =>
-      this.#follow(endedBy(signal, control), upstream, await this.#loginAt(upstream)),
+  async adopt(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    // A server whose option files let it start writable is taken over all the same: refusing would end its sessions.
+    // `rex agent --check` names it, and its agent starts it read-only.
+    await this.#dialect.adopt(control);
+  }
+
+  async promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void> {
+    const control = this.#controlOf(task);
+    const connect = () => new ServerConnection(this.#local());
+    await assertPromotable(control, this.#dialect.engine);
+    await this.#dialect.promote(control, { timeline, mayOpen, connect });
+    this.#watch.watch(null);
+    this.#afterPromotion = this.#finishPromotion(task);
+  }
+
+  async follow(task: Task, upstream: Endpoint): Promise<void> {
+    await this.#follow(this.#controlOf(task), upstream, await this.#loginAt(upstream));
+  }
+
+  async freeze(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    this.#watch.watch(null);
+    const isRunning = serverProcesses(this.#options.dataDirectory).length > 0;
+    await freeze(control, isRunning);
+    if (isRunning) await stopNamedReceivers(control, this.#dialect.engine);
+  }
+
+  fence(limits: FenceLimits): Promise<EngineOutcome> {
+    this.#sessionBlock.abandon();
+    return this.#stop(limits);
+  }
+
+  awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome> {
+    this.#sessionBlock.abandon();
+    return awaitOldProcess(this.#options.dataDirectory, deadline, () =>
+      this.#apart((connection) => isReadOnly({ connection, deadline })),
     );
-  }
-
-  freeze(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      this.#watch.watch(null);
-      const isRunning = serverProcesses(this.#options.dataDirectory).length > 0;
-      await freeze(control, isRunning);
-      if (isRunning) await stopNamedReceivers(control, this.#dialect.engine);
-    });
-  }
-
-  /** Waits for no other task: whatever is under way is called off. Spec: OPEN-7 */
-  async fence(limits: { fastMs: number; killMs: number; deadlineMs: number }): Promise<EngineOutcome> {
-    this.#callOff();
-    try {
-      return await this.#stop(limits);
-    } catch (error) {
-      return outcomeOf(error);
-    }
-  }
-
-  /** Like a fence it waits for no other task. */
-  async awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome> {
-    this.#callOff();
-    const deadline = new Deadline(deadlineMs);
-    try {
-      return await awaitOldProcess(this.#options.dataDirectory, deadline, () =>
-        this.#apart((connection) => isReadOnly({ connection, deadline })),
-      );
-    } catch (error) {
-      return outcomeOf(error);
-    }
   }
 
   /**
    * The next stop only writes the log, and leaves the tables to the next start. A new file of the log is short, and so
    * read at once when the server has stopped, even by an agent that has just started. Fails with `log-stopped`.
    */
-  async prepareStop(deadlineMs: number): Promise<EngineOutcome> {
-    const deadline = new Deadline(deadlineMs);
-    try {
-      const needsNewFile = await this.#probe.needsNewLogFile();
-      await this.#apart(async (connection) => {
-        const ask = (sql: string) => connection.ask(sql, deadline.remainingMs);
-        await ask("SET GLOBAL innodb_fast_shutdown = 2");
-        if (needsNewFile) await ask("FLUSH LOCAL BINARY LOGS");
-        const [row] = await ask("SELECT @@version AS version");
-        if ((await ask(this.#dialect.logStatus(textOf(row?.["version"])))).length === 0)
-          throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
-      });
-      return { ok: true };
-    } catch (error) {
-      return outcomeOf(error);
-    }
+  async prepareStop(deadline: Deadline): Promise<void> {
+    const needsNewFile = await this.#probe.needsNewLogFile();
+    await this.#apart(async (connection) => {
+      const ask = (sql: string) => connection.ask(sql, deadline.remainingMs);
+      await ask("SET GLOBAL innodb_fast_shutdown = 2");
+      if (needsNewFile) await ask("FLUSH LOCAL BINARY LOGS");
+      const [row] = await ask("SELECT @@version AS version");
+      if ((await ask(this.#dialect.logStatus(textOf(row?.["version"])))).length === 0)
+        throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
+    });
   }
 
-  async blockSessions(task: BlockTask): Promise<EngineOutcome> {
-    try {
-      return await this.#sessionBlock.begin(task);
-    } catch (error) {
-      return outcomeOf(error);
-    }
+  blockSessions(task: BlockTask): Promise<EngineOutcome> {
+    return this.#sessionBlock.begin(task);
   }
 
-  async unblockSessions(deadlineMs: number): Promise<EngineOutcome> {
+  async unblockSessions(deadlineMs: number): Promise<void> {
     await this.#sessionBlock.end(deadlineMs);
     // The server also counts the commits of sessions that the block has terminated.
     this.#probe.unacknowledged.forget();
-    return { ok: true };
   }
 
   async askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
     return { ok: true, ...(await askUpstream(new ServerConnection(this.#remote(upstream)), deadlineMs)) };
   }
 
-  rebuild(upstream: Endpoint, _fork: LogPoint, deadlineMs: number, copying = UNWATCHED): Promise<EngineOutcome> {
-    return this.#renew({ upstream, oldAs: "diverged", ...copying }, deadlineMs);
+  rebuild(task: CopyTask): Promise<string> {
+    return this.#replaceData(task, "diverged");
   }
 
-  async provision(upstream: Endpoint, deadlineMs: number, copying = UNWATCHED): Promise<EngineOutcome> {
-    const outcome = await this.#renew({ upstream, oldAs: "replaced", ...copying }, deadlineMs);
-    return !outcome.ok && outcome.code === "rebuild-not-allowed" ? { ...outcome, code: "clone-failed" } : outcome;
+  provision(task: CopyTask): Promise<string> {
+    return this.#replaceData(task, "replaced");
   }
 
-  cancelCopy(): void {
-    this.#copying.abort();
-    this.#copying = new AbortController();
-  }
-
-  /** Puts other data into the data directory. */
-  async #renew(copy: Pick<Rebuilding, "upstream" | "oldAs"> & Copying, deadlineMs: number): Promise<EngineOutcome> {
-    let detail = "";
-    const { signal } = this.#copying;
-    const outcome = await this.#exclusively(deadlineMs, async (control) => {
-      this.#watch.watch(null);
-      const { rebuild: allowed } = this.#options;
-      const [ownTarget, upstreamTarget] = [this.#local(), this.#remote(copy.upstream)];
-      const onExit = () => this.#hint("server-lost");
-      const stopServer = (limits: FenceLimits) => this.#stop(limits);
-      detail = await this.#dialect.rebuild({
-        ...control,
-        ...copy,
-        allowed,
-        ownTarget,
-        upstreamTarget,
-        signal,
-        onExit,
-        stopServer,
-      });
+  async #replaceData(task: CopyTask, oldAs: Rebuilding["oldAs"]): Promise<string> {
+    this.#watch.watch(null);
+    const how = await this.#dialect.rebuild({
+      ...this.#controlOf(task),
+      ...task,
+      oldAs,
+      allowed: this.#options.rebuild,
+      ownTarget: this.#local(),
+      upstreamTarget: this.#remote(task.upstream),
+      onExit: () => this.#supervisor.hint("server-lost"),
+      stopServer: (limits) => this.#stop(limits),
     });
-    if (!outcome.ok) return outcome;
     this.#probe.forget();
-    return { ok: true, detail };
+    return how;
   }
 
   /** Also starts a server that is down. Spec: RESTART-1 */
-  restart(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      const { dataDirectory } = this.#options;
-      if (serverProcesses(dataDirectory).length > 0 && !(await isReadOnly(control)))
-        throw new Refusal("writable", "the server accepts writes: it is not restarted in place");
-      const stopped = await this.#stop({ ...STOP_FOR_RESTART, onProgress: () => control.deadline.beginAgain() });
-      if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
-      await this.#start(control);
-      await this.observe();
-    });
+  async restart(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    const { dataDirectory } = this.#options;
+    if (serverProcesses(dataDirectory).length > 0 && !(await isReadOnly(control)))
+      throw new Refusal("writable", "the server accepts writes: it is not restarted in place");
+    await assertOk(this.#stop({ ...STOP_FOR_RESTART, onProgress: () => control.deadline.beginAgain() }));
+    await this.#start(control);
+    await this.observe();
   }
 
-  async sync(set: SyncSet, deadlineMs: number): Promise<EngineOutcome> {
-    this.#syncCalls += 1;
-    const call = this.#syncCalls;
-    const isSuperseded = () => this.#syncCalls !== call;
+  /** Queued like other tasks, because a promotion under way would miss the set. */
+  sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
-    // A promotion under way would miss it.
-    return this.#exclusively(deadlineMs, async (control) => {
+    const apply = async (control: Control) => {
       // A change of accounts would wait for the agent's own lock, and every other task behind it.
       if (set.k > 0 && this.#probe.acknowledgesAlone)
         throw new Refusal("log-stopped", "no replica can acknowledge what is not logged");
       this.#acknowledgers = [];
       await this.#dialect.applySyncSet({ ...control, isSuperseded }, set);
       this.#acknowledgers = set.k === 0 ? [] : set.members;
-    });
+    };
+    return assertOk(this.#exclusively(deadline.remainingMs, apply));
   }
 
   /**
@@ -395,14 +344,8 @@ export class MariadbEngine implements Engine {
     return (await this.#tail?.read(offset, bytes)) ?? Buffer.alloc(0);
   }
 
-  async takeTail(until: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
-    let taken = 0;
-    const { signal } = this.#copying;
-    const { position: own } = await this.observe();
-    const outcome = await this.#exclusively(deadlineMs, async (control) => {
-      taken = await takeTail(endedBy(signal, control), { receiving: this.#dialect.receiving, own, until, fetch });
-    });
-    return outcome.ok ? { ...outcome, value: String(taken) } : outcome;
+  takeTail(task: Task, tail: Tail): Promise<number> {
+    return takeTail(this.#controlOf(task), { ...tail, receiving: this.#dialect.receiving });
   }
 
   async check(): Promise<EngineCheck[]> {
@@ -411,9 +354,6 @@ export class MariadbEngine implements Engine {
   }
 
   async close(): Promise<void> {
-    this.#isClosed = true;
-    this.#copying.abort();
-    this.#listeners.clear();
     this.#watch.close();
     this.#sessionBlock.abandon();
     this.#commitLock.release();
@@ -450,7 +390,7 @@ export class MariadbEngine implements Engine {
   async #start(control: Control): Promise<void> {
     this.#probe.isStarting = true;
     try {
-      await startServer({ ...control, onExit: () => this.#hint("server-lost") }, this.#dialect.program);
+      await startServer({ ...control, onExit: () => this.#supervisor.hint("server-lost") }, this.#dialect.program);
     } finally {
       this.#probe.isStarting = false;
     }
@@ -486,12 +426,12 @@ export class MariadbEngine implements Engine {
     const isRefused = login?.isRefused === true;
     const isDue = isRefused || (isCommon && readKept(dataDirectory).awaited > 0);
     // A change waits until all is applied that was received, and no failover may wait for that.
-    const isAtRest = this.#tasks.isIdle && observation.latencyMs === 0;
+    const isAtRest = this.#supervisor.isAtRest && observation.latencyMs === 0;
     if (!isDue || !isAtRest || !this.#nextReview.isOver) return;
     this.#reviewPauseMs = Math.min(2 * this.#reviewPauseMs, REVIEW_MS.longestPause);
     this.#nextReview = new Deadline(this.#reviewPauseMs);
     const next = await this.#loginAt(upstream).catch(() => null);
-    if (next === null || this.#isClosed) return;
+    if (next === null || this.#supervisor.isClosed) return;
     if (next.user === login?.user && (!isRefused || next.trial === "refused")) return;
     await this.#exclusively(REVIEW_MS.change, async (control) => {
       const { upstream: followed } = readKept(dataDirectory);
@@ -503,22 +443,18 @@ export class MariadbEngine implements Engine {
     });
   }
 
-  #callOff(): void {
-    this.#tasks.callOff();
-    this.cancelCopy();
-    this.#sessionBlock.abandon();
+  #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
+    return this.#supervisor.run(deadlineMs, (task) => work(this.#controlOf(task)));
   }
 
-  #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
-    return this.#tasks.run(deadlineMs, (task: Task) =>
-      work({
-        ...task,
-        options: this.#options,
-        connection: this.#control,
-        own: () => this.#own(),
-        apart: (use) => this.#apart(use),
-      }).finally(() => (this.#lastTaskEndMs = performance.now())),
-    );
+  #controlOf(task: Task): Control {
+    return {
+      ...task,
+      options: this.#options,
+      connection: this.#control,
+      own: () => this.#own(),
+      apart: (use) => this.#apart(use),
+    };
   }
 
   async #apart<T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> {
@@ -544,16 +480,16 @@ export class MariadbEngine implements Engine {
     return ids.flatMap((id) => id ?? []);
   }
 
-  /** What no client of a new primary waits for. Once the server is fenced, its next life is left alone. */
-  async #finishPromotion(isCalledOff: () => boolean): Promise<void> {
+  /** Clean-up that runs in the background after a promotion. Once the server is fenced, its next life is left alone. */
+  async #finishPromotion({ signal }: Task): Promise<void> {
     // RESET REPLICA waits for the disk several times, and would hold up the look that reports the promotion.
     const look = this.#probe.observe().catch(() => {});
     try {
       keep(this.#options.dataDirectory, { upstream: null });
       await this.#apart(async (connection) => {
         await Promise.all([connection.connect(), look]);
-        if (!isCalledOff() && connection.isUp) await connection.ask("RESET REPLICA ALL", AFTERWARDS_MS);
-        if (!isCalledOff()) await this.#dialect.afterPromotion(this.#options, connection, AFTERWARDS_MS);
+        if (!signal.aborted && connection.isUp) await connection.ask("RESET REPLICA ALL", AFTERWARDS_MS);
+        if (!signal.aborted) await this.#dialect.afterPromotion(this.#options, connection, AFTERWARDS_MS);
       });
     } catch (error) {
       this.#options.log.warn(
@@ -561,20 +497,6 @@ export class MariadbEngine implements Engine {
         "the promotion was not finished: its former upstream, or its events",
       );
     }
-  }
-
-  /** Reports the lost connection at once, and the end of the server's process, which need not be a child, when that follows. */
-  async #serverLost(): Promise<void> {
-    this.#hint("server-lost");
-    const patience = new Deadline(END_PATIENCE_MS);
-    while (!patience.isOver && !this.#isClosed && !this.#probe.isConnected) {
-      if (processSeen(this.#options.dataDirectory) === null) return this.#hint("server-lost");
-      await pause(END_LOOK_MS);
-    }
-  }
-
-  #hint(hint: EngineHint): void {
-    for (const listener of this.#listeners) listener(hint);
   }
 
   #logFailure(error: unknown): void {
@@ -604,12 +526,4 @@ export class MariadbEngine implements Engine {
       takesKey: this.#dialect.engine === "mysql",
     };
   }
-}
-
-function outcomeOf(error: unknown): EngineOutcome {
-  const detail = error instanceof Error ? error.message : String(error);
-  if (error instanceof Refusal) return { ok: false, code: error.code, detail };
-  if (error instanceof OutOfTime) return { ok: false, code: "not-in-time", detail };
-  if (isServerRefusal(error)) return { ok: false, code: "refused-by-server", detail: `${codeOf(error)} ${detail}` };
-  return { ok: false, code: "unreachable", detail: `${codeOf(error)} ${detail}`.trim() };
 }

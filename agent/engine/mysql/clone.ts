@@ -65,7 +65,7 @@ async function fetchInto(control: Rebuilding, directory: string): Promise<void> 
     const copied = connection.ask(sql, ENDLESS_MS).then(() => true);
     copied.catch(() => {});
     while (!(await Promise.race([copied, pause(LOOK_EVERY_MS, false)]))) {
-      const isCancelled = signal.aborted || control.isCalledOff();
+      const isCancelled = signal.aborted;
       if (isCancelled || deadline.isOver) {
         // The task's own time may be over.
         await control.connection.ask(`KILL CONNECTION ${id}`, KILL_TIMEOUT_MS).catch(() => {});

@@ -1,6 +1,6 @@
 /** What MySQL 8.0 and 8.4 do otherwise than MariaDB. What is missing here is refused. */
 import { Deadline } from "../../deadline.ts";
-import type { EngineCheck } from "../engine.ts";
+import type { EngineCheck, Engine } from "../engine.ts";
 import { failing, warning, well } from "../finding.ts";
 import { Refusal } from "../host/refusal.ts";
 import { checkConditions } from "../mariadb/conditions/watch.ts";
@@ -20,6 +20,12 @@ import { MYSQLD } from "./program.ts";
 import { RECEIVING } from "./received.ts";
 import { endAllSessions } from "./stop.ts";
 import { adopt, follow, promote, equipPrimary } from "./steering.ts";
+import type { MariadbOptions } from "../mariadb/options.ts";
+import { binlogEngine } from "../mariadb/mariadb-engine.ts";
+
+export function mysqlEngine(options: MariadbOptions): Engine {
+  return binlogEngine(options, MYSQL);
+}
 
 export const MYSQL: Dialect = {
   engine: "mysql",

@@ -1,6 +1,6 @@
 /** Promotes, redirects and takes over a MySQL server. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { mustNotBeFenced, mustMay, Refusal } from "../host/refusal.ts";
+import { mustNotBeFenced, assertOk, Refusal } from "../host/refusal.ts";
 import { optionsOf } from "../mariadb/connection/passwords.ts";
 import { quoted, type ServerConnection, textOf } from "../mariadb/connection/connection.ts";
 import { tlsIn } from "../mariadb/connection/tls.ts";
@@ -61,7 +61,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     // A lock of a reader's can hold up what is still to be applied.
     await endOlderSessions(control, opener);
     await applyAtOnce(control, whileApplying(control, opener));
-    await mustMay(mayOpen);
+    await assertOk(mayOpen());
     mustNotBeFenced(control);
     await ask(control, "STOP REPLICA");
     await beginReign(control, opener, timeline);

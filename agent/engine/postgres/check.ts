@@ -5,7 +5,7 @@ import { homedir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import type { EngineCheck } from "../engine.ts";
+import type { EngineCheck, OtherMember, Surroundings } from "../engine.ts";
 import { failing, failingOf, warning, well } from "../finding.ts";
 import { amongChecks } from "./check/among.ts";
 import { unreadable } from "./check/accounts.ts";
@@ -15,7 +15,6 @@ import { askFacts, type ServerFacts } from "./check/facts.ts";
 import { fileChecks } from "./check/files.ts";
 import { loginChecks } from "./check/logins.ts";
 import { checkManagers } from "./check/managers.ts";
-import type { OtherMember, Surroundings } from "./check/others.ts";
 import { rebuildChecks } from "./check/rebuild.ts";
 import { roomChecks } from "./check/room.ts";
 import { settingChecks } from "./check/settings.ts";
@@ -195,21 +194,6 @@ function membersFor({ settings, isInRecovery }: ServerFacts, among: Surroundings
   if (server === null || others.some((other) => other.server !== null)) return others;
   const { name } = others.find(({ role }) => role === "primary") ?? { name: "its primary" };
   return [{ name, role: "primary", server }, ...others.filter((other) => other.name !== name)];
-}
-
-/** How the agent connects to its own server, with whichever account that requires. */
-export function localTarget(options: PostgresOptions): ConnectionTarget {
-  const { socketDirectory: host, port, user, database, passwordFile, runAs, dataDirectory } = options;
-  return {
-    host,
-    port,
-    user,
-    database,
-    passwordFile,
-    applicationName: "interrex-check",
-    account: runAs && { uid: runAs.uid, isWanted: false },
-    options: () => sessionOptions(majorOfCluster(dataDirectory)),
-  };
 }
 
 /** How this server's own stream, and its agent's questions, connect to another server. */

@@ -1,20 +1,20 @@
-/** The engine for one PostgreSQL server, version 13 to 18. */
+/** The driver for one PostgreSQL server, version 13 to 18. */
 import { setTimeout as pause } from "node:timers/promises";
-import { MOST_TROUBLES, type Endpoint, type LogNeed, type LogPoint, type SyncSet } from "#shared/domain/messages.ts";
+import { MOST_TROUBLES, type Endpoint, type LogNeed, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import type {
   Engine,
   EngineCheck,
-  EngineHint,
   EngineOutcome,
   MayOpen,
   Observation,
   Rights,
   BlockTask,
-  Copying,
   TailRange,
+  Surroundings,
 } from "../engine.ts";
-import { always, UNWATCHED } from "../engine.ts";
+import type { CopyTask, Driver, Supervision, SyncTask, Tail, Task } from "../driver.ts";
+import { Supervisor } from "../supervisor.ts";
 import { Conditions } from "../conditions.ts";
 import { type Means, POSTGRES_CONDITIONS } from "./conditions.ts";
 import type { Facts } from "./probe/facts.ts";
@@ -26,7 +26,7 @@ import { configuredConninfo, writeConfiguration } from "./files/configuration.ts
 import { endpointOfConninfo, keepConninfo, operatorsWords, sourceLogin } from "./connection/conninfo.ts";
 import { UpstreamWatch } from "../host/upstream-watch.ts";
 import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget, type Row } from "./connection/connection.ts";
-import { Deadline, OutOfTime } from "../../deadline.ts";
+import { Deadline } from "../../deadline.ts";
 import { ensureStandbySignal } from "./files/standby-signal.ts";
 import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "./connection/listening.ts";
@@ -37,7 +37,7 @@ import { Probe } from "./probe/probe.ts";
 import { isServerOf } from "../host/processes.ts";
 import { isReceiver, livingPostmaster } from "./host/postmaster.ts";
 import { provision, type Provisioning } from "./rebuild/provision.ts";
-import { rebuild, rebuildOutcome } from "./rebuild/rebuild.ts";
+import { rebuild } from "./rebuild/rebuild.ts";
 import { sessionOptions } from "./connection/session-settings.ts";
 import { awaitOldProcesses } from "./server/old-processes.ts";
 import { SlotKeeper, slotOf, type SlotServer } from "./replication/slots.ts";
@@ -47,8 +47,7 @@ import { endRestore } from "./server/recovery-target.ts";
 import { startServer } from "./server/start.ts";
 import { assertStartable, StartWatch } from "./server/start-refusal.ts";
 import { writeAhead } from "./server/write-ahead.ts";
-import { endedBy, Refusal } from "../host/refusal.ts";
-import { Tasks } from "../host/tasks.ts";
+import { assertOk, Refusal } from "../host/refusal.ts";
 import { untilAnswering, type Control } from "./connection/control.ts";
 import { adopt, follow, freeze, leaveSlot, promote, settleAgain } from "./replication/steering.ts";
 import { possibleWriters } from "./server/stopping.ts";
@@ -56,7 +55,7 @@ import { StreamCheck } from "./replication/stream-check.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { applySyncSet } from "./replication/sync.ts";
 import { followUnasked, freezeUnasked, syncUnasked } from "./replication/unasked.ts";
-import { takeTail, type Tail } from "./replication/take-tail.ts";
+import { takeTail } from "./replication/take-tail.ts";
 import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
 import { askUpstream } from "./replication/upstream-question.ts";
 import { homeOf, loginTo, tryPassword } from "./connection/upstream-login.ts";
@@ -64,9 +63,7 @@ import { tlsOf } from "./connection/tls.ts";
 import { majorOfCluster, mustBeKnown } from "./server/version.ts";
 import type { ServerAccount } from "./connection/ways-in.ts";
 
-/** How long, and how often, the agent looks for the end of a postmaster that is not its child. */
-const END_PATIENCE_MS = 10_000;
-const END_LOOK_MS = 10;
+const POSITION_POLL_MS = 10;
 const POSITION_PATIENCE_MS = 1_000;
 /** For this long after a promotion, the clients that waited for it have the disk for themselves. */
 const CHECKPOINT_AFTER_MS = 1_000;
@@ -82,8 +79,15 @@ const RELOAD_MS = 5_000;
 /** A sync set needs a checkpoint. The other restorations hold up the next task, and must be short. */
 const RESTORE_MS = { sync: 120_000, other: 2_000 };
 
-export class PostgresEngine implements Engine {
+/** Throws a RangeError on options that cannot work; touches nothing. */
+export function postgresEngine(options: PostgresOptions): Engine {
+  assertOptions(options);
+  return new Supervisor((supervisor) => new PostgresDriver(options, supervisor));
+}
+
+class PostgresDriver implements Driver {
   readonly endpoint: Endpoint;
+  readonly #supervisor: Supervision;
   readonly #options: PostgresOptions;
   readonly #probe: Probe;
   readonly #control: ServerConnection;
@@ -98,34 +102,21 @@ export class PostgresEngine implements Engine {
   readonly #account: ServerAccount | null;
   /** Also for connections to the upstream, because servers that stream from each other are of one version. */
   readonly #sessionOptions = () => sessionOptions(majorOfCluster(this.#options.dataDirectory));
-  readonly #onExit = () => this.#hint("server-lost");
+  readonly #onExit = () => this.#supervisor.hint("server-lost");
   /** Connections to this server that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
-  readonly #listeners = new Set<(hint: EngineHint) => void>();
-  readonly #tasks = new Tasks(outcomeOf);
-  /** How many fences and waits for old processes are running. */
-  #endings = 0;
-  /** How many fences are running. Meanwhile the server is asked nothing. */
-  #fences = 0;
   /** Until it is over, no standby is restarted for its settings. */
   #roomPause = new Deadline(0);
   /** Whether the last reply knew of another member that goes on in the log. */
   #wentOn = false;
   #slotsPause = new Deadline(0);
-  /** Ends the copy that a rebuild or the fetch of a tail is making. */
-  #copying: AbortController | null = null;
-  /** Grows with every sync set that is requested. Only the newest counts. */
-  #syncCalls = 0;
   #syncing: Promise<unknown> = Promise.resolve();
-  #isAwaitingEnd = false;
   /** The WAL receiver that was seen last after the upstream had ended the watch. */
   #receiverPid: number | null = null;
   #checkpointTimer: NodeJS.Timeout | undefined;
-  #isClosed = false;
 
-  /** Throws a RangeError on options that cannot work; touches nothing. */
-  constructor(options: PostgresOptions) {
-    assertOptions(options);
+  constructor(options: PostgresOptions, supervisor: Supervision) {
+    this.#supervisor = supervisor;
     this.#options = options;
     this.endpoint = { host: options.listenHost, port: options.port };
     const { dataDirectory, runAs } = options;
@@ -137,7 +128,7 @@ export class PostgresEngine implements Engine {
       stateDirectory: options.stateDirectory,
       target: this.#local("interrex-probe"),
       timeoutMs: options.probeTimeoutMs,
-      onLost: () => this.#serverLost(),
+      onLost: () => supervisor.connectionLost(),
     });
     this.#sessionBlock = new SessionBlock({
       connection: new ServerConnection(this.#target("interrex-block")),
@@ -163,7 +154,7 @@ export class PostgresEngine implements Engine {
       hasReceiverEnded: () => this.#hasReceiverEnded(),
       onLost: () => {
         this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
-        this.#hint("upstream-lost");
+        this.#supervisor.hint("upstream-lost");
       },
     });
   }
@@ -176,23 +167,23 @@ export class PostgresEngine implements Engine {
   #watchConditions(): Conditions<Facts, Facts, Means> {
     const look = () => this.#probe.facts && { ...this.#probe.facts, member: this.#options.applicationName };
     const means: Means = {
-      sync: (set) => mustSucceed(this.sync(set, RESTORE_MS.sync)),
-      follow: (upstream) => mustSucceed(this.follow(upstream, RESTORE_MS.other)),
-      freeze: () => mustSucceed(this.freeze(RESTORE_MS.other)),
-      settle: () => mustSucceed(this.#exclusively(RESTORE_MS.other, settleAgain)),
+      sync: (set) => assertOk(this.#supervisor.sync(set, RESTORE_MS.sync)),
+      follow: (upstream) => assertOk(this.#supervisor.follow(upstream, RESTORE_MS.other)),
+      freeze: () => assertOk(this.#supervisor.freeze(RESTORE_MS.other)),
+      settle: () => assertOk(this.#exclusively(RESTORE_MS.other, settleAgain)),
       reload: async () => void (await this.#askApart("interrex-restore", "SELECT pg_reload_conf()", RESTORE_MS.other)),
     };
     const survey = async () => look() ?? Promise.reject(new Error("the server has not answered"));
-    const isAtRest = () => !this.#isClosed && this.#tasks.isIdle && this.#endings === 0;
+    const isAtRest = () => this.#supervisor.isAtRest;
     return new Conditions({ table: POSTGRES_CONDITIONS, means, look, survey, isAtRest });
   }
 
   async #observe(mayRestart: boolean): Promise<Observation> {
-    const isFenced = this.#tasks.watchFences();
-    const observation = this.#fences > 0 ? this.#probe.glance() : await this.#probe.observe();
+    const { nextFence, isFencing } = this.#supervisor;
+    const observation = isFencing ? this.#probe.glance() : await this.#probe.observe();
     const { report, receiver, health } = observation;
     const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
-    if (isPaused && mayRestart && !isFenced()) void this.#makeRoomOnce();
+    if (isPaused && mayRestart && !nextFence.aborted) void this.#makeRoomOnce();
     if (report.state === "running") this.#watchUpstream(report.inRecovery ? receiver.configured : null);
     else if (report.state === "stopped") this.#watchUpstream(null);
     if (this.#options.memberSlots === true && this.#isAtRest) this.#slots.watch();
@@ -212,115 +203,108 @@ export class PostgresEngine implements Engine {
 
   /** Whether the server runs and no task is under way. */
   get #isAtRest(): boolean {
-    return !this.#isClosed && this.#tasks.isIdle && this.#endings === 0 && this.#probe.isConnected;
+    return this.#supervisor.isAtRest && this.isConnected;
   }
 
-  onHint(listener: (hint: EngineHint) => void): void {
-    this.#listeners.add(listener);
+  get isConnected(): boolean {
+    return this.#probe.isConnected;
   }
 
-  start(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      mustBeKnown(control.options.dataDirectory);
-      const outcome = await startServer({ ...control, onExit: this.#onExit });
-      if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
-      if (!(await this.#isInRecovery(control)))
-        throw new Refusal("writable", "the server runs and accepts writes: fence it first");
-      await this.#untilPositioned();
-    });
+  watchProcess(): (() => boolean) | null {
+    const { dataDirectory } = this.#options;
+    const postmaster = livingPostmaster(dataDirectory);
+    return postmaster && (() => !isServerOf(postmaster.pid, dataDirectory));
   }
 
-  adopt(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      mustBeKnown(control.options.dataDirectory);
-      await adopt(control);
-      endRestore(control.options.dataDirectory);
-    });
+  classify(error: unknown): ReturnType<Driver["classify"]> {
+    return { code: codeOf(error), isFromServer: isServerRefusal(error) };
   }
 
-  promote(timeline: number, deadlineMs: number, mayOpen: MayOpen = always): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      // From the last look, where there was one: clients are waiting, and each query costs time.
-      const known = this.#probe.reached ?? (await this.observe()).position;
-      mustBeKnown(control.options.dataDirectory);
-      const isPaused = this.#probe.isReplayPaused;
-      this.#keepConninfo();
-      const hold = () => holdLog(this.#checkpoint);
-      let mayArchive: boolean;
-      try {
-        mayArchive = await promote(control, {
-          timeline,
-          known,
-          mayOpen,
-          holdLog: hold,
-          ...(isPaused !== null && { isPaused }),
-        });
-      } catch (error) {
-        this.#checkpoint.discard();
-        throw error;
-      }
-      endRestore(control.options.dataDirectory);
-      this.#watchUpstream(null);
-      this.#checkpointSoon(mayArchive ? archiveReceived(control) : Promise.resolve());
-    });
+  async start(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    mustBeKnown(control.options.dataDirectory);
+    await assertOk(startServer({ ...control, onExit: this.#onExit }));
+    if (!(await this.#isInRecovery(control)))
+      throw new Refusal("writable", "the server runs and accepts writes: fence it first");
+    await this.#untilPositioned();
   }
 
-  follow(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      const isUnasked = awaitsSnapshot(control.options.dataDirectory);
-      if (!isUnasked) await untilAnswering(control);
-      await this.#prepareLogin(upstream);
-      const { memberSlots, applicationName } = this.#options;
-      // The slot usually exists already, so the stream does not wait for the answer.
-      const slot =
-        memberSlots === true ? makeSlot(new ServerConnection(this.#remote(upstream, "slot")), applicationName) : null;
-      const own = slot === null ? null : slotOf(applicationName);
-      if (isUnasked) await followUnasked(control, upstream, (await slot) === false ? undefined : own);
-      else await follow(control, upstream, own);
-      if (!isUnasked && (await slot) === false) await leaveSlot(control);
-      this.#watchUpstream(upstream);
-    });
+  async adopt(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    mustBeKnown(control.options.dataDirectory);
+    await adopt(control);
+    endRestore(control.options.dataDirectory);
   }
 
-  freeze(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      this.#watchUpstream(null);
-      const { dataDirectory } = this.#options;
-      this.#keepConninfo();
-      if (awaitsSnapshot(dataDirectory)) return freezeUnasked({ ...control, onExit: this.#onExit });
-      // A server that is down receives nothing. It must only not begin to when it starts.
-      if (possibleWriters(dataDirectory).length === 0) {
-        // A restore needs its `restore_command`.
-        assertStartable(control.options);
-        writeConfiguration(dataDirectory, { kind: "frozen" });
-      } else {
-        await untilAnswering(control);
-        await freeze(control);
-      }
-    });
+  async promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void> {
+    const control = this.#controlOf(task);
+    // From the last look, where there was one: clients are waiting, and each query costs time.
+    const known = this.#probe.reached ?? (await this.observe()).position;
+    mustBeKnown(control.options.dataDirectory);
+    const isPaused = this.#probe.isReplayPaused;
+    this.#keepConninfo();
+    const hold = () => holdLog(this.#checkpoint);
+    let mayArchive: boolean;
+    try {
+      mayArchive = await promote(control, {
+        timeline,
+        known,
+        mayOpen,
+        holdLog: hold,
+        ...(isPaused !== null && { isPaused }),
+      });
+    } catch (error) {
+      this.#checkpoint.discard();
+      throw error;
+    }
+    endRestore(control.options.dataDirectory);
+    this.#watchUpstream(null);
+    this.#checkpointSoon(task, mayArchive ? archiveReceived(control) : Promise.resolve());
   }
 
-  /** Waits for no other task: whatever is under way is called off. Spec: OPEN-7 */
+  async follow(task: Task, upstream: Endpoint): Promise<void> {
+    const control = this.#controlOf(task);
+    const isUnasked = awaitsSnapshot(control.options.dataDirectory);
+    if (!isUnasked) await untilAnswering(control);
+    await this.#prepareLogin(upstream);
+    const { memberSlots, applicationName } = this.#options;
+    // The slot usually exists already, so the stream does not wait for the answer.
+    const slot =
+      memberSlots === true ? makeSlot(new ServerConnection(this.#remote(upstream, "slot")), applicationName) : null;
+    const own = slot === null ? null : slotOf(applicationName);
+    if (isUnasked) await followUnasked(control, upstream, (await slot) === false ? undefined : own);
+    else await follow(control, upstream, own);
+    if (!isUnasked && (await slot) === false) await leaveSlot(control);
+    this.#watchUpstream(upstream);
+  }
+
+  async freeze(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    this.#watchUpstream(null);
+    const { dataDirectory } = this.#options;
+    this.#keepConninfo();
+    if (awaitsSnapshot(dataDirectory)) return freezeUnasked({ ...control, onExit: this.#onExit });
+    // A server that is down receives nothing. It must only not begin to when it starts.
+    if (possibleWriters(dataDirectory).length === 0) {
+      // A restore needs its `restore_command`.
+      assertStartable(control.options);
+      writeConfiguration(dataDirectory, { kind: "frozen" });
+    } else {
+      await untilAnswering(control);
+      await freeze(control);
+    }
+  }
+
   async fence(limits: FenceLimits): Promise<EngineOutcome> {
     const { successorPid } = this.#sessionBlock;
-    this.#callOff();
-    this.#endings += 1;
-    this.#fences += 1;
-    try {
-      const outcome = await fenceServer(this.#options.dataDirectory, limits, successorPid);
-      // If no process was seen and the socket still answers, the server runs in another namespace, where the agent
-      // cannot see it.
-      const socket = socketPathOf(this.#options);
-      if (outcome.ok && (await isListening(socket))) {
-        return { ok: false, code: "server-still-answers", detail: `${socket} answers, but no process was seen` };
-      }
-      return outcome.ok ? { ...outcome, ...this.#keptReadOnly() } : outcome;
-    } catch (error) {
-      return outcomeOf(error);
-    } finally {
-      this.#fences -= 1;
-      this.#endings -= 1;
-    }
+    this.#abandon();
+    const outcome = await fenceServer(this.#options.dataDirectory, limits, successorPid);
+    if (!outcome.ok) return outcome;
+    // If no process was seen and the socket still answers, the server runs in a namespace that the agent cannot see.
+    const socket = socketPathOf(this.#options);
+    if (await isListening(socket))
+      throw new Refusal("server-still-answers", `${socket} answers, but no process was seen`);
+    return { ...outcome, ...this.#keptReadOnly() };
   }
 
   /** Makes every later start read-only, also one by hand. The server counts as fenced even if this fails. */
@@ -333,101 +317,62 @@ export class PostgresEngine implements Engine {
     }
   }
 
-  /** Like a fence it waits for no other task. */
-  async awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome> {
-    this.#callOff();
-    this.#endings += 1;
-    const deadline = new Deadline(deadlineMs);
-    const sql = "SELECT pg_is_in_recovery() AS value";
+  awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome> {
+    this.#abandon();
     const isInRecovery = async () => {
-      const [row] = await this.#askApart("interrex-settle", sql, deadline.remainingMs);
+      const [row] = await this.#askApart(
+        "interrex-settle",
+        "SELECT pg_is_in_recovery() AS value",
+        deadline.remainingMs,
+      );
       return row?.["value"] === true;
     };
-    try {
-      return await awaitOldProcesses({ dataDirectory: this.#options.dataDirectory, deadline, isInRecovery });
-    } catch (error) {
-      return outcomeOf(error);
-    } finally {
-      this.#endings -= 1;
-    }
+    return awaitOldProcesses({ dataDirectory: this.#options.dataDirectory, deadline, isInRecovery });
   }
 
-  /** Runs beside other tasks, because a checkpoint can take as long as its deadline. */
-  async prepareStop(deadlineMs: number): Promise<EngineOutcome> {
-    const deadline = new Deadline(deadlineMs);
-    try {
-      await writeAhead((ms) => this.#askApart("interrex-prepare", "CHECKPOINT", ms), deadline);
-      await this.#sessionBlock.prepare(deadline.remainingMs);
-      return { ok: true };
-    } catch (error) {
-      return outcomeOf(error);
-    }
+  async prepareStop(deadline: Deadline): Promise<void> {
+    await writeAhead((ms) => this.#askApart("interrex-prepare", "CHECKPOINT", ms), deadline);
+    await this.#sessionBlock.prepare(deadline.remainingMs);
   }
 
-  async blockSessions(task: BlockTask): Promise<EngineOutcome> {
-    try {
-      return await this.#sessionBlock.begin(task);
-    } catch (error) {
-      return outcomeOf(error);
-    }
+  blockSessions(task: BlockTask): Promise<EngineOutcome> {
+    return this.#sessionBlock.begin(task);
   }
 
-  async unblockSessions(deadlineMs: number): Promise<EngineOutcome> {
-    await this.#sessionBlock.end(deadlineMs);
-    return { ok: true };
+  unblockSessions(deadlineMs: number): Promise<void> {
+    return this.#sessionBlock.end(deadlineMs);
   }
 
   async askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
     return { ok: true, ...(await askUpstream(new ServerConnection(this.#remote(upstream, "ask")), deadlineMs)) };
   }
 
-  async rebuild(upstream: Endpoint, fork: LogPoint, deadlineMs: number, copying = UNWATCHED): Promise<EngineOutcome> {
-    const { position: end } = await this.observe();
-    return this.#renew({ upstream, deadlineMs, copying }, (control) => rebuild({ ...control, fork, end }));
+  rebuild(task: CopyTask, log: Parameters<Driver["rebuild"]>[1]): Promise<string> {
+    return this.#replaceData(task, (control) => rebuild({ ...control, ...log }));
   }
 
-  provision(upstream: Endpoint, deadlineMs: number, copying = UNWATCHED): Promise<EngineOutcome> {
-    return this.#renew({ upstream, deadlineMs, copying }, provision);
+  provision(task: CopyTask): Promise<string> {
+    return this.#replaceData(task, provision);
   }
 
-  cancelCopy(): void {
-    this.#copying?.abort();
+  async #replaceData(task: CopyTask, work: (control: Provisioning) => Promise<string>): Promise<string> {
+    this.#watchUpstream(null);
+    await this.#prepareLogin(task.upstream);
+    const options = { ...this.#options, ...sourceLogin(task.upstream, this.#options) };
+    const how = await work({ ...task, options, connection: this.#control, onExit: this.#onExit });
+    this.#probe.forget();
+    return how;
   }
 
-  /** Puts other data into the data directory. `work` returns how that was done. */
-  async #renew(
-    { upstream, deadlineMs, copying }: { upstream: Endpoint; deadlineMs: number; copying: Copying },
-    work: (control: Provisioning) => Promise<string>,
-  ): Promise<EngineOutcome> {
-    let detail = "";
-    const ending = new AbortController();
-    this.#copying = ending;
-    const outcome = await this.#exclusively(deadlineMs, async (control) => {
-      this.#watchUpstream(null);
-      await this.#prepareLogin(upstream);
-      const options = { ...control.options, ...sourceLogin(upstream, control.options) };
-      const { signal } = ending;
-      detail = await work({ ...control, options, upstream, signal, onExit: this.#onExit, ...copying });
-    });
-    if (outcome.ok) this.#probe.forget();
-    return rebuildOutcome(outcome, detail);
+  async restart(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    mustBeKnown(control.options.dataDirectory);
+    await restart({ ...control, onExit: this.#onExit });
+    await this.#untilPositioned();
   }
 
-  restart(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#exclusively(deadlineMs, async (control) => {
-      mustBeKnown(control.options.dataDirectory);
-      await restart({ ...control, onExit: this.#onExit });
-      await this.#untilPositioned();
-    });
-  }
-
-  async sync(set: SyncSet, deadlineMs: number): Promise<EngineOutcome> {
+  async sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
     this.#probe.strangers.know(set.members);
-    this.#syncCalls += 1;
-    const call = this.#syncCalls;
-    const isFenced = this.#tasks.watchFences();
-    const isSuperseded = () => this.#syncCalls !== call || isFenced();
-    const deadline = new Deadline(deadlineMs);
     const before = this.#syncing;
     const connection = new ServerConnection(this.#local("interrex-sync"));
     const mine = (async () => {
@@ -442,9 +387,6 @@ export class PostgresEngine implements Engine {
     this.#syncing = mine.catch(() => {});
     try {
       await mine;
-      return { ok: true };
-    } catch (error) {
-      return outcomeOf(error);
     } finally {
       connection.discard();
       this.#shortConnections.delete(connection);
@@ -461,30 +403,20 @@ export class PostgresEngine implements Engine {
     }
   }
 
-  async takeTail(until: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
-    let taken = 0;
-    const { signal } = (this.#copying = new AbortController());
-    const { position: own } = await this.observe();
-    const outcome = await this.#exclusively(deadlineMs, async (control) => {
-      taken = await takeTail(endedBy(signal, control), { own, until, fetch });
-    });
-    return outcome.ok ? { ...outcome, value: String(taken) } : outcome;
+  takeTail(task: Task, tail: Tail): Promise<number> {
+    return takeTail(this.#controlOf(task), tail);
   }
 
-  check(): Promise<EngineCheck[]> {
-    return checkServer(this.#options, this.#local("interrex-check"));
+  check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
+    return checkServer(this.#options, this.#local("interrex-check"), among);
   }
 
   async close(): Promise<void> {
-    this.#isClosed = true;
-    this.#copying?.abort();
-    clearTimeout(this.#checkpointTimer);
-    this.#listeners.clear();
+    this.#abandon();
     this.#watch.close();
     this.#streamCheck.close();
     this.#formerSlots.close();
     this.#probe.close();
-    this.#sessionBlock.abandon();
     this.#control.discard();
     this.#checkpoint.discard();
     for (const connection of this.#shortConnections) connection.discard();
@@ -493,8 +425,7 @@ export class PostgresEngine implements Engine {
   /** Beside no other task, because it may restart the server. */
   async #syncUnasked(set: SyncSet, { remainingMs }: Deadline): Promise<void> {
     const work = (control: Control) => syncUnasked({ ...control, onExit: this.#onExit }, set);
-    const outcome = await this.#exclusively(remainingMs, work);
-    if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
+    await assertOk(this.#exclusively(remainingMs, work));
   }
 
   async #isInRecovery({ options, deadline }: Control): Promise<boolean> {
@@ -509,7 +440,7 @@ export class PostgresEngine implements Engine {
    */
   async #untilPositioned(): Promise<void> {
     const deadline = new Deadline(POSITION_PATIENCE_MS);
-    while (!(await this.observe()).position && !deadline.isOver) await pause(END_LOOK_MS);
+    while (!(await this.observe()).position && !deadline.isOver) await pause(POSITION_POLL_MS);
   }
 
   /**
@@ -517,7 +448,7 @@ export class PostgresEngine implements Engine {
    * that the server may be one that must not be restarted.
    */
   async #makeRoomOnce(): Promise<void> {
-    if (this.#isClosed || !this.#tasks.isIdle || this.#endings > 0 || !this.#roomPause.isOver) return;
+    if (!this.#supervisor.isAtRest || !this.#roomPause.isOver) return;
     this.#roomPause = new Deadline(ROOM_EVERY_MS);
     const work = (control: Control) => makeRoom({ ...control, onExit: this.#onExit });
     const outcome = await this.#exclusively(ROOM_DEADLINE_MS, work);
@@ -551,11 +482,8 @@ export class PostgresEngine implements Engine {
     }
   }
 
-  /** Ends tasks under way before their next step, and terminates no more client sessions. */
-  #callOff(): void {
-    this.#tasks.callOff();
-    // Whatever comes after the fence would wait for the copy.
-    this.#copying?.abort();
+  /** Stops what would continue in the background. */
+  #abandon(): void {
     clearTimeout(this.#checkpointTimer);
     this.#sessionBlock.abandon();
   }
@@ -571,41 +499,8 @@ export class PostgresEngine implements Engine {
     }
   }
 
-  #hint(hint: EngineHint): void {
-    for (const listener of this.#listeners) listener(hint);
-  }
-
   #watchUpstream(upstream: Endpoint | null): void {
-    if (!this.#isClosed) this.#watch.watch(upstream);
-  }
-
-  /** Reports the lost connection at once, and the end of the server's process when that follows. */
-  #serverLost(): void {
-    // The end of a fence is reported anyway.
-    if (this.#fences > 0) return;
-    this.#hint("server-lost");
-    if (!this.#isAwaitingEnd) void this.#awaitEnd();
-  }
-
-  /**
-   * Never rejects, because it only brings the next look forward. If the processes cannot be seen, that look reports it.
-   */
-  async #awaitEnd(): Promise<void> {
-    const { dataDirectory, log } = this.#options;
-    this.#isAwaitingEnd = true;
-    try {
-      const postmaster = livingPostmaster(dataDirectory);
-      if (!postmaster) return;
-      const deadline = new Deadline(END_PATIENCE_MS);
-      while (!deadline.isOver && !this.#isClosed && !this.#probe.isConnected) {
-        if (!isServerOf(postmaster.pid, dataDirectory)) return this.#hint("server-lost");
-        await pause(END_LOOK_MS);
-      }
-    } catch (error) {
-      log.warn({ code: codeOf(error) }, "the end of the server's process cannot be awaited");
-    } finally {
-      this.#isAwaitingEnd = false;
-    }
+    if (!this.#supervisor.isClosed) this.#watch.watch(upstream);
   }
 
   /** In a switch this is asked until the primary has stopped. A look at the process costs less than a query. */
@@ -620,13 +515,12 @@ export class PostgresEngine implements Engine {
    * pg_rewind and a quick next start need the checkpoint. It comes later, so that no client has to wait for it, and after
    * `isKept`: its connection holds the log until then (`archive/hold.ts`).
    */
-  #checkpointSoon(isKept: Promise<void>): void {
-    const isFenced = this.#tasks.watchFences();
+  #checkpointSoon({ signal }: Task, isKept: Promise<void>): void {
     const checkpoint = async () => {
       // The promotion has changed a setting that no primary uses. Every process of the server reads all of them again.
       await this.#control.askWithin("SELECT pg_reload_conf()", RELOAD_MS).catch(() => {});
       await isKept;
-      if (!isFenced() && !this.#isClosed) this.#checkpointNow();
+      if (!signal.aborted && !this.#supervisor.isClosed) this.#checkpointNow();
     };
     this.#checkpointTimer = setTimeout(() => void checkpoint(), CHECKPOINT_AFTER_MS);
   }
@@ -646,9 +540,12 @@ export class PostgresEngine implements Engine {
     });
   }
 
-  /** Runs one task at a time; never rejects. Spec: OPEN-7 */
   #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
-    return this.#tasks.run(deadlineMs, (task) => work({ ...task, options: this.#options, connection: this.#control }));
+    return this.#supervisor.run(deadlineMs, (task) => work(this.#controlOf(task)));
+  }
+
+  #controlOf(task: Task): Control {
+    return { ...task, options: this.#options, connection: this.#control };
   }
 
   /**
@@ -684,17 +581,4 @@ export class PostgresEngine implements Engine {
       replication: "true",
     };
   }
-}
-
-async function mustSucceed(task: Promise<EngineOutcome>): Promise<void> {
-  const outcome = await task;
-  if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
-}
-
-function outcomeOf(error: unknown): EngineOutcome {
-  const detail = error instanceof Error ? error.message : String(error);
-  if (error instanceof Refusal) return { ok: false, code: error.code, detail };
-  if (error instanceof OutOfTime) return { ok: false, code: "not-in-time", detail };
-  if (isServerRefusal(error)) return { ok: false, code: "refused-by-server", detail: `${codeOf(error)} ${detail}` };
-  return { ok: false, code: "unreachable", detail: codeOf(error) === "" ? detail : `${codeOf(error)} ${detail}` };
 }

@@ -23,7 +23,11 @@ function start(whileReading: string): { started: Promise<void>; logFile: string 
     options,
     connection: new ServerConnection({ at: { socketPath: socketPathOf(options) }, user: "root", password: () => "" }),
     deadline: new Deadline(25_000),
-    isCalledOff: () => existsSync(join(directory, "fenced")),
+    signal: {
+      get aborted() {
+        return existsSync(join(directory, "fenced"));
+      },
+    } as AbortSignal,
     onExit: () => {},
   });
   return { started, logFile };

@@ -7,8 +7,8 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { MariadbEngine } from "../../../agent/engine/mariadb/mariadb-engine.ts";
 import { MYSQL } from "../../../agent/engine/mysql/dialect.ts";
+import { binlogEngine } from "../../../agent/engine/mariadb/mariadb-engine.ts";
 
 let directory: string;
 let server: ChildProcess;
@@ -52,7 +52,7 @@ test.each([
     rebuild: null,
     log: pino({ level: "silent" }),
   };
-  const engine = new MariadbEngine(options, { ...MYSQL, beforeStop });
+  const engine = binlogEngine(options, { ...MYSQL, beforeStop });
   const ended = once(server, "exit");
   expect(await engine.fence({ fastMs, killMs: 20_000, deadlineMs: 30_000 })).toEqual({ ok: true });
   const [, by] = (await ended) as [unknown, string];

@@ -7,9 +7,8 @@ import { appendFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } f
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import type { EngineCheck } from "../../../agent/engine/engine.ts";
+import type { EngineCheck, Engine } from "../../../agent/engine/engine.ts";
 import { limitChecks } from "../../../agent/engine/mariadb/limits.ts";
-import { MariadbEngine } from "../../../agent/engine/mariadb/mariadb-engine.ts";
 import { socketPathOf } from "../../../agent/engine/mariadb/options.ts";
 import {
   AGENT,
@@ -28,20 +27,21 @@ import type { ServerSoftware } from "../../../harness/server.ts";
 import { until } from "../../../harness/until.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
+import { mariadbEngine } from "../../../agent/engine/mariadb/mariadb-dialect.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 100 };
 
 let directory: string;
 let member: RealMember;
 let software: ServerSoftware;
-let engine: MariadbEngine;
+let engine: Engine;
 
 beforeAll(async () => {
   software = { binDirectory: mariadbDirectory(), account: await demoAccount() };
   directory = await demoDirectory("interrex-remedies-");
   const members = (await fixedPorts(1)).map((port) => ({ name: "db1", port }));
   [member] = (await createMariadbCluster({ ...software, directory, members })) as [RealMember];
-  engine = new MariadbEngine(engineOptionsOf(member, software, ""));
+  engine = mariadbEngine(engineOptionsOf(member, software, ""));
   await launchMariadb(member, software);
 });
 
@@ -153,7 +153,7 @@ test("a server that does not log all, as `ls` prints it and the check of a host 
   logNothing();
   const dataDirectory = join(directory, "empty");
   mkdirSync(dataDirectory);
-  const empty = new MariadbEngine({ ...engineOptionsOf(member, software, ""), dataDirectory });
+  const empty = mariadbEngine({ ...engineOptionsOf(member, software, ""), dataDirectory });
   onTestFinished(() => empty.close());
   const line = async () => (await empty.check()).find(({ name }) => name === "log_bin");
   await type((await line())?.remedy ?? "", PHRASES);

@@ -10,9 +10,7 @@ import { dirname, join, resolve } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import type { EngineCheck, Observation } from "../../../agent/engine/engine.ts";
 import { levelOf } from "../../../agent/engine/finding.ts";
-import { checkServer, localTarget } from "../../../agent/engine/postgres/check.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
-import { PostgresEngine } from "../../../agent/engine/postgres/postgres-engine.ts";
 import { until } from "../../../harness/until.ts";
 import { AUTHORITY, EXPIRED, GOOD } from "../../agent/certificates.ts";
 import { giveCertificate, postmasterOf, reload, setLogins } from "../members.ts";
@@ -21,6 +19,7 @@ import { server } from "../servers.ts";
 import { statementsIn } from "../watched.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
+import { postgresEngine } from "../../../agent/engine/postgres/postgres-engine.ts";
 
 const LOOK = { deadlineMs: 2 * STEP_MS, everyMs: 200 };
 const LOCAL = "local all all trust";
@@ -80,7 +79,7 @@ function optionsOf(node: Node): PostgresOptions {
 /** As a restart of its agent. */
 async function renewEngine(node: Node): Promise<void> {
   await node.engine.close();
-  node.engine = new PostgresEngine(optionsOf(node));
+  node.engine = postgresEngine(optionsOf(node));
 }
 
 function writeOwned(path: string, text: string): void {
@@ -139,7 +138,8 @@ async function check(node: Node): Promise<EngineCheck[]> {
   const other = node === db1 ? db2 : db1;
   const role = other === db1 ? "primary" : "replica";
   const others = [{ name: other.member.name, role, server: other.engine.endpoint } as const];
-  return checkServer(options, localTarget(options), Promise.resolve({ durability: "async", others }));
+  const engine = postgresEngine(options);
+  return engine.check(Promise.resolve({ durability: "async", others })).finally(() => engine.close());
 }
 
 /** A reload takes a moment, and so does replication. */

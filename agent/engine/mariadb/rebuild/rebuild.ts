@@ -11,7 +11,7 @@ import { lockData } from "../../../lock.ts";
 import { syncDirectory } from "../../../whole-file.ts";
 import { commandAs } from "../../host/account.ts";
 import { serverProcesses } from "../../host/processes.ts";
-import { mustNotBeFenced, mustMay, Refusal } from "../../host/refusal.ts";
+import { mustNotBeFenced, assertOk, Refusal } from "../../host/refusal.ts";
 import type { Copying, EngineOutcome } from "../../engine.ts";
 import { lastWords, run } from "../../host/run-program.ts";
 import { orStuck, STUCK } from "../../host/way-back.ts";
@@ -44,8 +44,6 @@ export interface Rebuilding extends Control, Copying {
   stopServer: (limits: FenceLimits) => Promise<EngineOutcome>;
   /** For further sessions on the own server. */
   ownTarget: ConnectionTarget;
-  /** Ends the copy when it is aborted. */
-  signal: AbortSignal;
   /** Called when the server's process ends. */
   onExit: () => void;
 }
@@ -104,7 +102,7 @@ export async function rebuild(control: Rebuilding, copier = MARIADB_BACKUP): Pro
     mustNotBeFenced(control);
     await stop(control);
     const outside = await LogOutside.keep(data, join(allowed.keepDirectory, moment));
-    await mustMay(control.mayReplace);
+    await assertOk(control.mayReplace());
     await exchange(places);
     await tryOut(control, places, { program: copier.program, complete, outside });
   } catch (error) {

@@ -1,6 +1,6 @@
 /** Promotes, freezes and redirects a server. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { mustNotBeFenced, mustMay, Refusal } from "../../host/refusal.ts";
+import { mustNotBeFenced, assertOk, Refusal } from "../../host/refusal.ts";
 import { followerIdOf, serverIdOf } from "../binlog/gtid.ts";
 import { optionsOf } from "../connection/passwords.ts";
 import { codeOf, quoted, type ServerConnection, UPSTREAM_UNREADABLE } from "../connection/connection.ts";
@@ -104,7 +104,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     // A lock of a reader's can hold up what is still to be applied.
     await endOlderSessions(control, opener);
     await applyAtOnce(control, whileApplying(control, opener));
-    await mustMay(mayOpen);
+    await assertOk(mayOpen());
     mustNotBeFenced(control);
     await ask(control, "STOP SLAVE");
     const { remainingMs } = control.deadline;

@@ -1,4 +1,5 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
+import type { Task } from "../../driver.ts";
 import { spawn } from "node:child_process";
 import { chownSync, closeSync, fstatSync, mkdirSync, openSync, readSync } from "node:fs";
 import { extname, join, resolve } from "node:path";
@@ -63,25 +64,23 @@ export function argumentsOf(settings: Readonly<Record<string, string>>): string[
   return Object.entries(settings).map(([name, value]) => `--${name}=${value}`);
 }
 
-export interface StartContext {
+export interface StartContext extends Task {
   options: MariadbOptions;
   connection: ServerConnection;
-  deadline: Deadline;
-  isCalledOff: () => boolean;
   /** Called when the server's process ends, at any time from now on. */
   onExit: () => void;
 }
 
 /** Resolves when the server answers. The deadline begins again while it recovers. Rejects with a Refusal. Spec: OPEN-7 */
 export async function startServer(context: StartContext, program = MARIADBD): Promise<void> {
-  const { options, deadline, isCalledOff } = context;
+  const { options, deadline, signal } = context;
   const isGone = () => serverProcesses(options.dataDirectory).length === 0;
   const awaitRunning = () => untilAnswering(context, () => (isGone() ? "the server's process ended" : null));
   if (!isGone()) return awaitRunning();
   const named = program === MARIADBD ? await relayLogArguments(options, deadline) : [];
   // Nothing is awaited from here to the spawn: a fence in between would find no process, and the server would outlive it.
   if (!isGone()) return awaitRunning();
-  mustNotBeFenced({ isCalledOff });
+  mustNotBeFenced({ signal });
   program.beforeStart?.(options.dataDirectory);
   const log = openSync(options.logFile, "a+", 0o600);
   try {
@@ -92,7 +91,7 @@ export async function startServer(context: StartContext, program = MARIADBD): Pr
       life.end = how;
       context.onExit();
     };
-    child.once("exit", (status, signal) => ended(signal ?? `exit status ${status}`));
+    child.once("exit", (status, name) => ended(name ?? `exit status ${status}`));
     child.once("error", (error) => ended(error.message));
     child.unref();
     await untilAnswering(context, () => life.end).catch(async (error: unknown) => {
@@ -141,7 +140,7 @@ function makeSocketDirectory({ socketDirectory, runAs }: MariadbOptions): void {
 
 /** The socket is there once the server has read its own log. */
 async function untilAnswering(
-  { options, connection, deadline, isCalledOff }: StartContext,
+  { options, connection, deadline, signal }: StartContext,
   ended: () => string | null,
 ): Promise<void> {
   // One that listens has recovered. If it does not answer, what it does for others is no progress.
@@ -152,7 +151,7 @@ async function untilAnswering(
   for (;;) {
     const end = ended();
     if (end !== null) throw new Refusal("exited", end);
-    mustNotBeFenced({ isCalledOff });
+    mustNotBeFenced({ signal });
     try {
       await connection.ask("SELECT 1", deadline.remainingMs);
       return deadline.beginAgain();

@@ -19,7 +19,7 @@ const ALL_MS = 600_000;
 const READY = ".ready";
 const DONE = ".done";
 
-type Archiving = Pick<Control, "options" | "isCalledOff">;
+type Archiving = Pick<Control, "options" | "signal">;
 
 /** The archiving under way for each data directory. A newer one replaces an older one. */
 const current = new Map<string, symbol>();
@@ -29,7 +29,7 @@ export function archiveWhatIsLeft(archiving: Archiving): void {
   const { dataDirectory, log } = archiving.options;
   const own = Symbol(dataDirectory);
   current.set(dataDirectory, own);
-  const isWanted = () => !archiving.isCalledOff() && current.get(dataDirectory) === own;
+  const isWanted = () => !archiving.signal.aborted && current.get(dataDirectory) === own;
   archiveAll(archiving, isWanted)
     .catch((error: unknown) => log.warn({ error: String(error) }, "what the former primary has left is not archived"))
     .finally(() => current.get(dataDirectory) === own && current.delete(dataDirectory));

@@ -26,7 +26,7 @@ const LOOK_AGAIN_MS = { first: 1_000, most: 10_000 };
 /** The search takes long where the archive hangs, and until its end the server keeps all its log. */
 const SEARCH_MS = 600_000;
 
-type Archiving = Pick<Control, "options" | "isCalledOff">;
+type Archiving = Pick<Control, "options" | "signal">;
 
 /** For a server that was just promoted. Settles when the segments are marked; never throws. Spec: SLOT-2 */
 export async function archiveReceived(archiving: Archiving): Promise<void> {
@@ -61,7 +61,7 @@ async function markMissing(archiving: Archiving, archive: Archive): Promise<stri
   const deadline = new Deadline(SEARCH_MS);
   const mark = () => missing.filter((file) => markReady(dataDirectory, file));
   for (const { file, isHere } of receivedSegments(dataDirectory)) {
-    if (archiving.isCalledOff()) return [];
+    if (archiving.signal.aborted) return [];
     if (deadline.isOver) throw new Error("restore_command has found nothing in time");
     const stored = await unmarkIfStored(archiving, archive, file);
     if (stored === "same") return mark();
@@ -70,7 +70,7 @@ async function markMissing(archiving: Archiving, archive: Archive): Promise<stri
   if (missing.length === 0) return [];
   const history = historyFile(newestTimeline(dataDirectory));
   while (isReady(dataDirectory, history)) {
-    if (archiving.isCalledOff()) return [];
+    if (archiving.signal.aborted) return [];
     if (deadline.isOver) throw new Error("the server archives nothing");
     await pause(LOOK_MS, undefined, { ref: false });
   }
@@ -87,7 +87,7 @@ async function unmarkStored(archiving: Archiving, marked: string[], archive: Arc
   for (let waitMs = LOOK_AGAIN_MS.first; left().length > 0; waitMs = Math.min(2 * waitMs, LOOK_AGAIN_MS.most)) {
     await pause(waitMs, undefined, { ref: false });
     for (const file of left()) {
-      if (archiving.isCalledOff()) return;
+      if (archiving.signal.aborted) return;
       await unmarkIfStored(archiving, archive, file);
     }
   }

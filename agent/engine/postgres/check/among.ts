@@ -2,18 +2,17 @@
  * Compares this server with those of the other members. It asks as a replica does, because after a failover one of them
  * may be its primary, or its replica.
  */
-import { NOT_LOWER_ON_STANDBYS } from "#shared/domain/standby-settings.ts";
 import { connect } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
+import { NOT_LOWER_ON_STANDBYS } from "#shared/domain/standby-settings.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import type { EngineCheck } from "../../engine.ts";
+import type { EngineCheck, OtherMember } from "../../engine.ts";
 import { failing, warning, well } from "../../finding.ts";
 import { codeOf, ServerConnection, type ConnectionTarget, type Row } from "../connection/connection.ts";
 import { Deadline, within } from "../../../deadline.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { ServerFacts } from "./facts.ts";
 import { settingAtStart } from "./mend.ts";
-import type { OtherMember } from "./others.ts";
 import { remedyFor } from "./refusals.ts";
 import { rewindSourceChecks } from "./rewind-source.ts";
 import { checkCopies, copyingChecks, FOR_SLOTS, survivingSlots } from "./slot-copies.ts";

@@ -1,12 +1,11 @@
 /** The conditions of the guarantees, as the agent compares them, each under its code. */
 import { checksOf } from "../../conditions.ts";
-import type { EngineCheck } from "../../engine.ts";
+import type { EngineCheck, Surroundings } from "../../engine.ts";
 import { UNFOUNDED } from "../../orders.ts";
 import { POSTGRES_CONDITIONS } from "../conditions.ts";
 import type { ConnectionTarget } from "../connection/connection.ts";
 import type { PostgresOptions } from "../options.ts";
 import { Probe } from "../probe/probe.ts";
-import type { Surroundings } from "./others.ts";
 
 const LOOK_MS = 3_000;
 

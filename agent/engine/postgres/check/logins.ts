@@ -3,14 +3,13 @@
  * proves neither, because rules apply to new ones only.
  */
 import { lookup } from "node:dns/promises";
-import type { EngineCheck } from "../../engine.ts";
+import type { EngineCheck, OtherMember } from "../../engine.ts";
 import { failing, warning, well } from "../../finding.ts";
 import { within } from "../../../deadline.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findPassword } from "../files/password-file.ts";
 import type { ServerFacts } from "./facts.ts";
 import { ruleFor, type Caller, type HbaRule } from "./hba.ts";
-import type { OtherMember } from "./others.ts";
 import { ownAccounts, ownRule } from "./own-rule.ts";
 
 const LOOK_UP_MS = 2_000;

@@ -1,12 +1,11 @@
 /** Whether there is room for the members' replication slots, and what becomes of all others. */
-import type { EngineCheck } from "../../engine.ts";
+import type { EngineCheck, Surroundings } from "../../engine.ts";
 import { failing, warning, well } from "../../finding.ts";
 import type { PostgresOptions } from "../options.ts";
 import { CLONE_COMMAND } from "../rebuild/clone-command.ts";
 import { isMemberSlot } from "../replication/slots.ts";
 import type { ServerFacts, Slot } from "./facts.ts";
 import { settingAtStart } from "./mend.ts";
-import type { Surroundings } from "./others.ts";
 
 const MIB = 1_048_576;
 /** An unused slot is reported when it holds back at least this much. */

@@ -1,19 +1,16 @@
 /** What every operation on a running server is given, and how it asks and waits. */
+import type { Task } from "../../driver.ts";
 import { setTimeout as pause } from "node:timers/promises";
 import { codeOf, type Row, type ServerConnection } from "./connection.ts";
-import type { Deadline } from "../../../deadline.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
 import { Refusal } from "../../host/refusal.ts";
 import type { PostgresOptions } from "../options.ts";
 
 const LOOK_EVERY_MS = 4;
 
-export interface Control {
+export interface Control extends Task {
   options: PostgresOptions;
   connection: ServerConnection;
-  deadline: Deadline;
-  /** Whether a fence has begun since the operation was requested. */
-  isCalledOff: () => boolean;
 }
 
 export async function ask({ connection, deadline }: Control, sql: string): Promise<Row[]> {

@@ -36,7 +36,7 @@ import {
 } from "./parts.ts";
 import { tablespacesOf } from "./source.ts";
 import { beforeTrial, stopServer, tryOut } from "./trial.ts";
-import { mustMay, mustNotBeFenced, Refusal } from "../../host/refusal.ts";
+import { assertOk, mustNotBeFenced, Refusal } from "../../host/refusal.ts";
 import { orStuck, STUCK } from "../../host/way-back.ts";
 import type { Control } from "../connection/control.ts";
 import { syncDirectory } from "../../../whole-file.ts";
@@ -48,8 +48,6 @@ export interface Clone extends Control, Copying {
   onExit: () => void;
   /** Run by `/bin/sh -c`. */
   command: string;
-  /** Ends the copy when it is aborted. */
-  signal: AbortSignal;
   /** The word in the old directory's new name. */
   oldAs: "diverged" | "replaced";
   /** Gives the copy this host's configuration. */
@@ -106,9 +104,8 @@ export async function clone(control: Clone): Promise<string> {
     await placeParts(control, directories);
     await prepare(control, directories);
     mustNotBeFenced(control);
-    mustGoOn(control);
     await stopServer(control, FAILED);
-    await mustMay(control.mayReplace);
+    await assertOk(control.mayReplace());
     await exchange(directories);
     await tryOutOrReturn(control, directories);
   } catch (error) {
@@ -125,11 +122,6 @@ export async function clone(control: Clone): Promise<string> {
   }
   const outside = directories.parts.map(({ now }) => now).join(", ");
   return `clone_command; the data directory before it is ${directories.old}${outside && `, with ${outside}`}`;
-}
-
-/** An operator has cancelled the copy. */
-function mustGoOn({ signal }: Clone): void {
-  if (signal.aborted) throw new Refusal("called-off", "the copy was cancelled");
 }
 
 /** Whether a data directory holds no data, but at most what the agent has written there. */
@@ -200,7 +192,7 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
     onOutput,
     signal,
   });
-  mustGoOn(control);
+  mustNotBeFenced(control);
   if (ended.ok) return;
   const isOccupied = /exists but is not empty/.test(ended.output) && parts.length > 0;
   const remedy = isOccupied

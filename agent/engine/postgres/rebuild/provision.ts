@@ -18,7 +18,7 @@ import { CLONE_COMMAND } from "./clone-command.ts";
 import { configurationFiles, keepConfiguration } from "./files.ts";
 import { mustBeAtRest } from "./rebuild.ts";
 
-export interface Provisioning extends Control, Copying, Pick<Clone, "signal" | "onExit"> {
+export interface Provisioning extends Control, Copying, Pick<Clone, "onExit"> {
   upstream: Endpoint;
 }
 

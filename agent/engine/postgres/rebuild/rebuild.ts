@@ -2,13 +2,13 @@
  * Rebuilds the data directory of a member whose log has diverged from the primary's. The log that is given up is kept
  * first. The host's own configuration says whether and how a rebuild may be done.
  */
-import type { Copying, EngineOutcome } from "../../engine.ts";
 import type { Endpoint, LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
+import type { Copying } from "../../engine.ts";
 import { codeOf } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
 import type { RebuildOptions } from "../options.ts";
-import { clone, mayClone, type Clone } from "./clone.ts";
+import { clone, mayClone } from "./clone.ts";
 import { unfinishedRewind } from "./damage.ts";
 import { restoreConfiguration } from "./files.ts";
 import { configurationOf, discardLog, keepLog } from "./log.ts";
@@ -19,7 +19,7 @@ import { possibleWriters } from "../server/stopping.ts";
 
 const ANSWER_MS = 5_000;
 
-export interface Rebuilding extends Control, Copying, Pick<Clone, "signal"> {
+export interface Rebuilding extends Control, Copying {
   upstream: Endpoint;
   /** Where the server's log and the upstream's diverge. */
   fork: LogPoint;
@@ -110,13 +110,6 @@ function wayOf(control: Rebuilding, allowed: RebuildOptions): Way {
       };
     }
   }
-}
-
-/** The engine's outcome of a rebuild. One that never began has changed nothing, so its failure becomes `called-off`. */
-export function rebuildOutcome(outcome: EngineOutcome, detail: string): EngineOutcome {
-  if (outcome.ok) return { ok: true, detail };
-  const isOwn = OWN_CODES.has(outcome.code) || outcome.code === "rebuild-not-allowed";
-  return isOwn ? outcome : { ...outcome, code: "called-off", detail: `${outcome.code} ${outcome.detail}` };
 }
 
 /** Refuses a server that accepts writes, and a directory that a pg_rewind is working on. */

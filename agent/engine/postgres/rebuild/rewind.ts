@@ -17,7 +17,7 @@ import { configurationOf } from "./log.ts";
 import { prepareSource, sourceConninfo, tablespacesOf } from "./source.ts";
 import { beforeTrial, stopServer, tryOut } from "./trial.ts";
 import { startServer } from "../server/start.ts";
-import { mustNotBeFenced, mustMay, Refusal } from "../../host/refusal.ts";
+import { mustNotBeFenced, assertOk, Refusal } from "../../host/refusal.ts";
 import type { Copying } from "../../engine.ts";
 import type { Control } from "../connection/control.ts";
 import { possibleWriters } from "../server/stopping.ts";
@@ -91,7 +91,7 @@ export async function rewind(control: Rewind, kept: string): Promise<string> {
   const { dataDirectory } = control.options;
   await untilArchiverEnds(control);
   if (serverProcesses(dataDirectory).length > 0) throw impossible("somebody has started the server meanwhile: end it");
-  await mustMay(control.mayReplace);
+  await assertOk(control.mayReplace());
   markBegun(kept, dataDirectory);
   const ended = await runRewind(control, []);
   if (!ended.ok) throw new Refusal(FAILED, `${lastWords(ended)}: only a clone makes the data directory of use again`);

@@ -8,7 +8,7 @@ import { syncDirectory } from "../../../whole-file.ts";
 import type { MayOpen } from "../../engine.ts";
 import { markReceived } from "../archive/marks.ts";
 import { archiveWhatIsLeft, leaveArchiving } from "../archive/ready.ts";
-import { mustNotBeFenced, mustMay, Refusal } from "../../host/refusal.ts";
+import { mustNotBeFenced, assertOk, Refusal } from "../../host/refusal.ts";
 import { ask, askOne, pauseUntilNextLook, type Control } from "../connection/control.ts";
 import { ensureStandbySignal, hasStandbySignal } from "../files/standby-signal.ts";
 import { mendFork } from "../wal/timeline-fork.ts";
@@ -91,7 +91,7 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   const startup = Number(standby["startup"] ?? 0);
   withStartup(dataDirectory, startup, goAhead);
   await held;
-  await mustMay(mayOpen);
+  await assertOk(mayOpen());
   mustNotBeFenced(control);
   if (isLetIn) await trigger(control);
   else promoteByFile(dataDirectory);

@@ -88,13 +88,13 @@ async function mustTake({ connection, deadline }: Control): Promise<{ isDelayed:
 
 /** The time begins anew with each piece: over a slow link the tail may take as long as it keeps coming. */
 async function fetchAll(
-  { deadline, isCalledOff }: Control,
+  { deadline, signal }: Control,
   { timeline, from, end, fetch }: { timeline: number; from: number; end: number; fetch: Tail["fetch"] },
 ): Promise<Buffer> {
   const pieces: Buffer[] = [];
   for (let at = from; at < end;) {
     if (deadline.isOver) throw new Refusal("not-in-time", "the tail did not come in time");
-    mustNotBeFenced({ isCalledOff });
+    mustNotBeFenced({ signal });
     const bytes = Math.min(PIECE_BYTES, end - at);
     const piece = await had(fetch({ timeline, from: lsnOf(BigInt(at)), bytes, withinMs: deadline.remainingMs }));
     if (piece.length !== bytes) throw new Refusal("tail-not-had", `${piece.length} of ${bytes} bytes came`);
@@ -162,7 +162,7 @@ function writePart(
  * are terminated, as by a promotion.
  */
 async function untilReplayed(control: Control, until: Lsn): Promise<void> {
-  const { connection, deadline, isCalledOff } = control;
+  const { connection, deadline, signal } = control;
   const conflicts = new ReplayConflicts(control);
   let toldMs = Number.NEGATIVE_INFINITY;
   let before: Lsn | null = null;
@@ -170,7 +170,7 @@ async function untilReplayed(control: Control, until: Lsn): Promise<void> {
     const [row] = await connection.askWithin(REPLAY_SQL, deadline.remainingMs);
     const replayed = String(row?.["replayed"]);
     if (lsnBytes(replayed) >= lsnBytes(until)) return;
-    mustNotBeFenced({ isCalledOff });
+    mustNotBeFenced({ signal });
     if (before !== null && replayed !== before) deadline.beginAgain();
     before = replayed;
     if (deadline.isOver) throw new Refusal("not-in-time", `${replayed} of ${until} is replayed`);

@@ -1,4 +1,5 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
+import type { Task } from "../../driver.ts";
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, existsSync, openSync, readSync, fstatSync } from "node:fs";
 import { join } from "node:path";
@@ -33,13 +34,10 @@ const RETRY_EVERY_MS = 100;
 const ARCHIVER_PATIENCE_MS = 10_000;
 const LOG_TAIL_BYTES = 2_000;
 
-export interface StartContext {
+export interface StartContext extends Task {
   options: PostgresOptions;
   /** A connection to the server, used once it is ready. */
   connection: ServerConnection;
-  deadline: Deadline;
-  /** Asked before each attempt, because a fence that has begun meanwhile ends the start. */
-  isCalledOff: () => boolean;
   /** Called when the server's process ends, at any time from now on. */
   onExit: () => void;
 }
@@ -60,7 +58,7 @@ export async function startServer(context: StartContext): Promise<EngineOutcome>
   let raised: string[] = [];
   const archiver = new Deadline(ARCHIVER_PATIENCE_MS);
   while (!deadline.isOver) {
-    if (context.isCalledOff()) return CALLED_OFF;
+    if (context.signal.aborted) return CALLED_OFF;
     if (archiver.isOver) endLeftArchiver(options.dataDirectory);
     const predecessor = predecessorOf(options.dataDirectory);
     if (predecessor === null) {
@@ -106,7 +104,7 @@ async function startOnce(context: StartContext, raised: string[]): Promise<{ out
     prepare(options);
     const settings = [...startArguments(options), ...raised, ...listeningArguments(options)];
     archive.shut(settings);
-    if (context.isCalledOff()) return { outcome: CALLED_OFF, retry: false };
+    if (context.signal.aborted) return { outcome: CALLED_OFF, retry: false };
     const beforeBytes = fstatSync(log).size;
     const child = spawnServer(options, settings, log);
     let hasEnded = false;

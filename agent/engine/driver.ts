@@ -1,0 +1,77 @@
+/**
+ * What an engine supplies for its server, and what it gets from the supervisor. `engine.ts` says what each operation
+ * means. A driver throws where an operation fails; queue, cancellation and outcomes are the supervisor's.
+ */
+import type { Endpoint, LogPoint, SyncSet } from "#shared/domain/messages.ts";
+import type { Position } from "#shared/domain/position.ts";
+import type { Deadline } from "../deadline.ts";
+import type { BlockTask, Copying, Engine, EngineHint, EngineOutcome, MayOpen, TailRange } from "./engine.ts";
+
+export interface Task {
+  deadline: Deadline;
+  /** Aborted by a fence, also after the task has returned. `cancelCopy` aborts it too while a copy is being made. */
+  signal: AbortSignal;
+}
+
+export interface SyncTask extends Task {
+  /** Whether a newer set has been requested, or a fence has begun. */
+  isSuperseded: () => boolean;
+}
+
+export interface CopyTask extends Task, Copying {
+  upstream: Endpoint;
+}
+
+export interface Tail {
+  /** The standby's own position; null if it is unknown. */
+  own: Position | null;
+  until: LogPoint;
+  fetch: (range: TailRange) => Promise<Buffer>;
+}
+
+type Direct = "endpoint" | "observe" | "fence" | "askUpstream" | "keepLog" | "readTail" | "check" | "close";
+
+export interface Driver extends Pick<Engine, Direct> {
+  // One at a time, in the order of their requests.
+  start(task: Task): Promise<void>;
+  restart(task: Task): Promise<void>;
+  adopt(task: Task): Promise<void>;
+  promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void>;
+  follow(task: Task, upstream: Endpoint): Promise<void>;
+  freeze(task: Task): Promise<void>;
+  /** Returns how many bytes were taken. */
+  takeTail(task: Task, tail: Tail): Promise<number>;
+  /** `end`: the server's position before the rebuild. Returns how it was done, for people. */
+  rebuild(task: CopyTask, log: { fork: LogPoint; end: Position | null }): Promise<string>;
+  provision(task: CopyTask): Promise<string>;
+
+  // Beside other tasks.
+  sync(task: SyncTask, set: SyncSet): Promise<void>;
+  prepareStop(deadline: Deadline): Promise<void>;
+  awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome>;
+  blockSessions(task: BlockTask): Promise<EngineOutcome>;
+  unblockSessions(deadlineMs: number): Promise<void>;
+
+  /** Whether the probe has a connection to the server. */
+  readonly isConnected: boolean;
+  /** Returns a test for the end of the server's main process; null if there is nothing to wait for. */
+  watchProcess(): (() => boolean) | null;
+  /** The code of an error of the client library, and whether the server itself has sent it. */
+  classify(error: unknown): { code: string | number; isFromServer: boolean };
+}
+
+export interface Supervision extends Pick<Engine, "observe" | "sync" | "follow" | "freeze"> {
+  /** Whether no task, fence or wait for old processes is under way, and the engine is not closed. */
+  readonly isAtRest: boolean;
+  readonly isFencing: boolean;
+  readonly isClosed: boolean;
+  /** When the last task ended, by `performance.now()`. */
+  readonly lastTaskEndMs: number;
+  /** Aborted by the next fence. */
+  readonly nextFence: AbortSignal;
+  /** Queues a task of the driver's own. Never rejects. */
+  run(deadlineMs: number, work: (task: Task) => Promise<void>): Promise<EngineOutcome>;
+  hint(hint: EngineHint): void;
+  /** Reports a lost connection at once, and the end of the server's process when that follows. */
+  connectionLost(): void;
+}

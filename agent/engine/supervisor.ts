@@ -1,0 +1,282 @@
+/** Implements the `Engine` port for every driver: the order of tasks, their cancellation, hints, and errors as outcomes. */
+import { setTimeout as pause } from "node:timers/promises";
+import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
+import { Deadline, OutOfTime } from "../deadline.ts";
+import type { CopyTask, Driver, Supervision, Tail, Task } from "./driver.ts";
+import {
+  always,
+  UNWATCHED,
+  type BlockTask,
+  type Copying,
+  type Engine,
+  type EngineCheck,
+  type EngineHint,
+  type EngineOutcome,
+  type MayOpen,
+  type Observation,
+  type Rights,
+  type TailRange,
+  type Surroundings,
+} from "./engine.ts";
+import { mustNotBeFenced, Refusal } from "./host/refusal.ts";
+
+/** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
+const EXIT_TIMEOUT_MS = 10_000;
+const EXIT_POLL_MS = 5;
+
+/** After any other failure of a copy nothing was changed. */
+const COPY_FAILURES = new Set([
+  "rebuild-not-allowed",
+  "rewind-not-possible",
+  "rewind-failed",
+  "clone-failed",
+  "clone-stuck",
+  "log-not-kept",
+  "called-off",
+]);
+
+type Work = (task: Task) => Promise<EngineOutcome | void>;
+
+export class Supervisor implements Engine, Supervision {
+  readonly #driver: Driver;
+  readonly #listeners = new Set<(hint: EngineHint) => void>();
+  /** The tasks that `cancelCopy` would abort. */
+  readonly #copies = new Set<AbortController>();
+  #fence = new AbortController();
+  #lastTask: Promise<unknown> = Promise.resolve();
+  /** How many tasks are running or queued, fences and waits for old processes included. */
+  #tasks = 0;
+  #fences = 0;
+  #syncRequests = 0;
+  #isAwaitingExit = false;
+  isClosed = false;
+  lastTaskEndMs = 0;
+
+  constructor(makeDriver: (supervisor: Supervision) => Driver) {
+    this.#driver = makeDriver(this);
+  }
+
+  get endpoint(): Endpoint {
+    return this.#driver.endpoint;
+  }
+
+  get isAtRest(): boolean {
+    return this.#tasks === 0 && !this.isClosed;
+  }
+
+  get isFencing(): boolean {
+    return this.#fences > 0;
+  }
+
+  get nextFence(): AbortSignal {
+    return this.#fence.signal;
+  }
+
+  observe(rights?: Rights): Promise<Observation> {
+    return this.#driver.observe(rights);
+  }
+
+  onHint(listener: (hint: EngineHint) => void): void {
+    this.#listeners.add(listener);
+  }
+
+  start(deadlineMs: number): Promise<EngineOutcome> {
+    return this.run(deadlineMs, (task) => this.#driver.start(task));
+  }
+
+  restart(deadlineMs: number): Promise<EngineOutcome> {
+    return this.run(deadlineMs, (task) => this.#driver.restart(task));
+  }
+
+  adopt(deadlineMs: number): Promise<EngineOutcome> {
+    return this.run(deadlineMs, (task) => this.#driver.adopt(task));
+  }
+
+  promote(timeline: number, deadlineMs: number, mayOpen: MayOpen = always): Promise<EngineOutcome> {
+    return this.run(deadlineMs, (task) => this.#driver.promote(task, timeline, mayOpen));
+  }
+
+  follow(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
+    return this.#cancellable((signal) => this.run(deadlineMs, (task) => this.#driver.follow(task, upstream), signal));
+  }
+
+  freeze(deadlineMs: number): Promise<EngineOutcome> {
+    return this.run(deadlineMs, (task) => this.#driver.freeze(task));
+  }
+
+  fence(limits: Parameters<Engine["fence"]>[0]): Promise<EngineOutcome> {
+    this.#fences += 1;
+    return this.#overtake(() => this.#driver.fence(limits).finally(() => (this.#fences -= 1)));
+  }
+
+  awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome> {
+    return this.#overtake(() => this.#driver.awaitOldProcesses(new Deadline(deadlineMs)));
+  }
+
+  prepareStop(deadlineMs: number): Promise<EngineOutcome> {
+    return this.#attempt(() => this.#driver.prepareStop(new Deadline(deadlineMs)));
+  }
+
+  blockSessions(task: BlockTask): Promise<EngineOutcome> {
+    return this.#attempt(() => this.#driver.blockSessions(task));
+  }
+
+  unblockSessions(deadlineMs: number): Promise<EngineOutcome> {
+    return this.#attempt(() => this.#driver.unblockSessions(deadlineMs));
+  }
+
+  askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
+    return this.#attempt(() => this.#driver.askUpstream(upstream, deadlineMs));
+  }
+
+  sync(set: SyncSet, deadlineMs: number): Promise<EngineOutcome> {
+    const request = (this.#syncRequests += 1);
+    const signal = this.nextFence;
+    const isSuperseded = () => this.#syncRequests !== request || signal.aborted;
+    return this.#attempt(() => this.#driver.sync({ deadline: new Deadline(deadlineMs), signal, isSuperseded }, set));
+  }
+
+  async rebuild(upstream: Endpoint, fork: LogPoint, deadlineMs: number, copying = UNWATCHED): Promise<EngineOutcome> {
+    const { position: end } = await this.observe();
+    return this.#copy(deadlineMs, { upstream, ...copying }, (task) => this.#driver.rebuild(task, { fork, end }));
+  }
+
+  async provision(upstream: Endpoint, deadlineMs: number, copying = UNWATCHED): Promise<EngineOutcome> {
+    const outcome = await this.#copy(deadlineMs, { upstream, ...copying }, (task) => this.#driver.provision(task));
+    return !outcome.ok && outcome.code === "rebuild-not-allowed" ? { ...outcome, code: "clone-failed" } : outcome;
+  }
+
+  takeTail(until: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
+    return this.#cancellable(async (signal) => {
+      const { position: own } = await this.observe();
+      const take: Work = async (task) => ({
+        ok: true,
+        value: String(await this.#driver.takeTail(task, { own, until, fetch })),
+      });
+      return this.run(deadlineMs, take, signal);
+    });
+  }
+
+  cancelCopy(): void {
+    for (const copy of this.#copies) copy.abort();
+  }
+
+  keepLog(needs: readonly LogNeed[]): void {
+    this.#driver.keepLog(needs);
+  }
+
+  readTail(range: Omit<TailRange, "withinMs">): Promise<Buffer> {
+    return this.#driver.readTail(range);
+  }
+
+  check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
+    return this.#driver.check(among);
+  }
+
+  close(): Promise<void> {
+    this.isClosed = true;
+    this.cancelCopy();
+    this.#listeners.clear();
+    return this.#driver.close();
+  }
+
+  run(deadlineMs: number, work: Work, signal = this.nextFence): Promise<EngineOutcome> {
+    const task = { deadline: new Deadline(deadlineMs), signal };
+    const previous = this.#lastTask;
+    const outcome = this.#counted(async () => {
+      await previous;
+      if (task.deadline.isOver) throw new Refusal("busy", "timed out while waiting for the previous task");
+      mustNotBeFenced(task);
+      return work(task);
+    });
+    this.#lastTask = outcome;
+    return outcome;
+  }
+
+  hint(hint: EngineHint): void {
+    for (const listener of this.#listeners) listener(hint);
+  }
+
+  connectionLost(): void {
+    // The end of a fence is reported anyway.
+    if (this.isFencing) return;
+    this.hint("server-lost");
+    if (this.#isAwaitingExit) return;
+    this.#isAwaitingExit = true;
+    // This only brings the next probe forward. If the processes cannot be seen, that probe reports it.
+    void this.#attempt(() => this.#awaitExit()).finally(() => (this.#isAwaitingExit = false));
+  }
+
+  async #awaitExit(): Promise<void> {
+    const hasExited = this.#driver.watchProcess();
+    if (hasExited === null) return;
+    const deadline = new Deadline(EXIT_TIMEOUT_MS);
+    while (!deadline.isOver && !this.isClosed && !this.#driver.isConnected) {
+      if (hasExited()) return this.hint("server-lost");
+      await pause(EXIT_POLL_MS);
+    }
+  }
+
+  /** Waits for no other task: those under way end before their next step, and queued ones never start. Spec: OPEN-7 */
+  #overtake(work: () => Promise<EngineOutcome>): Promise<EngineOutcome> {
+    this.#fence.abort();
+    this.#fence = new AbortController();
+    return this.#counted(work);
+  }
+
+  /** Once the data directory may be replaced, only a fence stops the task. */
+  async #copy(
+    deadlineMs: number,
+    copy: Copying & { upstream: Endpoint },
+    work: (task: CopyTask) => Promise<string>,
+  ): Promise<EngineOutcome> {
+    const outcome = await this.#cancellable((signal, commit) => {
+      const mayReplace = async () => {
+        const may = await copy.mayReplace();
+        if (!may.ok) return may;
+        mustNotBeFenced({ signal });
+        commit();
+        return may;
+      };
+      return this.run(
+        deadlineMs,
+        async (task) => ({ ok: true, detail: await work({ ...task, ...copy, mayReplace }) }),
+        signal,
+      );
+    });
+    if (outcome.ok || COPY_FAILURES.has(outcome.code)) return outcome;
+    return { ok: false, code: "called-off", detail: `${outcome.code} ${outcome.detail}` };
+  }
+
+  /** `cancelCopy` aborts the signal until `work` has settled or called `commit`. */
+  #cancellable(work: (signal: AbortSignal, commit: () => void) => Promise<EngineOutcome>): Promise<EngineOutcome> {
+    const copy = new AbortController();
+    const commit = () => void this.#copies.delete(copy);
+    this.#copies.add(copy);
+    return work(AbortSignal.any([this.nextFence, copy.signal]), commit).finally(commit);
+  }
+
+  async #counted(work: () => Promise<EngineOutcome | void>): Promise<EngineOutcome> {
+    this.#tasks += 1;
+    const outcome = await this.#attempt(work);
+    this.#tasks -= 1;
+    this.lastTaskEndMs = performance.now();
+    return outcome;
+  }
+
+  async #attempt(work: () => Promise<EngineOutcome | void>): Promise<EngineOutcome> {
+    try {
+      return (await work()) ?? { ok: true };
+    } catch (error) {
+      const detail = error instanceof Error ? error.message : String(error);
+      if (error instanceof Refusal) return { ok: false, code: error.code, detail };
+      if (error instanceof OutOfTime) return { ok: false, code: "not-in-time", detail };
+      const { code, isFromServer } = this.#driver.classify(error);
+      return {
+        ok: false,
+        code: isFromServer ? "refused-by-server" : "unreachable",
+        detail: `${code} ${detail}`.trim(),
+      };
+    }
+  }
+}
