@@ -9,7 +9,7 @@ import type { AgentConfig } from "./config.ts";
 import { checkFirewall } from "./firewall/find.ts";
 import type { EngineCheck, Surroundings } from "./engine/engine.ts";
 import { failing, warningOf } from "./engine/finding.ts";
-import { makeEngine } from "./engine/make.ts";
+import { makeEngine } from "./engine/registry.ts";
 import { within } from "./deadline.ts";
 
 /** The limit for each part of the checks. Every question in it has a shorter one. */

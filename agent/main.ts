@@ -30,7 +30,7 @@ import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
 import { CoordinatorClient } from "./coordinator-client.ts";
 import type { Engine } from "./engine/engine.ts";
-import { makeEngine } from "./engine/make.ts";
+import { makeEngine } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { awaitState, LockError, lockData } from "./lock.ts";
 import { LogStream, stderrOut } from "./log-stream.ts";

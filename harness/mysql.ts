@@ -3,14 +3,14 @@ import { execFile } from "node:child_process";
 import { rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { SERVICE_TABLE_SQL } from "../agent/engine/mysql/service-table.ts";
+import { SERVICE_TABLE_SQL } from "../agent/engine/mysql/conditions.ts";
 import { mysqlDirectory } from "./binaries.ts";
 import type { Database } from "./database.ts";
 import { AGENT, CLIENT, engineOptionsOf, launchMariadb, MARIADB, optionFileOf, REPLICATOR } from "./mariadb.ts";
 import { makeMembers } from "./members.ts";
 import type { ClusterPlan, RealMember } from "./postgres.ts";
 import type { ServerSoftware } from "./server.ts";
-import { mysqlEngine } from "../agent/engine/mysql/dialect.ts";
+import { mysqlEngine } from "../agent/engine/mysql/engine.ts";
 import type { Engine } from "../agent/engine/engine.ts";
 
 const run = promisify(execFile);

@@ -8,7 +8,7 @@ import { processState, serverProcesses } from "../agent/engine/host/processes.ts
 import type { Database } from "./database.ts";
 import type { Account, RealMember } from "./postgres.ts";
 import { until } from "./until.ts";
-import { postgresEngine } from "../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../agent/engine/postgres/driver.ts";
 import type { Engine } from "../agent/engine/engine.ts";
 
 const START_MS = 30_000;

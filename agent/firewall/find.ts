@@ -6,7 +6,7 @@ import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/c
 import { readBootId, readClocks } from "../clocks.ts";
 import { ConfigError, type AgentConfig, type ServerConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { socketDirectoriesOf } from "../engine/make.ts";
+import { socketDirectoriesOf } from "../engine/registry.ts";
 import { processSeen } from "../engine/host/processes.ts";
 import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
 import { OtherPorts, unixListeners } from "./listeners.ts";

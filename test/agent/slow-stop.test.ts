@@ -5,7 +5,7 @@ import { copyFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { type FenceLimits, fenceProcess } from "../../agent/engine/host/single-process.ts";
+import { type FenceLimits, fenceProcess } from "../../agent/engine/binlog/server/stop.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-stop-"));
 const program = join(directory, "mariadbd");

@@ -4,8 +4,8 @@ import { fileURLToPath } from "node:url";
 import { crc32 } from "node:zlib";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { crc32ByTable } from "../../agent/engine/mariadb/binlog/crc32.ts";
-import { followerIdOf, serverIdOf } from "../../agent/engine/mariadb/binlog/gtid.ts";
+import { crc32ByTable } from "../../agent/engine/binlog/log/events.ts";
+import { followerIdOf, serverIdOf } from "../../agent/engine/binlog/replication/server-id.ts";
 
 const pathOf = (file: string) => fileURLToPath(new URL(`../../${file}`, import.meta.url));
 
@@ -23,7 +23,7 @@ test.each([["ls"], ["agent", "--config", "agent.toml"]])("rex %s is refused with
 test("a replica gets the same server id without zlib.crc32", () => {
   const remove =
     'import zlib from "node:zlib"; import m from "node:module"; zlib.crc32 = undefined; m.syncBuiltinESMExports()';
-  const print = `import { followerIdOf } from "${pathOf("agent/engine/mariadb/binlog/gtid.ts")}"; console.log(String(followerIdOf(${serverIdOf(2)}, "db1")))`;
+  const print = `import { followerIdOf } from "${pathOf("agent/engine/mariadb/gtid.ts")}"; console.log(String(followerIdOf(${serverIdOf(2)}, "db1")))`;
   const { stdout } = nodeAfter(remove, ["--input-type=module", "--eval", print]);
   expect(stdout).toBe(`${followerIdOf(serverIdOf(2), "db1")}\n`);
 });

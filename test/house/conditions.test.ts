@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import type { Condition } from "../../agent/engine/conditions.ts";
-import { MARIADB_CONDITIONS } from "../../agent/engine/mariadb/conditions/mariadb.ts";
+import { MARIADB_CONDITIONS } from "../../agent/engine/mariadb/conditions.ts";
 import { MYSQL_CONDITIONS } from "../../agent/engine/mysql/conditions.ts";
 import { POSTGRES_CONDITIONS } from "../../agent/engine/postgres/conditions.ts";
 

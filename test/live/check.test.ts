@@ -7,7 +7,7 @@ import type { PostgresOptions } from "../../agent/engine/postgres/options.ts";
 import { accountName, giveCertificate, reload, setLogins } from "./members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
-import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../../agent/engine/postgres/driver.ts";
 
 /** What a test of its own needs, whatever else it forbids. */
 const BACKDOOR = "host postgres postgres 127.0.0.1/32 trust";

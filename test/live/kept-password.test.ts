@@ -6,7 +6,7 @@ import { writeSetting } from "../../agent/engine/postgres/files/configuration.ts
 import { reload, setLogins } from "./members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "./servers.ts";
-import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../../agent/engine/postgres/driver.ts";
 
 let stage: Replicated;
 let primary: Node, replica: Node;

@@ -4,7 +4,7 @@ import { appendFileSync, chownSync, mkdtempSync, rmSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../harness/mariadb.ts";
 import type { RealMember } from "../../harness/postgres.ts";
 import { until } from "../../harness/until.ts";

@@ -2,8 +2,8 @@
 import { appendFileSync } from "node:fs";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Engine } from "../../agent/engine/engine.ts";
-import { ServerConnection } from "../../agent/engine/mariadb/connection/connection.ts";
-import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { ServerConnection } from "../../agent/engine/binlog/connection/connection.ts";
+import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { AGENT, MARIADB, optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
 import type { RealMember } from "../../harness/postgres.ts";
 import { startReadOnly } from "../../harness/server.ts";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
-import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf } from "../../harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";
 import { fixedPorts } from "../../harness/ports.ts";

@@ -1,7 +1,7 @@
 /** A MariaDB replica that joins the sync set ends its stream, and begins another with its own account. */
 import { expect, onTestFinished, test } from "vitest";
-import { ServerConnection } from "../../agent/engine/mariadb/connection/connection.ts";
-import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { ServerConnection } from "../../agent/engine/binlog/connection/connection.ts";
+import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { AGENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf, REPLICATOR } from "../../harness/mariadb.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { demoAccount, demoDirectory, removeDirectory } from "../../harness/postgres.ts";

@@ -7,7 +7,7 @@ import { appendFileSync, chmodSync, renameSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import {
   AGENT,
   CLIENT,

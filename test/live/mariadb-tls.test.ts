@@ -9,7 +9,7 @@ import { clearDirectory, makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
 import { AUTHORITY, ELSEWHERE, GOOD } from "../agent/certificates.ts";
 import { ACCOUNT, hasMariadb, PackagedMariadb } from "./packaged-mariadb.ts";
-import { mariadbEngine } from "../../agent/engine/mariadb/mariadb-dialect.ts";
+import { mariadbEngine } from "../../agent/engine/mariadb/engine.ts";
 import type { Engine } from "../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;

@@ -2,7 +2,7 @@
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
 import { withClient } from "../../harness/database.ts";
 import { AGENT, CLIENT, MARIADB } from "../../harness/mariadb.ts";

@@ -19,8 +19,8 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { comparePositions, lsnBytes, type Position } from "#shared/domain/position.ts";
 import type { TailRange, Engine } from "../../agent/engine/engine.ts";
 import { serverProcesses } from "../../agent/engine/host/processes.ts";
-import { ServerConnection } from "../../agent/engine/mariadb/connection/connection.ts";
-import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { ServerConnection } from "../../agent/engine/binlog/connection/connection.ts";
+import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import {
   AGENT,
   CLIENT,

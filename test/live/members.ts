@@ -21,7 +21,7 @@ import { engineOf, PROBE_TIMEOUT_MS } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import { STRANGER } from "../agent/certificates.ts";
 import type { TestedServer } from "./servers.ts";
-import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../../agent/engine/postgres/driver.ts";
 
 export const STEP_MS = 30_000;
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 20_000 };

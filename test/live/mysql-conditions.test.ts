@@ -2,7 +2,7 @@
 import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { comparePersisted } from "../../agent/engine/mysql/persisted.ts";
+import { comparePersisted } from "../../agent/engine/mysql/start.ts";
 import { CLIENT, optionFileOf } from "../../harness/mariadb.ts";
 import { MYSQL } from "../../harness/mysql.ts";
 import { type, type Phrase } from "./remedies/typist.ts";

@@ -2,7 +2,7 @@
 import { appendFileSync } from "node:fs";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { socketPathOf } from "../../agent/engine/mariadb/options.ts";
+import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { fenceLimits } from "../../agent/engine/carry-out.ts";
 import { AGENT, optionFileOf } from "../../harness/mariadb.ts";
 import { MYSQL, mysqlDirectory, mysqlEngineOf } from "../../harness/mysql.ts";

@@ -28,7 +28,7 @@ import {
 } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { servers } from "./servers.ts";
-import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../../agent/engine/postgres/driver.ts";
 
 const LOCAL = ["local all all trust", "local replication all trust"];
 const TLS_ALONE = ["hostssl all all 127.0.0.1/32 trust", "hostssl replication all 127.0.0.1/32 trust"];

@@ -14,7 +14,7 @@ import { AUTHORITY, GOOD } from "../agent/certificates.ts";
 import { eventually } from "./eventually.ts";
 import { mustSucceed, query, setLogins, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
 import { servers } from "./servers.ts";
-import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../../agent/engine/postgres/driver.ts";
 import type { Engine } from "../../agent/engine/engine.ts";
 
 const PASSWORD = String.raw`it's: a \secret`;

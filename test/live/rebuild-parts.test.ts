@@ -18,7 +18,7 @@ import { CLONE_COMMAND } from "../../agent/engine/postgres/rebuild/clone-command
 import type { RebuildOptions } from "../../agent/engine/postgres/options.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { oldest } from "./servers.ts";
-import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../../agent/engine/postgres/driver.ts";
 
 const REBUILD_MS = 60_000;
 const PLAIN = `pg_basebackup -h "$INTERREX_SOURCE_HOST" -p "$INTERREX_SOURCE_PORT" -U "$INTERREX_SOURCE_USER" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast`;

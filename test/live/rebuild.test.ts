@@ -55,7 +55,7 @@ import { giveCertificate, setLogins, untilSeen } from "./members.ts";
 import { killServer } from "./kill-server.ts";
 import { Replicated, type Node } from "./replicated.ts";
 import { oldest, server } from "./servers.ts";
-import { postgresEngine } from "../../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../../agent/engine/postgres/driver.ts";
 
 const BASEBACKUP = `"$INTERREX_BIN_DIRECTORY/pg_basebackup" -h "$INTERREX_SOURCE_HOST" -p "$INTERREX_SOURCE_PORT" -U "$INTERREX_SOURCE_USER" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast`;
 const STEP_MS = 30_000;

@@ -1651,7 +1651,7 @@ export const FAULTS: readonly Fault[] = [
     id: "delay-not-restored",
     rule: "CHOOSE-8",
     what: "a replica whose delay was ended for a failover stays without it",
-    file: "agent/engine/mariadb/replication/delay.ts",
+    file: "agent/engine/binlog/replication/delay.ts",
     search: "if ((await delayOf(control)) === 0) await ask(",
     replace: "if ((await delayOf(control)) < 0) await ask(",
     tests: ["test/live/contract/mariadb.test.ts"],

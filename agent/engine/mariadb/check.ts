@@ -2,23 +2,21 @@
 import { Deadline } from "../../deadline.ts";
 import type { EngineCheck } from "../engine.ts";
 import { failing, warning, well } from "../finding.ts";
-import { parseGtids, reignOf } from "./binlog/gtid.ts";
-import { checkConditions } from "./conditions/watch.ts";
-import { codeOf, type Row, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
-import { optionsOf } from "./connection/passwords.ts";
-import { tlsIn } from "./connection/tls.ts";
-import type { Dialect } from "./dialect.ts";
-import type { MariadbOptions } from "./options.ts";
-import { checkFilesOutside } from "./rebuild/files-outside.ts";
-import { linesOfReplica } from "./replication/master-words.ts";
-import { checkConnections } from "./replication/named-connections.ts";
-import { relayLogOf } from "./replication/relay-index.ts";
-import { logsNothing, readDefaults, startsReadOnly } from "./server/defaults.ts";
-import { grant } from "./server/grant.ts";
-import { namesRelayLog } from "./server/relay-log-name.ts";
-import { isWithoutTables } from "./server/without-tables.ts";
-import { SERVICE_TABLE_SQL } from "./server/service-table.ts";
-import { checkWriters } from "./server/writers.ts";
+import { parseGtids } from "./gtid.ts";
+import { reignOf } from "../binlog/replication/server-id.ts";
+import { checkConditions } from "../binlog/conditions/watch.ts";
+import { codeOf, type Row, ServerConnection, type ConnectionTarget } from "../binlog/connection/connection.ts";
+import { optionsOf } from "../binlog/connection/option-file.ts";
+import { tlsIn, linesOfReplica } from "../binlog/connection/tls.ts";
+import type { Dialect } from "../binlog/dialect.ts";
+import type { MariadbOptions } from "../binlog/options.ts";
+import { checkFilesOutside } from "../binlog/rebuild/outside.ts";
+import { checkConnections } from "../binlog/replication/named-connections.ts";
+import { relayLogOf } from "../binlog/replication/status.ts";
+import { logsNothing, readDefaults, startsReadOnly } from "../binlog/server/defaults.ts";
+import { grant, checkWriters } from "./accounts.ts";
+import { namesRelayLog } from "./start.ts";
+import { isWithoutTables } from "../binlog/server/metadata.ts";
 
 const ANSWER_MS = 3_000;
 /** With many tables the server takes long to say what they are like, and the whole check must not time out for that. */
@@ -285,3 +283,13 @@ async function checkReplicator(target: ConnectionTarget): Promise<EngineCheck> {
     connection.discard();
   }
 }
+
+/**
+ * The table that names the dataservice, made once on the primary and replicated from there: its row's id is for MariaDB
+ * what the system identifier is for PostgreSQL. A promotion writes its timeline there, as the first entry of a reign.
+ */
+export const SERVICE_TABLE_SQL: readonly string[] = [
+  "CREATE DATABASE IF NOT EXISTS interrex",
+  "CREATE TABLE IF NOT EXISTS interrex.service (id BIGINT UNSIGNED PRIMARY KEY, timeline INT UNSIGNED NOT NULL) ENGINE=InnoDB",
+  "INSERT INTO interrex.service SELECT UUID_SHORT(), 1 FROM DUAL WHERE NOT EXISTS (SELECT * FROM interrex.service)",
+];

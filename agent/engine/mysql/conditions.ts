@@ -3,18 +3,20 @@
  * replication threads.
  * Spec: WATCH-1
  */
-import type { Often, Seldom, Table } from "../mariadb/conditions/facts.ts";
 import {
+  type Often,
+  type Seldom,
+  type Table,
   atRestart,
   COMMON_VARIABLES,
   DURABLE_LOG,
   LOG_ON_DISK,
   NO_FILTERS,
   setting,
-} from "../mariadb/conditions/rows.ts";
-import { ask, mustBeReadOnly } from "../mariadb/control.ts";
-import { ALREADY_PRIMARY } from "../mariadb/replication/steering.ts";
-import { AT_EACH_START, comparePersisted } from "./persisted.ts";
+} from "../binlog/conditions/table.ts";
+import { ask, mustBeReadOnly } from "../binlog/control.ts";
+import { ALREADY_PRIMARY } from "../binlog/replication/receiver.ts";
+import { AT_EACH_START, comparePersisted } from "./start.ts";
 
 const REFUSES_ADMINISTRATORS: Often = {
   code: "super-read-only",
@@ -114,3 +116,13 @@ export const MYSQL_CONDITIONS: Table = {
     "replica_skip_errors",
   ],
 };
+
+/**
+ * The table that names the dataservice, made once on the primary and replicated from there. Its row also says who reigns, and what was written
+ * before: whatever else a server has, somebody wrote there beside its replication.
+ */
+export const SERVICE_TABLE_SQL: readonly string[] = [
+  "CREATE DATABASE IF NOT EXISTS interrex",
+  "CREATE TABLE IF NOT EXISTS interrex.service (id BIGINT UNSIGNED PRIMARY KEY, timeline INT UNSIGNED NOT NULL, server CHAR(36) NOT NULL, written LONGTEXT NOT NULL)",
+  "INSERT INTO interrex.service SELECT UUID_SHORT(), 1, @@server_uuid, @@global.gtid_executed FROM DUAL WHERE NOT EXISTS (SELECT * FROM interrex.service)",
+];

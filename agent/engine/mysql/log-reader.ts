@@ -1,9 +1,9 @@
 /** How far the log of a MySQL server reaches. */
-import type { Answers, DeadServer, LogReader, LogView } from "../mariadb/probe/log-reader.ts";
-import { NewestFile } from "../mariadb/binlog/newest-file.ts";
-import { textOf } from "../mariadb/connection/connection.ts";
+import type { Answers, DeadServer, LogReader, LogView } from "../binlog/probe/log-reader.ts";
+import { NewestFile } from "../binlog/log/newest-file.ts";
+import { textOf } from "../binlog/connection/connection.ts";
 import { countOf, errantOf, type GtidSet, NONE, parseGtidSet, positionOf, type Reign, union } from "./gtid.ts";
-import { walkBinlog } from "./log.ts";
+import { walkBinlog } from "./binlog.ts";
 
 export class MysqlLogReader implements LogReader {
   readonly columns = "@@global.gtid_executed AS executed, @@global.gtid_purged AS purged";

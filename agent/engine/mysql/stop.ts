@@ -1,6 +1,6 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../deadline.ts";
-import type { ServerConnection } from "../mariadb/connection/connection.ts";
+import type { ServerConnection } from "../binlog/connection/connection.ts";
 
 const LOOK_EVERY_MS = 5;
 /** So long the server needs to notice the end of the last session. */

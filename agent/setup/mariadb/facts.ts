@@ -2,11 +2,11 @@
 import { existsSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
 import { listeningSocketOf } from "../../engine/host/unix-socket.ts";
-import { quoted, ServerConnection, textOf, type Row } from "../../engine/mariadb/connection/connection.ts";
-import { optionsOf as optionsOfAccount, passwordOf } from "../../engine/mariadb/connection/passwords.ts";
-import { tlsIn } from "../../engine/mariadb/connection/tls.ts";
-import { socketPathOf } from "../../engine/mariadb/options.ts";
-import { commonAccountOf } from "../../engine/mariadb/replication/acknowledgers.ts";
+import { quoted, ServerConnection, textOf, type Row } from "../../engine/binlog/connection/connection.ts";
+import { optionsOf as optionsOfAccount, passwordOf } from "../../engine/binlog/connection/option-file.ts";
+import { tlsIn } from "../../engine/binlog/connection/tls.ts";
+import { socketPathOf } from "../../engine/binlog/options.ts";
+import { commonAccountOf } from "../../engine/binlog/replication/acknowledgers.ts";
 import { accountOf, accountOfReplicas } from "../accounts.ts";
 import { passwordsFile, type Host } from "../host.ts";
 import type { LocalServer, ServerFacts, Stream } from "../server.ts";

@@ -1,7 +1,7 @@
 /** Finds the MariaDB server that this host's package knows, and reads the options with which it starts. */
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { parseDefaults } from "../../engine/mariadb/server/defaults.ts";
+import { parseDefaults } from "../../engine/binlog/server/defaults.ts";
 import { on, type Host } from "../host.ts";
 import type { LocalServer } from "../server.ts";
 import { isEmptyDirectory, unitText } from "../unit-files.ts";

@@ -1,6 +1,6 @@
 /** Makes the table that names the dataservice. Replicas get it from their primary. */
-import { socketPathOf } from "../../engine/mariadb/options.ts";
-import { SERVICE_TABLE_SQL } from "../../engine/mariadb/server/service-table.ts";
+import { socketPathOf } from "../../engine/binlog/options.ts";
+import { SERVICE_TABLE_SQL } from "../../engine/mariadb/check.ts";
 import type { EngineCheck } from "../../engine/engine.ts";
 import type { Change } from "../changes.ts";
 import type { ServerFacts } from "../server.ts";

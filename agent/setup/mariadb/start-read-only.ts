@@ -1,6 +1,6 @@
 /** An option file with which the server starts read-only and replicates from nobody, whoever starts it. Spec: OPEN-4 */
 import { join } from "node:path";
-import { REQUIRED_SETTINGS } from "../../engine/mariadb/server/start.ts";
+import { REQUIRED_SETTINGS } from "../../engine/mariadb/start.ts";
 import { writeFile, type Change } from "../changes.ts";
 import { on, type Host } from "../host.ts";
 import type { ServerFacts } from "../server.ts";

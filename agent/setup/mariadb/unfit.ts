@@ -1,8 +1,8 @@
 /** Why a MariaDB server cannot be taken over as it is, with the lines that change that. */
-import { passwordOf } from "../../engine/mariadb/connection/passwords.ts";
-import type { Row } from "../../engine/mariadb/connection/connection.ts";
+import { passwordOf } from "../../engine/binlog/connection/option-file.ts";
+import type { Row } from "../../engine/binlog/connection/connection.ts";
 import type { EngineCheck } from "../../engine/engine.ts";
-import { linesOfReplica } from "../../engine/mariadb/replication/master-words.ts";
+import { linesOfReplica } from "../../engine/binlog/connection/tls.ts";
 import { isInner } from "../address.ts";
 import { SetupError, taskLines, type Task } from "../changes.ts";
 import { passwordsFile, type Host } from "../host.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { optionsOutside } from "../../../agent/engine/mariadb/rebuild/files-outside.ts";
-import { parseDefaults } from "../../../agent/engine/mariadb/server/defaults.ts";
+import { optionsOutside } from "../../../agent/engine/binlog/rebuild/outside.ts";
+import { parseDefaults } from "../../../agent/engine/binlog/server/defaults.ts";
 
 const outside = (options: string) => optionsOutside(parseDefaults(`${options} --port=3306 \n`), "/srv/my data");
 

@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { ConfigError, readConfig } from "../../../agent/config.ts";
-import { passwordOf } from "../../../agent/engine/mariadb/connection/passwords.ts";
-import { parseDefaults, startsReadOnly } from "../../../agent/engine/mariadb/server/defaults.ts";
+import { passwordOf } from "../../../agent/engine/binlog/connection/option-file.ts";
+import { parseDefaults, startsReadOnly } from "../../../agent/engine/binlog/server/defaults.ts";
 
 let directory: string;
 beforeAll(() => {

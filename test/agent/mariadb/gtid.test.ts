@@ -1,14 +1,8 @@
 /** Positions from GTIDs: the states that real servers had. */
 import { describe, expect, test } from "vitest";
 import { commonPoint, comparePositions, type Coverage, lsnOf } from "#shared/domain/position.ts";
-import {
-  followerIdOf,
-  lastOf,
-  parseGtids,
-  positionOf,
-  reignOf,
-  serverIdOf,
-} from "../../../agent/engine/mariadb/binlog/gtid.ts";
+import { followerIdOf, reignOf, serverIdOf } from "../../../agent/engine/binlog/replication/server-id.ts";
+import { lastOf, parseGtids, positionOf } from "../../../agent/engine/mariadb/gtid.ts";
 
 const [R2, R3, R4] = [2, 3, 4].map(serverIdOf) as [number, number, number];
 

@@ -3,8 +3,8 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { LogOutside } from "../../../agent/engine/mariadb/rebuild/log-outside.ts";
-import { keep } from "../../../agent/engine/mariadb/server/kept.ts";
+import { LogOutside } from "../../../agent/engine/binlog/rebuild/outside.ts";
+import { keep } from "../../../agent/engine/binlog/server/metadata.ts";
 
 test("is where it was when the rebuild has failed after it was deleted", async () => {
   const home = mkdtempSync(join(tmpdir(), "interrex-log-"));

@@ -13,13 +13,13 @@ import {
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { LogStart, logFiles } from "../../../agent/engine/mariadb/binlog/files.ts";
-import { serverIdOf } from "../../../agent/engine/mariadb/binlog/gtid.ts";
-import { NewestFile, type Reading } from "../../../agent/engine/mariadb/binlog/newest-file.ts";
-import { LogTail, type Numbered, type Walk } from "../../../agent/engine/mariadb/binlog/tail.ts";
-import { MARIADB } from "../../../agent/engine/mariadb/mariadb-dialect.ts";
-import type { DeadServer } from "../../../agent/engine/mariadb/probe/log-reader.ts";
-import { MYSQL } from "../../../agent/engine/mysql/dialect.ts";
+import { LogStart, logFiles } from "../../../agent/engine/binlog/log/files.ts";
+import { serverIdOf } from "../../../agent/engine/binlog/replication/server-id.ts";
+import { NewestFile, type Reading } from "../../../agent/engine/binlog/log/newest-file.ts";
+import { LogTail, type Numbered, type Walk } from "../../../agent/engine/binlog/log/tail.ts";
+import { MARIADB } from "../../../agent/engine/mariadb/engine.ts";
+import type { DeadServer } from "../../../agent/engine/binlog/probe/log-reader.ts";
+import { MYSQL } from "../../../agent/engine/mysql/engine.ts";
 
 const RECORDED = join(import.meta.dirname, "..", "..", "fixtures", "mysql", "binlog.000002");
 const [FORMAT, LIST, GTID, ROW, COMMIT, STOP, ROTATE] = [15, 163, 162, 30, 16, 3, 4];

@@ -5,8 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { afterAll, describe, expect, test } from "vitest";
-import { readGroup } from "../../../agent/engine/mariadb/connection/option-file.ts";
-import { literalPasswordOf, passwordOf } from "../../../agent/engine/mariadb/connection/passwords.ts";
+import { readGroup, literalPasswordOf, passwordOf } from "../../../agent/engine/binlog/connection/option-file.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-options-"));
 afterAll(() => rmSync(directory, { recursive: true }));

@@ -1,8 +1,8 @@
 /** Where a replica has what it received, and whether a start finds that. */
 import { expect, test } from "vitest";
 import { checkRelayLog } from "../../../agent/engine/mariadb/check.ts";
-import { relayIndexOf } from "../../../agent/engine/mariadb/replication/relay-index.ts";
-import { parseDefaults } from "../../../agent/engine/mariadb/server/defaults.ts";
+import { relayIndexOf } from "../../../agent/engine/binlog/replication/status.ts";
+import { parseDefaults } from "../../../agent/engine/binlog/server/defaults.ts";
 
 test.each([
   ["/var/log/mysql/relay.index", "relay.000002", "/var/log/mysql/relay.index"],

@@ -4,10 +4,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { Deadline } from "../../../agent/deadline.ts";
-import { ServerConnection } from "../../../agent/engine/mariadb/connection/connection.ts";
-import { type MariadbOptions, socketPathOf } from "../../../agent/engine/mariadb/options.ts";
-import { keep } from "../../../agent/engine/mariadb/server/kept.ts";
-import { startServer } from "../../../agent/engine/mariadb/server/start.ts";
+import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
+import { type MariadbOptions, socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { keep } from "../../../agent/engine/binlog/server/metadata.ts";
+import { startServer } from "../../../agent/engine/binlog/server/start.ts";
+import { MARIADBD } from "../../../agent/engine/mariadb/start.ts";
 
 /** The script runs `whileReading` for `--print-defaults`. As a server it says its arguments, and ends. */
 function start(whileReading: string): { started: Promise<void>; logFile: string } {
@@ -19,17 +20,20 @@ function start(whileReading: string): { started: Promise<void>; logFile: string 
   const logFile = join(directory, "log");
   const places = { dataDirectory: directory, binDirectory: directory, socketDirectory: directory, logFile };
   const options = { ...places, port: 1, configFile: null, runAs: null } as MariadbOptions;
-  const started = startServer({
-    options,
-    connection: new ServerConnection({ at: { socketPath: socketPathOf(options) }, user: "root", password: () => "" }),
-    deadline: new Deadline(25_000),
-    signal: {
-      get aborted() {
-        return existsSync(join(directory, "fenced"));
-      },
-    } as AbortSignal,
-    onExit: () => {},
-  });
+  const started = startServer(
+    {
+      options,
+      connection: new ServerConnection({ at: { socketPath: socketPathOf(options) }, user: "root", password: () => "" }),
+      deadline: new Deadline(25_000),
+      signal: {
+        get aborted() {
+          return existsSync(join(directory, "fenced"));
+        },
+      } as AbortSignal,
+      onExit: () => {},
+    },
+    MARIADBD,
+  );
   return { started, logFile };
 }
 

@@ -7,8 +7,8 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { MYSQL } from "../../../agent/engine/mysql/dialect.ts";
-import { binlogEngine } from "../../../agent/engine/mariadb/mariadb-engine.ts";
+import { MYSQL } from "../../../agent/engine/mysql/engine.ts";
+import { binlogEngine } from "../../../agent/engine/binlog/driver.ts";
 
 let directory: string;
 let server: ChildProcess;

@@ -1,6 +1,6 @@
 /** What depends on the version of MySQL. */
 import { expect, test } from "vitest";
-import { checkVersion, MYSQL } from "../../../agent/engine/mysql/dialect.ts";
+import { checkVersion, MYSQL } from "../../../agent/engine/mysql/engine.ts";
 
 test.each([
   ["5.7.44-log", false],

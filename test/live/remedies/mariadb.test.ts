@@ -8,8 +8,8 @@ import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { EngineCheck, Engine } from "../../../agent/engine/engine.ts";
-import { limitChecks } from "../../../agent/engine/mariadb/limits.ts";
-import { socketPathOf } from "../../../agent/engine/mariadb/options.ts";
+import { limitChecks } from "../../../agent/engine/binlog/limits.ts";
+import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import {
   AGENT,
   CLIENT,
@@ -27,7 +27,7 @@ import type { ServerSoftware } from "../../../harness/server.ts";
 import { until } from "../../../harness/until.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
-import { mariadbEngine } from "../../../agent/engine/mariadb/mariadb-dialect.ts";
+import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
 
 const LOOK = { deadlineMs: 60_000, everyMs: 100 };
 

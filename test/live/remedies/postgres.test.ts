@@ -19,7 +19,7 @@ import { server } from "../servers.ts";
 import { statementsIn } from "../watched.ts";
 import { printedRemedy } from "./printed.ts";
 import { type, type Phrase } from "./typist.ts";
-import { postgresEngine } from "../../../agent/engine/postgres/postgres-engine.ts";
+import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 
 const LOOK = { deadlineMs: 2 * STEP_MS, everyMs: 200 };
 const LOCAL = "local all all trust";

@@ -1,7 +1,7 @@
 /** The sweep's own sessions. Like an application, it sets what it needs, and so works with any default. */
 import type { EngineName } from "#shared/domain/position.ts";
-import { ServerConnection as MariadbConnection } from "../../../agent/engine/mariadb/connection/connection.ts";
-import { socketPathOf } from "../../../agent/engine/mariadb/options.ts";
+import { ServerConnection as MariadbConnection } from "../../../agent/engine/binlog/connection/connection.ts";
+import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { ServerConnection as PostgresConnection } from "../../../agent/engine/postgres/connection/connection.ts";
 import { AGENT, CLIENT } from "../../../harness/mariadb.ts";
 import type { RealMember } from "../../../harness/postgres.ts";

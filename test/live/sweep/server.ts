@@ -4,7 +4,7 @@ import { appendFileSync, closeSync, openSync, readFileSync, rmSync, writeFileSyn
 import { dirname, join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import type { EngineCheck } from "../../../agent/engine/engine.ts";
-import { socketPathOf } from "../../../agent/engine/mariadb/options.ts";
+import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { AGENT, optionFileOf } from "../../../harness/mariadb.ts";
 import { fixedPorts } from "../../../harness/ports.ts";

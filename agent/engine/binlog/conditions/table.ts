@@ -1,0 +1,114 @@
+/** What the conditions of MariaDB and MySQL are judged from, and what restores them. */
+import type { Endpoint, Guarantee } from "#shared/domain/messages.ts";
+import type { Condition, ConditionTable } from "../../conditions.ts";
+import { type Row, textOf } from "../connection/connection.ts";
+import type { Control } from "../control.ts";
+import type { MariadbOptions } from "../options.ts";
+
+export type Ask = (sql: string) => Promise<Row[]>;
+
+/** What each probe reads. */
+export interface Look {
+  /** The columns of `Dialect.columns`. */
+  settings: Row;
+  /** The status variables `Rpl_semi_sync_master_*` without that prefix; null unless commits are set to wait. */
+  semiSync: Readonly<Record<string, string>> | null;
+  /** How many commits have ended without an acknowledgement, and are not known to be on a replica yet. */
+  unacknowledged: number;
+}
+
+/** What is read every few seconds. */
+export interface Survey {
+  /** The global variables of `Table.variables`. */
+  settings: Row;
+  /** The state of its replication; undefined if it has no upstream. */
+  replica: Row | undefined;
+  /** `binlog_do_db` and `binlog_ignore_db`. */
+  logFilters: Row;
+  /** The directories of logs that lie in memory, while the data does not. */
+  volatile: string[];
+  /** The replicas that may be acknowledging commits without being members; null if nobody does. */
+  strangers: string[] | null;
+  options: MariadbOptions;
+}
+
+export interface Means {
+  /** Runs `work` as a task of the engine. Rejects if it fails. */
+  run: (work: (control: Control) => Promise<void>) => Promise<void>;
+  /** Has a replica stream again, with the account that its upstream has for it. */
+  follow: (control: Control, upstream: Endpoint) => Promise<void>;
+  /** Writes a transaction that changes nothing, beside the tasks. */
+  wake: () => Promise<void>;
+}
+
+export type Often = Condition<Look, Means>;
+export type Seldom = Condition<Survey, Means>;
+
+export interface Table extends ConditionTable<Look, Survey, Means> {
+  /** The global variables that the rows of `seldom` need. */
+  variables: readonly string[];
+}
+
+/** A global variable that an operator may have changed on purpose, so the agent only reports it. */
+export function setting(name: string, wanted: string, guarantees: Guarantee[], remedy?: string): Seldom {
+  return {
+    code: name.replaceAll("_", "-"),
+    line: name,
+    guarantees,
+    must: `\`${name}\` is ${wanted}.`,
+    judge: ({ settings }) =>
+      String(settings[name]) === wanted
+        ? null
+        : {
+            found: `${name} is ${String(settings[name])}, not ${wanted}`,
+            remedy: remedy ?? `Run \`SET GLOBAL ${name} = ${wanted}\` there.`,
+          },
+  };
+}
+
+/** For a variable that cannot be set while the server runs. */
+export function atRestart(name: string): string {
+  return `Remove ${name} from the server's option files, and restart it.`;
+}
+
+export const COMMON_VARIABLES = ["sync_binlog", "innodb_flush_log_at_trx_commit", "binlog_format"];
+
+/** After a crash of the host, tables and binary log could differ, or lack what the server has acknowledged. */
+export const DURABLE_LOG = [
+  setting("sync_binlog", "1", ["G2", "G5"]),
+  setting("innodb_flush_log_at_trx_commit", "1", ["G2", "G5"]),
+  setting("binlog_format", "ROW", ["G5"]),
+];
+
+export const LOG_ON_DISK: Seldom = {
+  code: "log-in-memory",
+  guarantees: ["G2", "G5"],
+  must: "The binary log and the relay log are not located on a tmpfs.",
+  judge: ({ volatile }) =>
+    volatile.length === 0
+      ? null
+      : {
+          found: `a reboot empties ${volatile.join(" and ")}, where its binary log or relay log is located`,
+          remedy: "Stop the server, move these files to a disk, and change log_bin or relay_log in its option file.",
+        },
+};
+
+/** Positions do not show what is left out: members that differ count as equal. */
+export const NO_FILTERS: Seldom = {
+  code: "replication-filters",
+  line: "replication filters",
+  guarantees: ["G2", "G5"],
+  must: "No filter leaves anything out of the binary log, or out of what a replica applies.",
+  judge: ({ settings, replica, logFilters }) => {
+    const all = Object.entries({ ...logFilters, ...settings, ...replica }).flatMap(([name, value]) =>
+      /^(?:replicate_|binlog_(?:do|ignore)_db)/i.test(name) && !["", "REPLICATE"].includes(textOf(value))
+        ? [`${name.toLowerCase()} = ${textOf(value)}`]
+        : [],
+    );
+    if (all.length === 0) return null;
+    return {
+      found: `a failover loses what its filters leave out (${[...new Set(all)].join(", ")})`,
+      remedy: "Remove them from the server and from its option files, and provision the members that lack data.",
+    };
+  },
+};

@@ -1,0 +1,110 @@
+/** Compares a MariaDB or MySQL server with its table of conditions: all the time, and for `rex agent --check`. */
+import { statfsSync } from "node:fs";
+import { dirname, resolve } from "node:path";
+import { checksOf, Conditions } from "../../conditions.ts";
+import type { EngineCheck } from "../../engine.ts";
+import { type Orders, UNFOUNDED } from "../../orders.ts";
+import type { Dialect } from "../dialect.ts";
+import type { MariadbOptions } from "../options.ts";
+import type { Probe } from "../probe/probe.ts";
+import { replicaStatus } from "../replication/status.ts";
+import { readKept } from "../server/metadata.ts";
+import { type Ask, type Look, type Means, type Survey, NO_FILTERS } from "./table.ts";
+import { semiSyncStatus, strangersOf } from "./semi-sync.ts";
+import { textOf } from "../connection/connection.ts";
+
+interface Watching {
+  dialect: Dialect;
+  options: MariadbOptions;
+  probe: Probe;
+  means: Means;
+  isAtRest: () => boolean;
+  /** Lends a connection of its own. */
+  apart: <T>(use: (ask: Ask) => Promise<T>) => Promise<T>;
+}
+
+/** Surveys use the probe's connection: a further session would be one more for each stop to wait for. */
+export function watchConditions(watching: Watching): Conditions<Look, Survey, Means> {
+  const { dialect, options, probe, means, isAtRest, apart } = watching;
+  let known: { life: number; fixed: Fixed } | null = null;
+  const survey = async (): Promise<Survey> => {
+    const { life, look, replica } = probe;
+    if (known?.life !== life) known = { life, fixed: await apart((ask) => readFixed(ask, dialect, options)) };
+    return { ...known.fixed, replica, ...(await readChanging((sql) => probe.ask(sql), { dialect, options, look })) };
+  };
+  return new Conditions({ table: dialect.conditions, means, look: () => probe.look, survey, isAtRest });
+}
+
+async function readChanging(
+  ask: Ask,
+  { dialect, options, look }: { dialect: Dialect; options: MariadbOptions; look: Look | null },
+): Promise<Pick<Survey, "settings" | "strangers" | "options">> {
+  const settings = await readSettings(ask, dialect);
+  const strangers = look?.semiSync ? await strangersOf(ask, options.replicationUser) : null;
+  return { settings, strangers, options };
+}
+
+/** The rows as lines of `rex agent --check`. Rejects with the server's error. */
+export async function checkConditions(ask: Ask, dialect: Dialect, options: MariadbOptions): Promise<EngineCheck[]> {
+  const [settings = {}] = await ask(`SELECT @@global.read_only AS read_only, ${dialect.columns}`);
+  const isReadOnly = Number(settings["read_only"]) === 1;
+  const semiSync = !isReadOnly && Number(settings["is_sync"]) === 1 ? await semiSyncStatus(ask) : null;
+  const look = { settings, semiSync, unacknowledged: 0 };
+  const survey = {
+    ...(await readFixed(ask, dialect, options)),
+    ...(await readChanging(ask, { dialect, options, look })),
+    replica: await replicaStatus(ask),
+  };
+  const orders = keptOrders(options.dataDirectory, isReadOnly);
+  const { often, seldom } = dialect.conditions;
+  return [...checksOf(often, look, orders), ...checksOf(seldom, survey, orders)].map(softened);
+}
+
+/** Some filters are meant, and none prevents a failover. */
+function softened(line: EngineCheck): EngineCheck {
+  return line.name === NO_FILTERS.line && !line.ok ? { ...line, ok: true, level: "warning" } : line;
+}
+
+/** What the agent has noted beside the data of its orders. */
+function keptOrders(dataDirectory: string, isReadOnly: boolean): Orders {
+  const { upstream, awaited } = readKept(dataDirectory);
+  if (upstream === null && awaited === 0) return UNFOUNDED;
+  return {
+    ...UNFOUNDED,
+    role: isReadOnly ? "replica" : "primary",
+    upstream,
+    sync: { version: 1, k: awaited, members: [] },
+  };
+}
+
+/** tmpfs and ramfs, as `statfs` names them. */
+const IN_MEMORY = new Set([0x0102_1994, 0x8584_58f6]);
+
+/** What only a restart of the server changes. */
+export type Fixed = Pick<Survey, "logFilters" | "volatile">;
+
+export async function readSettings(ask: Ask, { conditions }: Dialect): Promise<Survey["settings"]> {
+  const [settings = {}] = await ask(
+    `SELECT ${conditions.variables.map((name) => `@@global.${name} AS ${name}`).join()}`,
+  );
+  return settings;
+}
+
+/** May wait for a write to the binary log, so it is not for the probe's connection. */
+export async function readFixed(ask: Ask, dialect: Dialect, { dataDirectory }: MariadbOptions): Promise<Fixed> {
+  const [row = {}] = await ask(
+    "SELECT @@version AS version, @@global.log_bin_basename AS log, @@global.relay_log_basename AS relay",
+  );
+  const [logFilters = {}] = await ask(dialect.logStatus(textOf(row["version"])));
+  const names = [textOf(row["log"]), textOf(row["relay"])].filter((name) => name !== "");
+  const directories = new Set(names.map((name) => dirname(resolve(dataDirectory, name))));
+  return { logFilters, volatile: isInMemory(dataDirectory) ? [] : [...directories].filter(isInMemory) };
+}
+
+function isInMemory(directory: string): boolean {
+  try {
+    return IN_MEMORY.has(statfsSync(directory).type);
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,284 @@
+/** One connection to a MariaDB server, opened when it is first used, and again after it was lost. */
+import type { PeerCertificate, TLSSocket } from "node:tls";
+import { createConnection, type Connection } from "mysql2";
+import { within } from "../../../deadline.ts";
+import { clientTls, strangerAt, type TlsWords } from "./tls.ts";
+
+export type Row = Record<string, unknown>;
+
+export interface ConnectionTarget {
+  /** A Unix socket, or the host and port of another server. */
+  at: { socketPath: string } | { host: string; port: number };
+  user: string;
+  /** Asked for at each login. */
+  password: () => string;
+  /** Tried when the server refuses that one. */
+  otherPassword?: () => string;
+  /** What its operator wants of TLS, asked for at each login too; null for a connection without it. */
+  tls?: () => TlsWords | null;
+  /**
+   * Whether the server may send the key that encrypts the password where there is no TLS. MySQL needs that, and replicas
+   * log in to it like that as well. A false server could read the password.
+   */
+  takesKey?: boolean;
+}
+
+/** ER_CON_COUNT_ERROR */
+export const TOO_MANY_CONNECTIONS = 1_040;
+const ACCESS_DENIED = 1_045;
+/** "Could not initialize master info structure" */
+export const UPSTREAM_UNREADABLE = 1_201;
+
+/** A statement counts as hanging if its caller names no shorter time. */
+const PATIENCE_MS = 30_000;
+
+export class ServerConnection {
+  readonly #target: ConnectionTarget;
+  readonly #onLost: () => void;
+  #opening: Promise<Connection> | null = null;
+  #connection: Connection | null = null;
+  #id: number | null = null;
+  #password = "";
+  /** Ends each statement that waits for its answer. The driver may never end one whose connection it has destroyed. */
+  readonly #waiting = new Set<(error: Error) => void>();
+
+  /** `onLost` is called when the server ends a connection that was open. */
+  constructor(target: ConnectionTarget, onLost: () => void = () => {}) {
+    this.#target = target;
+    this.#onLost = onLost;
+  }
+
+  get isUp(): boolean {
+    return this.#connection !== null;
+  }
+
+  /** The server's number for this session; null while there is none. */
+  get id(): number | null {
+    return this.#id;
+  }
+
+  /** The password that the server has accepted last. */
+  get password(): string {
+    return this.#password;
+  }
+
+  /** Rejects with the server's or the system's error. */
+  async connect(): Promise<void> {
+    await this.#open();
+  }
+
+  /** Rejects with the server's error, or when no answer comes in time: the connection is then given up. */
+  async ask(sql: string, ms = PATIENCE_MS): Promise<Row[]> {
+    const opening = this.#open();
+    let giveUp!: (error: Error) => void;
+    const answer = new Promise<Row[]>((resolve, reject) => {
+      giveUp = reject;
+      // A statement that was given up while the connection was being opened is not sent.
+      const send = (connection: Connection) =>
+        this.#opening === opening ? query(connection, sql) : Promise.reject(givenUp());
+      opening.then(send).then(resolve, reject);
+    });
+    this.#waiting.add(giveUp);
+    try {
+      return await within(answer, ms, "the server");
+    } catch (error) {
+      // Another connection may have been opened meanwhile.
+      if (!isServerRefusal(error) && this.#opening === opening) this.discard();
+      throw error;
+    } finally {
+      this.#waiting.delete(giveUp);
+    }
+  }
+
+  async askOne(sql: string, ms?: number): Promise<Row> {
+    const [row] = await this.ask(sql, ms);
+    if (!row) throw new Error(`no row came back for ${sql}`);
+    return row;
+  }
+
+  /** Closes the connection in whatever state it is. Statements that wait are rejected. */
+  discard(): void {
+    for (const giveUp of this.#waiting) giveUp(givenUp());
+    const connection = this.#connection;
+    const opening = this.#opening;
+    this.#forget();
+    connection?.destroy();
+    // One that is just being opened is closed as soon as it is known.
+    if (connection === null) opening?.then((late) => late.destroy()).catch(() => {});
+  }
+
+  #forget(): void {
+    this.#connection = null;
+    this.#opening = null;
+    this.#id = null;
+  }
+
+  #open(): Promise<Connection> {
+    this.#opening ??= this.#connect();
+    return this.#opening;
+  }
+
+  #connect(): Promise<Connection> {
+    const { at, user, password, otherPassword, tls: tlsOf, takesKey = false } = this.#target;
+    const logIn = (secret: () => string) =>
+      new Promise<Connection>((resolve, reject) => {
+        const tried = secret();
+        const tls = "host" in at ? (tlsOf?.() ?? null) : null;
+        const ssl = tls !== null && "host" in at ? { ssl: clientTls(tls, at.host) } : {};
+        const connection = createConnection({
+          ...at,
+          ...ssl,
+          user,
+          password: tried,
+          allowPublicKeyRetrieval: takesKey,
+          ...FOR_ALL,
+        });
+        const lost = () => {
+          if (this.#connection !== connection) return;
+          this.#forget();
+          this.#onLost();
+        };
+        connection.on("error", lost);
+        connection.on("end", lost);
+        const ready = (error: Error | null | undefined) => {
+          if (error) {
+            connection.destroy();
+            return reject(error);
+          }
+          if (this.#opening === opening) this.#connection = connection;
+          this.#password = tried;
+          resolve(connection);
+        };
+        connection.connect((refusal) => {
+          const error =
+            refusal ?? (tls !== null && "host" in at ? strangerAt(tls, at.host, certificateOf(connection)) : null);
+          if (error) return ready(error);
+          if (this.#opening === opening) this.#id = connection.threadId;
+          connection.query(SESSION_SQL, ready);
+        });
+      });
+    const opening: Promise<Connection> = logIn(password).catch((error: unknown) => {
+      const other = codeOf(error) === ACCESS_DENIED ? (otherPassword?.() ?? "") : "";
+      if (other === "" || other === password()) throw error;
+      return logIn(() => other);
+    });
+    opening.catch(() => {
+      if (this.#opening === opening) this.#forget();
+    });
+    return opening;
+  }
+}
+
+function givenUp(): Error {
+  return new Error("the connection was given up");
+}
+
+/** That of the server at the other end of a connection with TLS. */
+function certificateOf(connection: Connection): PeerCertificate {
+  return (connection as unknown as { stream: TLSSocket }).stream.getPeerCertificate();
+}
+
+/** Numbers beyond 2^53 and times come as text. */
+const FOR_ALL = {
+  supportBigNumbers: true,
+  bigNumberStrings: true,
+  dateStrings: true,
+  connectTimeout: 2_000,
+  // Answers have few rows: compiling a parser for each kind would cost a failover more than it saves.
+  disableEval: true,
+};
+
+function query(connection: Connection, sql: string): Promise<Row[]> {
+  return new Promise((resolve, reject) => {
+    connection.query(sql, (error, rows) => {
+      if (error) reject(error);
+      else resolve(Array.isArray(rows) ? (rows as Row[]) : []);
+    });
+  });
+}
+
+/** The number of a server's error, or the system's code; 0 where there is neither. */
+export function codeOf(error: unknown): number | string {
+  const { errno, code } = error as { errno?: number; code?: string };
+  return errno !== undefined && errno > 0 ? errno : (code ?? 0);
+}
+
+/** Whether the server itself has refused something. Any other error comes from the connection. */
+export function isServerRefusal(error: unknown): boolean {
+  const { errno, sqlState } = error as { errno?: number; sqlState?: string };
+  return errno !== undefined && errno > 0 && sqlState !== undefined;
+}
+
+/** Text in a statement, for sessions with the agent's `sql_mode`. */
+export function quoted(text: string): string {
+  return `'${text.replaceAll("\\", "\\\\").replaceAll("'", "''")}'`;
+}
+
+/** A text in a row; empty for NULL. */
+export function textOf(value: unknown): string {
+  return typeof value === "string" ? value : "";
+}
+
+// Settings for the agent's own sessions, whatever the server's defaults, an account's limits or `init_connect` say.
+// None needs a privilege, because the replication account uses them too.
+
+const UNLIMITED = "18446744073709551615";
+
+const BOTH = {
+  // Other modes change what quotes and backslashes mean, or how the server quotes names.
+  sql_mode: "'TRADITIONAL'",
+  sql_quote_show_create: 1,
+  // A transaction that stays open holds back InnoDB's purge, and the server refuses to change replication in one.
+  autocommit: 1,
+  completion_type: "'NO_CHAIN'",
+  // What an answer holds.
+  sql_select_limit: UNLIMITED,
+  sql_auto_is_null: 0,
+  div_precision_increment: 4,
+  group_concat_max_len: 1_048_576,
+  time_zone: "'+00:00'",
+  lc_messages: "'en_US'",
+  // Which statements are refused.
+  max_join_size: UNLIMITED,
+  sql_big_selects: 1,
+  sql_safe_updates: 0,
+  // Temporary tables on disk would fail when that is full.
+  sql_buffer_result: 0,
+  tmp_table_size: 16_777_216,
+  max_heap_table_size: 16_777_216,
+  // The agent has its own deadlines.
+  wait_timeout: 28_800,
+  net_read_timeout: 30,
+  net_write_timeout: 60,
+  lock_wait_timeout: 86_400,
+};
+
+const MARIADB = {
+  tx_isolation: "'REPEATABLE-READ'",
+  tx_read_only: 0,
+  max_statement_time: 0,
+  idle_transaction_timeout: 0,
+  idle_readonly_transaction_timeout: 0,
+  idle_write_transaction_timeout: 0,
+  max_session_mem_used: "9223372036854775807",
+  tmp_disk_table_size: UNLIMITED,
+};
+
+const MYSQL = {
+  transaction_isolation: "'REPEATABLE-READ'",
+  transaction_read_only: 0,
+  max_execution_time: 0,
+};
+
+function assignments(settings: Readonly<Record<string, string | number>>): string {
+  return Object.entries(settings)
+    .map(([name, value]) => `, SESSION ${name} = ${value}`)
+    .join("");
+}
+
+/**
+ * The first statement of a session. It is one for both engines, so that it costs one round trip: only MariaDB from 10.3 on
+ * executes the first comment, and only MySQL from 8.0 on the second.
+ * Spec: LOGIN-1
+ */
+export const SESSION_SQL = `SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci${assignments(BOTH)} /*M!100300 ${assignments(MARIADB)} */ /*!80000 ${assignments(MYSQL)} */`;

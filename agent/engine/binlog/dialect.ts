@@ -1,0 +1,58 @@
+/**
+ * What MariaDB and MySQL do differently. `../mariadb/engine.ts` and `../mysql/engine.ts` each supply a dialect; the driver,
+ * the probe and the rebuild in this folder serve both.
+ */
+import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
+import type { MayOpen, EngineCheck } from "../engine.ts";
+import type { Walk } from "./log/tail.ts";
+import type { Table } from "./conditions/table.ts";
+import type { ConnectionTarget, ServerConnection } from "./connection/connection.ts";
+import type { Control } from "./control.ts";
+import type { MariadbOptions } from "./options.ts";
+import type { LogReader } from "./probe/log-reader.ts";
+import type { Rebuilding } from "./rebuild/rebuild.ts";
+import type { Login } from "./replication/login.ts";
+import type { Syncing } from "./replication/sync.ts";
+import type { Receiving } from "./replication/take-tail.ts";
+import type { Program } from "./server/start.ts";
+
+export interface Dialect {
+  engine: "mariadb" | "mysql";
+  program: Program;
+  /**
+   * Columns of a SELECT: `logs_all`, whether the binary log has all that the server writes and applies, and `is_sync`, whether commits wait for
+   * replicas; and what `conditions.often` needs.
+   */
+  columns: string;
+  conditions: Table;
+  /** Answers with no row when the server writes no binary log. Waits for a write to it that is under way. */
+  logStatus: (version: string) => string;
+  /** Asks for the `id` of each statement that is committing. */
+  committing: string;
+  logReader: (member: string) => LogReader;
+  /** For the server with this data directory. */
+  walk: (dataDirectory: string) => Walk;
+  /** The last sequence number before a file of the binary log. */
+  numberBefore: (file: string, dataDirectory: string) => Promise<number>;
+  receiving: Receiving;
+  follow: (control: Control, upstream: Endpoint, login: Login) => Promise<void>;
+  adopt: (control: Control) => Promise<void>;
+  promote: (control: Control, opening: Opening) => Promise<void>;
+  /** What no client of a new primary waits for. */
+  afterPromotion: (options: MariadbOptions, connection: ServerConnection, ms: number) => Promise<void>;
+  /** Prepares a running server for SIGTERM, so that it ends soon; null where it does so anyway. */
+  beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
+  applySyncSet: (context: Syncing, set: SyncSet) => Promise<void>;
+  rebuild: (control: Rebuilding) => Promise<string>;
+  check: (
+    options: MariadbOptions,
+    targets: { own: ConnectionTarget; replicator: ConnectionTarget },
+  ) => Promise<EngineCheck[]>;
+}
+
+export interface Opening {
+  timeline: number;
+  mayOpen: MayOpen;
+  /** Makes a session for the promotion itself. */
+  connect: () => ServerConnection;
+}

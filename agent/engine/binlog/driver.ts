@@ -1,0 +1,528 @@
+/** The driver for one server that replicates by binary log. Its `Dialect` has what MariaDB and MySQL do differently. */
+import { setTimeout as pause } from "node:timers/promises";
+import type { Endpoint, LogNeed, SyncSet } from "#shared/domain/messages.ts";
+import { lsnBytes } from "#shared/domain/position.ts";
+import { Deadline } from "../../deadline.ts";
+import type { Conditions } from "../conditions.ts";
+import type {
+  BlockTask,
+  Engine,
+  EngineCheck,
+  EngineOutcome,
+  MayOpen,
+  Observation,
+  Rights,
+  TailRange,
+} from "../engine.ts";
+import type { CopyTask, Driver, Supervision, SyncTask, Tail, Task } from "../driver.ts";
+import { Supervisor } from "../supervisor.ts";
+import { processSeen, serverProcesses } from "../host/processes.ts";
+import { assertOk, Refusal } from "../host/refusal.ts";
+import { awaitOldProcess, type FenceLimits, fenceProcess } from "./server/stop.ts";
+import { UpstreamWatch } from "../host/upstream-watch.ts";
+import { logFiles } from "./log/files.ts";
+import { LogTail } from "./log/tail.ts";
+import type { Look, Means, Survey } from "./conditions/table.ts";
+import { watchConditions } from "./conditions/watch.ts";
+import { codeOf, isServerRefusal, ServerConnection, textOf, type ConnectionTarget } from "./connection/connection.ts";
+import { literalPasswordOf, optionsOf, passwordOf } from "./connection/option-file.ts";
+import { tlsIn } from "./connection/tls.ts";
+import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
+import type { Dialect } from "./dialect.ts";
+import { limitChecks } from "./limits.ts";
+import { assertOptions, type MariadbOptions, socketPathOf } from "./options.ts";
+import { Probe } from "./probe/probe.ts";
+import type { Rebuilding } from "./rebuild/rebuild.ts";
+import { acknowledgerOf, admit } from "./replication/acknowledgers.ts";
+import { CommitLock } from "./server/sessions.ts";
+import { type Login, tryLogins, askUpstream } from "./replication/login.ts";
+import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replication/named-connections.ts";
+import { ALREADY_PRIMARY, freeze } from "./replication/receiver.ts";
+import { accountsFor, wakeCommits } from "./replication/sync.ts";
+import { takeTail } from "./replication/take-tail.ts";
+import { keep, readKept } from "./server/metadata.ts";
+import { SessionBlock } from "./server/session-block.ts";
+import { startServer } from "./server/start.ts";
+
+/** The time for each step after a promotion. */
+const AFTERWARDS_MS = 10_000;
+
+/**
+ * The share of the time for an orderly stop that its preparation may take. A switch leaves three seconds, and MySQL waits
+ * for two of them if it still has a session.
+ */
+const BEFORE_STOP = 1 / 6;
+
+/** How long the stop may make no progress. A busy replica may take long to write its tables. */
+const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
+
+/** How long a replica waits before it looks again whether it may acknowledge, and how long the change may take. */
+const REVIEW_MS = { firstPause: 500, longestPause: 30_000, change: 10_000, look: 20 };
+
+/** The time for the restoration of a condition. A failover may have to wait for it. */
+const RESTORE_MS = 3_000;
+
+/** Throws a RangeError on options that cannot work; touches nothing. */
+export function binlogEngine(options: MariadbOptions, dialect: Dialect): Engine {
+  assertOptions(options);
+  return new Supervisor((supervisor) => new BinlogDriver(options, dialect, supervisor));
+}
+
+class BinlogDriver implements Driver {
+  readonly endpoint: Endpoint;
+  readonly #supervisor: Supervision;
+  readonly #options: MariadbOptions;
+  readonly #dialect: Dialect;
+  readonly #probe: Probe;
+  readonly #control: ServerConnection;
+  readonly #block: ServerConnection;
+  readonly #sessionBlock: SessionBlock;
+  readonly #commitLock: CommitLock;
+  readonly #watch: UpstreamWatch;
+  readonly #conditions: Conditions<Look, Survey, Means>;
+  /** Connections that were opened for one task. */
+  readonly #shortConnections = new Set<ServerConnection>();
+  /** What a successor is reading of the dead server's log. */
+  #tail: LogTail | null = null;
+  #nextReview = new Deadline(0);
+  #reviewPauseMs = REVIEW_MS.firstPause;
+  /** Set from the moment at which the agent ends a sound stream to change its login, until the next one runs. */
+  #newStream: { wait: Deadline; isStarted: boolean } | null = null;
+  /** The members whose acknowledgements count. */
+  #acknowledgers: readonly string[] = [];
+  /** Who streamed when commits that wait were last helped. */
+  #helped = "";
+  #afterPromotion: Promise<void> = Promise.resolve();
+
+  constructor(options: MariadbOptions, dialect: Dialect, supervisor: Supervision) {
+    this.#supervisor = supervisor;
+    this.#options = options;
+    this.#dialect = dialect;
+    this.endpoint = { host: options.listenHost, port: options.port };
+    const { dataDirectory, replicationUser } = options;
+    this.#control = new ServerConnection(this.#local());
+    this.#block = new ServerConnection(this.#local());
+    this.#probe = new Probe({
+      dialect,
+      member: options.applicationName,
+      dataDirectory,
+      stateDirectory: options.stateDirectory,
+      target: this.#local(),
+      timeoutMs: options.probeTimeoutMs,
+      onLost: () => supervisor.connectionLost(),
+      isAtRestSince: (ms) => supervisor.isAtRest && supervisor.lastTaskEndMs <= ms,
+    });
+    this.#conditions = watchConditions({
+      dialect,
+      options,
+      probe: this.#probe,
+      isAtRest: () => supervisor.isAtRest,
+      apart: (use) => this.#apart((connection) => use((sql) => connection.ask(sql))),
+      means: {
+        run: (work) => assertOk(this.#exclusively(RESTORE_MS, work)),
+        follow: async (control, upstream) => this.#follow(control, upstream, await this.#loginAt(upstream)),
+        wake: () => this.#apart(wakeCommits),
+      },
+    });
+    this.#sessionBlock = new SessionBlock(
+      { connection: this.#block, replicationUser, own: () => this.#own() },
+      () => serverProcesses(dataDirectory).length === 0,
+    );
+    this.#commitLock = new CommitLock(new ServerConnection(this.#local()), {
+      connection: new ServerConnection(this.#local()),
+      replicationUser,
+      own: () => this.#own(),
+    });
+    this.#watch = new UpstreamWatch({
+      connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream), onEnd),
+      hasReceiverEnded: () => this.#probe.hasReceiverEnded(),
+      onLost: () => this.#supervisor.hint("upstream-lost"),
+    });
+  }
+
+  observe(rights?: Rights): Promise<Observation> {
+    return this.#conditions.observe(() => this.#observe(), rights?.orders);
+  }
+
+  async #observe(): Promise<Observation> {
+    const observation = await this.#probeAfterNewLogin();
+    const { report, receiver } = observation;
+    const isReplica = report.state === "running" && report.inRecovery;
+    if (!this.#supervisor.isClosed && (isReplica || report.state !== "unresponsive"))
+      this.#watch.watch(isReplica ? receiver.configured : null);
+    if (!this.#supervisor.isClosed && isReplica && receiver.configured)
+      void this.#reviewAccount(receiver.configured, observation);
+    if (!this.#supervisor.isClosed && !isReplica) void this.#helpWaiting();
+    if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
+    else if (!this.#supervisor.isClosed && report.state === "running") void this.#holdCommits();
+    return observation;
+  }
+
+  /** The coordinator would take the gap between two logins for a lost replica, and roll back a switch to it. */
+  async #probeAfterNewLogin(): Promise<Observation> {
+    for (;;) {
+      const wasStarted = this.#newStream?.isStarted === true;
+      const observation = await this.#probe.observe();
+      if (this.#newStream === null) return observation;
+      const { report, receiver } = observation;
+      const isOver = this.#newStream.wait.isOver || this.#supervisor.isClosed || report.state !== "running";
+      if (isOver || (wasStarted && receiver.streaming)) this.#newStream = null;
+      if (isOver || receiver.streaming) return observation;
+      await pause(REVIEW_MS.look);
+    }
+  }
+
+  get isConnected(): boolean {
+    return this.#probe.isConnected;
+  }
+
+  watchProcess(): () => boolean {
+    return () => processSeen(this.#options.dataDirectory) === null;
+  }
+
+  classify(error: unknown): ReturnType<Driver["classify"]> {
+    return { code: codeOf(error), isFromServer: isServerRefusal(error) };
+  }
+
+  async start(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    await this.#start(control);
+    await this.observe();
+  }
+
+  async adopt(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    // A server whose option files let it start writable is taken over all the same: refusing would end its sessions.
+    // `rex agent --check` names it, and its agent starts it read-only.
+    await this.#dialect.adopt(control);
+  }
+
+  async promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void> {
+    const control = this.#controlOf(task);
+    const connect = () => new ServerConnection(this.#local());
+    await assertPromotable(control, this.#dialect.engine);
+    await this.#dialect.promote(control, { timeline, mayOpen, connect });
+    this.#watch.watch(null);
+    this.#afterPromotion = this.#finishPromotion(task);
+  }
+
+  async follow(task: Task, upstream: Endpoint): Promise<void> {
+    await this.#follow(this.#controlOf(task), upstream, await this.#loginAt(upstream));
+  }
+
+  async freeze(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    this.#watch.watch(null);
+    const isRunning = serverProcesses(this.#options.dataDirectory).length > 0;
+    await freeze(control, isRunning);
+    if (isRunning) await stopNamedReceivers(control, this.#dialect.engine);
+  }
+
+  fence(limits: FenceLimits): Promise<EngineOutcome> {
+    this.#sessionBlock.abandon();
+    return this.#stop(limits);
+  }
+
+  awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome> {
+    this.#sessionBlock.abandon();
+    return awaitOldProcess(this.#options.dataDirectory, deadline, () =>
+      this.#apart((connection) => isReadOnly({ connection, deadline })),
+    );
+  }
+
+  /**
+   * The next stop only writes the log, and leaves the tables to the next start. A new file of the log is short, and so
+   * read at once when the server has stopped, even by an agent that has just started. Fails with `log-stopped`.
+   */
+  async prepareStop(deadline: Deadline): Promise<void> {
+    const needsNewFile = await this.#probe.needsNewLogFile();
+    await this.#apart(async (connection) => {
+      const ask = (sql: string) => connection.ask(sql, deadline.remainingMs);
+      await ask("SET GLOBAL innodb_fast_shutdown = 2");
+      if (needsNewFile) await ask("FLUSH LOCAL BINARY LOGS");
+      const [row] = await ask("SELECT @@version AS version");
+      if ((await ask(this.#dialect.logStatus(textOf(row?.["version"])))).length === 0)
+        throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
+    });
+  }
+
+  blockSessions(task: BlockTask): Promise<EngineOutcome> {
+    return this.#sessionBlock.begin(task);
+  }
+
+  async unblockSessions(deadlineMs: number): Promise<void> {
+    await this.#sessionBlock.end(deadlineMs);
+    // The server also counts the commits of sessions that the block has terminated.
+    this.#probe.unacknowledged.forget();
+  }
+
+  async askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
+    return { ok: true, ...(await askUpstream(new ServerConnection(this.#remote(upstream)), deadlineMs)) };
+  }
+
+  rebuild(task: CopyTask): Promise<string> {
+    return this.#replaceData(task, "diverged");
+  }
+
+  provision(task: CopyTask): Promise<string> {
+    return this.#replaceData(task, "replaced");
+  }
+
+  async #replaceData(task: CopyTask, oldAs: Rebuilding["oldAs"]): Promise<string> {
+    this.#watch.watch(null);
+    const how = await this.#dialect.rebuild({
+      ...this.#controlOf(task),
+      ...task,
+      oldAs,
+      allowed: this.#options.rebuild,
+      ownTarget: this.#local(),
+      upstreamTarget: this.#remote(task.upstream),
+      onExit: () => this.#supervisor.hint("server-lost"),
+      stopServer: (limits) => this.#stop(limits),
+    });
+    this.#probe.forget();
+    return how;
+  }
+
+  /** Also starts a server that is down. Spec: RESTART-1 */
+  async restart(task: Task): Promise<void> {
+    const control = this.#controlOf(task);
+    const { dataDirectory } = this.#options;
+    if (serverProcesses(dataDirectory).length > 0 && !(await isReadOnly(control)))
+      throw new Refusal("writable", "the server accepts writes: it is not restarted in place");
+    await assertOk(this.#stop({ ...STOP_FOR_RESTART, onProgress: () => control.deadline.beginAgain() }));
+    await this.#start(control);
+    await this.observe();
+  }
+
+  /** Queued like other tasks, because a promotion under way would miss the set. */
+  sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
+    this.#reviewPauseMs = REVIEW_MS.firstPause;
+    const apply = async (control: Control) => {
+      // A change of accounts would wait for the agent's own lock, and every other task behind it.
+      if (set.k > 0 && this.#probe.acknowledgesAlone)
+        throw new Refusal("log-stopped", "no replica can acknowledge what is not logged");
+      this.#acknowledgers = [];
+      await this.#dialect.applySyncSet({ ...control, isSuperseded }, set);
+      this.#acknowledgers = set.k === 0 ? [] : set.members;
+    };
+    return assertOk(this.#exclusively(deadline.remainingMs, apply));
+  }
+
+  /**
+   * Helps commits that wait whenever other replicas stream than before: one may have the commit, and its acknowledgement
+   * was lost with its stream; or it is refused, because the password of replicas was changed.
+   */
+  async #helpWaiting(): Promise<void> {
+    const { waiting } = this.#probe;
+    if (waiting === null || this.#probe.acknowledgesAlone || waiting.streams === this.#helped) return;
+    this.#helped = waiting.streams;
+    await this.#exclusively(REVIEW_MS.change, (control) => admit(accountsFor(control), this.#acknowledgers));
+    await this.#apart((connection) => wakeCommits(connection)).catch(() => {});
+  }
+
+  async #holdCommits(): Promise<void> {
+    try {
+      await this.#commitLock.hold();
+    } catch (error) {
+      this.#options.log.warn({ error: String(error) }, "the binary log has stopped, and commits may not be held back");
+    }
+  }
+
+  keepLog(_needs: readonly LogNeed[]): void {}
+
+  async readTail({ from, bytes, offset = 0 }: Omit<TailRange, "withinMs">): Promise<Buffer> {
+    const { dataDirectory } = this.#options;
+    const { logIndex } = readKept(dataDirectory);
+    if (logIndex === null) throw new Error("it is not known where the log of this server lies");
+    if (offset === 0) {
+      const after = Number(lsnBytes(from));
+      const files = await logFiles(logIndex, dataDirectory);
+      this.#tail = await LogTail.find(files, after, this.#dialect.walk(dataDirectory), this.#probe.placeBefore(after));
+    }
+    return (await this.#tail?.read(offset, bytes)) ?? Buffer.alloc(0);
+  }
+
+  takeTail(task: Task, tail: Tail): Promise<number> {
+    return takeTail(this.#controlOf(task), { ...tail, receiving: this.#dialect.receiving });
+  }
+
+  async check(): Promise<EngineCheck[]> {
+    const targets = { own: this.#local(), replicator: this.#remote(this.endpoint) };
+    return [...(await limitChecks(targets)), ...(await this.#dialect.check(this.#options, targets))];
+  }
+
+  async close(): Promise<void> {
+    this.#watch.close();
+    this.#sessionBlock.abandon();
+    this.#commitLock.release();
+    this.#control.discard();
+    // No other agent would start the server's events.
+    await this.#afterPromotion;
+    this.#probe.close();
+    for (const connection of this.#shortConnections) connection.discard();
+  }
+
+  async #stop(limits: FenceLimits): Promise<EngineOutcome> {
+    const { dataDirectory } = this.#options;
+    const { beforeStop } = this.#dialect;
+    const { fastMs, deadlineMs } = limits;
+    // An orderly stop could end the lock before the commits that wait for it.
+    if (this.#probe.acknowledgesAlone) return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs });
+    if (beforeStop === null || fastMs === 0 || processSeen(dataDirectory) === null)
+      return fenceProcess(dataDirectory, limits);
+    this.#probe.isStopping = true;
+    const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
+    try {
+      // A server that does not answer is stopped all the same.
+      await this.#apart((connection) => beforeStop(connection, fastMs * BEFORE_STOP)).catch(() => {});
+      return await fenceProcess(dataDirectory, {
+        ...limits,
+        fastMs: orderly.remainingMs,
+        deadlineMs: deadline.remainingMs,
+      });
+    } finally {
+      this.#probe.isStopping = false;
+    }
+  }
+
+  async #start(control: Control): Promise<void> {
+    this.#probe.isStarting = true;
+    try {
+      await startServer({ ...control, onExit: () => this.#supervisor.hint("server-lost") }, this.#dialect.program);
+    } finally {
+      this.#probe.isStarting = false;
+    }
+    if (!(await isReadOnly(control)))
+      throw new Refusal("writable", "the server runs and accepts writes: fence it first");
+    const { upstream } = readKept(this.#options.dataDirectory);
+    // The server has started, whether it can follow or not: the coordinator repeats that.
+    if (upstream === null) return;
+    await this.#loginAt(upstream)
+      .then((login) => this.#follow(control, upstream, login))
+      .catch((error: unknown) => this.#logFailure(error));
+  }
+
+  async #follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
+    await mustBeReadOnly(control, ALREADY_PRIMARY);
+    await assertSteerable(control, this.#dialect.engine, upstream);
+    await this.#dialect.follow(control, upstream, login);
+  }
+
+  /** The login with which to stream from `upstream`: the member's own account, if that is to acknowledge and lets it in. */
+  #loginAt(upstream: Endpoint): Promise<Login> {
+    const { dataDirectory, replicationUser, applicationName } = this.#options;
+    const common = this.#remote(upstream);
+    const own = this.#remote(upstream, acknowledgerOf(replicationUser, applicationName));
+    return tryLogins(readKept(dataDirectory).awaited === 0 ? [common] : [own, common]);
+  }
+
+  /** Changes the login with which the replica streams, when its upstream refuses it, or has begun to count on the replica. */
+  async #reviewAccount(upstream: Endpoint, observation: Observation): Promise<void> {
+    const { dataDirectory, replicationUser } = this.#options;
+    const { login } = this.#probe;
+    const isCommon = login?.user === replicationUser;
+    const isRefused = login?.isRefused === true;
+    const isDue = isRefused || (isCommon && readKept(dataDirectory).awaited > 0);
+    // A change waits until all is applied that was received, and no failover may wait for that.
+    const isAtRest = this.#supervisor.isAtRest && observation.latencyMs === 0;
+    if (!isDue || !isAtRest || !this.#nextReview.isOver) return;
+    this.#reviewPauseMs = Math.min(2 * this.#reviewPauseMs, REVIEW_MS.longestPause);
+    this.#nextReview = new Deadline(this.#reviewPauseMs);
+    const next = await this.#loginAt(upstream).catch(() => null);
+    if (next === null || this.#supervisor.isClosed) return;
+    if (next.user === login?.user && (!isRefused || next.trial === "refused")) return;
+    await this.#exclusively(REVIEW_MS.change, async (control) => {
+      const { upstream: followed } = readKept(dataDirectory);
+      if (followed?.host !== upstream.host || followed.port !== upstream.port) return;
+      const newStream = { wait: new Deadline(2 * this.#options.probeTimeoutMs), isStarted: false };
+      if (observation.receiver.streaming) this.#newStream = newStream;
+      await this.#follow(control, upstream, next);
+      newStream.isStarted = true;
+    });
+  }
+
+  #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
+    return this.#supervisor.run(deadlineMs, (task) => work(this.#controlOf(task)));
+  }
+
+  #controlOf(task: Task): Control {
+    return {
+      ...task,
+      options: this.#options,
+      connection: this.#control,
+      own: () => this.#own(),
+      apart: (use) => this.#apart(use),
+    };
+  }
+
+  async #apart<T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> {
+    const connection = new ServerConnection(this.#local());
+    this.#shortConnections.add(connection);
+    try {
+      return await use(connection);
+    } finally {
+      connection.discard();
+      this.#shortConnections.delete(connection);
+    }
+  }
+
+  /** The agent's own sessions, which no operation ends. */
+  #own(): number[] {
+    const ids = [
+      this.#probe.session,
+      this.#control.id,
+      this.#block.id,
+      this.#commitLock.session,
+      ...[...this.#shortConnections].map(({ id }) => id),
+    ];
+    return ids.flatMap((id) => id ?? []);
+  }
+
+  /** Clean-up that runs in the background after a promotion. Once the server is fenced, its next life is left alone. */
+  async #finishPromotion({ signal }: Task): Promise<void> {
+    // RESET REPLICA waits for the disk several times, and would hold up the look that reports the promotion.
+    const look = this.#probe.observe().catch(() => {});
+    try {
+      keep(this.#options.dataDirectory, { upstream: null });
+      await this.#apart(async (connection) => {
+        await Promise.all([connection.connect(), look]);
+        if (!signal.aborted && connection.isUp) await connection.ask("RESET REPLICA ALL", AFTERWARDS_MS);
+        if (!signal.aborted) await this.#dialect.afterPromotion(this.#options, connection, AFTERWARDS_MS);
+      });
+    } catch (error) {
+      this.#options.log.warn(
+        { error: String(error) },
+        "the promotion was not finished: its former upstream, or its events",
+      );
+    }
+  }
+
+  #logFailure(error: unknown): void {
+    this.#options.log.warn({ error: String(error) }, "the server has started, and does not follow yet");
+  }
+
+  #local(): ConnectionTarget {
+    const { user, passwordFile } = this.#options;
+    return {
+      at: { socketPath: socketPathOf(this.#options) },
+      user,
+      password: () => passwordOf(passwordFile, user),
+      otherPassword: () => literalPasswordOf(passwordFile, user),
+      takesKey: this.#dialect.engine === "mysql",
+    };
+  }
+
+  /** All accounts of replicas have the password and the TLS of the common one. */
+  #remote({ host, port }: Endpoint, user = this.#options.replicationUser): ConnectionTarget {
+    const { replicationUser, passwordFile } = this.#options;
+    return {
+      at: { host, port },
+      user,
+      password: () => passwordOf(passwordFile, replicationUser),
+      otherPassword: () => literalPasswordOf(passwordFile, replicationUser),
+      tls: () => tlsIn(optionsOf(passwordFile, replicationUser)),
+      takesKey: this.#dialect.engine === "mysql",
+    };
+  }
+}

@@ -1,0 +1,110 @@
+/** Reads the events of a binary or relay log. MariaDB and MySQL frame them alike. */
+import { open, type FileHandle } from "node:fs/promises";
+import zlib from "node:zlib";
+
+export const MAGIC_BYTES = 4;
+export const HEADER_BYTES = 19;
+const FLAGS_AT = 17;
+export const CHECKSUM_BYTES = 4;
+const CHUNK_BYTES = 1_048_576;
+
+/** Event types. */
+export const STOP = 3;
+export const FORMAT_DESCRIPTION = 15;
+
+/** The flag of a format description that is cleared when the file is closed in good order. */
+export const IN_USE = 1;
+
+/** Whether a server writes to this file, or did so when it died. Throws the system's error. */
+export async function isInUse(path: string): Promise<boolean> {
+  const file = await open(path, "r");
+  try {
+    const { buffer } = await file.read({ buffer: Buffer.alloc(HEADER_BYTES), position: MAGIC_BYTES });
+    return (buffer.readUInt16LE(FLAGS_AT) & IN_USE) !== 0;
+  } finally {
+    await file.close();
+  }
+}
+
+export interface Event {
+  type: number;
+  server: number;
+  flags: number;
+  bytes: Buffer;
+}
+
+/** Reads events through a window on the file, because there are many and most are small. */
+export class Events {
+  readonly #file: FileHandle;
+  #window = Buffer.alloc(0);
+  #begins = 0;
+  hasChecksums = false;
+
+  constructor(file: FileHandle) {
+    this.#file = file;
+  }
+
+  /** The event that begins at `place`; null if the file ends before it does, or if it is damaged. */
+  async at(place: number): Promise<Event | null> {
+    if (this.#lengthAt(place) === null) await this.#load(place, HEADER_BYTES);
+    const length = this.#lengthAt(place);
+    if (length !== null && this.#part(place, length) === null) await this.#load(place, length);
+    return this.loaded(place);
+  }
+
+  /** The same without a wait, which would take longer than the rest; null also if the event is not in the window. */
+  loaded(place: number): Event | null {
+    const length = this.#lengthAt(place);
+    const bytes = length === null || length < HEADER_BYTES ? null : this.#part(place, length);
+    if (bytes === null) return null;
+    const event = {
+      type: bytes.readUInt8(4),
+      server: bytes.readUInt32LE(5),
+      flags: bytes.readUInt16LE(FLAGS_AT),
+      bytes,
+    };
+    return this.hasChecksums && event.type !== FORMAT_DESCRIPTION && !isSound(bytes) ? null : event;
+  }
+
+  #lengthAt(place: number): number | null {
+    return this.#part(place, HEADER_BYTES)?.readUInt32LE(9) ?? null;
+  }
+
+  #part(place: number, length: number): Buffer | null {
+    const start = place - this.#begins;
+    return start >= 0 && start + length <= this.#window.length ? this.#window.subarray(start, start + length) : null;
+  }
+
+  async #load(place: number, length: number): Promise<void> {
+    const buffer = Buffer.allocUnsafe(Math.max(CHUNK_BYTES, length));
+    const { bytesRead } = await this.#file.read({ buffer, position: place });
+    this.#window = buffer.subarray(0, bytesRead);
+    this.#begins = place;
+  }
+}
+
+/** The last byte before its own checksum says whether other events have one. */
+export function describesChecksums({ bytes }: Event): boolean {
+  return bytes.readUInt8(bytes.length - CHECKSUM_BYTES - 1) === 1;
+}
+
+function isSound(bytes: Buffer): boolean {
+  const end = bytes.length - CHECKSUM_BYTES;
+  return crc32(bytes.subarray(0, end)) === bytes.readUInt32LE(end);
+}
+
+const POLYNOMIAL = 0xed_b8_83_20;
+
+const TABLE = Int32Array.from({ length: 256 }, (_, byte) => {
+  let sum = byte;
+  for (let bit = 0; bit < 8; bit += 1) sum = sum & 1 ? (sum >>> 1) ^ POLYNOMIAL : sum >>> 1;
+  return sum;
+});
+
+export function crc32ByTable(bytes: Uint8Array): number {
+  let sum = -1;
+  for (let at = 0; at < bytes.length; at += 1) sum = (TABLE[(sum ^ (bytes[at] ?? 0)) & 0xff] ?? 0) ^ (sum >>> 8);
+  return ~sum >>> 0;
+}
+
+export const crc32: (bytes: Uint8Array) => number = (zlib as Partial<typeof zlib>).crc32 ?? crc32ByTable;

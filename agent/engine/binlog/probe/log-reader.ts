@@ -1,0 +1,44 @@
+/** How far the log of a server reaches: by its own answers while it lives, by its files when it is dead. */
+import type { Trouble } from "#shared/domain/messages.ts";
+import { type Position } from "#shared/domain/position.ts";
+import { NewestFile } from "../log/newest-file.ts";
+import { type Row } from "../connection/connection.ts";
+import type { Kept } from "../server/metadata.ts";
+
+/** What the server has answered. */
+export interface Answers {
+  /** The columns of `LogReader.columns`. */
+  facts: Row;
+  isReadOnly: boolean;
+  /** The state of its replication; undefined if it has no upstream. */
+  replica: Row | undefined;
+  systemId: string;
+  dataDirectory: string;
+  relayIndex: string | null;
+  ask: (sql: string) => Promise<Row[]>;
+}
+
+export interface LogView {
+  /** Null if it cannot be compared with that of other servers. */
+  position: Position | null;
+  /** The display number of what is applied. */
+  applied: number;
+  /** The same, with transactions that have left nothing in the log. A dead server's log does not show these. */
+  passed?: number;
+  troubles: Trouble[];
+}
+
+/** What was kept of a dead server. */
+export type DeadServer = Kept & { dataDirectory: string; logIndex: string; systemId: string };
+
+export interface LogReader {
+  /** What it needs to know, as columns of a SELECT. */
+  columns: string;
+  /** The newest file of the binary log. */
+  newest: Pick<NewestFile<unknown>, "readAhead" | "isSoonRead" | "placeBefore">;
+  look: (answers: Answers) => Promise<LogView>;
+  /** `isClosed`: whether the server was stopped in good order. Rejects when the log cannot be read. */
+  readDead: (server: DeadServer) => Promise<{ position: Position; isClosed: boolean }>;
+  /** To be called when the data directory was replaced. */
+  forget: () => void;
+}

@@ -1,0 +1,414 @@
+/** Observes a server: by its own answers while it lives, by its files when it is dead. */
+import { dirname, resolve } from "node:path";
+import { type LogPoint, MOST_TROUBLES, NOTHING_SAID, type Trouble } from "#shared/domain/messages.ts";
+import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/position.ts";
+import { OutOfTime, within } from "../../../deadline.ts";
+import type { Observation } from "../../engine.ts";
+import { diskTroubles } from "../../host/disks.ts";
+import { serverProcesses } from "../../host/processes.ts";
+import { AWAITS_ITS_DELAY, troubleOf } from "../../trouble.ts";
+import { isLogClosed, LogStart, stateOfLog } from "../log/files.ts";
+import type { Place } from "../log/newest-file.ts";
+import type { Look } from "../conditions/table.ts";
+import { semiSyncStatus, Unacknowledged } from "../conditions/semi-sync.ts";
+import type { AcceptWatch } from "../../host/accept-watch.ts";
+import { watchListener, CommitWatch, StoppedApplier } from "./watches.ts";
+import {
+  codeOf,
+  isServerRefusal,
+  type Row,
+  ServerConnection,
+  textOf,
+  TOO_MANY_CONNECTIONS,
+  type ConnectionTarget,
+} from "../connection/connection.ts";
+import type { Dialect } from "../dialect.ts";
+import { isLoginRefused } from "../replication/login.ts";
+import { connectionsOf, isRunning, namedTroubles } from "../replication/named-connections.ts";
+import { relayIndexOf, replicaStatus } from "../replication/status.ts";
+import { DisabledEvents } from "../server/events.ts";
+import { keep, readKept, isWithoutTables } from "../server/metadata.ts";
+import type { LogReader } from "./log-reader.ts";
+
+const FACTS_SQL = `
+  SELECT @@global.read_only AS read_only, @@version AS version, @@global.log_bin_index AS log_index,
+    @@global.relay_log_index AS relay_index`;
+
+const NO_SUCH_TABLE = 1_146;
+const NO_SUCH_DATABASE = 1_049;
+const ACCESS_DENIED = 1_045;
+
+type Answer = { kind: "answered"; observation: Observation } | { kind: "failed"; error: unknown };
+
+interface Ends {
+  position: Position | null;
+  shutdownLsn: Observation["shutdownLsn"];
+  tail: LogPoint | null;
+}
+
+export interface ProbeOptions {
+  dialect: Dialect;
+  /** The member's name. */
+  member: string;
+  dataDirectory: string;
+  stateDirectory?: string | undefined;
+  target: ConnectionTarget;
+  timeoutMs: number;
+  /** Called when the server ends the connection. */
+  onLost: () => void;
+  /** Whether the agent has run no task on the server since this time of `performance.now`. */
+  isAtRestSince: (ms: number) => boolean;
+}
+
+export class Probe {
+  readonly #options: ProbeOptions;
+  readonly #connection: ServerConnection;
+  #last: Observation | null = null;
+  #pending: Promise<Answer> | null = null;
+  #systemId: string | null = null;
+  readonly #log: LogReader;
+  readonly #events = new DisabledEvents();
+  readonly #logStart: LogStart;
+  readonly #commits = new CommitWatch();
+  readonly #accepts: AcceptWatch;
+  readonly #applier = new StoppedApplier();
+  readonly unacknowledged = new Unacknowledged();
+  /** What the last probe read for the conditions; null if a task ran meanwhile. */
+  look: Look | null = null;
+  /** The state of replication at the last probe. */
+  replica: Row | undefined;
+  /** Grows whenever the server may have been restarted. */
+  life = 0;
+  /** Whether the server was seen to write no log any more: then its files do not say what it has. */
+  #hasLogStopped = false;
+  /** Since when a replica has not reached its upstream. */
+  #unreachableSince: number | null = null;
+  /** What the files of the dead server say; null while it lives. */
+  #dead: Promise<Ends> | null = null;
+  /** How a replica logs in to its upstream; null if it follows nobody. */
+  login: { user: string; isRefused: boolean } | null = null;
+  /** The streams of the replicas that acknowledge, while commits wait for one of them; null while none waits. */
+  waiting: { streams: string } | null = null;
+  /** Whether commits are to wait for a replica, and do not because the log has stopped. */
+  acknowledgesAlone = false;
+  /** While the agent itself starts the server, one that does not answer is starting. */
+  isStarting = false;
+  /** While the agent prepares a stop, a new session would hold that up. */
+  isStopping = false;
+
+  constructor(options: ProbeOptions) {
+    this.#options = options;
+    this.#accepts = watchListener(options.target);
+    this.#log = options.dialect.logReader(options.member);
+    this.#logStart = new LogStart(options.dialect.numberBefore);
+    this.#connection = new ServerConnection(options.target, () => {
+      this.life += 1;
+      options.onLost();
+    });
+  }
+
+  get isConnected(): boolean {
+    return this.#connection.isUp;
+  }
+
+  get session(): number | null {
+    return this.#connection.id;
+  }
+
+  /** To be called when the data directory was replaced: nothing that was seen of the old one is reported again. */
+  forget(): void {
+    this.#last = null;
+    this.#systemId = null;
+    this.#log.forget();
+    this.#hasLogStopped = false;
+    this.#dead = null;
+  }
+
+  /**
+   * Whether the server should begin a new file of its log before it stops, because too much of the newest one is not read
+   * yet. Not on a full disk: a server that cannot begin one writes no log any more.
+   */
+  async needsNewLogFile(): Promise<boolean> {
+    const { dataDirectory } = this.#options;
+    const { logIndex } = readKept(dataDirectory);
+    if (logIndex === null || (await this.#log.newest.isSoonRead(logIndex, dataDirectory))) return false;
+    return !diskTroubles([dirname(logIndex)]).some(({ code }) => code === "disk-full");
+  }
+
+  /** Where in the log to begin to look for the transactions behind a sequence number; null if that is not known. */
+  placeBefore(sequence: number): Place | null {
+    return this.#log.newest.placeBefore(sequence);
+  }
+
+  /** Whether the replica has noticed the end of its stream. Rejects if the server cannot be asked. */
+  async hasReceiverEnded(): Promise<boolean> {
+    if (this.isStopping) return true;
+    const slave = await replicaStatus((sql) => this.#connection.ask(sql));
+    return !receiverOf(slave).streaming;
+  }
+
+  /** For statements that never wait. Rejects if the server cannot be asked. */
+  async ask(sql: string): Promise<Row[]> {
+    if (this.isStopping) throw new Error("the server is being stopped");
+    return this.#connection.ask(sql);
+  }
+
+  close(): void {
+    this.#accepts.close();
+    this.#connection.discard();
+  }
+
+  /** Answers within the probe timeout and never rejects. While an earlier question hangs, no second one is asked. */
+  async observe(): Promise<Observation> {
+    const observation = await this.#observe();
+    return this.isStopping ? observation : this.#accepts.after(observation);
+  }
+
+  async #observe(): Promise<Observation> {
+    try {
+      this.#pending ??= this.#question();
+      const answer = await within(this.#pending, this.#options.timeoutMs, "the server");
+      return answer.kind === "answered" ? answer.observation : await this.#unanswered(answer.error);
+    } catch (error) {
+      // A look that fails does not prove that the server has ended.
+      return error instanceof OutOfTime && this.#isGone()
+        ? this.#stopped()
+        : this.#unseen({ state: "unresponsive" }, error);
+    }
+  }
+
+  async #question(): Promise<Answer> {
+    try {
+      const observation = await this.#look();
+      this.#last = observation;
+      this.#dead = null;
+      return { kind: "answered", observation };
+    } catch (error) {
+      return { kind: "failed", error };
+    } finally {
+      this.#pending = null;
+    }
+  }
+
+  async #look(): Promise<Observation> {
+    const { dataDirectory, stateDirectory, dialect } = this.#options;
+    if (this.isStopping) throw new Error("the server is being stopped");
+    const beganMs = performance.now();
+    const facts = await this.#connection.askOne(`${FACTS_SQL}, ${dialect.columns}, ${this.#log.columns}`);
+    const connections = await connectionsOf((sql) => this.#connection.ask(sql), dialect.engine);
+    const slave = connections.steered;
+    this.login = slave ? loginOf(slave) : null;
+    const missing = await this.#identify();
+    const isReadOnly = Number(facts["read_only"]) === 1;
+    if (isReadOnly) this.#events.forget();
+    const events = isReadOnly ? [] : await this.#events.look((sql) => this.#connection.ask(sql));
+    const semiSync = isReadOnly || Number(facts["is_sync"]) === 0 ? null : await semiSyncStatus((sql) => this.ask(sql));
+    this.waiting = Number(semiSync?.["wait_sessions"]) > 0 ? await this.#streams() : null;
+    const unacknowledged = this.unacknowledged.after(semiSync);
+    const isAtRest = this.#options.isAtRestSince(beganMs);
+    this.look = isAtRest ? { settings: facts, semiSync, unacknowledged } : null;
+    this.replica = slave;
+    const relayIndex = relayIndexOf(facts["relay_index"], slave, dataDirectory);
+    const logIndex = facts["log_index"] ? resolve(dataDirectory, textOf(facts["log_index"])) : null;
+    const disks = diskTroubles([dataDirectory, logIndex === null ? undefined : dirname(logIndex), stateDirectory]);
+    // Unknown counts as never removed.
+    const logStart = logIndex === null ? null : await this.#logStart.find(logIndex, dataDirectory).catch(() => null);
+    if (isReadOnly) this.#commits.end();
+    const commitWaitMs = isReadOnly ? null : await this.#commitWait(logIndex);
+    const systemId = this.#systemId;
+    keep(dataDirectory, { systemId, logIndex, relayIndex, purged: textOf(facts["purged"]) });
+    const log = await this.#log.look({
+      facts,
+      isReadOnly,
+      replica: slave,
+      systemId: systemId ?? "0",
+      dataDirectory,
+      relayIndex,
+      ask: (sql) => this.#connection.ask(sql),
+    });
+    if (logIndex !== null) void this.#log.newest.readAhead(logIndex, dataDirectory);
+    const version = textOf(facts["version"]);
+    const logsAll = Number(facts["logs_all"]) === 1;
+    this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
+    if (this.#hasLogStopped && isReadOnly) keep(dataDirectory, { hasLogGap: true });
+    const isUnguarded = this.#hasLogStopped && !isReadOnly && Number(facts["is_sync"]) === 1;
+    // An operator's own semi-synchronous replication is no promise of the dataservice.
+    this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readKept(dataDirectory).awaited > 0);
+    const isUnsteered = isReadOnly && connections.named.some(isRunning);
+    const position = systemId !== null && logsAll && !this.#hasLogStopped && !isUnsteered ? log.position : null;
+    missing.push(...namedTroubles(connections, this.#options.member));
+    if (this.#hasLogStopped) missing.push(troubleOf("log-stopped", "it could not begin a new file"));
+    if (!logsAll) missing.push(troubleOf("log-incomplete", "log_bin and log_slave_updates are not both on"));
+    missing.push(...log.troubles, ...this.#applier.troubles(isReadOnly ? slave : undefined, isAtRest));
+    const troubles = [...missing, ...this.#replicationTroubles(isReadOnly ? slave : undefined), ...disks, ...events];
+    return {
+      engine: dialect.engine,
+      report: { state: "running", inRecovery: isReadOnly, writable: !isReadOnly },
+      engineVersion: version.replace(/-MariaDB.*$/, ""),
+      systemId,
+      position,
+      isWhole: true,
+      applied: log.applied,
+      latencyMs: isReadOnly ? latencyOf(slave, log.passed ?? log.applied, position) : 0,
+      receiver: receiverOf(isReadOnly ? slave : undefined),
+      shutdownLsn: null,
+      tail: null,
+      health: {
+        ...NOTHING_SAID,
+        commitWaitMs,
+        logStart: logStart === null ? null : lsnOf(BigInt(logStart)),
+        troubles: troubles.slice(0, MOST_TROUBLES.count),
+      },
+    };
+  }
+
+  /** A server that cannot begin a new file of its log serves on without one until it is restarted. */
+  async #isLogStopped(logIndex: string, version: string): Promise<boolean> {
+    // The server's answer could wait for a disk that stands still, and is needed only here. What stops a log can
+    // also make its files unreadable.
+    const isClosed =
+      this.#hasLogStopped || (await isLogClosed(logIndex, this.#options.dataDirectory).catch(() => true));
+    return isClosed && (await this.#connection.ask(this.#options.dialect.logStatus(version))).length === 0;
+  }
+
+  /** Reads which cluster the server belongs to. That never changes while it runs. */
+  async #identify(): Promise<Trouble[]> {
+    if (this.#systemId !== null) return [];
+    try {
+      const [row] = await this.#connection.ask("SELECT id FROM interrex.service");
+      this.#systemId = row ? String(row["id"]) : null;
+    } catch (error) {
+      if (codeOf(error) !== NO_SUCH_TABLE && codeOf(error) !== NO_SUCH_DATABASE) throw error;
+    }
+    return this.#systemId === null ? [troubleOf("no-service-table", "there is no row in interrex.service")] : [];
+  }
+
+  #replicationTroubles(slave: Row | undefined): Trouble[] {
+    const isUnreachable = slave !== undefined && UNREACHABLE.has(Number(slave["Last_IO_Errno"]));
+    this.#unreachableSince = isUnreachable ? (this.#unreachableSince ?? performance.now()) : null;
+    const isNew = this.#unreachableSince !== null && performance.now() - this.#unreachableSince < UNREACHABLE_MS;
+    const troubles = slave ? troublesOf(slave) : [];
+    return isNew ? troubles.filter(({ code }) => code !== "not-streaming") : troubles;
+  }
+
+  async #commitWait(logIndex: string | null): Promise<number | null> {
+    const rows = await this.#connection.ask(this.#options.dialect.committing);
+    const log = logIndex === null ? "" : await stateOfLog(logIndex, this.#options.dataDirectory).catch(() => "");
+    return this.#commits.committing(
+      rows.map((row) => String(row["id"])),
+      log,
+    );
+  }
+
+  async #streams(): Promise<{ streams: string }> {
+    const streams = await this.#connection.ask(
+      "SELECT id AS id FROM information_schema.processlist WHERE command = 'Binlog Dump' ORDER BY id",
+    );
+    return { streams: streams.map(({ id }) => String(id)).join() };
+  }
+
+  async #unanswered(error: unknown): Promise<Observation> {
+    if (this.#isGone()) return this.#stopped();
+    return this.#unseen({ state: this.isStarting ? "starting" : "unresponsive" }, error);
+  }
+
+  /** Throws when that is unclear. */
+  #isGone(): boolean {
+    return serverProcesses(this.#options.dataDirectory).length === 0;
+  }
+
+  async #stopped(): Promise<Observation> {
+    this.#commits.end();
+    this.life += 1;
+    this.#applier.forget();
+    this.acknowledgesAlone = false;
+    const seen = this.#unseen({ state: "stopped" });
+    if (isWithoutTables(this.#options.dataDirectory)) return { ...seen, isEmpty: true };
+    if (this.#hasLogStopped) return { ...seen, isWhole: true };
+    this.#dead ??= this.#readDead();
+    // A long log is read on, and reported at a later look.
+    const ends = await within(this.#dead, this.#options.timeoutMs, "its log").catch(() => null);
+    if (!ends?.position) return seen;
+    return { ...seen, ...ends, systemId: ends.position.systemId, isWhole: true };
+  }
+
+  /** Spec: CHOOSE-10, SWITCH-4 */
+  async #readDead(): Promise<Ends> {
+    const { dataDirectory } = this.#options;
+    const kept = readKept(dataDirectory);
+    const { logIndex, systemId } = kept;
+    if (logIndex === null || systemId === null) return { position: null, shutdownLsn: null, tail: null };
+    const { position, isClosed } = await this.#log.readDead({ ...kept, dataDirectory, logIndex, systemId });
+    const { timeline, lsn } = position;
+    // Also after a stop in good order, which does not wait for replicas.
+    const tail = { timeline, lsn };
+    if (!isClosed) return { position, shutdownLsn: null, tail };
+    // Where the last record begins: whoever has more than this has all.
+    const end = lsnBytes(lsn);
+    return { position, shutdownLsn: lsnOf(end === 0n ? 0n : end - 1n), tail };
+  }
+
+  /** What is still known of a server that does not answer. */
+  #unseen(report: Observation["report"], error?: unknown): Observation {
+    const last = this.#last;
+    const refusal = error === undefined ? null : refusalOf(error);
+    if (refusal !== null) this.#commits.forget();
+    const commitWaitMs = report.state === "unresponsive" && refusal === null ? this.#commits.silent() : null;
+    return {
+      engine: this.#options.dialect.engine,
+      report,
+      engineVersion: last?.engineVersion ?? "",
+      systemId: last?.systemId ?? null,
+      position: last?.position ?? null,
+      isWhole: false,
+      applied: last?.applied ?? null,
+      latencyMs: last?.latencyMs ?? null,
+      receiver: { streaming: false, configured: last?.receiver.configured ?? null },
+      shutdownLsn: null,
+      tail: null,
+      health: { ...NOTHING_SAID, commitWaitMs, troubles: refusal === null ? [] : [refusal] },
+    };
+  }
+}
+
+function loginOf(slave: Row): NonNullable<Probe["login"]> {
+  return { user: textOf(slave["Master_User"]), isRefused: isLoginRefused(slave) };
+}
+
+/** A replica whose receiving thread is stopped follows nobody: it has to be told to. */
+function receiverOf(slave: Row | undefined): Observation["receiver"] {
+  const state = slave?.["Slave_IO_Running"];
+  if (!slave || state === "No") return { streaming: false, configured: null };
+  const configured = { host: textOf(slave["Master_Host"]), port: Number(slave["Master_Port"]) };
+  return { streaming: state === "Yes", configured };
+}
+
+/** The server counts whole seconds, and so says 0 for up to one while something is not applied yet. */
+function latencyOf(slave: Row | undefined, applied: number, position: Position | null): number | null {
+  if (position !== null && applied >= positionNumber(position)) return 0;
+  const seconds = slave?.["Seconds_Behind_Master"];
+  return seconds === null || seconds === undefined ? null : Math.max(1, Number(seconds) * 1_000);
+}
+
+/** The upstream cannot be reached, or has gone. */
+const UNREACHABLE = new Set([2_002, 2_003, 2_013]);
+/** After a change of the primary a replica is told within this time whom to follow. */
+const UNREACHABLE_MS = 3_000;
+
+function troublesOf(slave: Row): Trouble[] {
+  const [ioError, sqlError] = [Number(slave["Last_IO_Errno"]), Number(slave["Last_SQL_Errno"])];
+  // The error of a stream from the former primary stays when the receiver is stopped.
+  const isStopped = slave["Slave_IO_Running"] === "No" && (ioError === 0 || UNREACHABLE.has(ioError));
+  if (isStopped && Number(slave["SQL_Remaining_Delay"]) > 0) return [AWAITS_ITS_DELAY];
+  return [
+    ...(sqlError > 0 ? [troubleOf("replay-failed", `${sqlError} ${textOf(slave["Last_SQL_Error"])}`)] : []),
+    ...(ioError > 0 ? [troubleOf("not-streaming", `${ioError} ${textOf(slave["Last_IO_Error"])}`)] : []),
+  ];
+}
+
+function refusalOf(error: unknown): Trouble | null {
+  if (!isServerRefusal(error)) return null;
+  const words = error instanceof Error ? error.message : String(error);
+  if (codeOf(error) === TOO_MANY_CONNECTIONS) return troubleOf("no-connection-free", words);
+  return troubleOf(codeOf(error) === ACCESS_DENIED ? "login-refused" : "question-refused", words);
+}

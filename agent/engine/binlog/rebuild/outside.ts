@@ -1,0 +1,163 @@
+/** Files and logs that a server keeps outside its data directory, which a rebuild must consider. */
+import { existsSync, realpathSync, constants } from "node:fs";
+import { readdir, rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
+import { dirname, join, resolve, basename, relative } from "node:path";
+import type { EngineCheck } from "../../engine.ts";
+import { warning, well } from "../../finding.ts";
+import type { MariadbOptions } from "../options.ts";
+import { makeDirectory } from "../../../whole-file.ts";
+import { logFiles } from "../log/files.ts";
+import { readKept } from "../server/metadata.ts";
+
+// Data files that are not in the data directory itself. A copy replaces that directory and nothing else, so a server that looks for a
+// part of its data elsewhere would mix the copy with its old files.
+
+/** What the server's option files say. */
+type Defaults = ReadonlyMap<string, string>;
+
+/** The options of MariaDB and MySQL that name a directory of data files, and where a copy has these files. */
+const DIRECTORIES: Readonly<Record<string, string>> = {
+  "innodb-data-home-dir": ".",
+  "innodb-log-group-home-dir": ".",
+  "innodb-undo-directory": ".",
+  "innodb-doublewrite-dir": ".",
+  "aria-log-dir-path": ".",
+  "rocksdb-datadir": "#rocksdb",
+  "rocksdb-wal-dir": "#rocksdb",
+};
+/** A list of files with their sizes: `ibdata1:12M;/disk/ibdata2:12M:autoextend`. */
+const SYSTEM_TABLESPACE = "innodb-data-file-path";
+
+/** Why the next start of the server would not run on a copy alone, and what to do; null if it would. Spec: PROVISION-1 */
+export function filesOutside(options: MariadbOptions, defaults: Defaults): { found: string; remedy: string } | null {
+  const named = optionsOutside(defaults, options.dataDirectory);
+  if (named.length === 0) return null;
+  return {
+    found: `a copy replaces the data directory alone, and the server has data files elsewhere (${named.join(", ")})`,
+    remedy: `stop the server, move these files into ${options.dataDirectory}, and remove these paths from its option files`,
+  };
+}
+
+/** No line where the configuration allows no copy. */
+export function checkFilesOutside(options: MariadbOptions, defaults: Defaults): EngineCheck[] {
+  if (options.rebuild === null) return [];
+  const name = "data files";
+  const outside = filesOutside(options, defaults);
+  if (outside === null) return [well(name, "a copy replaces them all")];
+  return [warning(name, `provision and rebuilds are refused, because ${outside.found}`, outside.remedy)];
+}
+
+/** The options that put data files elsewhere, as `name = value`. */
+export function optionsOutside(defaults: Defaults, dataDirectory: string): string[] {
+  const isAt = (path: string, place: string) =>
+    realPathOf(resolve(dataDirectory, path)) === realPathOf(join(dataDirectory, place));
+  const isOutside = ([name, value]: [string, string]) => {
+    if (isShortFor(name, SYSTEM_TABLESPACE))
+      return value.split(";").some((file) => !isAt(dirname(file.split(":")[0] ?? ""), "."));
+    return Object.entries(DIRECTORIES).some(
+      ([option, place]) => isShortFor(name, option) && value !== "" && !isAt(value, place),
+    );
+  };
+  return [...defaults].filter(isOutside).map(([name, value]) => `${name.replaceAll("-", "_")} = ${value}`);
+}
+
+/** MariaDB accepts any unambiguous beginning of a name. Those of fewer than three words are other options, or ambiguous. */
+function isShortFor(name: string, option: string): boolean {
+  return name === option || (option.startsWith(name) && name.split("-").length > 2);
+}
+
+function realPathOf(path: string): string {
+  return existsSync(path) ? realpathSync(path) : path;
+}
+
+/**
+ * `mariadb-backup` puts a table with a `DATA DIRECTORY` among the others, beside a link (`.isl`) to where the source has it. On this host
+ * that path leads to the old server's table. Without the link the server uses the copied file. Throws if that is missing.
+ */
+export async function removeTableLinks(copy: string): Promise<void> {
+  const links = (await readdir(copy, { recursive: true })).filter((name) => name.endsWith(".isl"));
+  for (const link of links) {
+    const table = link.replace(/isl$/, "ibd");
+    if (!existsSync(join(copy, table))) throw new Error(`the backup lacks ${table}, a table with a DATA DIRECTORY`);
+    await rm(join(copy, link));
+  }
+}
+
+// The binary log of a server that keeps it outside its data directory, as Debian's option file proposes. The server that
+// a rebuild starts uses the same place.
+
+export class LogOutside {
+  readonly #index: string;
+  readonly #listed: string;
+  readonly #files: string[];
+  readonly #kept: string;
+
+  private constructor(log: { index: string; listed: string; files: string[] }, kept: string) {
+    this.#index = log.index;
+    this.#listed = log.listed;
+    this.#files = log.files;
+    this.#kept = kept;
+  }
+
+  /** Keeps the log in a new directory, `kept`. Null if it lies in the data directory, and is kept with that. */
+  static async keep(dataDirectory: string, kept: string): Promise<LogOutside | null> {
+    const { logIndex: index } = readKept(dataDirectory);
+    if (index === null) return null;
+    const files = (await logFiles(index, dataDirectory)).filter((file) =>
+      relative(dataDirectory, file).startsWith(".."),
+    );
+    if (files.length === 0) return null;
+    makeDirectory(kept);
+    const log = new LogOutside({ index, listed: await readFile(index, "utf8"), files }, kept);
+    try {
+      await log.#keepAll();
+    } catch (error) {
+      await rm(kept, { recursive: true, force: true });
+      throw error;
+    }
+    return log;
+  }
+
+  /** The copy is started next. MySQL would take the GTIDs of the old log for transactions that it has. */
+  async clear(): Promise<void> {
+    // An index that names a missing file prevents a start.
+    if (existsSync(this.#index)) await writeFile(this.#index, "");
+    for (const file of this.#files) await rm(file, { force: true });
+  }
+
+  /** The old server is started again: it finds its log where it was. */
+  async putBack(): Promise<void> {
+    for (const file of this.#files) {
+      await rm(file, { force: true });
+      await transfer(join(this.#kept, basename(file)), file);
+    }
+    await writeFile(this.#index, this.#listed);
+    await rm(this.#kept, { recursive: true, force: true });
+  }
+
+  async #keepAll(): Promise<void> {
+    const onOtherDisk = (await stat(this.#kept)).dev !== (await stat(dirname(this.#index))).dev;
+    if (onOtherDisk) await this.#mustFit();
+    for (const file of this.#files) await transfer(file, join(this.#kept, basename(file)));
+  }
+
+  async #mustFit(): Promise<void> {
+    const sizes = await Promise.all(this.#files.map(async (file) => (await stat(file)).size));
+    const bytes = sizes.reduce((sum, size) => sum + size, 0);
+    const { bavail, bsize } = await statfs(this.#kept);
+    if (bavail * bsize > bytes) return;
+    const gigabytes = (bytes / 1e9).toFixed(1);
+    throw new Error(`the old binary log needs ${gigabytes} GB in ${dirname(this.#kept)}, and there is less room`);
+  }
+}
+
+/** On one disk both names lead to the same content, and one can be deleted. */
+async function transfer(from: string, to: string): Promise<void> {
+  try {
+    await link(from, to);
+  } catch {
+    await copyFile(from, to, constants.COPYFILE_EXCL);
+    const { uid, gid } = await stat(from);
+    await chown(to, uid, gid);
+  }
+}

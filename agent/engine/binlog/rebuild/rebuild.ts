@@ -1,0 +1,224 @@
+/**
+ * Rebuilds a data directory: another server is copied into a fresh directory beside it. The old directory, with its logs, is kept under
+ * another name.
+ */
+import { chownSync, mkdirSync, readdirSync, statSync } from "node:fs";
+import { rename, rm, lstat, readdir } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import type { Endpoint } from "#shared/domain/messages.ts";
+import type { CopyProgress } from "#shared/domain/copy-progress.ts";
+import { lockData } from "../../../lock.ts";
+import { syncDirectory } from "../../../whole-file.ts";
+import { serverProcesses } from "../../host/processes.ts";
+import { mustNotBeFenced, assertOk, Refusal } from "../../host/refusal.ts";
+import type { Copying, EngineOutcome } from "../../engine.ts";
+import { orStuck, STUCK } from "../../host/way-back.ts";
+import type { FenceLimits } from "../server/stop.ts";
+import type { ConnectionTarget } from "../connection/connection.ts";
+import { ask, type Control, isReadOnly } from "../control.ts";
+import type { RebuildOptions } from "../options.ts";
+import { readDefaults } from "../server/defaults.ts";
+import { type Program, startServer } from "../server/start.ts";
+import { filesOutside, LogOutside } from "./outside.ts";
+
+export const FAILED = "clone-failed";
+const OWN_CODES = new Set([FAILED, STUCK, "called-off"]);
+/** How long the stop of a server may make no progress, before it is killed and after. */
+const STOP = { fastMs: 20_000, deadlineMs: 30_000 };
+export interface Rebuilding extends Control, Copying {
+  upstream: Endpoint;
+  allowed: RebuildOptions | null;
+  /** For questions to the upstream. */
+  upstreamTarget: ConnectionTarget;
+  /** The word in the old directory's new name. */
+  oldAs: "diverged" | "replaced";
+  /** Ends the server that works in the data directory. */
+  stopServer: (limits: FenceLimits) => Promise<EngineOutcome>;
+  /** For further sessions on the own server. */
+  ownTarget: ConnectionTarget;
+  /** Called when the server's process ends. */
+  onExit: () => void;
+}
+
+/** How the data of another server are copied. */
+export interface Copier {
+  /** For people. */
+  name: string;
+  /** What an operator has to write down to allow it. */
+  permission: string;
+  program: Program;
+  /** Puts a copy into the empty directory `fresh`, and returns where the data directory lies now. */
+  copy: (control: Rebuilding, fresh: string) => Promise<Copy>;
+}
+
+export interface Copy {
+  directory: string;
+  /** Has the server that was started in the copy know where its log begins. */
+  complete: (control: Rebuilding) => Promise<void>;
+}
+
+interface Places {
+  data: string;
+  /** Where the copy is made, and where its data directory lies. */
+  fresh: string;
+  copy: string;
+  old: string;
+}
+
+/**
+ * Leaves the server stopped, and returns where the old directory is, for people. Throws a Refusal. After
+ * `rebuild-not-allowed`, `clone-failed` and `called-off` the old directory is in its place, though the server may be
+ * stopped. After `clone-stuck` it could not be put back.
+ */
+export async function rebuild(control: Rebuilding, copier: Copier): Promise<string> {
+  const { options, allowed } = control;
+  if (allowed === null) {
+    const why = "this host's configuration lets nobody give its data up";
+    throw new Refusal("rebuild-not-allowed", `${why}: set ${copier.permission}`);
+  }
+  const moment = new Date().toISOString().replaceAll(/[-:.]/g, "");
+  const data = options.dataDirectory;
+  const fresh = `${data}.clone-${moment}`;
+  const places = { data, fresh, copy: fresh, old: `${data}.${control.oldAs}-${moment}` };
+  const isNew = isWithoutData(data);
+  try {
+    mustBeMovable(data);
+    const elsewhere = filesOutside(options, await readDefaults(options, control.deadline, copier.program.name));
+    if (elsewhere !== null) throw new Refusal(FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
+    if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
+      throw new Refusal(FAILED, "the server accepts writes: fence it first");
+    await removeForsaken(data);
+    makeLike(fresh, data);
+    const { directory, complete } = await copier.copy(control, fresh);
+    places.copy = directory;
+    mustNotBeFenced(control);
+    await stop(control);
+    const outside = await LogOutside.keep(data, join(allowed.keepDirectory, moment));
+    await assertOk(control.mayReplace());
+    await exchange(places);
+    await tryOut(control, places, { program: copier.program, complete, outside });
+  } catch (error) {
+    if (!(error instanceof Refusal && error.code === STUCK))
+      await rm(fresh, { recursive: true, force: true, maxRetries: 5 });
+    if (error instanceof Refusal && OWN_CODES.has(error.code)) throw error;
+    // A fence also ends the session in which MySQL copies.
+    mustNotBeFenced(control);
+    throw new Refusal(FAILED, error instanceof Error ? error.message : String(error));
+  }
+  if (places.copy !== fresh) await rm(fresh, { recursive: true, force: true });
+  if (isNew) {
+    await rm(places.old, { recursive: true, force: true });
+    return copier.name;
+  }
+  return `${copier.name}; the data directory before it is ${places.old}`;
+}
+
+/** Whether a data directory holds no data, but at most what the agent has written there. */
+function isWithoutData(data: string): boolean {
+  return readdirSync(data).every((name) => name.startsWith("interrex."));
+}
+
+/** Before a long copy is made. */
+function mustBeMovable(data: string): void {
+  if (statSync(data).dev === statSync(dirname(data)).dev) return;
+  const remedy =
+    "stop the server, move all that is in it into a directory below it, and name that one in server.data_directory";
+  throw new Refusal(FAILED, `${data} is a mount point, and a copy takes the place of the directory itself: ${remedy}`);
+}
+
+/** Removes unfinished copies of agents that were killed. */
+async function removeForsaken(data: string): Promise<void> {
+  const prefix = `${basename(data)}.clone-`;
+  const forsaken = readdirSync(dirname(data)).filter((name) => name.startsWith(prefix));
+  for (const name of forsaken) await rm(join(dirname(data), name), { recursive: true, force: true });
+}
+
+/** Makes an empty directory with the owner and mode of another. */
+function makeLike(path: string, model: string): void {
+  const { uid, gid, mode } = statSync(model);
+  mkdirSync(path, { mode: mode & 0o777 });
+  if (process.getuid?.() === 0) chownSync(path, uid, gid);
+}
+
+export async function stop({ stopServer, deadline }: Rebuilding): Promise<void> {
+  const outcome = await stopServer({ ...STOP, onProgress: () => deadline.beginAgain() });
+  if (!outcome.ok) throw new Refusal(FAILED, `the server does not end: ${outcome.detail}`);
+}
+
+/** After a crash between the two renames there is no data directory: `undoExchange` then puts the old one back. */
+async function exchange({ data, copy, old }: Places): Promise<void> {
+  // Another agent must find the new directory locked, like the old one.
+  if (!lockData(copy)) throw new Refusal(FAILED, `another agent uses ${copy}: end that one`);
+  await rename(data, old);
+  try {
+    await rename(copy, data);
+  } catch (error) {
+    await orStuck({ data, old }, () => rename(old, data));
+    throw error;
+  } finally {
+    syncDirectory(dirname(data));
+  }
+}
+
+/** Starts the server in the copy, and has it forget its upstream. If that fails, the old directory is put back. */
+async function tryOut(
+  control: Rebuilding,
+  places: Places,
+  { program, complete, outside }: Pick<Copier, "program"> & Pick<Copy, "complete"> & { outside: LogOutside | null },
+): Promise<void> {
+  try {
+    await outside?.clear();
+    await startServer(control, program);
+    if (!(await isReadOnly(control))) throw new Refusal(FAILED, "the server accepts writes after the clone");
+    await ask(control, "RESET REPLICA ALL");
+    await complete(control);
+    await stop(control);
+  } catch (error) {
+    await orStuck(places, async () => {
+      await stop(control);
+      await rename(places.data, places.copy);
+      await rename(places.old, places.data);
+      await outside?.putBack();
+      syncDirectory(dirname(places.data));
+    });
+    throw error;
+  }
+}
+
+const LOOK_EVERY_MS = 5_000;
+
+/** Calls `onGrowth` whenever `directory` holds more than before. Returns the function that ends that. */
+export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress) => void): () => void {
+  const beganMs = performance.now();
+  let copiedBytes = 0;
+  let isOver = false;
+  let timer: NodeJS.Timeout;
+  const look = async (): Promise<void> => {
+    const bytes = await sizeOf(directory);
+    if (isOver) return;
+    if (bytes > copiedBytes) {
+      copiedBytes = bytes;
+      onGrowth({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
+    }
+    lookLater();
+  };
+  const lookLater = (): void => {
+    timer = setTimeout(() => void look(), LOOK_EVERY_MS);
+  };
+  lookLater();
+  return () => {
+    isOver = true;
+    clearTimeout(timer);
+  };
+}
+
+/** A file that vanishes meanwhile counts nothing. */
+export async function sizeOf(directory: string): Promise<number> {
+  const names = await readdir(directory, { recursive: true }).catch(() => []);
+  let bytes = 0;
+  for (const name of names) {
+    const found = await lstat(join(directory, name)).catch(() => null);
+    if (found?.isFile()) bytes += found.size;
+  }
+  return bytes;
+}

@@ -1,0 +1,88 @@
+/** With which account and password a replica logs in to its upstream. A login that works is never replaced by one that was not tried. */
+import { within } from "../../../deadline.ts";
+import {
+  codeOf,
+  type ConnectionTarget,
+  type Row,
+  ServerConnection,
+  textOf,
+  isServerRefusal,
+} from "../connection/connection.ts";
+import { commonAccountOf } from "./acknowledgers.ts";
+
+const LOGIN_TIMEOUT_MS = 1_000;
+/** The account does not exist, has another password, or is locked (MariaDB's number, and MySQL's). */
+const LOGIN_REFUSED = new Set<unknown>([1_045, 1_698, 4_151, 3_118]);
+
+/** An account with its password from the password file, and what the upstream has said to them. */
+export interface Login {
+  user: string;
+  password: string;
+  /** `unknown`: the upstream cannot be reached, or wants a kind of login that only a server knows. */
+  trial: "accepted" | "refused" | "unknown";
+}
+
+/** Tries each target in turn. Returns the first login that is accepted, or else the last. Rejects if the password file cannot be read. */
+export async function tryLogins([target, ...others]: [ConnectionTarget, ...ConnectionTarget[]]): Promise<Login> {
+  const login = await tryLogin(target);
+  const [next, ...rest] = others;
+  return login.trial === "accepted" || next === undefined ? login : tryLogins([next, ...rest]);
+}
+
+async function tryLogin(target: ConnectionTarget): Promise<Login> {
+  const connection = new ServerConnection(target);
+  try {
+    await within(connection.connect(), LOGIN_TIMEOUT_MS, "the upstream");
+    return { user: target.user, password: connection.password, trial: "accepted" };
+  } catch (error) {
+    const trial = LOGIN_REFUSED.has(codeOf(error)) ? "refused" : "unknown";
+    return { user: target.user, password: target.password(), trial };
+  } finally {
+    connection.discard();
+  }
+}
+
+/** Whether the upstream has refused the login that a replica has. `status` is the state of its replication. */
+export function isLoginRefused(status: Row): boolean {
+  return LOGIN_REFUSED.has(Number(status["Last_IO_Errno"]));
+}
+
+/** What to give a replica in place of the login that it has. A password of null keeps its own. Spec: LOGIN-2 */
+export function credentialsFor(login: Login, status: Row | undefined): { user: string; password: string | null } {
+  const user = textOf(status?.["Master_User"]);
+  if (status === undefined || user === "" || login.trial === "accepted") return login;
+  if (login.trial === "unknown" && isLoginRefused(status)) return login;
+  // A member's own account has the password of the common one, and only a member that acknowledges may use it.
+  return { user: commonAccountOf(user, [login.user]), password: null };
+}
+
+export interface Answer {
+  value: "writable" | "read-only" | "no-answer";
+  /** What the server said instead of an answer, for people. */
+  detail?: string;
+}
+
+/** The server is shutting down. */
+const ENDING = /^08S01$/;
+
+/**
+ * Asks, and closes the connection. Never rejects. A server that refuses the agent is alive, and may let others write:
+ * it counts as `writable`.
+ * Spec: UPSTREAM-1
+ */
+export async function askUpstream(connection: ServerConnection, deadlineMs: number): Promise<Answer> {
+  try {
+    const row = await connection.askOne("SELECT @@global.read_only AS value", deadlineMs);
+    return { value: Number(row["value"]) === 1 ? "read-only" : "writable" };
+  } catch (error) {
+    const detail = error instanceof Error ? error.message : String(error);
+    const refuses = isServerRefusal(error) && !ENDING.test((error as { sqlState?: string }).sqlState ?? "");
+    // Whoever shows a certificate lives, also when that is not the right one, and whoever asks for another login.
+    const isAlive = refuses || /certificate|does not support secure connection|authentication/i.test(detail);
+    return isAlive
+      ? { value: "writable", detail: `it lives, and was not asked: ${detail}` }
+      : { value: "no-answer", detail };
+  } finally {
+    connection.discard();
+  }
+}

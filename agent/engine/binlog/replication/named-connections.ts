@@ -1,0 +1,133 @@
+/**
+ * Replication connections that the agent does not steer: those that MariaDB's `CHANGE MASTER 'name' TO` makes, and MySQL's channels
+ * where there are several. The agent never removes one, because it may be all that is left of its login.
+ */
+import { type Endpoint, MOST_TROUBLES, type Trouble } from "#shared/domain/messages.ts";
+import type { EngineCheck } from "../../engine.ts";
+import { failing, well } from "../../finding.ts";
+import { Refusal } from "../../host/refusal.ts";
+import { troubleOf } from "../../trouble.ts";
+import { quoted, type Row, textOf } from "../connection/connection.ts";
+import { ask, type Control } from "../control.ts";
+import { masterWords, tlsOfReplica } from "../connection/tls.ts";
+import { inMariadbWords, steeredAmong } from "./status.ts";
+
+type Engine = "mariadb" | "mysql";
+type Ask = (sql: string) => Promise<Row[]>;
+
+export interface Connections {
+  /** The state of the connection that the agent steers; undefined if there is none. */
+  steered: Row | undefined;
+  named: Row[];
+}
+
+export async function connectionsOf(say: Ask, engine: Engine): Promise<Connections> {
+  const rows = (await say(engine === "mariadb" ? "SHOW ALL SLAVES STATUS" : "SHOW REPLICA STATUS")).map(inMariadbWords);
+  const steered = steeredAmong(rows);
+  return { steered, named: rows.filter((row) => row !== steered) };
+}
+
+/** What such a connection has received is in no position, and it can change the data at any time. */
+export function isRunning(row: Row): boolean {
+  return isReceiving(row) || row["Slave_SQL_Running"] !== "No";
+}
+
+/** For a freeze: a named connection could go on acknowledging the old primary's commits. Spec: FREEZE-2 */
+export async function stopNamedReceivers(control: Control, engine: Engine): Promise<void> {
+  const { named } = await connectionsOf((sql) => ask(control, sql), engine);
+  for (const row of named.filter(isReceiving)) await ask(control, statement("STOP", row, "IO_THREAD"));
+}
+
+/** Fails with `named-connection`. Spec: FREEZE-2 */
+export async function assertPromotable(control: Control, engine: Engine): Promise<void> {
+  const connections = await connectionsOf((sql) => ask(control, sql), engine);
+  if (connections.named.some(isRunning)) throw refusalOf(connections);
+}
+
+/**
+ * Fails with `named-connection` where the server could not follow `upstream`. It then receives from no other server any more, so that
+ * it does not go on following a former primary.
+ * Spec: FREEZE-2
+ */
+export async function assertSteerable(control: Control, engine: Engine, upstream: Endpoint): Promise<void> {
+  const connections = await connectionsOf((sql) => ask(control, sql), engine);
+  const { steered, named } = connections;
+  const isToUpstream = (row: Row) =>
+    row["Master_Host"] === upstream.host && Number(row["Master_Port"]) === upstream.port;
+  // MySQL starts all channels together. MariaDB refuses a second connection to one server.
+  if (!named.some((row) => engine === "mysql" || isRunning(row) || isToUpstream(row))) return;
+  const astray = [...named, ...(steered ? [steered] : [])].filter((row) => isReceiving(row) && !isToUpstream(row));
+  for (const row of astray) await ask(control, statement("STOP", row, "IO_THREAD"));
+  throw refusalOf(connections);
+}
+
+/** Its remedy leaves the rest to the agent. */
+export function namedTroubles(connections: Connections, member: string): Trouble[] {
+  if (connections.named.length === 0) return [];
+  const remedy = `Run \`${removal(connections).join("; ")}\` on ${member}. If it is a replica and FAILED, type \`datasource ${member} recover\`.`;
+  return [{ ...troubleOf("named-connection", described(connections)), remedy: remedy.slice(0, MOST_TROUBLES.detail) }];
+}
+
+/** For `--check`, and so for setup. */
+export async function checkConnections(say: Ask, engine: Engine): Promise<EngineCheck> {
+  const name = "upstreams";
+  const connections = await connectionsOf(say, engine);
+  const { steered, named } = connections;
+  const [only] = named;
+  if (only === undefined) return well(name, "one at most");
+  const found = described(connections);
+  if (steered !== undefined || named.length > 1)
+    return failing(
+      name,
+      found,
+      `remove all but the one to the primary, by their statements: ${removal(connections).join("; ")}`,
+    );
+  const statements = [...removal(connections), unnamed(only, engine), "START REPLICA"];
+  return failing(name, found, `run this on it, with the account's password: ${statements.join("; ")}`);
+}
+
+/** The same connection without its name. */
+function unnamed(row: Row, engine: Engine): string {
+  const word = engine === "mariadb" ? "master" : "source";
+  const values = {
+    host: quoted(textOf(row["Master_Host"])),
+    port: Number(row["Master_Port"]),
+    user: quoted(textOf(row["Master_User"])),
+    password: "'PASSWORD'",
+    ...(Number(row["SQL_Delay"]) > 0 && { delay: Number(row["SQL_Delay"]) }),
+  };
+  const settings = Object.entries(values).map(([name, value]) => `${word}_${name}=${value}`);
+  const tls = masterWords(tlsOfReplica(row)).replaceAll(", master_ssl", `, ${word}_ssl`);
+  return engine === "mariadb"
+    ? `CHANGE MASTER TO ${settings.join(", ")}, master_use_gtid=slave_pos${tls}`
+    : `CHANGE REPLICATION SOURCE TO ${settings.join(", ")}, source_auto_position=1, get_source_public_key=1${tls}`;
+}
+
+function refusalOf(connections: Connections): Refusal {
+  return new Refusal(
+    "named-connection",
+    `${described(connections)}: run this on it: ${removal(connections).join("; ")}`,
+  );
+}
+
+function described({ named }: Connections): string {
+  const each = named.map((row) => `${nameOf(row)} from ${textOf(row["Master_Host"])}:${Number(row["Master_Port"])}`);
+  return `it has named replication connections, which a failover cannot redirect (${each.join(", ")})`;
+}
+
+function removal({ named }: Connections): string[] {
+  return named.flatMap((row) => [statement("STOP", row), statement("RESET", row, "ALL")]);
+}
+
+function statement(verb: string, row: Row, what = ""): string {
+  const words = "Channel_Name" in row ? [what, "FOR CHANNEL", nameOf(row)] : [nameOf(row), what];
+  return [verb, "REPLICA", ...words].filter(Boolean).join(" ");
+}
+
+function nameOf(row: Row): string {
+  return quoted(textOf(row["Channel_Name"] ?? row["Connection_name"]));
+}
+
+function isReceiving(row: Row): boolean {
+  return row["Slave_IO_Running"] !== "No";
+}

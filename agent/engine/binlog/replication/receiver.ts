@@ -1,0 +1,28 @@
+/** Stops a replica's receiver, and takes over a running primary. */
+import { Refusal } from "../../host/refusal.ts";
+import { ask, type Control, isReadOnly, mustBeReadOnly } from "../control.ts";
+import { keep } from "../server/metadata.ts";
+import { replicaStatus } from "./status.ts";
+
+export const ALREADY_PRIMARY = "the server accepts writes: fence it and start it first";
+
+/** Stops receiving, also after a restart. What was received is still applied. Spec: FREEZE-2 */
+export async function freeze(control: Control, isRunning: boolean): Promise<void> {
+  if (isRunning) await mustBeReadOnly(control, "the server is a primary: it receives from nobody");
+  keep(control.options.dataDirectory, { upstream: null });
+  // A server that is down receives nothing, nor when it starts.
+  if (isRunning) await stopReceiving(control);
+}
+
+export async function stopReceiving(control: Control): Promise<void> {
+  if (await replicaStatus((sql) => ask(control, sql))) await ask(control, "STOP REPLICA IO_THREAD");
+}
+
+/** Takes over a running primary without touching its sessions. Fails with `in-recovery`. Spec: OPEN-6 */
+export async function adopt(control: Control): Promise<void> {
+  if (await isReadOnly(control)) throw new Refusal("in-recovery", "the server is no primary: promote it instead");
+  // What is left of a former upstream would make the primary's own writes look like a replica's.
+  const left = await replicaStatus((sql) => ask(control, sql));
+  if (left?.["Slave_IO_Running"] === "No" && left["Slave_SQL_Running"] === "No")
+    await ask(control, "RESET REPLICA ALL");
+}

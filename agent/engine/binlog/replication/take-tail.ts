@@ -1,0 +1,118 @@
+/**
+ * Gives a replica the end of a dead primary's log that it has not received. It is put in the place of a relay log that is
+ * applied, and then applied from there like what was received.
+ */
+import { closeSync, fsyncSync, openSync } from "node:fs";
+import type { LogPoint } from "#shared/domain/messages.ts";
+import { lsnBytes, type Position } from "#shared/domain/position.ts";
+import { writeAll } from "../../../whole-file.ts";
+import type { TailRange } from "../../engine.ts";
+import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
+import { logFiles } from "../log/files.ts";
+import { ask, type Control, mustBeReadOnly } from "../control.ts";
+import { whileApplying } from "../server/sessions.ts";
+import { findRelayIndex, replicaStatus } from "./status.ts";
+
+/** How much is requested at a time. */
+const PIECE_BYTES = 4 * 1_024 * 1_024;
+/** A longer tail is refused: it could not be had within moments. */
+const LONGEST_TAIL_BYTES = 256 * 1_024 * 1_024;
+/** Behind the four bytes by which a log begins. */
+const FIRST_EVENT = 4;
+
+/** Where an event of the relay log begins. */
+export interface RelayPlace {
+  file: string;
+  position: number;
+}
+
+/** How a server applies its relay log. */
+export interface Receiving {
+  /** Applies all that was received, without the replica's delay. `onProgress` is called meanwhile. */
+  applyAtOnce: (control: Control, onProgress: () => Promise<void>) => Promise<void>;
+  /** Begins to apply the relay log from a place on, without the replica's delay. */
+  applyFrom: (control: Control, place: RelayPlace) => Promise<void>;
+  /** Waits until all up to a sequence number is applied. */
+  untilApplied: (control: Control, end: number, onProgress: () => Promise<void>) => Promise<void>;
+  /** The statement that begins a new relay log. */
+  rotate: string;
+}
+
+export interface Tail {
+  receiving: Receiving;
+  /** How far the replica's own log reaches. */
+  own: Position | null;
+  until: LogPoint;
+  /** Fetches a piece; rejects when it is not available. */
+  fetch: (range: TailRange) => Promise<Buffer>;
+}
+
+/**
+ * Takes the tail, waits until it is applied, and returns its length in bytes. The time in which the server applies does not count: a
+ * promotion would wait for that as well. Fails with `not-in-recovery`, `another-timeline`, `not-following`, `tail-too-long`,
+ * `tail-not-had`, `not-applied`, `not-in-time`.
+ * Spec: CHOOSE-10
+ */
+export async function takeTail(control: Control, { receiving, own, until, fetch }: Tail): Promise<number> {
+  await mustBeReadOnly(control, "the server is a primary");
+  if (own?.timeline !== until.timeline) {
+    throw new Refusal("another-timeline", `the tail is of timeline ${until.timeline}: follow that one first`);
+  }
+  if (lsnBytes(own.lsn) >= lsnBytes(until.lsn)) return 0;
+  if (!(await replicaStatus((sql) => ask(control, sql))))
+    throw new Refusal("not-following", "the replica never had an upstream");
+  await ask(control, "STOP REPLICA IO_THREAD");
+  const tail = await fetchAll(control, { own, until, fetch });
+  const onProgress = whileApplying(control);
+  await receiving.applyAtOnce(control, onProgress);
+  // A newer command may be to follow a primary that lacks the tail.
+  mustNotBeFenced(control);
+  await ask(control, "STOP REPLICA");
+  const file = await usedRelayLog(control, receiving);
+  replaceContent(file, tail);
+  await receiving.applyFrom(control, { file, position: FIRST_EVENT });
+  await receiving.untilApplied(control, Number(lsnBytes(until.lsn)), onProgress);
+  await ask(control, "STOP REPLICA SQL_THREAD");
+  return tail.length;
+}
+
+async function fetchAll(
+  control: Control,
+  { own, until, fetch }: Pick<Tail, "until" | "fetch"> & { own: Position },
+): Promise<Buffer> {
+  const pieces: Buffer[] = [];
+  for (let offset = 0; offset < LONGEST_TAIL_BYTES;) {
+    const range = { timeline: until.timeline, from: own.lsn, bytes: PIECE_BYTES, offset };
+    const piece = await fetch({ ...range, withinMs: control.deadline.remainingMs }).catch((error: unknown) => {
+      throw new Refusal("tail-not-had", error instanceof Error ? error.message : String(error));
+    });
+    pieces.push(piece);
+    offset += piece.length;
+    if (piece.length < PIECE_BYTES) {
+      if (offset === 0) throw new Refusal("tail-not-had", "the dead server's log has nothing more");
+      return Buffer.concat(pieces);
+    }
+  }
+  throw new Refusal("tail-too-long", `more than ${LONGEST_TAIL_BYTES} bytes are too many`);
+}
+
+/** The server begins a new relay log. All of the one before it is applied, so its content is of no more use. */
+async function usedRelayLog(control: Control, { rotate }: Receiving): Promise<string> {
+  await ask(control, rotate);
+  const replica = await replicaStatus((sql) => ask(control, sql));
+  const index = await findRelayIndex(control, replica);
+  const file = index === null ? undefined : (await logFiles(index, control.options.dataDirectory)).at(-2);
+  if (file === undefined) throw new Refusal("tail-not-had", "the replica has no relay log to take it in");
+  return file;
+}
+
+/** In place, because the server's index names the file. It is of no use unless it is whole: `applyReceived` checks it. */
+function replaceContent(path: string, content: Buffer): void {
+  const file = openSync(path, "w");
+  try {
+    writeAll(file, content);
+    fsyncSync(file);
+  } finally {
+    closeSync(file);
+  }
+}

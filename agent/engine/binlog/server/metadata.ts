@@ -1,0 +1,64 @@
+/**
+ * What the agent keeps about a server beside its data: what it belongs to, whom it follows, and where its logs lie. MariaDB keeps its
+ * upstream itself, but not that it must not follow it for now.
+ */
+import { join } from "node:path";
+import { statSync } from "node:fs";
+import type { Endpoint } from "#shared/domain/messages.ts";
+import { readIfThere, writeDurably } from "../../host/durable-file.ts";
+
+export interface Kept {
+  /** The id in `interrex.service`, which a dead server cannot be asked for. */
+  systemId: string | null;
+  /** Whom the server follows when it starts; null after a freeze or a promotion. */
+  upstream: Endpoint | null;
+  /** How many replicas must have a commit before it is acknowledged, once the server is opened. */
+  awaited: number;
+  /** The index files of the binary and the relay log, as the server said. */
+  logIndex: string | null;
+  relayIndex: string | null;
+  /** The GTIDs that a MySQL server has and its binary log has not, as after a copy; empty on MariaDB. */
+  purged: string;
+  /** Whether it went on applying after its binary log had stopped, and has not begun to follow since. */
+  hasLogGap: boolean;
+  /** The replica's delay in seconds, from when it was ended for a failover until the server follows again; else 0. */
+  endedDelayS: number;
+}
+
+const FILE = "interrex.json";
+const NOTHING: Kept = {
+  systemId: null,
+  upstream: null,
+  awaited: 0,
+  logIndex: null,
+  relayIndex: null,
+  purged: "",
+  hasLogGap: false,
+  endedDelayS: 0,
+};
+
+/** An unreadable file counts as none: the coordinator then says whom to follow. */
+export function readKept(dataDirectory: string): Kept {
+  try {
+    return { ...NOTHING, ...(JSON.parse(readIfThere(join(dataDirectory, FILE)) ?? "{}") as Partial<Kept>) };
+  } catch {
+    return NOTHING;
+  }
+}
+
+/** Writes only what has changed. Throws the system's error. Spec: FREEZE-2 */
+export function keep(dataDirectory: string, change: Partial<Kept>): void {
+  const before = readKept(dataDirectory);
+  const after = { ...before, ...change };
+  if (JSON.stringify(after) !== JSON.stringify(before)) writeDurably(join(dataDirectory, FILE), JSON.stringify(after));
+}
+
+/** Whether a data directory is missing or empty: that of a new host, or of one whose disk is not mounted. */
+export function isWithoutTables(dataDirectory: string): boolean {
+  try {
+    statSync(join(dataDirectory, "mysql"));
+    return false;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === "ENOENT";
+  }
+}

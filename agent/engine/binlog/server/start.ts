@@ -1,0 +1,163 @@
+/** Starts the server, read-only, as a process that outlives the agent. */
+import type { Task } from "../../driver.ts";
+import { spawn } from "node:child_process";
+import { chownSync, closeSync, fstatSync, mkdirSync, openSync, readSync } from "node:fs";
+import { extname, join, resolve } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
+import { Deadline } from "../../../deadline.ts";
+import { inOrderOfMemory, stepBack } from "../../../priority.ts";
+import { commandAs } from "../../host/account.ts";
+import { DiskProgress } from "../../host/disk-progress.ts";
+import { processSeen, serverProcesses } from "../../host/processes.ts";
+import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
+import { listeningSocketOf } from "../../host/unix-socket.ts";
+import { isServerRefusal, type ServerConnection } from "../connection/connection.ts";
+import { type MariadbOptions, socketPathOf } from "../options.ts";
+import { readDefaults } from "./defaults.ts";
+
+const LOOK_EVERY_MS = 10;
+const LOG_TAIL_BYTES = 4_000;
+const DEFAULTS_MS = 2_000;
+const TOLD_LINES = 3;
+
+/** The server's program, and the arguments of every start beside its place. */
+export interface Program {
+  name: string;
+  args: readonly string[];
+  /** Arguments that depend on the server's files. */
+  moreArgs?: (options: MariadbOptions, deadline: Deadline) => Promise<string[]>;
+  /** Corrects what would outweigh the arguments. Throws a Refusal. */
+  beforeStart?: (dataDirectory: string) => void;
+}
+
+export function argumentsOf(settings: Readonly<Record<string, string>>): string[] {
+  return Object.entries(settings).map(([name, value]) => `--${name}=${value}`);
+}
+
+export interface StartContext extends Task {
+  options: MariadbOptions;
+  connection: ServerConnection;
+  /** Called when the server's process ends, at any time from now on. */
+  onExit: () => void;
+}
+
+/** Resolves when the server answers. The deadline begins again while it recovers. Rejects with a Refusal. Spec: OPEN-7 */
+export async function startServer(context: StartContext, program: Program): Promise<void> {
+  const { options, deadline, signal } = context;
+  const isGone = () => serverProcesses(options.dataDirectory).length === 0;
+  const awaitRunning = () => untilAnswering(context, () => (isGone() ? "the server's process ended" : null));
+  if (!isGone()) return awaitRunning();
+  const named = (await program.moreArgs?.(options, deadline)) ?? [];
+  // Nothing is awaited from here to the spawn: a fence in between would find no process, and the server would outlive it.
+  if (!isGone()) return awaitRunning();
+  mustNotBeFenced({ signal });
+  program.beforeStart?.(options.dataDirectory);
+  const log = openSync(options.logFile, "a+", 0o600);
+  try {
+    const beforeBytes = fstatSync(log).size;
+    const child = spawnServer(options, { ...program, args: [...program.args, ...named] }, log);
+    const life: { end: string | null } = { end: null };
+    const ended = (how: string) => {
+      life.end = how;
+      context.onExit();
+    };
+    child.once("exit", (status, name) => ended(name ?? `exit status ${status}`));
+    child.once("error", (error) => ended(error.message));
+    child.unref();
+    await untilAnswering(context, () => life.end).catch(async (error: unknown) => {
+      if (life.end === null) throw error;
+      const said = lastLines(log, beforeBytes);
+      const why = said.includes("[ERROR]") ? said : (await lastLinesElsewhere(options, program)) || said;
+      throw new Refusal("exited", `${life.end}: ${why}`);
+    });
+  } finally {
+    closeSync(log);
+  }
+}
+
+/** The server gets a session of its own, because what ends the agent must not end the database. Spec: FENCE-5 */
+function spawnServer(options: MariadbOptions, program: Program, log: number) {
+  const { dataDirectory, binDirectory, socketDirectory, port, configFile, runAs } = options;
+  makeSocketDirectory(options);
+  const command = commandAs(runAs, {
+    path: join(binDirectory, program.name),
+    args: [
+      // This one must come first.
+      ...(configFile === null ? [] : [`--defaults-file=${configFile}`]),
+      `--datadir=${dataDirectory}`,
+      `--socket=${socketPathOf(options)}`,
+      `--pid-file=${join(socketDirectory, "mysqld.pid")}`,
+      `--port=${port}`,
+      ...program.args,
+    ],
+    usual: {},
+    given: {},
+    own: {},
+  });
+  const { file, args, env } = command;
+  // Its working directory lets a fence find it at once.
+  const start = () => spawn(file, args, { cwd: dataDirectory, detached: true, stdio: ["ignore", log, log], env });
+  const child = inOrderOfMemory(true, start);
+  stepBack(child.pid);
+  return child;
+}
+
+/** `/run` is empty after a restart of the host, and what its package does for the server may not happen. */
+function makeSocketDirectory({ socketDirectory, runAs }: MariadbOptions): void {
+  if (mkdirSync(socketDirectory, { recursive: true }) === undefined || runAs === null) return;
+  chownSync(socketDirectory, runAs.uid, runAs.gid);
+}
+
+/** The socket is there once the server has read its own log. */
+async function untilAnswering(
+  { options, connection, deadline, signal }: StartContext,
+  ended: () => string | null,
+): Promise<void> {
+  // One that listens has recovered. If it does not answer, what it does for others is no progress.
+  const recovery = new DiskProgress(() => {
+    const pid = processSeen(options.dataDirectory);
+    return pid === null || listeningSocketOf(pid) !== null ? [] : [pid];
+  });
+  for (;;) {
+    const end = ended();
+    if (end !== null) throw new Refusal("exited", end);
+    mustNotBeFenced({ signal });
+    try {
+      await connection.ask("SELECT 1", deadline.remainingMs);
+      return deadline.beginAgain();
+    } catch (error) {
+      if (recovery.hasAdvanced()) deadline.beginAgain();
+      if (deadline.isOver) throw new Refusal("not-ready", `the server does not answer: ${(error as Error).message}`);
+      // It has started, and does not let the agent in.
+      if (isServerRefusal(error)) throw error;
+    }
+    await pause(LOOK_EVERY_MS);
+  }
+}
+
+/** What a server said last that writes its errors to a file of its own; "" if there is none. */
+async function lastLinesElsewhere(options: MariadbOptions, program: Program): Promise<string> {
+  try {
+    const named = (await readDefaults(options, new Deadline(DEFAULTS_MS), program.name)).get("log-error") ?? "";
+    const path = resolve(options.dataDirectory, extname(named) === "" ? `${named}.err` : named);
+    const log = openSync(path, "r");
+    try {
+      return `${lastLines(log, 0)} (${path})`;
+    } finally {
+      closeSync(log);
+    }
+  } catch {
+    return "";
+  }
+}
+
+/** The server's last errors before it ended, or its last lines where it logged no error. */
+function lastLines(log: number, fromByte: number): string {
+  const sizeBytes = fstatSync(log).size;
+  const startByte = Math.max(fromByte, sizeBytes - LOG_TAIL_BYTES);
+  const buffer = Buffer.alloc(sizeBytes - startByte);
+  readSync(log, buffer, 0, buffer.length, startByte);
+  const lines = buffer.toString("utf8").trim().split("\n");
+  const complaints = lines.filter((line) => line.includes("[ERROR]"));
+  return (complaints.length > 0 ? complaints : lines).slice(-TOLD_LINES).join(" | ");
+}

@@ -1,0 +1,75 @@
+/** Finds the accounts that a read-only MariaDB server does not refuse. What they write on a replica ends its replication. */
+import type { EngineCheck } from "../engine.ts";
+import { warning, well } from "../finding.ts";
+import type { Ask } from "../binlog/conditions/table.ts";
+import { isServerRefusal, quoted, textOf } from "../binlog/connection/connection.ts";
+
+const NAME = "accounts that write on replicas";
+const MAX_NAMED = 5;
+const ADMINISTRATORS = new Set(["root", "mariadb.sys", "mysql"]);
+
+/** The bits of READ_ONLY ADMIN and SUPER. SUPER includes the first where it was granted before version 10.11. */
+const HOLDERS_SQL = `
+  SELECT CONVERT(user USING utf8mb4) AS user, CONVERT(host USING utf8mb4) AS host FROM mysql.global_priv
+  WHERE CAST(JSON_VALUE(priv, '$.access') AS UNSIGNED)
+    & IF(IFNULL(JSON_VALUE(priv, '$.version_id'), 0) < 101100, 1 << 33 | 1 << 15, 1 << 33)`;
+const GRANTS_SQL = `
+  SELECT CONVERT(user USING utf8mb4) AS user, CONVERT(host USING utf8mb4) AS host, CONVERT(role USING utf8mb4) AS role
+  FROM mysql.roles_mapping`;
+
+/** A role has no host. */
+interface Grantee {
+  user: string;
+  host: string;
+}
+
+export async function checkWriters(ask: Ask, agent: string): Promise<EngineCheck> {
+  const read = async (sql: string) =>
+    (await ask(sql)).map((row) => ({
+      user: textOf(row["user"]),
+      host: textOf(row["host"]),
+      role: textOf(row["role"]),
+    }));
+  try {
+    const [holders, grants] = [await read(HOLDERS_SQL), await read(GRANTS_SQL)];
+    const isForeign = ({ user }: Grantee) => user !== agent && !ADMINISTRATORS.has(user);
+    const found = holders
+      .map((holder) => ({ holder, accounts: accountsWith(holder, grants).filter(isForeign) }))
+      .filter(({ accounts }) => accounts.length > 0);
+    if (found.length === 0) return well(NAME, "none but administrators");
+    const named = found.flatMap(({ holder, accounts }) =>
+      accounts.map((each) => (each === holder ? nameOf(each) : `${nameOf(each)} through the role ${nameOf(holder)}`)),
+    );
+    const revoke = `REVOKE READ_ONLY ADMIN ON *.* FROM ${found.map(({ holder }) => nameOf(holder)).join(", ")}`;
+    const more = named.length > MAX_NAMED ? ` and ${named.length - MAX_NAMED} more` : "";
+    return warning(
+      NAME,
+      named.slice(0, MAX_NAMED).join(", ") + more,
+      `if applications use them, run \`${revoke}\` on the primary`,
+    );
+  } catch (error) {
+    if (!isServerRefusal(error)) throw error;
+    return warning(NAME, "the agent may not read who has which rights", await grant(ask, ["SELECT"], "mysql.*"));
+  }
+}
+
+/** The accounts that have the rights of `holder`, also through roles of roles. PUBLIC stands for all accounts. */
+function accountsWith(holder: Grantee, grants: readonly (Grantee & { role: string })[]): Grantee[] {
+  const reached = new Map([[nameOf(holder), holder]]);
+  for (const { user, host } of reached.values())
+    for (const each of grants) if (host === "" && each.role === user) reached.set(nameOf(each), each);
+  return [...reached.values()].filter(({ user, host }) => host !== "" || user === "PUBLIC");
+}
+
+function nameOf({ user, host }: Grantee): string {
+  if (host !== "") return `${quoted(user)}@${quoted(host)}`;
+  return user === "PUBLIC" ? user : quoted(user);
+}
+
+/** Gives rights to the account that asks, with the host part that has matched. */
+export async function grant(ask: Ask, rights: readonly string[], on = "*.*"): Promise<string> {
+  const [row = {}] = await ask(
+    `SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1))) AS account`,
+  );
+  return `on the primary: GRANT ${rights.join(", ")} ON ${on} TO ${String(row["account"])}`;
+}

@@ -1,0 +1,51 @@
+import { readBefore, walkLog } from "./binlog.ts";
+import { lastOf } from "./gtid.ts";
+import { checkServer } from "./check.ts";
+import { MARIADB_CONDITIONS } from "./conditions.ts";
+import type { Dialect } from "../binlog/dialect.ts";
+import { MariadbLogReader } from "./log-reader.ts";
+import { rebuild } from "../binlog/rebuild/rebuild.ts";
+import { RECEIVING } from "./relay-log.ts";
+import { adopt } from "../binlog/replication/receiver.ts";
+import { follow } from "./follow.ts";
+import { promote } from "./promote.ts";
+import { applySyncSet } from "../binlog/replication/sync.ts";
+import { startEvents } from "../binlog/server/events.ts";
+import { MARIADBD } from "./start.ts";
+import type { MariadbOptions } from "../binlog/options.ts";
+import type { Engine } from "../engine.ts";
+import { binlogEngine } from "../binlog/driver.ts";
+import { MARIADB_BACKUP } from "./backup.ts";
+
+export function mariadbEngine(options: MariadbOptions): Engine {
+  return binlogEngine(options, MARIADB);
+}
+
+export const MARIADB: Dialect = {
+  engine: "mariadb",
+  program: MARIADBD,
+  columns: `@@global.log_bin AND @@global.log_slave_updates AS logs_all, @@global.rpl_semi_sync_master_enabled AS is_sync,
+    @@global.rpl_semi_sync_master_timeout AS sync_timeout, @@global.rpl_semi_sync_master_wait_point AS sync_point,
+    @@global.rpl_semi_sync_master_wait_no_slave AS sync_waits_alone`,
+  conditions: MARIADB_CONDITIONS,
+  logStatus: () => "SHOW MASTER STATUS",
+  committing:
+    "SELECT query_id AS id FROM information_schema.processlist WHERE state = 'Commit' AND command IN ('Query', 'Execute')",
+  logReader: (member) => new MariadbLogReader(member),
+  walk: () => async (file, onTransaction, start) => {
+    const each = ({ gtid, from, to }: { gtid: { sequence: number }; from: number; to: number }) =>
+      onTransaction({ sequence: gtid.sequence, from, to });
+    const { before, beginsAt } = await walkLog(file, each, { from: start?.at });
+    return { before: lastOf(before)?.sequence ?? 0, beginsAt };
+  },
+  numberBefore: async (file) => lastOf(await readBefore(file))?.sequence ?? 0,
+  receiving: RECEIVING,
+  follow,
+  adopt,
+  promote,
+  afterPromotion: startEvents,
+  beforeStop: null,
+  applySyncSet,
+  rebuild: (control) => rebuild(control, MARIADB_BACKUP),
+  check: (options, targets) => checkServer(options, targets, MARIADB),
+};

@@ -1,0 +1,108 @@
+/** How far the binary and relay logs of a MariaDB server reach. */
+import type { Trouble } from "#shared/domain/messages.ts";
+import { positionNumber } from "#shared/domain/position.ts";
+import { troubleOf } from "../trouble.ts";
+import { receivedAfter, walkLog } from "./binlog.ts";
+import { stateOfLog } from "../binlog/log/files.ts";
+import { type Gtid, lastOf, parseGtids, positionOf } from "./gtid.ts";
+import { reignOf } from "../binlog/replication/server-id.ts";
+import { unloggedIn } from "./relay-log.ts";
+import { NewestFile } from "../binlog/log/newest-file.ts";
+import { type Row, textOf } from "../binlog/connection/connection.ts";
+import type { LogView, Answers, LogReader, DeadServer } from "../binlog/probe/log-reader.ts";
+
+const NO_LOG = { held: [], isClosed: false };
+
+export class MariadbLogReader implements LogReader {
+  readonly columns =
+    "@@global.gtid_binlog_state AS written, @@global.gtid_slave_pos AS replicated, @@global.server_id AS server_id";
+  readonly newest = new NewestFile<Gtid[]>(async (file, since, onTransaction) => {
+    const last = new Map<number, Gtid>();
+    const end = await walkLog(
+      file,
+      ({ gtid, from, to }) => {
+        last.set(gtid.server, gtid);
+        onTransaction({ sequence: gtid.sequence, from, to });
+      },
+      { from: since?.wholeTo },
+    );
+    const before = (since?.held ?? end.before).filter(({ server }) => !last.has(server));
+    return { ...end, held: [...before, ...last.values()] };
+  });
+  readonly #member: string;
+  /** What the relay log was found to hold, and the state of its files then. */
+  #relay: { state: string; after: number; received: Gtid[] } | null = null;
+
+  constructor(member: string) {
+    this.#member = member;
+  }
+
+  async look({ facts, isReadOnly, replica, systemId, dataDirectory, relayIndex }: Answers): Promise<LogView> {
+    const written = parseGtids(textOf(facts["written"]));
+    const received = isReadOnly && replica ? await this.#received(replica, { written, dataDirectory, relayIndex }) : [];
+    const applied = parseGtids(textOf(facts["replicated"]));
+    const upTo = lastOf(applied)?.sequence ?? 0;
+    const unlogged = isReadOnly ? unloggedIn(dataDirectory, written, applied) : null;
+    const beyond = unlogged === null ? received : [unlogged, ...received];
+    const replicated =
+      isReadOnly && replica ? { member: this.#member, server: Number(facts["server_id"]), upTo } : null;
+    // Sequence numbers of several domains cannot be compared: such a server is neither founded nor elected.
+    const domains = [...new Set(written.map(({ domain }) => domain))];
+    const troubles =
+      domains.length > 1 ? [troubleOf("several-domains", `it has GTID domains ${domains.join(" and ")}`)] : [];
+    if (!isReadOnly) troubles.push(...serverIdTroubles(Number(facts["server_id"]), written));
+    return {
+      position: domains.length <= 1 ? positionOf({ systemId, written, received: beyond, replicated }) : null,
+      applied: positionNumber(positionOf({ systemId, written, replicated })),
+      ...(unlogged && { passed: unlogged.sequence }),
+      troubles,
+    };
+  }
+
+  async readDead({ logIndex, dataDirectory, systemId }: DeadServer) {
+    const { held: written, isClosed } = (await this.newest.read(logIndex, dataDirectory)) ?? NO_LOG;
+    return { position: positionOf({ systemId, written }), isClosed };
+  }
+
+  forget(): void {
+    this.newest.forget();
+    this.#relay = null;
+  }
+
+  /**
+   * What is received and not applied yet. The server itself knows only the last GTID, and after a restart not even that.
+   * If another reign has begun in between, the relay log says where.
+   */
+  async #received(
+    replica: Row,
+    at: { written: Gtid[]; dataDirectory: string; relayIndex: string | null },
+  ): Promise<Gtid[]> {
+    const reached = lastOf(parseGtids(textOf(replica["Gtid_IO_Pos"])));
+    const after = lastOf(at.written)?.sequence ?? 0;
+    const isKnown = replica["Using_Gtid"] !== "No" && !isAtRest(replica);
+    const isOfKnownReign =
+      reached === null ||
+      reignOf(reached.server) === null ||
+      at.written.some(({ server }) => server === reached.server);
+    if (isKnown && isOfKnownReign) return reached !== null && reached.sequence > after ? [reached] : [];
+    if (at.relayIndex === null) return [];
+    const state = await stateOfLog(at.relayIndex, at.dataDirectory).catch(() => "");
+    if (state === "") return [];
+    if (this.#relay?.state !== state || this.#relay.after > after) {
+      const { last } = await receivedAfter(at.relayIndex, after, at.dataDirectory);
+      this.#relay = { state, after, received: last };
+    }
+    return this.#relay.received.filter(({ sequence }) => sequence > after);
+  }
+}
+
+/** A primary that was promoted by Interrex, and restarted and opened by somebody else, writes outside every reign. */
+function serverIdTroubles(server: number, written: readonly Gtid[]): Trouble[] {
+  const isReset = reignOf(server) === null && written.some((gtid) => reignOf(gtid.server) !== null);
+  const detail = `it writes under server_id ${server}, and was promoted under another before`;
+  return isReset ? [troubleOf("server-id-reset", detail)] : [];
+}
+
+function isAtRest(replica: Row): boolean {
+  return replica["Slave_IO_Running"] === "No" && replica["Slave_SQL_Running"] === "No";
+}

@@ -1,0 +1,70 @@
+/** Promotes a replica. `relay-log.ts` has it apply all that it has received first. */
+import { mustNotBeFenced, assertOk } from "../host/refusal.ts";
+import { serverIdOf } from "../binlog/replication/server-id.ts";
+import type { ServerConnection } from "../binlog/connection/connection.ts";
+import { ask, type Control, mustBeReadOnly } from "../binlog/control.ts";
+import type { Opening } from "../binlog/dialect.ts";
+import { readKept } from "../binlog/server/metadata.ts";
+import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
+import { applyAtOnce, lastApplied } from "./relay-log.ts";
+import { waitForReplicas } from "../binlog/replication/sync.ts";
+import { ALREADY_PRIMARY, stopReceiving } from "../binlog/replication/receiver.ts";
+
+/**
+ * Opens a replica under the server id of `timeline`. Its first write, the number of the timeline, marks where the reign
+ * begins.
+ *
+ * A session keeps the server id that it was born with, so all older ones are ended. `connect` opens the session that
+ * does the rest, after the id has changed. Fails with `not-in-recovery`, `not-applied`, `not-in-time`, `called-off`,
+ * and as `mayOpen` does.
+ * Spec: OPEN-4, OPEN-9
+ */
+export async function promote(control: Control, { timeline, mayOpen, connect }: Opening): Promise<void> {
+  await mustBeReadOnly(control, ALREADY_PRIMARY);
+  await stopReceiving(control);
+  const [before] = await ask(control, "SELECT @@global.server_id AS value");
+  await ask(control, `SET GLOBAL server_id = ${serverIdOf(timeline)}`);
+  const opener = connect();
+  try {
+    // A lock of a reader's can hold up what is still to be applied.
+    await endOlderSessions(control, opener);
+    await applyAtOnce(control, whileApplying(control, opener));
+    await assertOk(mayOpen());
+    mustNotBeFenced(control);
+    await ask(control, "STOP SLAVE");
+    const { remainingMs } = control.deadline;
+    // Whatever the server's defaults are, the write must be one, and be committed.
+    await opener.ask(
+      "SET SESSION autocommit = 1, sql_log_bin = 1, tx_read_only = 0, max_statement_time = 0",
+      remainingMs,
+    );
+    await logLastApplied(control, opener);
+    await opener.ask(`UPDATE interrex.service SET timeline = ${timeline}`, remainingMs);
+    if (readKept(control.options.dataDirectory).awaited > 0) await waitForReplicas(opener, remainingMs);
+    mustNotBeFenced(control);
+    await opener.ask("SET GLOBAL read_only = 0", remainingMs);
+  } catch (error) {
+    await ask(control, `SET GLOBAL server_id = ${Number(before?.["value"])}`).catch(() => {});
+    // What a replica applies would wait as well.
+    await ask(control, "SET GLOBAL rpl_semi_sync_master_enabled = 0").catch(() => {});
+    throw error;
+  } finally {
+    opener.discard();
+  }
+}
+
+/**
+ * The log must say where the former reign ended, or its primary would count as diverged. If the last transaction has left
+ * nothing in it, a statement without effect is logged under its GTID.
+ */
+async function logLastApplied(control: Control, opener: ServerConnection): Promise<void> {
+  const last = await lastApplied(control);
+  if (last === null || last.isLogged) return;
+  // In one statement, because a lost connection would be opened anew.
+  const statements = [
+    `SET SESSION server_id = ${last.server}, gtid_seq_no = ${last.sequence}`,
+    "DROP TABLE IF EXISTS interrex.nothing",
+    "SET SESSION server_id = @@global.server_id",
+  ];
+  await opener.ask(`BEGIN NOT ATOMIC ${statements.join("; ")}; END`, control.deadline.remainingMs);
+}

@@ -1,0 +1,128 @@
+/**
+ * Has a replica apply what it has received, before anything else is done with it.
+ *
+ * After a restart the first `START SLAVE` with GTIDs discards the relay log, also the part that is not applied. So that
+ * part is applied by its place in the files, without GTIDs.
+ */
+import { existsSync } from "node:fs";
+import { basename } from "node:path";
+import { Refusal } from "../host/refusal.ts";
+import { type Gtid, lastOf, parseGtids } from "./gtid.ts";
+import { receivedAfter } from "./binlog.ts";
+import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
+import { ask, type Control, untilNextLook } from "../binlog/control.ts";
+import { stopIfDelayed } from "../binlog/replication/delay.ts";
+import { findRelayIndex, relayLogOf, replicaStatus } from "../binlog/replication/status.ts";
+import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
+import { readKept } from "../binlog/server/metadata.ts";
+
+/** As `applyReceived`, and without the replica's delay. */
+export async function applyAtOnce(control: Control, onProgress: () => Promise<void>): Promise<void> {
+  await stopIfDelayed(control, onProgress);
+  await applyReceived(control, { onProgress, keepsDelay: false });
+}
+
+/**
+ * ok when nothing received is left to apply. `onProgress` is called while the server applies it. Fails
+ * with `not-applied`, `not-in-time`, `relay-log-not-found`.
+ */
+export async function applyReceived(
+  control: Control,
+  { onProgress, keepsDelay } = { onProgress: async () => {}, keepsDelay: true },
+): Promise<void> {
+  const status = await replicaStatus((sql) => ask(control, sql));
+  if (status === undefined) return;
+  const applied = await appliedOf(control);
+  if (status["Slave_SQL_Running"] === "Yes" && status["Using_Gtid"] !== "No") {
+    const end = lastOf(parseGtids(textOf(status["Gtid_IO_Pos"])))?.sequence ?? 0;
+    return untilApplied(control, end, onProgress);
+  }
+  const index = await findRelayIndex(control, status);
+  if (index !== null && !existsSync(index)) throw notFound(status);
+  const { dataDirectory } = control.options;
+  const { last, first } =
+    index === null ? { last: [], first: null } : await receivedAfter(index, applied, dataDirectory);
+  const end = lastOf(last)?.sequence ?? 0;
+  if (first === null) return;
+  if (status["Slave_SQL_Running"] !== "Yes") {
+    await ask(control, "STOP SLAVE");
+    await applyFrom(control, { file: first.file, position: first.from }, { keepsDelay }).catch((error: unknown) => {
+      throw codeOf(error) === UPSTREAM_UNREADABLE ? notFound(status) : error;
+    });
+  }
+  await untilApplied(control, end, onProgress);
+  await ask(control, "STOP SLAVE SQL_THREAD");
+}
+
+/** The server calls its relay log otherwise than before its last start, as no option names it. */
+function notFound(status: Row): Refusal {
+  const name = relayLogOf(status);
+  const remedy = `write relay_log = ${name} to the server's option file, and restart it`;
+  return new Refusal("relay-log-not-found", `the server does not find what it has received, in ${name}.*: ${remedy}`);
+}
+
+/** Applies a relay log from the event that begins at `position`. */
+async function applyFrom(
+  control: Control,
+  { file, position }: RelayPlace,
+  { keepsDelay }: { keepsDelay: boolean },
+): Promise<void> {
+  const place = `relay_log_file=${quoted(basename(file))}, relay_log_pos=${position}`;
+  await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}${keepsDelay ? "" : ", master_delay=0"}`);
+  await startApplying(control, "START SLAVE SQL_THREAD");
+}
+
+/**
+ * Runs `start` so that the server logs each transaction in the form in which it came. With ROW it would log nothing for a
+ * statement that changes no row, and if a reign ends with one, its history would differ from the primary's for ever.
+ * Threads keep the format with which they began.
+ */
+export async function startApplying(control: Control, start: string): Promise<void> {
+  const asRows = "SET GLOBAL binlog_format = ROW";
+  // In one statement, which the server completes also if the agent ends.
+  const onError = `DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ${asRows}; RESIGNAL; END`;
+  await ask(control, `BEGIN NOT ATOMIC ${onError}; SET GLOBAL binlog_format = MIXED; ${start}; ${asRows}; END`);
+}
+
+/** The last transaction that is applied, and whether the binary log has it; null if there is none. */
+export async function lastApplied(control: Control): Promise<(Gtid & { isLogged: boolean }) | null> {
+  const [row] = await ask(control, "SELECT @@global.gtid_binlog_pos AS written, @@global.gtid_slave_pos AS replicated");
+  const written = parseGtids(textOf(row?.["written"]));
+  const unlogged = unloggedIn(control.options.dataDirectory, written, parseGtids(textOf(row?.["replicated"])));
+  const last = unlogged ?? lastOf(written);
+  return last && { ...last, isLogged: unlogged === null };
+}
+
+async function appliedOf(control: Control): Promise<number> {
+  return (await lastApplied(control))?.sequence ?? 0;
+}
+
+/** Waits until all up to `end` is applied. Fails with `not-applied` when replication has stopped at an error. */
+async function untilApplied(control: Control, end: number, onProgress: () => Promise<void>): Promise<void> {
+  while ((await appliedOf(control)) < end) {
+    const status = await replicaStatus((sql) => ask(control, sql));
+    const error = Number(status?.["Last_SQL_Errno"] ?? 0);
+    if (error !== 0) throw new Refusal("not-applied", `${error} ${String(status?.["Last_SQL_Error"])}`);
+    if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
+    await untilNextLook(control, "what was received to be applied");
+  }
+}
+
+export const RECEIVING: Receiving = {
+  applyAtOnce,
+  applyFrom: (control, place) => applyFrom(control, place, { keepsDelay: false }),
+  untilApplied,
+  rotate: "FLUSH RELAY LOGS",
+};
+
+// Transactions that a replica has applied and not logged. A session that logs statements logs one that changes no row
+// too, and a replica, which logs rows, has nothing to log for it.
+
+/** The last transaction that replication has applied, if there was nothing to log for it; null otherwise. */
+export function unloggedIn(dataDirectory: string, written: readonly Gtid[], replicated: readonly Gtid[]): Gtid | null {
+  const [logged, applied] = [lastOf(written), lastOf(replicated)];
+  if (logged === null || applied === null) return null;
+  // Every reign begins with a row. A log that lacks that has lost something, and so has one that had stopped.
+  const isSamePrimary = applied.domain === logged.domain && applied.server === logged.server;
+  return isSamePrimary && applied.sequence > logged.sequence && !readKept(dataDirectory).hasLogGap ? applied : null;
+}

@@ -1,0 +1,67 @@
+/**
+ * Has a replica apply what it has received. MySQL keeps that across a restart and a crash of the server, and goes on where it was.
+ */
+import { basename } from "node:path";
+import { Refusal } from "../host/refusal.ts";
+import { isServerRefusal, quoted, textOf } from "../binlog/connection/connection.ts";
+import { ask, type Control, untilNextLook } from "../binlog/control.ts";
+import { stopIfDelayed } from "../binlog/replication/delay.ts";
+import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
+import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
+import { countOf, type GtidSet, parseGtidSet, without } from "./gtid.ts";
+
+/** Fails with `not-applied`, `not-in-time`. */
+export async function applyReceived(control: Control, onProgress = async () => {}): Promise<void> {
+  const status = await replicaStatus((sql) => ask(control, sql));
+  const received = parseGtidSet(textOf(status?.["Retrieved_Gtid_Set"]));
+  if (without(received, await executedOf(control)).size === 0) return;
+  if (status?.["Slave_SQL_Running"] !== "Yes") await ask(control, "START REPLICA SQL_THREAD");
+  await until(control, (executed) => without(received, executed).size === 0, onProgress);
+}
+
+/** As `applyReceived`, and without the replica's delay. The server skips what it has applied already. */
+export async function applyAtOnce(control: Control, onProgress: () => Promise<void>): Promise<void> {
+  if (await stopIfDelayed(control, onProgress)) {
+    const status = await replicaStatus((sql) => ask(control, sql));
+    const place = { file: textOf(status?.["Relay_Log_File"]), position: Number(status?.["Relay_Log_Pos"]) };
+    await applyFrom(control, place).catch((error: unknown) => {
+      // A server with `GTID_ONLY` takes no place. Its delay is waited out.
+      if (!isServerRefusal(error)) throw error;
+    });
+  }
+  await applyReceived(control, onProgress);
+}
+
+async function applyFrom(control: Control, { file, position }: RelayPlace): Promise<void> {
+  const place = `RELAY_LOG_FILE = ${quoted(basename(file))}, RELAY_LOG_POS = ${position}`;
+  const channel = forChannel(await replicaStatus((sql) => ask(control, sql)));
+  await ask(control, `CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, SOURCE_DELAY = 0, ${place} ${channel}`);
+  await ask(control, "START REPLICA SQL_THREAD");
+}
+
+async function until(
+  control: Control,
+  isThere: (executed: GtidSet) => boolean,
+  onProgress: () => Promise<void>,
+): Promise<void> {
+  while (!isThere(await executedOf(control))) {
+    const status = await replicaStatus((sql) => ask(control, sql));
+    const error = Number(status?.["Last_SQL_Errno"] ?? 0);
+    if (error !== 0) throw new Refusal("not-applied", `${error} ${textOf(status?.["Last_SQL_Error"])}`);
+    if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
+    await untilNextLook(control, "what was received to be applied");
+  }
+}
+
+export async function executedOf(control: Control): Promise<GtidSet> {
+  const [row] = await ask(control, "SELECT @@global.gtid_executed AS value");
+  return parseGtidSet(textOf(row?.["value"]));
+}
+
+export const RECEIVING: Receiving = {
+  applyAtOnce,
+  applyFrom,
+  untilApplied: (control, end, onProgress) => until(control, (executed) => countOf(executed) >= end, onProgress),
+  // Without LOCAL the statement itself is written to the binary log.
+  rotate: "FLUSH LOCAL RELAY LOGS",
+};

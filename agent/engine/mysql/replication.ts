@@ -1,0 +1,114 @@
+/** Promotes, redirects and takes over a MySQL server. */
+import type { Endpoint } from "#shared/domain/messages.ts";
+import { mustNotBeFenced, assertOk, Refusal } from "../host/refusal.ts";
+import { optionsOf } from "../binlog/connection/option-file.ts";
+import { quoted, type ServerConnection, textOf } from "../binlog/connection/connection.ts";
+import { tlsIn, masterWords } from "../binlog/connection/tls.ts";
+import { ask, type Control, mustBeReadOnly } from "../binlog/control.ts";
+import type { Opening } from "../binlog/dialect.ts";
+import { ALREADY_PRIMARY, stopReceiving, adopt as adoptPrimary } from "../binlog/replication/receiver.ts";
+import { restoreDelay } from "../binlog/replication/delay.ts";
+import { credentialsFor, type Login } from "../binlog/replication/login.ts";
+import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
+import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
+import { keep } from "../binlog/server/metadata.ts";
+import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
+import { AT_EACH_START } from "./start.ts";
+import { applyAtOnce, applyReceived } from "./relay-log.ts";
+
+/** How soon a replica tries its upstream again, and how long silence may last before it asks. */
+const RETRY_S = 1;
+const HEARTBEAT_S = 1;
+
+/** Streams from `upstream`, also after a restart by its agent. For a read-only server. Fails with `not-applied`. */
+export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
+  const { passwordFile, dataDirectory, replicationUser } = control.options;
+  const status = await replicaStatus((sql) => ask(control, sql));
+  const { user, password } = credentialsFor(login, status);
+  await stopReceiving(control);
+  // Another upstream makes the server discard what it has received.
+  await applyReceived(control);
+  keep(dataDirectory, { upstream });
+  const options = optionsOf(passwordFile, replicationUser);
+  // MySQL has the same words, but for their beginning.
+  const tls = masterWords(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
+  await ask(control, "STOP REPLICA");
+  await ask(
+    control,
+    `CHANGE REPLICATION SOURCE TO SOURCE_HOST = ${quoted(upstream.host)}, SOURCE_PORT = ${upstream.port},
+       SOURCE_USER = ${quoted(user)}, ${password === null ? "" : `SOURCE_PASSWORD = ${quoted(password)},`}
+       SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = ${RETRY_S}, SOURCE_RETRY_COUNT = 0,
+       SOURCE_HEARTBEAT_PERIOD = ${HEARTBEAT_S}, GET_SOURCE_PUBLIC_KEY = 1${tls} ${forChannel(status)}`,
+  );
+  await restoreDelay(control, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY =", forChannel(status));
+  await ask(control, "START REPLICA");
+  // A replica that its operator has started may lack it.
+  await ask(control, "SET GLOBAL super_read_only = 1");
+  await startReadOnly((sql) => ask(control, sql));
+}
+
+/**
+ * Opens a replica with a transaction under the marker of `timeline`. It writes down what there is and who reigns, so that each server can tell
+ * what somebody writes elsewhere. Fails as the promotion of a MariaDB server does.
+ * Spec: OPEN-4, OPEN-9
+ */
+export async function promote(control: Control, { timeline, mayOpen, connect }: Opening): Promise<void> {
+  await mustBeReadOnly(control, ALREADY_PRIMARY);
+  await stopReceiving(control);
+  const opener = connect();
+  try {
+    // A lock of a reader's can hold up what is still to be applied.
+    await endOlderSessions(control, opener);
+    await applyAtOnce(control, whileApplying(control, opener));
+    await assertOk(mayOpen());
+    mustNotBeFenced(control);
+    await ask(control, "STOP REPLICA");
+    await beginReign(control, opener, timeline);
+    mustNotBeFenced(control);
+    await opener.ask("SET GLOBAL read_only = 0", control.deadline.remainingMs);
+  } catch (error) {
+    await ask(control, "SET GLOBAL super_read_only = 1").catch(() => {});
+    throw error;
+  } finally {
+    opener.discard();
+  }
+}
+
+async function beginReign({ deadline }: Control, opener: ServerConnection, timeline: number): Promise<void> {
+  const say = (sql: string) => opener.ask(sql, deadline.remainingMs);
+  // Accounts that are no administrators still cannot write.
+  await say("SET GLOBAL super_read_only = 0");
+  await say("SET SESSION autocommit = 1, sql_log_bin = 1, transaction_read_only = 0");
+  const row = await opener.askOne(
+    "SELECT id, @@global.gtid_executed AS executed FROM interrex.service",
+    deadline.remainingMs,
+  );
+  const executed = textOf(row["executed"]);
+  const marker = `${markerOf(String(row["id"]), timeline)}:${countOf(parseGtidSet(executed)) + 1}`;
+  await say(`SET SESSION gtid_next = ${quoted(marker)}`);
+  // If the session was lost, another one has no marker, and must write nothing.
+  await say(
+    `UPDATE interrex.service SET timeline = ${timeline}, server = @@server_uuid, written = ${quoted(executed)}
+       WHERE @@session.gtid_next = ${quoted(marker)}`,
+  );
+  await say("SET SESSION gtid_next = 'AUTOMATIC'");
+  const [done] = await say(`SELECT GTID_SUBSET(${quoted(marker)}, @@global.gtid_executed) AS value`);
+  if (Number(done?.["value"]) !== 1) throw new Refusal("not-opened", "the session that opened the server was ended");
+}
+
+/** Takes over a running primary without touching its sessions. Fails with `in-recovery`. Spec: OPEN-4, OPEN-6 */
+export async function adopt(control: Control): Promise<void> {
+  await adoptPrimary(control);
+  await equipPrimary((sql) => ask(control, sql));
+}
+
+/** A server that something else than its agent has started may lack what copies need. */
+export async function equipPrimary(say: (sql: string) => Promise<unknown>): Promise<void> {
+  await startReadOnly(say);
+  // It is there already, or the server was built without it: a copy would say so.
+  await say("INSTALL PLUGIN clone SONAME 'mysql_clone.so'").catch(() => {});
+}
+
+async function startReadOnly(say: (sql: string) => Promise<unknown>): Promise<void> {
+  for (const name of AT_EACH_START) await say(`SET PERSIST_ONLY ${name} = ON`);
+}

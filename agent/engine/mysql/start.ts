@@ -1,0 +1,98 @@
+/** The arguments with which the agent starts `mysqld`, and the persisted variables that would override them. */
+import { join } from "node:path";
+import { readIfThere, writeDurably } from "../host/durable-file.ts";
+import { Refusal } from "../host/refusal.ts";
+import { argumentsOf, type Program } from "../binlog/server/start.ts";
+
+/** What every start needs. The command line outweighs option files, and not persisted variables. Spec: OPEN-4 */
+export const START_SETTINGS: Readonly<Record<string, string>> = {
+  "read-only": "1",
+  "super-read-only": "1",
+  "skip-replica-start": "1",
+  "gtid-mode": "ON",
+  "enforce-gtid-consistency": "ON",
+  "log-replica-updates": "1",
+  "binlog-format": "ROW",
+  "sync-binlog": "1",
+  // Otherwise a server that cannot write its log would serve on without one.
+  "binlog-error-action": "ABORT_SERVER",
+  "innodb-flush-log-at-trx-commit": "1",
+  // It would discard what a replica has received and not applied yet.
+  "relay-log-recovery": "0",
+  // How many transactions a server has says how far its log reaches only if all come in one order.
+  "replica-preserve-commit-order": "1",
+  // A server that was restored from a backup would skip what it has lost of its own writes.
+  "replicate-same-server-id": "1",
+  // It has a Unix socket of its own, which would bypass the lease firewall.
+  mysqlx: "0",
+  // Any member may be copied.
+  "plugin-load-add": "mysql_clone.so",
+};
+
+// The variables that `SET PERSIST` has written to the data directory. They outweigh option files and the command line, so one of them can
+// make a server start writable.
+
+const FILE = "mysqld-auto.cnf";
+
+/** What every start needs, also one by hand. The agent persists these as ON. */
+export const AT_EACH_START = ["read_only", "super_read_only", "skip_replica_start"];
+
+/** The file has groups of variables, whose names and depth depend on the server's version. */
+interface Group {
+  [name: string]: Group | string | number;
+}
+
+function* variablesIn(group: Group): Generator<{ group: Group; name: string; value: string }> {
+  for (const [name, entry] of Object.entries(group)) {
+    if (typeof entry !== "object") continue;
+    if (typeof entry["Value"] === "string") yield { group, name, value: entry["Value"] };
+    else yield* variablesIn(entry);
+  }
+}
+
+/** Fails with `persisted-unreadable`. */
+function read(dataDirectory: string): Group {
+  const path = join(dataDirectory, FILE);
+  try {
+    return JSON.parse(readIfThere(path) || "{}") as Group;
+  } catch (error) {
+    // The parser's message may quote a value.
+    const why = error instanceof SyntaxError ? "it is not JSON" : String(error);
+    throw new Refusal("persisted-unreadable", `${path} cannot be read (${why}): correct it, or remove it`);
+  }
+}
+
+function plain(value: string): string {
+  return value
+    .toUpperCase()
+    .replace(/^(?:ON|TRUE)$/, "1")
+    .replace(/^(?:OFF|FALSE)$/, "0");
+}
+
+/** The server persists a variable under its former name too. */
+function contradicts({ name, value }: { name: string; value: string }): boolean {
+  const wanted = START_SETTINGS[name.replace("slave", "replica").replaceAll("_", "-")];
+  return wanted !== undefined && plain(wanted) !== plain(value);
+}
+
+/** The persisted variables that contradict the agent's start, and those of its own that are not persisted. */
+export function comparePersisted(dataDirectory: string): { contrary: Record<string, string>; missing: string[] } {
+  const all = [...variablesIn(read(dataDirectory))];
+  return {
+    contrary: Object.fromEntries(all.filter(contradicts).map(({ name, value }) => [name, value])),
+    missing: AT_EACH_START.filter((own) => !all.some(({ name }) => name === own)),
+  };
+}
+
+/** Takes out of a stopped server's file what contradicts the agent's start. All else stays. Spec: OPEN-4 */
+export function correctPersisted(dataDirectory: string): void {
+  const file = read(dataDirectory);
+  const contrary = [...variablesIn(file)].filter(contradicts);
+  for (const { group, name } of contrary) {
+    if (AT_EACH_START.includes(name)) (group[name] as Group)["Value"] = "ON";
+    else delete group[name];
+  }
+  if (contrary.length > 0) writeDurably(join(dataDirectory, FILE), JSON.stringify(file));
+}
+
+export const MYSQLD: Program = { name: "mysqld", args: argumentsOf(START_SETTINGS), beforeStart: correctPersisted };

@@ -1,0 +1,126 @@
+/** Makes the engine that a configuration describes. What else differs by engine is in `shared/domain/engines.ts`. */
+import type { Logger } from "pino";
+import { ConfigError, type ServerConfig } from "../config.ts";
+import type { Engine } from "./engine.ts";
+import type { MariadbOptions } from "./binlog/options.ts";
+import { accountNamed, type RunAs } from "./host/account.ts";
+import { CLONE_COMMAND } from "./postgres/rebuild/clone-command.ts";
+import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
+import { CannotSeeProcesses, serverProcesses } from "./host/processes.ts";
+import { postgresEngine } from "./postgres/driver.ts";
+import { socketDirectories } from "./postgres/server/socket-directories.ts";
+import type { EngineName } from "#shared/domain/position.ts";
+
+type Factory = (server: ServerConfig, host: string, log: Logger) => Promise<Engine>;
+
+const binlogEngines = () => import("./binlog-engines.ts");
+
+const FACTORIES: Readonly<Record<EngineName, Factory>> = {
+  postgres: async (...config) => postgresEngine(optionsOf(...config)),
+  mariadb: async (...config) => (await binlogEngines()).mariadbEngine(mariadbOptionsOf(...config)),
+  mysql: async (...config) => (await binlogEngines()).mysqlEngine(mariadbOptionsOf(...config)),
+};
+
+/** `host`: the name of this member on its upstream. */
+export const makeEngine: Factory = (server, host, log) => FACTORIES[server.engine](server, host, log);
+
+/** Throws as `optionsOf` does. */
+export function mariadbOptionsOf(server: ServerConfig, host: string, log: Logger): MariadbOptions {
+  const { rebuild, clone_command: command, keep_directory: keepDirectory } = server;
+  return {
+    ...commonOptionsOf(server, host, log),
+    // MySQL copies servers without a command.
+    rebuild: rebuild === "clone" ? { command: command ?? "", keepDirectory } : null,
+  };
+}
+
+/** Throws a ConfigError where the host has no such account, or hides its processes. */
+export function optionsOf(server: ServerConfig, host: string, log: Logger): PostgresOptions {
+  return {
+    ...commonOptionsOf(server, host, log),
+    socketDirectories: socketDirectoriesOf(server),
+    database: server.database,
+    memberSlots: server.member_slots === "on",
+    foreignSlots: server.foreign_slots,
+    rebuild: rebuildOf(server),
+    cloneCommand: server.clone_command ?? CLONE_COMMAND,
+  };
+}
+
+function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<MariadbOptions, "rebuild"> {
+  mustSeeProcesses(server.data_directory);
+  return {
+    ...placeOf(server),
+    stateDirectory: server.state_directory,
+    listenHost: server.host,
+    port: server.port,
+    user: server.user,
+    replicationUser: server.replication_user ?? server.user,
+    passwordFile: server.password_file ?? null,
+    applicationName: host,
+    runAs: server.run_as === undefined ? accountOfRoot() : accountOf(server.run_as),
+    probeTimeoutMs: server.probe_timeout_ms,
+    logFile: server.log_file,
+    log,
+  };
+}
+
+/**
+ * The directories in which a server listens for its own host. The check of its lease firewall must use the same ones.
+ * If the firewall is required, only the agent's own is left, because the firewall does not filter Unix sockets.
+ */
+export function socketDirectoriesOf(server: ServerConfig): string[] {
+  return server.kernel_door === "require" || server.engine !== "postgres"
+    ? [server.socket_directory]
+    : socketDirectories(placeOf(server));
+}
+
+function placeOf(server: ServerConfig) {
+  return {
+    dataDirectory: server.data_directory,
+    binDirectory: server.bin_directory,
+    socketDirectory: server.socket_directory,
+    configFile: server.config_file ?? null,
+  };
+}
+
+function rebuildOf(server: ServerConfig): RebuildOptions | null {
+  const { rebuild: kind, clone_command: command = CLONE_COMMAND, keep_directory: keepDirectory } = server;
+  switch (kind) {
+    case "refuse":
+      return null;
+    case "rewind":
+      return { kind, keepDirectory };
+    case "clone":
+      return { kind, keepDirectory, command };
+  }
+}
+
+/** An agent that cannot see its server's processes could never prove that they have ended. */
+function mustSeeProcesses(dataDirectory: string): void {
+  try {
+    serverProcesses(dataDirectory);
+  } catch (error) {
+    if (!(error instanceof CannotSeeProcesses)) throw error;
+    throw new ConfigError([`server.data_directory = "${dataDirectory}": ${error.message}`]);
+  }
+}
+
+/** Database servers refuse to run as root, so an agent that runs as root must know the server's account. */
+function accountOfRoot(): null {
+  if (process.getuid?.() === 0) {
+    throw new ConfigError([
+      `server.run_as is missing: the agent runs as root and the server must not: name its account`,
+    ]);
+  }
+  return null;
+}
+
+function accountOf(name: string): RunAs | null {
+  try {
+    const account = accountNamed(name);
+    return process.getuid?.() === account.uid ? null : account;
+  } catch {
+    throw new ConfigError([`server.run_as = "${name}": no such account: name the one that owns the data directory`]);
+  }
+}
