@@ -1,5 +1,4 @@
 /** `rex agent`: reads the configuration, takes the locks, counts the start, and runs until a signal ends it. */
-import { isAhead } from "./first.ts";
 import { randomUUID } from "node:crypto";
 import type { LookupFunction } from "node:net";
 import { resolve as resolvePath } from "node:path";
@@ -18,38 +17,38 @@ import {
   type ServerView,
 } from "#shared/core/member/state.ts";
 import { mayGiveTail } from "#shared/core/member/tail.ts";
-import { breakDown } from "./break-down.ts";
-import { checkAgent } from "./check.ts";
+import { isAhead } from "./process/preload.ts";
+import { breakDown } from "./process/break-down.ts";
+import { checkAgent } from "./check/check.ts";
 import { CheckRunner } from "./check/on-request.ts";
-import { bootNowMs, readBootId, readClocks, readStateLocation } from "./clocks.ts";
+import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
 import { ConfigError, readConfig, type AgentConfig } from "./config.ts";
 import { Carrier } from "./connector/carrier/carrier.ts";
 import { chunkClock } from "./connector/chunk-clock.ts";
 import { Connector } from "./connector/connector.ts";
 import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
-import { CoordinatorClient } from "./coordinator-client.ts";
+import { CoordinatorClient } from "./coordinator/client.ts";
 import type { Engine } from "./engine/engine.ts";
 import { makeEngine } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
-import { awaitState, LockError, lockData } from "./lock.ts";
-import { LogStream, stderrOut } from "./log-stream.ts";
+import { awaitState, LockError, lockData } from "./state/lock.ts";
+import { LogStream, stderrOut, logEvent } from "./process/log.ts";
 import { startShell } from "./shell.ts";
-import { askSystem, NameService } from "./name-service.ts";
+import { askSystem, NameService } from "./coordinator/name-service.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { findFirewall } from "./firewall/find.ts";
 import { Monitoring } from "./monitoring/monitoring.ts";
-import { openPort, type PortOptions } from "./open-port.ts";
+import { openPort, type PortOptions } from "./os/open-port.ts";
 import { AddressBook } from "./peer/address-book.ts";
 import { PeerChannel, type PeerChannelOptions } from "./peer/channel.ts";
 import { destinationOf } from "./peer/tunnel.ts";
 import type { TailRequest } from "./peer/tail.ts";
-import { tellOutcomes } from "./poll-outcomes.ts";
-import { logEvent } from "./event-log.ts";
-import { staySmall } from "./small.ts";
-import { StateFile, StateFileError } from "./state-file.ts";
-import { makeDirectory } from "./whole-file.ts";
-import { undoExchange } from "./engine/host/undo-exchange.ts";
+import { tellOutcomes } from "./coordinator/failures.ts";
+import { staySmall } from "./process/memory.ts";
+import { StateFile, StateFileError } from "./state/state-file.ts";
+import { makeDirectory } from "./os/files.ts";
+import { undoExchange } from "./engine/exchange.ts";
 
 const ENDING = ["SIGTERM", "SIGINT"] as const;
 const DIAL_TIMEOUT_MS = 1_000;

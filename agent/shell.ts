@@ -6,15 +6,15 @@ import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/doma
 import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
-import { readClocks } from "./clocks.ts";
-import type { PollOutcome } from "./coordinator-client.ts";
+import { readClocks } from "./os/clocks.ts";
+import type { PollOutcome } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { carryOut, type Means } from "./engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "./engine/engine.ts";
-import { ordersOf } from "./engine/orders.ts";
+import { ordersOf } from "./engine/conditions.ts";
 import type { PeerPort } from "./peer/port.ts";
-import { Routes } from "./routes.ts";
-import { StateFileError } from "./state-file.ts";
+import { Routes } from "./coordinator/routes.ts";
+import { StateFileError } from "./state/state-file.ts";
 
 const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
 const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this host has no lease firewall" };

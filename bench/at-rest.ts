@@ -23,7 +23,7 @@ const tempdir = makeTempdir();
 const cluster = await RealCluster.start(join(tempdir, "run"), await preparePristine(tempdir));
 try {
   await cluster.untilOnline();
-  // For a while after an operation the agents still poll faster. And V8 optimises their code only after an hour (`agent/small.ts`).
+  // For a while after an operation the agents still poll faster. And V8 optimises their code only after an hour (`agent/process/memory.ts`).
   await pause(Number(values["after-seconds"]) * 1_000);
   const pids = processes();
   const [before, rowsBefore] = [pids.map(({ pid }) => usedBy(pid)), rows()];

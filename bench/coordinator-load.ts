@@ -4,7 +4,7 @@
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { goAhead } from "../agent/priority.ts";
+import { goAhead } from "../agent/os/priority.ts";
 import { clientFor, RealCoordinator } from "../harness/coordinator.ts";
 import { median } from "../harness/figures.ts";
 import { clearDirectory, makeTempdir } from "../harness/tempdir.ts";

@@ -6,7 +6,7 @@ import { randomInt } from "node:crypto";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { signal } from "../agent/engine/host/processes.ts";
+import { signal } from "../agent/os/processes.ts";
 import { DATASERVICE, type RealCluster } from "../harness/cluster.ts";
 import { median } from "../harness/figures.ts";
 import { Probe } from "../harness/probe.ts";

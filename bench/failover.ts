@@ -13,7 +13,7 @@ import { appendFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } fr
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { signal } from "../agent/engine/host/processes.ts";
+import { signal } from "../agent/os/processes.ts";
 import { freezeAll, thawAll } from "../harness/freeze.ts";
 import { byServer, dualWrites, longestGapMs, lostNumbers, median, tenths } from "../harness/figures.ts";
 import { findPostgres } from "../harness/binaries.ts";

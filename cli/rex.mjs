@@ -61,7 +61,7 @@ async function run(words) {
 }
 
 /**
- * Gives this process the priority that the agent gives itself as soon as it is loaded (`agent/priority.ts`): on a busy host
+ * Gives this process the priority that the agent gives itself as soon as it is loaded (`agent/os/priority.ts`): on a busy host
  * loading it would take seconds.
  */
 function goAhead() {

@@ -1,6 +1,6 @@
 /** Freezes processes and lets them go on. To others this looks like a paused virtual machine. */
 import { randomInt } from "node:crypto";
-import { processState, signal } from "../agent/engine/host/processes.ts";
+import { processState, signal } from "../agent/os/processes.ts";
 import { until } from "./until.ts";
 
 const FREEZE_MS = 5_000;

@@ -1,7 +1,7 @@
 /** One host of a real cluster: the processes of its agent and guardian, and its server if it has one. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { serverProcesses, signal } from "../agent/engine/host/processes.ts";
+import { serverProcesses, signal } from "../agent/os/processes.ts";
 import { agentConfig, STATE_DIRECTORY, type HostPlan } from "./agent-config.ts";
 import { OwnedChild } from "./child.ts";
 import { freezeAll, thawAll } from "./freeze.ts";

@@ -6,7 +6,7 @@ import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection } from "mysql2";
 import { pino } from "pino";
-import { serverProcesses, signal } from "../agent/engine/host/processes.ts";
+import { serverProcesses, signal } from "../agent/os/processes.ts";
 import { serverIdOf } from "../agent/engine/binlog/replication/server-id.ts";
 import { ServerConnection } from "../agent/engine/binlog/connection/connection.ts";
 import { SERVICE_TABLE_SQL } from "../agent/engine/mariadb/check.ts";

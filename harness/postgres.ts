@@ -8,7 +8,7 @@ import { appendFile, chmod, mkdtemp, realpath, rm, unlink, writeFile } from "nod
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { serverProcesses } from "../agent/engine/host/processes.ts";
+import { serverProcesses } from "../agent/os/processes.ts";
 import { watchLogsIn } from "./evidence.ts";
 import { makeMembers } from "./members.ts";
 

@@ -4,7 +4,7 @@ import { closeSync, openSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pino } from "pino";
 import { livingPostmaster, readLockFile } from "../agent/engine/postgres/host/postmaster.ts";
-import { processState, serverProcesses } from "../agent/engine/host/processes.ts";
+import { processState, serverProcesses } from "../agent/os/processes.ts";
 import type { Database } from "./database.ts";
 import type { Account, RealMember } from "./postgres.ts";
 import { until } from "./until.ts";

@@ -16,7 +16,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { signal } from "../agent/engine/host/processes.ts";
+import { signal } from "../agent/os/processes.ts";
 import { watchLogsIn } from "./evidence.ts";
 import { isTraversable } from "./fetch/cache.mjs";
 import { firewallTablesOf, removeFirewalls } from "./firewalls.ts";

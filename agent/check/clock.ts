@@ -3,7 +3,7 @@
  * so do certificates and the comparison of logs after a failover.
  */
 import type { EngineCheck } from "../engine/engine.ts";
-import { warning, well } from "../engine/finding.ts";
+import { warning, well } from "../engine/check-result.ts";
 
 /** A `Date` header has whole seconds, and an answer takes time. */
 const TOLERANCE_MS = 2_000;

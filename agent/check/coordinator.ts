@@ -1,12 +1,40 @@
-/** Asks the coordinator whether this agent's token is good, and who the other members are. */
+/** Checks how long the coordinator's certificate is valid: after its end no agent can reach the coordinator. */
+import { isIP } from "node:net";
+import { connect } from "node:tls";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { zHostView, type HostView } from "#shared/protocol/host-view.ts";
-import type { AgentConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { failing, warning, well } from "../engine/finding.ts";
-import { causeOf, detailOf, UNREACHABLE } from "../unreachable.ts";
-import { checkCertificate } from "./certificate.ts";
+import { checkEnd, failing, warning, well } from "../engine/check-result.ts";
+import type { AgentConfig } from "../config.ts";
+import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
 import { checkClock } from "./clock.ts";
+
+const TLS_TIMEOUT_MS = 2_000;
+
+/** Empty if no TLS connection comes about: the coordinator's own check reports that. Never rejects. */
+export async function checkCertificate(url: URL): Promise<EngineCheck[]> {
+  if (url.protocol !== "https:") return [];
+  const host = url.hostname.replace(/^\[(.*)\]$/, "$1");
+  const address = { host, port: Number(url.port || 443), ...(isIP(host) === 0 && { servername: host }) };
+  // Nothing is sent on this connection, so the certificate need not be trusted.
+  const socket = connect({ ...address, rejectUnauthorized: false });
+  try {
+    const validTo = await new Promise<string | null>((resolve) => {
+      socket.setTimeout(TLS_TIMEOUT_MS, () => resolve(null));
+      socket.once("error", () => resolve(null));
+      socket.once("secureConnect", () => resolve(socket.getPeerCertificate().valid_to));
+    });
+    if (validTo === null) return [];
+    return [
+      checkEnd("coordinator's certificate", validTo, {
+        consequence: "no agent can connect after that",
+        remedy: "renew it",
+      }),
+    ];
+  } finally {
+    socket.destroy();
+  }
+}
 
 const PATIENCE_MS = 3_000;
 

@@ -4,9 +4,9 @@ import { getPriority } from "node:os";
 import { dirname, join } from "node:path";
 import type { AgentConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { failing, warning, well } from "../engine/finding.ts";
-import { runningAgent } from "../lock.ts";
-import { StateFile } from "../state-file.ts";
+import { failing, warning, well } from "../engine/check-result.ts";
+import { runningAgent } from "../state/lock.ts";
+import { StateFile } from "../state/state-file.ts";
 
 /** Room for the agent's state, of which there are two copies while it is written. */
 const FEWEST_BYTES = 1_048_576;

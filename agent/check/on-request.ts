@@ -5,10 +5,10 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import type { Logger } from "pino";
-import { compileCache } from "../compile-cache.ts";
+import { compileCache } from "../process/compile-cache.ts";
 import type { AgentConfig } from "../config.ts";
-import { signal } from "../engine/host/processes.ts";
-import { inOrderOfMemory, stepBack } from "../priority.ts";
+import { signal } from "../os/processes.ts";
+import { inOrderOfMemory, stepBack } from "../os/priority.ts";
 
 const PROGRAM = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "check.cjs", import.meta.url));
 const MAX_LOGGED = 1_000;

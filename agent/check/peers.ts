@@ -6,8 +6,8 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import type { HostView } from "#shared/protocol/host-view.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { warning, well } from "../engine/finding.ts";
-import { causeOf, detailOf, UNREACHABLE } from "../unreachable.ts";
+import { warning, well } from "../engine/check-result.ts";
+import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
 import { checkClock } from "./clock.ts";
 
 const PATIENCE_MS = 2_000;

@@ -1,9 +1,9 @@
 /** The failures and warnings that a running agent reports about its host. */
 import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
-import { agentChecks } from "../check.ts";
+import { agentChecks } from "./check.ts";
 import { ConfigError, readConfig, type AgentConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { failing, failingOf, levelOf, warning } from "../engine/finding.ts";
+import { failing, failingOf, levelOf, warning } from "../engine/check-result.ts";
 import { PRIORITY } from "./host.ts";
 import type { CheckOrder } from "./on-request.ts";
 

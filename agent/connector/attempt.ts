@@ -1,7 +1,7 @@
 /** One connection attempt, up to the server's first answer. Until then another server can be tried instead. */
 import type { LookupFunction, Socket } from "node:net";
 import type { Upstream } from "#shared/domain/messages.ts";
-import { KeptBufferSocket } from "./kept-buffer.ts";
+import { KeptBufferSocket } from "./socket-io.ts";
 import type { WireProtocol } from "./protocol/wire-protocol.ts";
 
 /** TCP keepalive: detects a peer that vanished from an idle connection. */

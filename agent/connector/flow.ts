@@ -8,8 +8,7 @@
  */
 import type { Socket } from "node:net";
 import type { Carrier, Loan } from "./carrier/carrier.ts";
-import { writeAtOnce } from "./direct-write.ts";
-import { KeptBufferSocket, readChunks } from "./kept-buffer.ts";
+import { writeAtOnce, KeptBufferSocket, readChunks } from "./socket-io.ts";
 
 const NOTHING = Buffer.alloc(0);
 /**

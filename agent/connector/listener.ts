@@ -9,15 +9,13 @@ import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { KEEP_ALIVE_MS } from "./attempt.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
-import { withKeptBuffer } from "./kept-buffer.ts";
-import { LetInPace } from "./let-in-pace.ts";
-import type { ConnectorLog } from "./log.ts";
-import type { WireProtocol } from "./protocol/wire-protocol.ts";
-import { receiveProxyHeader } from "./proxied-client.ts";
+import { withKeptBuffer } from "./socket-io.ts";
+import { LetInPace, Spread } from "./spread.ts";
+import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
+import { receiveProxyHeader } from "./proxy-protocol.ts";
 import type { Refusal } from "./refusal.ts";
 import { type Course, coveredForMs, type RouteChange, type RouteRules } from "./route-rules.ts";
 import { SpacedSignal } from "./spaced-signal.ts";
-import { Spread } from "./spread.ts";
 
 export interface ListenerOptions<State, AnyRoute extends Route> {
   /** Named in the log. */

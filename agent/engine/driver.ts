@@ -4,7 +4,7 @@
  */
 import type { Endpoint, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
-import type { Deadline } from "../deadline.ts";
+import type { Deadline } from "../os/deadline.ts";
 import type { BlockTask, Copying, Engine, EngineHint, EngineOutcome, MayOpen, TailRange } from "./engine.ts";
 
 export interface Task {

@@ -5,9 +5,16 @@
  */
 import type { ServerView } from "#shared/core/member/state.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
-import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
+import {
+  type Endpoint,
+  type LogNeed,
+  type LogPoint,
+  type SyncSet,
+  MOST_TROUBLES,
+  type Trouble,
+} from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
-import type { OrdersNow } from "./orders.ts";
+import type { OrdersNow } from "./conditions.ts";
 
 /** What the engine sees of its server at one moment. The member's state machine takes it in as it is. */
 export type Observation = ServerView;
@@ -189,3 +196,14 @@ export interface Engine {
   /** Closes connections, watches and timers. The server goes on. */
   close(): Promise<void>;
 }
+
+/** Cuts `detail` to its limit, because a poll with a longer one would be refused as a whole. */
+export function troubleOf(code: string, detail: string): Trouble {
+  return { code, detail: detail.slice(0, MOST_TROUBLES.detail) };
+}
+
+/** A delayed replica turns to another upstream only after its delay. */
+export const AWAITS_ITS_DELAY = troubleOf(
+  "not-streaming",
+  "it is a delayed replica, and first applies what it has received",
+);

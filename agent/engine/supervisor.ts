@@ -1,7 +1,7 @@
 /** Implements the `Engine` port for every driver: the order of tasks, their cancellation, hints, and errors as outcomes. */
 import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
-import { Deadline, OutOfTime } from "../deadline.ts";
+import { Deadline, OutOfTime } from "../os/deadline.ts";
 import type { CopyTask, Driver, Supervision, Tail, Task } from "./driver.ts";
 import {
   always,
@@ -18,7 +18,7 @@ import {
   type TailRange,
   type Surroundings,
 } from "./engine.ts";
-import { mustNotBeFenced, Refusal } from "./host/refusal.ts";
+import { mustNotBeFenced, Refusal } from "./refusal.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
 const EXIT_TIMEOUT_MS = 10_000;

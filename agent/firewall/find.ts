@@ -3,17 +3,17 @@ import { readlinkSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import type { Logger } from "pino";
 import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
-import { readBootId, readClocks } from "../clocks.ts";
+import { readBootId, readClocks } from "../os/clocks.ts";
 import { ConfigError, type AgentConfig, type ServerConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { socketDirectoriesOf } from "../engine/registry.ts";
-import { processSeen } from "../engine/host/processes.ts";
+import { processSeen, serverProcesses } from "../os/processes.ts";
 import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
-import { OtherPorts, unixListeners } from "./listeners.ts";
-import { hasNeighbour } from "./neighbours.ts";
+import { OtherPorts, unixListeners, tcpListeners } from "./listeners.ts";
 import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
-import { warningOf } from "../engine/finding.ts";
+import { warningOf } from "../engine/check-result.ts";
+import { socketsOf } from "../os/sockets.ts";
 
 interface FoundFirewall {
   port: FirewallPort;
@@ -157,5 +157,17 @@ function whyElsewhere({ data_directory: directory }: ServerConfig): string | nul
     return own === its ? null : "the server lives in another network namespace: run the agent in the same";
   } catch (error) {
     return `the server's network namespace cannot be seen (${(error as NodeJS.ErrnoException).code}): run the agent as root`;
+  }
+}
+
+/** False also when this is unclear. */
+export function hasNeighbour(port: number, dataDirectory: string): boolean {
+  try {
+    const listeners = tcpListeners().filter((listener) => listener.port === port);
+    if (listeners.length === 0) return false;
+    const pids = serverProcesses(dataDirectory);
+    return listeners.some(({ inode }) => !pids.some((pid) => socketsOf(pid).has(inode)));
+  } catch {
+    return false;
   }
 }

@@ -9,10 +9,9 @@ import { remainingMs } from "#shared/core/member/lease.ts";
 import type { FirewallRule } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { EngineOutcome } from "../engine/engine.ts";
-import type { OtherPorts } from "./listeners.ts";
+import { type OtherPorts, orphansOf } from "./listeners.ts";
 import { nft, SpareNft } from "./nft.ts";
 import { NftSession } from "./nft-session.ts";
-import { orphansOf } from "./orphans.ts";
 import type { FirewallRecord } from "./record.ts";
 import {
   claimScript,

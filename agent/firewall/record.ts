@@ -7,8 +7,8 @@
  */
 import { readFileSync, readlinkSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { readBootId } from "../clocks.ts";
-import { replaceWhole } from "../whole-file.ts";
+import { readBootId } from "../os/clocks.ts";
+import { replaceWhole } from "../os/files.ts";
 
 export class FirewallRecord {
   readonly #path: string;

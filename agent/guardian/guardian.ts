@@ -3,15 +3,24 @@
  * and the agent is gone or silent, the guardian kills every process of the server. It starts nothing, writes none of
  * the agent's files and releases no epoch: an agent does that when it finds the server dead.
  */
-import { statSync } from "node:fs";
+import { statSync, readFileSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
 import { performance } from "node:perf_hooks";
-import { readBootId, readClocks } from "../clocks.ts";
-import { serverProcesses } from "../engine/host/processes.ts";
-import { judge, newest, type Attendance, type Verdict } from "./lease-view.ts";
-import { readKept } from "./kept.ts";
+import { join } from "node:path";
+import { readBootId, readClocks } from "../os/clocks.ts";
+import { serverProcesses } from "../os/processes.ts";
+import { judge, newest, type Attendance, type Verdict, type LeaseView } from "./lease-view.ts";
 import { killAll } from "./kill.ts";
-import { GUARDIAN_VERSION, LineReader, lineOf, type Line, type AgentReport } from "./lines.ts";
+import {
+  GUARDIAN_VERSION,
+  LineReader,
+  lineOf,
+  type Line,
+  type AgentReport,
+  asLeaseView,
+  asLease,
+  asRecord,
+} from "./lines.ts";
 import { listenAsGuardian } from "./socket.ts";
 
 /** How often the clocks are read while a lease runs: a timer's own clock stands still while the machine sleeps. */
@@ -247,4 +256,32 @@ export class Guardian {
 function identityOf(directory: string): string | null {
   const stat = statSync(directory, { throwIfNoEntry: false });
   return stat ? `${stat.dev}:${stat.ino}` : null;
+}
+
+/** What the agent has stored; null when it cannot be read: then the last report stands. */
+export function readKept(stateDirectory: string): LeaseView | null {
+  const state = readJson(join(stateDirectory, "state.json"));
+  if (state === null) return null;
+  try {
+    return asLeaseView({ ...state, lease: readLease(stateDirectory) });
+  } catch {
+    return null;
+  }
+}
+
+/** A missing or torn lease file counts as no lease. */
+function readLease(stateDirectory: string): LeaseView["lease"] {
+  try {
+    return asLease(readJson(join(stateDirectory, "lease.json"))?.["lease"] ?? null);
+  } catch {
+    return null;
+  }
+}
+
+function readJson(path: string): Record<string, unknown> | null {
+  try {
+    return asRecord(JSON.parse(readFileSync(path, "utf8")));
+  } catch {
+    return null;
+  }
 }

@@ -1,8 +1,8 @@
 /** How the guardian ends a server: SIGKILL to all its processes at once. */
 import { setImmediate as turn, setTimeout as pause } from "node:timers/promises";
 import { postmasterSeen } from "../engine/postgres/host/postmaster.ts";
-import { serverProcesses, signal } from "../engine/host/processes.ts";
-import { hurry } from "../priority.ts";
+import { serverProcesses, signal } from "../os/processes.ts";
+import { hurry } from "../os/priority.ts";
 
 const LOOK_EVERY_MS = 2;
 

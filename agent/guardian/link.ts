@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
-import { compileCache } from "../compile-cache.ts";
+import { compileCache } from "../process/compile-cache.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type Line } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
 

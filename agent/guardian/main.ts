@@ -4,10 +4,10 @@
  */
 import { writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { keepCompiled } from "../compile-cache.ts";
-import { lockState } from "../lock.ts";
+import { keepCompiled } from "../process/compile-cache.ts";
+import { lockState } from "../state/lock.ts";
 import { Guardian } from "./guardian.ts";
-import { hurry } from "../priority.ts";
+import { hurry } from "../os/priority.ts";
 import { GUARDIAN_VERSION, type AgentReport } from "./lines.ts";
 import { askToYield, succeed } from "./succession.ts";
 

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { performance } from "node:perf_hooks";
 import { setTimeout as pause } from "node:timers/promises";
-import { lockState } from "../lock.ts";
+import { lockState } from "../state/lock.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type AgentReport } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
 

@@ -3,7 +3,7 @@ import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
 import { isStandby } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
-import type { PollOutcome } from "../coordinator-client.ts";
+import type { PollOutcome } from "../coordinator/client.ts";
 import type { HostView } from "./checks.ts";
 
 export interface MeasuredHost extends HostView {

@@ -2,12 +2,11 @@
 import type { Logger } from "pino";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import type { ConnectorReport, OwnDatasource } from "#shared/domain/messages.ts";
-import { unitOf } from "#shared/domain/position.ts";
+import { unitOf, type LogUnit } from "#shared/domain/position.ts";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
-import { bootNowMs, readClocks } from "../clocks.ts";
-import type { PollOutcome } from "../coordinator-client.ts";
+import { bootNowMs, readClocks } from "../os/clocks.ts";
+import type { PollOutcome } from "../coordinator/client.ts";
 import { answerCheck, CHECKS } from "./checks.ts";
-import { LAG_FORMS, parseLag } from "./lag.ts";
 import { type MeasuredHost, METRICS } from "./metrics.ts";
 import { jsonResponse, listen, type MonitoringServer, refusal, type Response } from "./server.ts";
 
@@ -109,4 +108,19 @@ export class Monitoring {
       polls: this.#polls,
     };
   }
+}
+
+const SIZES: Record<string, number> = { "": 1, b: 1, kb: 1_024, mb: 1_024 ** 2, gb: 1_024 ** 3, tb: 1_024 ** 4 };
+
+/** What a lag must be, for whoever wrote something else. */
+export const LAG_FORMS: Record<LogUnit, string> = {
+  bytes: "size: write it as 10MB, or in bytes",
+  transactions: "number: write how many transactions of the primary may be missing, such as 1000",
+};
+
+/** In the unit; null when the text is no such lag. */
+export function parseLag(text: string, unit: LogUnit): number | null {
+  const [, digits = "", size = ""] = /^\s*(\d{1,15}(?:\.\d{1,6})?)\s*([a-z]*)\s*$/i.exec(text) ?? [];
+  const factor = unit === "bytes" ? SIZES[size.toLowerCase()] : size === "" ? 1 : undefined;
+  return digits === "" || factor === undefined ? null : Math.floor(Number(digits) * factor);
 }

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import * as z from "zod";
 import type { Peer } from "#shared/domain/messages.ts";
 import { zEndpoint, zName } from "#shared/protocol/wire.ts";
-import { readIfThere, writeDurably } from "../engine/host/durable-file.ts";
+import { readIfThere, writeDurably } from "../os/files.ts";
 
 /** Beyond this number, the oldest hosts that no reply names any more are dropped. */
 const MOST_PEERS = 256;

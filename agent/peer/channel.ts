@@ -13,10 +13,7 @@ import type {
 import { SpacedSignal } from "../connector/spaced-signal.ts";
 import { type AddressBookPort, withNewest } from "./address-book.ts";
 import { type Addressed, askPeer, tunnelThrough } from "./asking.ts";
-import { PROMISE } from "./promise.ts";
-import type { PeerHandlers } from "./requests.ts";
-import { READER, readReader } from "./reader.ts";
-import { readRoute, ROUTE } from "./route.ts";
+import { PROMISE, type PeerHandlers, READER, readReader, readRoute, ROUTE } from "./requests.ts";
 import { PeerSender } from "./sender.ts";
 import { listenToPeers } from "./server.ts";
 import { LONGEST_ANSWER_BYTES, TAIL, type TailRequest } from "./tail.ts";

@@ -1,10 +1,9 @@
 /** The requests that agents may send each other. */
+import { setImmediate } from "node:timers/promises";
 import type { PromiseRequest, ReaderQuestion, Route, Upstream } from "#shared/domain/messages.ts";
-import { answerNudge, NUDGE } from "./nudge.ts";
-import { answerPromise, PROMISE } from "./promise.ts";
-import { answerReader, READER } from "./reader.ts";
-import { answerRoute, ROUTE } from "./route.ts";
+import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/protocol/wire.ts";
 import { answerTail, TAIL, type TailRequest } from "./tail.ts";
+import { readJson } from "../os/json.ts";
 
 /** An authentic request. */
 export interface PeerRequest {
@@ -51,4 +50,54 @@ export async function answerPeer(request: PeerRequest, handlers: PeerHandlers): 
     default:
       return { status: 404 };
   }
+}
+
+export const NUDGE = { method: "POST", path: "/nudge", body: "" } as const;
+
+export async function answerNudge({ onNudge }: Pick<PeerHandlers, "onNudge">): Promise<PeerAnswer> {
+  onNudge();
+  // A poll that is ready leaves first: clients may wait for that, and nobody waits for this answer.
+  await setImmediate();
+  return { status: 204 };
+}
+
+export const PROMISE = { method: "POST", path: "/promise" } as const;
+
+export async function answerPromise({ from, body }: PeerRequest, { onPromise }: PeerHandlers): Promise<PeerAnswer> {
+  const request = readJson(body, zPromiseRequest);
+  // A member asks only for itself.
+  if (!request || request.holder !== from) return { status: 400 };
+  const refusal = await onPromise(request);
+  return refusal === null ? { status: 200 } : { status: 409, body: JSON.stringify({ refusal }) };
+}
+
+export const READER = { method: "POST", path: "/reader" } as const;
+
+/** Spec: READ-2 */
+export function answerReader(
+  { body }: Pick<PeerRequest, "body">,
+  { readable }: Pick<PeerHandlers, "readable">,
+): PeerAnswer {
+  const question = readJson(body, zReaderQuestion);
+  if (!question) return { status: 400 };
+  const target = readable(question);
+  return target ? { status: 200, body: JSON.stringify(target) } : { status: 404 };
+}
+
+/** The server in an answer; null when it names none. */
+export function readReader(body: string): Upstream | null {
+  return readJson(body, zUpstream);
+}
+
+export const ROUTE = { method: "POST", path: "/route" } as const;
+
+/** Spec: DOOR-6 */
+export function answerRoute({ route }: Pick<PeerHandlers, "route">): PeerAnswer {
+  const known = route();
+  return known ? { status: 200, body: JSON.stringify(known) } : { status: 404 };
+}
+
+/** The route in an answer; null when there is none. */
+export function readRoute(body: string): Route | null {
+  return readJson(body, zRoute);
 }

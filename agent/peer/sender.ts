@@ -4,7 +4,7 @@ import type { LookupFunction } from "node:net";
 import type { Endpoint, Peer } from "#shared/domain/messages.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { giveUpAfter, settleAtTheEnd } from "./asking.ts";
-import { NUDGE } from "./nudge.ts";
+import { NUDGE } from "./requests.ts";
 import { sign, SIGNATURE_HEADER } from "./signature.ts";
 
 const TIMEOUT_MS = 300;

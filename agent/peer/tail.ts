@@ -6,7 +6,7 @@
 import * as z from "zod";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
-import { readJson } from "../json-text.ts";
+import { readJson } from "../os/json.ts";
 import type { PeerAnswer, PeerHandlers, PeerRequest } from "./requests.ts";
 
 export const TAIL = { method: "POST", path: "/tail" } as const;

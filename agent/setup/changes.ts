@@ -1,7 +1,7 @@
 /** The changes that this host still needs, and how each of them is made. */
 import { fchmodSync, fchownSync, fsyncSync, mkdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { dirname } from "node:path";
-import { replaceWhole, syncDirectory } from "../whole-file.ts";
+import { replaceWhole, syncDirectory } from "../os/files.ts";
 import type { Host } from "./host.ts";
 
 export interface Change {

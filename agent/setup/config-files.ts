@@ -8,9 +8,8 @@ import { beforeFile } from "./before.ts";
 import { SetupError, textOf, unitIs, writeFile, type Change } from "./changes.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
-import type { FoundServer, SetupEngine } from "./server.ts";
+import type { FoundServer, SetupEngine, SetupWords } from "./server.ts";
 import { softwareOf } from "./software.ts";
-import type { SetupWords } from "./words.ts";
 
 export function readConfigured(host: Host): ConfigValues | null {
   const path = agentFile(host);

@@ -5,8 +5,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { listFirewalls, removeFirewall } from "../firewall/lease-firewall.ts";
 import { FirewallRecord } from "../firewall/record.ts";
 import { claimTable } from "../firewall/ruleset.ts";
-import { isAlive, signal, titleOf } from "../engine/host/processes.ts";
-import { agentPid } from "./agent-process.ts";
+import { isAlive, signal, titleOf } from "../os/processes.ts";
+import { agentPid } from "./guards.ts";
 import { SetupError, type Change } from "./changes.ts";
 
 const PATIENCE_MS = 15_000;

@@ -2,7 +2,7 @@
 import { execFile } from "node:child_process";
 import { existsSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { agentChecks } from "../check.ts";
+import { agentChecks } from "../check/check.ts";
 import { readConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 

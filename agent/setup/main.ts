@@ -1,12 +1,12 @@
 /** `rex agent setup`, `rex agent remove`, `rex coordinator setup`: show what is to be done; `--apply` does it. */
 import { realpathSync } from "node:fs";
-import { StateFileError } from "../state-file.ts";
+import { StateFileError } from "../state/state-file.ts";
 import { indented, SetupError, taskLines, type Change, type Task } from "./changes.ts";
 import { planCoordinator, type CoordinatorWords } from "./coordinator.ts";
 import { thisHost, type Host } from "./host.ts";
 import { planRemoval } from "./remove.ts";
 import { planSetup, type Plan } from "./setup.ts";
-import type { SetupWords } from "./words.ts";
+import type { SetupWords } from "./server.ts";
 
 interface How {
   apply: boolean;

@@ -14,7 +14,7 @@ import type { FoundServer } from "./server.ts";
 import type { Plan } from "./setup.ts";
 import { findServers, serverAt, softwareOf } from "./software.ts";
 import { giveStartBack } from "./starter.ts";
-import { unitOf } from "../engine/host/service-unit.ts";
+import { unitOf } from "../os/processes.ts";
 import * as units from "./units.ts";
 
 /**

@@ -2,13 +2,13 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { agentPid, startedMs } from "./agent-process.ts";
+import { agentPid, startedMs } from "./guards.ts";
 import { SetupError, systemctl, unitIs, writeFile, type Change, type Task } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import { softwareOf } from "./software.ts";
-import { unitOf } from "../engine/host/service-unit.ts";
+import { unitOf } from "../os/processes.ts";
 import * as units from "./units.ts";
 
 export interface Services {

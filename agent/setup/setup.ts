@@ -1,21 +1,18 @@
 /** `rex agent setup`: sets up this host's agent for the server that is there, without a session noticing. */
 import { establishedLinks, findAddresses, ownAddresses, takenPorts, type FoundAddress } from "./address.ts";
 import { tasksOf, tryOut } from "./trial.ts";
-import { trustTasks } from "./trusted.ts";
+import { trustTasks, mustBeSame, mustNotFence, readState } from "./guards.ts";
 import { ownStarter } from "./before.ts";
 import type { Change, Task } from "./changes.ts";
-import { chooseServer } from "./choose.ts";
+import { chooseServer, findServers, softwareOf } from "./software.ts";
 import { configFiles, engineIn, keepBefore, readConfigured, readToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
-import { mustBeSame, mustNotFence, readState } from "./guards.ts";
 import type { Host } from "./host.ts";
-import type { FoundServer } from "./server.ts";
+import type { FoundServer, SetupWords } from "./server.ts";
 import { services } from "./services.ts";
-import { findServers, softwareOf } from "./software.ts";
 import { startOf, takeOverAfterBootstrap } from "./takeover.ts";
-import { unitOf } from "../engine/host/service-unit.ts";
+import { unitOf } from "../os/processes.ts";
 import { chooseValues } from "./values.ts";
-import type { SetupWords } from "./words.ts";
 import { isManagersUnit } from "../engine/postgres/check/managers.ts";
 import { isOwnUnit } from "./unit-files.ts";
 

@@ -2,13 +2,12 @@
 import { readdirSync, readlinkSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
 import { isManagersUnit } from "../engine/postgres/check/managers.ts";
-import { parentOf } from "../engine/host/processes.ts";
-import { unitOf } from "../engine/host/service-unit.ts";
+import { parentOf, unitOf } from "../os/processes.ts";
 import { SetupError } from "./changes.ts";
 import { identityOf, type Host } from "./host.ts";
-import { MARIADB } from "./mariadb/software.ts";
-import { POSTGRES } from "./postgres/software.ts";
-import type { LocalServer, SetupEngine, Software } from "./server.ts";
+import { MARIADB } from "../engine/mariadb/setup/software.ts";
+import { POSTGRES } from "../engine/postgres/setup/software.ts";
+import type { LocalServer, SetupEngine, Software, SetupWords } from "./server.ts";
 import { isOwnUnit } from "./unit-files.ts";
 
 const ALL: Record<SetupEngine, Software> = { postgres: POSTGRES, mariadb: MARIADB };
@@ -102,4 +101,46 @@ function engineOf(pid: number): SetupEngine | null {
 /** An upgrade of the package replaces the running program's file, but in the same directory. */
 function programDirectory(pid: number): string {
   return dirname(readlinkSync(`/proc/${pid}/exe`));
+}
+
+/**
+ * The server that was named, else the one that this host's agent already has, else the only one that runs, or the only
+ * one. Null for a host that gets only a connector.
+ */
+export function chooseServer(
+  host: Host,
+  servers: LocalServer[],
+  words: Pick<SetupWords, "cluster" | "dataDirectory" | "isWithoutServer" | "connectorPort" | "engine">,
+  configured: string | null,
+): LocalServer | null {
+  const { cluster, dataDirectory = configured } = words;
+  if (words.isWithoutServer === true) return null;
+  if (cluster !== undefined) {
+    const name = cluster.replace(/^([\d.]+)-/, "$1/");
+    return servers.find((server) => server.name === name) ?? refuse(servers, `--cluster ${cluster}`);
+  }
+  if (dataDirectory !== null) {
+    const at = { directory: dataDirectory, engine: words.engine };
+    return serverAt(host, servers, at) ?? refuse(servers, dataDirectory);
+  }
+  // A server that an upgrade left behind is usually down.
+  const running = servers.filter(({ mainProcess }) => mainProcess !== null);
+  const [only, ...more] = running.length > 0 ? running : servers;
+  if (only && more.length === 0) return only;
+  if (only) {
+    throw new SetupError(["there are several database servers on this host: say which", ...servers.map(choice)]);
+  }
+  if (words.connectorPort !== undefined) return null;
+  throw new SetupError([
+    "no database server is to be seen on this host: name it with --data-directory, or give --connector-port for a host with applications only",
+  ]);
+}
+
+function refuse(servers: LocalServer[], typed: string): never {
+  throw new SetupError([`${typed}: there is no such database server on this host`, ...servers.map(choice)]);
+}
+
+function choice({ name, dataDirectory, mainProcess }: LocalServer): string {
+  const option = name === dataDirectory ? `--data-directory ${name}` : `--cluster ${name}`;
+  return `  ${option}  (${mainProcess === null ? "down" : "running"}, ${dataDirectory})`;
 }

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { ConfigError } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { levelOf } from "../engine/finding.ts";
+import { levelOf } from "../engine/check-result.ts";
 import { SetupError, type Task } from "./changes.ts";
 import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";

@@ -4,9 +4,8 @@ import { SetupError } from "./changes.ts";
 import type { FoundAddress } from "./address.ts";
 import type { ConfigValues, Table, Value } from "./config-text.ts";
 import { tokenFile, type Host } from "./host.ts";
-import type { FoundServer } from "./server.ts";
+import type { FoundServer, SetupWords } from "./server.ts";
 import { softwareOf } from "./software.ts";
-import type { SetupWords } from "./words.ts";
 
 /** The port on which the agents talk to each other, unless another one is chosen. */
 const PEER_PORT = 7432;

@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { isAlive, signal } from "../../agent/engine/host/processes.ts";
+import { isAlive, signal } from "../../agent/os/processes.ts";
 import { readLockFile } from "../../agent/engine/postgres/host/postmaster.ts";
 import { openSession, withSession } from "../../harness/session.ts";
 import { makeServers, serversOf, startReplicated } from "./replicated.ts";

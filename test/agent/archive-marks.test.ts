@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { markReceived } from "../../agent/engine/postgres/archive/marks.ts";
+import { markReceived } from "../../agent/engine/postgres/archive/promotion.ts";
 
 const FILE = (number: number) => `00000001000000000000000${number}`;
 /** The long header of a segment's first page: how large segments are stands in it. */

@@ -6,8 +6,8 @@ import { afterEach, describe, expect, test } from "vitest";
 import { begin } from "#shared/core/member/step.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
-import { readBootId, readClocks } from "../../agent/clocks.ts";
-import { breakDown } from "../../agent/break-down.ts";
+import { readBootId, readClocks } from "../../agent/os/clocks.ts";
+import { breakDown } from "../../agent/process/break-down.ts";
 import type { EngineOutcome } from "../../agent/engine/engine.ts";
 import { startShell } from "../../agent/shell.ts";
 

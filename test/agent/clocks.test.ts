@@ -5,12 +5,12 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { largestElapsedMs } from "#shared/domain/clocks.ts";
-import { readClocks, uptimeClock } from "../../agent/clocks.ts";
+import { readClocks, uptimeClock } from "../../agent/os/clocks.ts";
 
 const CHILD_TIMEOUT_MS = 10_000;
 
 test("two processes of one boot read the same clocks", () => {
-  const module = new URL("../../agent/clocks.ts", import.meta.url).href;
+  const module = new URL("../../agent/os/clocks.ts", import.meta.url).href;
   const script = `import(${JSON.stringify(module)}).then((m) => console.log(JSON.stringify(m.readClocks())))`;
   const before = readClocks();
   const text = execFileSync(process.execPath, ["-e", script], { encoding: "utf8", timeout: CHILD_TIMEOUT_MS });

@@ -6,7 +6,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { undoExchange } from "../../agent/engine/host/undo-exchange.ts";
+import { undoExchange } from "../../agent/engine/exchange.ts";
 import { copiedIn } from "../../agent/engine/postgres/rebuild/clone-command.ts";
 
 const MOMENT = "20260102T030405678Z";

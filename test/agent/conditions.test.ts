@@ -1,10 +1,9 @@
 /** The comparison of a table of conditions with a server, here a record of values. Real servers are in `test/live/`. */
 import { setImmediate as settle } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { checksOf, type Condition, Conditions } from "../../agent/engine/conditions.ts";
-import type { Observation } from "../../agent/engine/engine.ts";
-import { type Orders, UNFOUNDED } from "../../agent/engine/orders.ts";
 import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { checksOf, type Condition, Conditions, type Orders, UNFOUNDED } from "../../agent/engine/conditions.ts";
+import type { Observation } from "../../agent/engine/engine.ts";
 
 interface Values {
   own: string;

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { logEvent } from "../../agent/event-log.ts";
+import { logEvent } from "../../agent/process/log.ts";
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
 
 function lineOf(reason: MemberLogEvent): { level: string; text: string } | undefined {

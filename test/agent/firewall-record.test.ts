@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { pino } from "pino";
 import { afterAll, beforeEach, describe, expect, test, vi } from "vitest";
 import type { FirewallState, HeldLease } from "#shared/core/member/state.ts";
-import { readBootId, readClocks } from "../../agent/clocks.ts";
+import { readBootId, readClocks } from "../../agent/os/clocks.ts";
 import { readConfig } from "../../agent/config.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-record-"));

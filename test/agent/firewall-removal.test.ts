@@ -18,9 +18,9 @@ const PROGRAM = `
   import { spawn } from "node:child_process";
   import { once } from "node:events";
   import { connect } from "node:net";
-  import { readClocks } from "${AGENT}clocks.ts";
+  import { readClocks } from "${AGENT}os/clocks.ts";
   import { LeaseFirewall } from "${AGENT}firewall/lease-firewall.ts";
-  import { orphansOf } from "${AGENT}firewall/orphans.ts";
+  import { orphansOf } from "${AGENT}firewall/listeners.ts";
   const server = spawn(process.execPath, ["-e", ${JSON.stringify(TALKATIVE)}], { stdio: ["ignore", "pipe", "inherit"] });
   const port = Number(String(await once(server.stdout, "data")));
   const client = connect(port, "127.0.0.1").pause().on("error", () => {});

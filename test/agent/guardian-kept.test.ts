@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable, type MemberDurable } from "#shared/core/member/state.ts";
-import { readKept } from "../../agent/guardian/kept.ts";
-import { StateFile } from "../../agent/state-file.ts";
+import { readKept } from "../../agent/guardian/guardian.ts";
+import { StateFile } from "../../agent/state/state-file.ts";
 
 const LEASE = {
   epoch: 3,

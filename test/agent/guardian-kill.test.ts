@@ -5,7 +5,7 @@ import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "nod
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { isAlive } from "../../agent/engine/host/processes.ts";
+import { isAlive } from "../../agent/os/processes.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { killAll } from "../../agent/guardian/kill.ts";
 

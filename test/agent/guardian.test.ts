@@ -8,13 +8,13 @@ import { setTimeout as pause } from "node:timers/promises";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable, type MemberDurable, type MemberPhase } from "#shared/core/member/state.ts";
-import { readBootId, readClocks } from "../../agent/clocks.ts";
-import { isAlive } from "../../agent/engine/host/processes.ts";
+import { readBootId, readClocks } from "../../agent/os/clocks.ts";
+import { isAlive } from "../../agent/os/processes.ts";
 import { SILENCE_MS } from "../../agent/guardian/lease-view.ts";
 import { Guardian } from "../../agent/guardian/guardian.ts";
 import { GuardianLink } from "../../agent/guardian/link.ts";
 import { connectGuardian } from "../../agent/guardian/socket.ts";
-import { StateFile } from "../../agent/state-file.ts";
+import { StateFile } from "../../agent/state/state-file.ts";
 
 const FENCE_MS = 1_000;
 /** A fence bound whose share is far beyond all lateness. */
@@ -279,7 +279,7 @@ function olderGuardian(known: string): string {
   const module = (name: string) => JSON.stringify(new URL(`../../agent/${name}`, import.meta.url).href);
   return `
     import { createServer } from "node:net";
-    import { lockState } from ${module("lock.ts")};
+    import { lockState } from ${module("state/lock.ts")};
     import { listenAsGuardian } from ${module("guardian/socket.ts")};
     const state = ${JSON.stringify(stateDirectory)};
     if (!lockState(state, "guardian")) throw new Error("locked");

@@ -4,8 +4,8 @@
  */
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
-import { CoordinatorClient } from "../../agent/coordinator-client.ts";
-import { askSystem, NameService } from "../../agent/name-service.ts";
+import { CoordinatorClient } from "../../agent/coordinator/client.ts";
+import { askSystem, NameService } from "../../agent/coordinator/name-service.ts";
 import { PeerChannel } from "../../agent/peer/channel.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { KEY, REQUEST } from "./asking.ts";

@@ -8,7 +8,7 @@ import { openSync, closeSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { expect, test } from "vitest";
 
-const MODULES = ["pino", new URL("../../agent/log-stream.ts", import.meta.url).href].map((name) =>
+const MODULES = ["pino", new URL("../../agent/process/log.ts", import.meta.url).href].map((name) =>
   JSON.stringify(name),
 );
 const FLUSH_MS = 200;

@@ -5,7 +5,7 @@ import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { titleOf } from "../../agent/engine/host/processes.ts";
+import { titleOf } from "../../agent/os/processes.ts";
 import {
   checkManagers,
   checkManagersLibrary,

@@ -2,9 +2,8 @@
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
-import { parseLag } from "../../agent/monitoring/lag.ts";
-import { Monitoring, type ShellView } from "../../agent/monitoring/monitoring.ts";
 import type { ConnectorReport } from "#shared/domain/messages.ts";
+import { parseLag, Monitoring, type ShellView } from "../../agent/monitoring/monitoring.ts";
 import { give, memberPhases, observed } from "../core/member-events.ts";
 import { IN_RECOVERY, STOPPED } from "../core/builders.ts";
 

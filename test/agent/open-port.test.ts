@@ -3,7 +3,7 @@ import { createServer, type AddressInfo, type Server } from "node:net";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ConfigError } from "../../agent/config.ts";
-import { openPort, type PortOptions } from "../../agent/open-port.ts";
+import { openPort, type PortOptions } from "../../agent/os/open-port.ts";
 
 const servers: Server[] = [];
 let port: number;

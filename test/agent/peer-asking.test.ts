@@ -6,7 +6,7 @@ import { afterEach, describe, expect, test } from "vitest";
 import { routerPollOf } from "#shared/core/member/poll.ts";
 import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
 import type { PromiseRequest, ReaderQuestion, Route } from "#shared/domain/messages.ts";
-import { CoordinatorClient } from "../../agent/coordinator-client.ts";
+import { CoordinatorClient } from "../../agent/coordinator/client.ts";
 import { PeerChannel, type PeerChannelOptions } from "../../agent/peer/channel.ts";
 import { sign, SIGNATURE_HEADER } from "../../agent/peer/signature.ts";
 import { destinationOf } from "../../agent/peer/tunnel.ts";

@@ -6,8 +6,8 @@ import type { AgentShell } from "#shared/core/shell/shell.ts";
 import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
 import type { Poll, Reply, Route } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { readBootId, readClocks } from "../../agent/clocks.ts";
-import type { PollOutcome } from "../../agent/coordinator-client.ts";
+import { readBootId, readClocks } from "../../agent/os/clocks.ts";
+import type { PollOutcome } from "../../agent/coordinator/client.ts";
 import { startShell } from "../../agent/shell.ts";
 import type { PeerPort } from "../../agent/peer/port.ts";
 

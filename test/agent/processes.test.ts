@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { fenceServer } from "../../agent/engine/postgres/server/fence.ts";
 import { Probe } from "../../agent/engine/postgres/probe/probe.ts";
-import { CannotSeeProcesses, isAlive, serverProcesses } from "../../agent/engine/host/processes.ts";
+import { CannotSeeProcesses, isAlive, serverProcesses } from "../../agent/os/processes.ts";
 import { livingPostmaster, postmasterSeen, readLockFile } from "../../agent/engine/postgres/host/postmaster.ts";
 import { killAll } from "../../agent/guardian/kill.ts";
 

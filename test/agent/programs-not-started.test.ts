@@ -43,7 +43,7 @@ function answersOf(script: string): unknown[] {
 describe("the lease firewall", () => {
   // On a busy host nft may be late, which is another refusal: then it is asked again.
   const FIREWALL = `
-    const { readBootId, readClocks } = await import("${AGENT}clocks.ts");
+    const { readBootId, readClocks } = await import("${AGENT}os/clocks.ts");
     const { LeaseFirewall } = await import("${AGENT}firewall/lease-firewall.ts");
     const firewall = new LeaseFirewall({ table: "interrex_test", port: 1 }, readClocks);
     const lease = { epoch: 1, ttlMs: 600_000, base: readClocks(), bootId: readBootId(), hasLeaseDoor: true };
@@ -85,8 +85,8 @@ describe("a program of the server's", () => {
     deadline: new Deadline(10_000),
   }));`;
   const PROGRAM = `
-    const { runProgram } = await import("${AGENT}engine/postgres/host/run-program.ts");
-    const { Deadline } = await import("${AGENT}deadline.ts");`;
+    const { runProgram } = await import("${AGENT}engine/postgres/host/programs.ts");
+    const { Deadline } = await import("${AGENT}os/deadline.ts");`;
 
   test("that cannot be started without files or memory has ended with these words", () => {
     const answers = answersOf(`

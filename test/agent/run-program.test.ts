@@ -16,8 +16,8 @@ function endOf(script: string, deadlineMs: number): { ok: boolean; how: string; 
   writeFileSync(wait, "");
   const program = `
     import { rmSync } from "node:fs";
-    const { run } = await import("${AGENT}engine/host/run-program.ts");
-    const { Deadline } = await import("${AGENT}deadline.ts");
+    const { run } = await import("${AGENT}os/programs.ts");
+    const { Deadline } = await import("${AGENT}os/deadline.ts");
     const args = ["-c", ${JSON.stringify(script)}];
     const onOutput = () => {
       if (process.getuid() !== 0) return;

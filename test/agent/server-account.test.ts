@@ -4,10 +4,10 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { accountNamed } from "../../agent/engine/host/account.ts";
-import { commandOf } from "../../agent/engine/postgres/host/account.ts";
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
-import { inOrderOfMemory } from "../../agent/priority.ts";
+import { accountNamed } from "../../agent/os/account.ts";
+import { commandOf } from "../../agent/engine/postgres/host/programs.ts";
+import { serverProcesses } from "../../agent/os/processes.ts";
+import { inOrderOfMemory } from "../../agent/os/priority.ts";
 
 const AGENT = new URL("../../agent/", import.meta.url).href;
 const ORDER = "/proc/self/oom_score_adj";
@@ -67,7 +67,7 @@ test("an agent that is spared when memory runs out spares no program for that, a
   const program = `
     import { spawnSync } from "node:child_process";
     import { readFileSync, writeFileSync } from "node:fs";
-    const { inOrderOfMemory } = await import("${AGENT}priority.ts");
+    const { inOrderOfMemory } = await import("${AGENT}os/priority.ts");
     if (${maySpare}) writeFileSync("${ORDER}", "-500");
     const order = () => Number(spawnSync("cat", ["${ORDER}"], { encoding: "utf8" }).stdout);
     const orders = [inOrderOfMemory(false, order), inOrderOfMemory(true, order), Number(readFileSync("${ORDER}", "utf8"))];

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { instantOf } from "../../agent/engine/postgres/files/timestamps.ts";
+import { instantOf } from "../../agent/engine/postgres/server/recovery-target.ts";
 
 test.each([
   ["2026-07-01 12:00:00", "GMT", "2026-07-01T12:00:00.000Z"],

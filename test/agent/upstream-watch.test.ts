@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { UpstreamWatch } from "../../agent/engine/host/upstream-watch.ts";
+import { UpstreamWatch } from "../../agent/engine/watches.ts";
 
 /** Ends the watch's connection, and returns how often the receiver was looked at until the loss was reported. */
 async function looksUntilLost(hasEnded: (looks: number) => boolean | Promise<boolean>): Promise<number> {

@@ -1,6 +1,6 @@
 /** Which way into a server is tried after a refusal. */
 import { expect, test } from "vitest";
-import { firstWay, nextWay } from "../../agent/engine/postgres/connection/ways-in.ts";
+import { firstWay, nextWay } from "../../agent/engine/postgres/connection/authentication.ts";
 
 const refused = Object.assign(new Error("Peer authentication failed"), { code: "28000" });
 

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
 import { renderSettings } from "../../agent/engine/postgres/files/configuration.ts";
-import { StateFile } from "../../agent/state-file.ts";
+import { StateFile } from "../../agent/state/state-file.ts";
 
 const ROOM_BYTES = 4_096;
 
@@ -53,7 +53,7 @@ test("a configuration that does not fit takes nothing from the one that is there
 test("a state that does not fit is refused, and leaves the one before and the room that it took", () => {
   const kept = freshDurable({ dataservice: "alpha", host: "db1" }, "incarnation");
   new StateFile(directory).write(kept, true);
-  const said = sayWithLittleRoom("state-file.ts", `new agent.StateFile(directory).write(durable, true)`);
+  const said = sayWithLittleRoom("state/state-file.ts", `new agent.StateFile(directory).write(durable, true)`);
   expect(said).toContain(`${join(directory, "state.json")} cannot be written (EFBIG)`);
   expect(new StateFile(directory).read()).toEqual(kept);
   expect(readdirSync(directory).filter((name) => !name.startsWith("reserve."))).toEqual(["lease.json", "state.json"]);

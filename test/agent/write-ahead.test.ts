@@ -1,7 +1,7 @@
 /** The checkpoints before a primary is stopped, by how long each takes. */
 import { expect, test, vi } from "vitest";
-import { Deadline } from "../../agent/deadline.ts";
-import { writeAhead } from "../../agent/engine/postgres/server/write-ahead.ts";
+import { Deadline } from "../../agent/os/deadline.ts";
+import { writeAhead } from "../../agent/engine/postgres/server/stop.ts";
 
 /** Counts the checkpoints until the server may be stopped. */
 async function prepare(tookMs: readonly number[]): Promise<number | string> {

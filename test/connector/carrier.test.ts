@@ -6,7 +6,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { Worker } from "node:worker_threads";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { Carrier, type Thresholds } from "../../agent/connector/carrier/carrier.ts";
-import { descriptorOf } from "../../agent/connector/direct-write.ts";
+import { descriptorOf } from "../../agent/connector/socket-io.ts";
 import { inTime, type Peer, readers, route, Stage } from "./peers.ts";
 
 const AT_ONCE: Thresholds = { chunks: 1, busyMs: 60_000, quietMs: 60_000 };

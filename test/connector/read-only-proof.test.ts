@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { READ_ONLY, type ReadOnlyState } from "../../agent/connector/read-only-proof.ts";
+import { READ_ONLY, type ReadOnlyState } from "../../agent/connector/read-only.ts";
 import type { ReadOnlyRoute } from "../../agent/connector/route-rules.ts";
 import { readers, upstream } from "./peers.ts";
 import { fc } from "../fuzz/property.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { readFirstAnswer } from "../../agent/connector/first-answer.ts";
+import { readFirstAnswer } from "../../agent/connector/protocol/wire-protocol.ts";
 import { readFirstPacket, resendableBytes } from "../../agent/connector/first-packet.ts";
 import { converse, encodeRefusal } from "../../agent/connector/refusal.ts";
 import { CANCEL_REQUEST, errorResponse, GSS_REQUEST, request, SSL_REQUEST, startup } from "./peers.ts";

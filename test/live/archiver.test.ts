@@ -3,7 +3,7 @@ import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, statSync, writeF
 import { join } from "node:path";
 import { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { serverProcesses } from "../../agent/os/processes.ts";
 import { UNWATCHED } from "../../agent/engine/engine.ts";
 import { rebuild } from "../../agent/engine/postgres/rebuild/rebuild.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";

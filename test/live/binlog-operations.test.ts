@@ -9,8 +9,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { type TailRange, UNWATCHED } from "../../agent/engine/engine.ts";
-import { bytesMovedBy } from "../../agent/engine/host/disk-progress.ts";
-import { processSeen, signal } from "../../agent/engine/host/processes.ts";
+import { bytesMovedBy } from "../../agent/os/disks.ts";
+import { processSeen, signal } from "../../agent/os/processes.ts";
 import { optionFileOf, REPLICATOR } from "../../harness/mariadb.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {

@@ -3,7 +3,7 @@ import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { ServerHealth } from "#shared/domain/messages.ts";
-import { type Orders, UNFOUNDED } from "../../agent/engine/orders.ts";
+import { type Orders, UNFOUNDED } from "../../agent/engine/conditions.ts";
 import { configuredConninfo, configuredSetting } from "../../agent/engine/postgres/files/configuration.ts";
 import { launchServer, stopServer } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";

@@ -10,7 +10,7 @@ import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
 import { readControlFile } from "../../agent/engine/postgres/files/control-file.ts";
 import { LogPages, segmentFile } from "../../agent/engine/postgres/wal/pages.ts";
 import { walkedLsn, walkFrom, walkOn } from "../../agent/engine/postgres/wal/walk.ts";
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { serverProcesses } from "../../agent/os/processes.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,

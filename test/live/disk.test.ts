@@ -5,7 +5,7 @@
 import { renameSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
+import { serverProcesses, signal } from "../../agent/os/processes.ts";
 import { run } from "./disks.ts";
 import {
   connect,

@@ -11,7 +11,7 @@ import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
 import { fenceLimits } from "../../agent/engine/carry-out.ts";
 import { parseControlFile } from "../../agent/engine/postgres/files/control-file.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
-import { serverProcesses, signal, titleOf } from "../../agent/engine/host/processes.ts";
+import { serverProcesses, signal, titleOf } from "../../agent/os/processes.ts";
 import { remainsOf, type Remains } from "../../agent/engine/postgres/server/old-processes.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { comparePositions, type Position } from "#shared/domain/position.ts";
 import type { EngineHint, Observation, Engine } from "../../agent/engine/engine.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
-import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
+import { serverProcesses, signal } from "../../agent/os/processes.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,

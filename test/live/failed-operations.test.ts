@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { signal } from "../../agent/engine/host/processes.ts";
+import { signal } from "../../agent/os/processes.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
 import { POSTGRES, withClient } from "../../harness/database.ts";

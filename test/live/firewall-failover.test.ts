@@ -5,7 +5,7 @@
 import { describe, expect } from "vitest";
 import { LeaseFirewall, listFirewalls } from "../../agent/firewall/lease-firewall.ts";
 import { firewallTable } from "../../agent/firewall/ruleset.ts";
-import { readClocks } from "../../agent/clocks.ts";
+import { readClocks } from "../../agent/os/clocks.ts";
 import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
 import type { RealHost } from "../../harness/host.ts";
 import { runScenario } from "../../harness/scenarios/scenario.ts";

@@ -17,7 +17,7 @@ import { join } from "node:path";
 import { setImmediate as turn } from "node:timers/promises";
 import { pino } from "pino";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { readClocks } from "../../agent/clocks.ts";
+import { readClocks } from "../../agent/os/clocks.ts";
 import { ConfigError, readConfig, type AgentConfig, type ServerConfig } from "../../agent/config.ts";
 import { checkFirewall, findFirewall } from "../../agent/firewall/find.ts";
 import { LeaseFirewall, listFirewalls } from "../../agent/firewall/lease-firewall.ts";

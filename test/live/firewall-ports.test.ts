@@ -7,7 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { type Connection, createConnection } from "mysql2/promise";
 import { pino } from "pino";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { readBootId, readClocks } from "../../agent/clocks.ts";
+import { readBootId, readClocks } from "../../agent/os/clocks.ts";
 import { readConfig, type ServerConfig } from "../../agent/config.ts";
 import { checkFirewall, findFirewall } from "../../agent/firewall/find.ts";
 import { LeaseFirewall, removeFirewall } from "../../agent/firewall/lease-firewall.ts";

@@ -6,12 +6,12 @@ import { connect, createServer, type Server, type Socket } from "node:net";
 import { setImmediate as turn } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { HeldLease } from "#shared/core/member/state.ts";
-import { readBootId, readClocks } from "../../agent/clocks.ts";
-import { parentOf, titleOf } from "../../agent/engine/host/processes.ts";
+import { readBootId, readClocks } from "../../agent/os/clocks.ts";
+import { parentOf, titleOf } from "../../agent/os/processes.ts";
 import { LeaseFirewall, listFirewalls, removeFirewall } from "../../agent/firewall/lease-firewall.ts";
 import { nft, SpareNft } from "../../agent/firewall/nft.ts";
 import { NftSession } from "../../agent/firewall/nft-session.ts";
-import { orphansOf } from "../../agent/firewall/orphans.ts";
+import { orphansOf } from "../../agent/firewall/listeners.ts";
 import { claimScript, firewallTable, makeScript, refreshScript } from "../../agent/firewall/ruleset.ts";
 import { until } from "../../harness/until.ts";
 

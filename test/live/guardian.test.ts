@@ -7,7 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, expect } from "vitest";
 import type { HeldLease } from "#shared/core/member/state.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
-import { readClocks } from "../../agent/clocks.ts";
+import { readClocks } from "../../agent/os/clocks.ts";
 import type { RealCluster } from "../../harness/cluster.ts";
 import type { RealHost } from "../../harness/host.ts";
 import { until } from "../../harness/until.ts";

@@ -1,5 +1,5 @@
 /** Ends a PostgreSQL server as a crash would. */
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { serverProcesses } from "../../agent/os/processes.ts";
 import { postmasterSeen } from "../../agent/engine/postgres/host/postmaster.ts";
 import { killAll } from "../../agent/engine/postgres/server/fence.ts";
 

@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { serverProcesses, titleOf } from "../../agent/engine/host/processes.ts";
+import { serverProcesses, titleOf } from "../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "./servers.ts";
 

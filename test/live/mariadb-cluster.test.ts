@@ -8,7 +8,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { readClocks } from "../../agent/clocks.ts";
+import { readClocks } from "../../agent/os/clocks.ts";
 import { lastOf, parseGtids } from "../../agent/engine/mariadb/gtid.ts";
 import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { LeaseFirewall } from "../../agent/firewall/lease-firewall.ts";

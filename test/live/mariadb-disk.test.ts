@@ -6,7 +6,7 @@ import { readdirSync, statfsSync } from "node:fs";
 import { join } from "node:path";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { serverProcesses, signal } from "../../agent/engine/host/processes.ts";
+import { serverProcesses, signal } from "../../agent/os/processes.ts";
 import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT, createMariadbCluster, mariadbDirectory, mariadbEngineOf } from "../../harness/mariadb.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../harness/postgres.ts";

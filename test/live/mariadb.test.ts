@@ -18,7 +18,7 @@ import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { comparePositions, lsnBytes, type Position } from "#shared/domain/position.ts";
 import type { TailRange, Engine } from "../../agent/engine/engine.ts";
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { serverProcesses } from "../../agent/os/processes.ts";
 import { ServerConnection } from "../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../agent/engine/binlog/options.ts";
 import {

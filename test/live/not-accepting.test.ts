@@ -9,7 +9,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import type { Engine } from "../../agent/engine/engine.ts";
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { serverProcesses } from "../../agent/os/processes.ts";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
 import { POSTGRES, type SqlSession } from "../../harness/database.ts";
 import { MARIADB } from "../../harness/mariadb.ts";

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { promote } from "../../agent/engine/postgres/replication/steering.ts";
+import { promote } from "../../agent/engine/postgres/replication/promote.ts";
 import { mustBeOk, Replicated, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
 

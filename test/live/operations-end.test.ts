@@ -3,7 +3,7 @@ import { appendFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { signal } from "../../agent/engine/host/processes.ts";
+import { signal } from "../../agent/os/processes.ts";
 import { DATASERVICE, type RealCluster } from "../../harness/cluster.ts";
 import type { RealMember } from "../../harness/postgres.ts";
 import { startReadOnly } from "../../harness/server.ts";

@@ -1,7 +1,7 @@
 /** A primary that was given more room than its replicas: they go on with its log, and can succeed it. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { serverProcesses } from "../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "./servers.ts";
 

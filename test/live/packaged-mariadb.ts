@@ -7,7 +7,7 @@ import { chownSync, closeSync, existsSync, mkdirSync, openSync, writeFileSync } 
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
-import { processSeen } from "../../agent/engine/host/processes.ts";
+import { processSeen } from "../../agent/os/processes.ts";
 import { until } from "../../harness/until.ts";
 
 const run = promisify(execFile);

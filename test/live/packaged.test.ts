@@ -2,8 +2,8 @@
 import { chownSync, existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
-import { commandOf } from "../../agent/engine/postgres/host/account.ts";
-import { serverProcesses, titleOf } from "../../agent/engine/host/processes.ts";
+import { commandOf } from "../../agent/engine/postgres/host/programs.ts";
+import { serverProcesses, titleOf } from "../../agent/os/processes.ts";
 import { STRANGER } from "../agent/certificates.ts";
 import { run } from "./disks.ts";
 import { eventually } from "./eventually.ts";

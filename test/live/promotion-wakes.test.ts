@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { signal } from "../../agent/engine/host/processes.ts";
+import { signal } from "../../agent/os/processes.ts";
 import { isReceiver } from "../../agent/engine/postgres/host/postmaster.ts";
 import { eventually } from "./eventually.ts";
 import { mustSucceed, postmasterOf, query, replicate, setStage, STEP_MS, type Node } from "./members.ts";

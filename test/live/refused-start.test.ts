@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { writeDurably } from "../../agent/engine/host/durable-file.ts";
+import { writeDurably } from "../../agent/os/files.ts";
 import { launchServer, stopServer } from "../../harness/server.ts";
 import { takeBaseBackup } from "./base-backup.ts";
 import { eventually } from "./eventually.ts";

@@ -6,8 +6,8 @@ import { pino } from "pino";
 import type { EngineOutcome, Engine } from "../../agent/engine/engine.ts";
 import { ServerConnection } from "../../agent/engine/postgres/connection/connection.ts";
 import type { Control } from "../../agent/engine/postgres/connection/control.ts";
-import { Deadline } from "../../agent/deadline.ts";
-import { serverProcesses } from "../../agent/engine/host/processes.ts";
+import { Deadline } from "../../agent/os/deadline.ts";
+import { serverProcesses } from "../../agent/os/processes.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import {
   createCluster,

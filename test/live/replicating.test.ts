@@ -3,7 +3,7 @@
  * found out, read by nobody, brought back by `recover`, and stop no failover to a good one.
  */
 import { describe, expect } from "vitest";
-import { signal } from "../../agent/engine/host/processes.ts";
+import { signal } from "../../agent/os/processes.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
 import { withSession } from "../../harness/session.ts";

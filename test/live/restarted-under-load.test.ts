@@ -5,7 +5,7 @@
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { afterEach, beforeEach, expect } from "vitest";
 import { livingPostmaster } from "../../agent/engine/postgres/host/postmaster.ts";
-import { hurry } from "../../agent/priority.ts";
+import { hurry } from "../../agent/os/priority.ts";
 import { conclude, now, untilQuiet, untilWritesSince } from "../../harness/scenarios/actors.ts";
 import { WritingClients } from "../../harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../harness/cluster.ts";

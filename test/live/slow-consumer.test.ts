@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { parseSettings, settle } from "../../agent/engine/postgres/files/configuration.ts";
 import { cloneVariables } from "../../agent/engine/postgres/rebuild/clone-command.ts";
-import { serverProcesses, signal, titleOf } from "../../agent/engine/host/processes.ts";
+import { serverProcesses, signal, titleOf } from "../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS } from "./replicated.ts";
 import { server } from "./servers.ts";
 

@@ -1,6 +1,6 @@
 /** A standby whose replay is slow, and never stands still for long. */
 import { setTimeout as pause } from "node:timers/promises";
-import { signal } from "../../agent/engine/host/processes.ts";
+import { signal } from "../../agent/os/processes.ts";
 import type { Node, Replicated } from "./replicated.ts";
 
 /** A deadline that such a replay outlasts. Each of its steps has this long, also on a busy machine. */

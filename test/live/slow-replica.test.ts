@@ -3,7 +3,7 @@ import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnDistance } from "#shared/domain/position.ts";
-import { serverProcesses, signal, titleOf } from "../../agent/engine/host/processes.ts";
+import { serverProcesses, signal, titleOf } from "../../agent/os/processes.ts";
 import { until } from "../../harness/until.ts";
 import { moveToDisk, run } from "./disks.ts";
 import { query, replicate, setOptions, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";

@@ -6,10 +6,10 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { comparePositions, type Position } from "#shared/domain/position.ts";
-import { Deadline } from "../../agent/deadline.ts";
-import { isAlive, signal } from "../../agent/engine/host/processes.ts";
+import { Deadline } from "../../agent/os/deadline.ts";
+import { isAlive, signal } from "../../agent/os/processes.ts";
 import { readControlFile } from "../../agent/engine/postgres/files/control-file.ts";
-import { stopInOrder } from "../../agent/engine/postgres/server/orderly-stop.ts";
+import { stopInOrder } from "../../agent/engine/postgres/server/stop.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "./servers.ts";
 

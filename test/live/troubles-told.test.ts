@@ -6,7 +6,7 @@ import { expect } from "vitest";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { signal, titleOf } from "../../agent/engine/host/processes.ts";
+import { signal, titleOf } from "../../agent/os/processes.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../harness/cluster.ts";
 import { withSession } from "../../harness/session.ts";
 import { until } from "../../harness/until.ts";

@@ -2,7 +2,7 @@
 import { expect, onTestFinished } from "vitest";
 import type { SyncSet, Trouble } from "#shared/domain/messages.ts";
 import type { Engine, Observation } from "../../agent/engine/engine.ts";
-import { type Orders, UNFOUNDED } from "../../agent/engine/orders.ts";
+import { type Orders, UNFOUNDED } from "../../agent/engine/conditions.ts";
 import type { Database } from "../../harness/database.ts";
 import { CLIENT } from "../../harness/mariadb.ts";
 import { fixedPorts } from "../../harness/ports.ts";

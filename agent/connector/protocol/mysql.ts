@@ -3,9 +3,8 @@
  * greeted it, and nothing can be executed twice.
  */
 import type { Socket } from "node:net";
-import type { FirstAnswer } from "../first-answer.ts";
+import type { FirstAnswer, WireProtocol } from "./wire-protocol.ts";
 import type { Refusal } from "../refusal.ts";
-import type { WireProtocol } from "./wire-protocol.ts";
 
 const HEADER_BYTES = 4;
 const ERROR_PACKET = 0xff;

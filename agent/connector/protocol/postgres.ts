@@ -1,8 +1,7 @@
 /** PostgreSQL's protocol, version 3: the client speaks first. */
-import { readFirstAnswer } from "../first-answer.ts";
+import { readFirstAnswer, type WireProtocol } from "./wire-protocol.ts";
 import { readFirstPacket, resendableBytes } from "../first-packet.ts";
 import { refuse } from "../refusal.ts";
-import type { WireProtocol } from "./wire-protocol.ts";
 
 export const POSTGRES_PROTOCOL: WireProtocol = {
   resendable: (early) => resendableBytes(readFirstPacket(early), early.length),

@@ -1,7 +1,7 @@
 /** What every operation on a running server is given, and how it asks. */
 import type { Task } from "../driver.ts";
 import { setTimeout as pause } from "node:timers/promises";
-import { mustNotBeFenced, Refusal } from "../host/refusal.ts";
+import { mustNotBeFenced, Refusal } from "../refusal.ts";
 import type { Row, ServerConnection } from "./connection/connection.ts";
 import type { MariadbOptions } from "./options.ts";
 

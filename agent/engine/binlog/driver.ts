@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint, LogNeed, SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { Deadline } from "../../deadline.ts";
+import { Deadline } from "../../os/deadline.ts";
 import type { Conditions } from "../conditions.ts";
 import type {
   BlockTask,
@@ -16,10 +16,10 @@ import type {
 } from "../engine.ts";
 import type { CopyTask, Driver, Supervision, SyncTask, Tail, Task } from "../driver.ts";
 import { Supervisor } from "../supervisor.ts";
-import { processSeen, serverProcesses } from "../host/processes.ts";
-import { assertOk, Refusal } from "../host/refusal.ts";
+import { processSeen, serverProcesses } from "../../os/processes.ts";
+import { assertOk, Refusal } from "../refusal.ts";
 import { awaitOldProcess, type FenceLimits, fenceProcess } from "./server/stop.ts";
-import { UpstreamWatch } from "../host/upstream-watch.ts";
+import { UpstreamWatch } from "../watches.ts";
 import { logFiles } from "./log/files.ts";
 import { LogTail } from "./log/tail.ts";
 import type { Look, Means, Survey } from "./conditions/table.ts";

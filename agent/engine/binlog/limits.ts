@@ -1,7 +1,6 @@
 /** Settings with which MariaDB or MySQL runs, and a dataservice does not work. */
 import type { EngineCheck } from "../engine.ts";
-import { failing } from "../finding.ts";
-import { brokenLimits, isBelow, type Limit } from "../limits.ts";
+import { failing, brokenLimits, isBelow, type Limit } from "../check-result.ts";
 import { codeOf, type ConnectionTarget, type Row, ServerConnection } from "./connection/connection.ts";
 
 const ANSWER_MS = 3_000;

@@ -1,7 +1,7 @@
 /** What the MariaDB engine must know about its server. */
 import { join } from "node:path";
 import type { Logger } from "pino";
-import type { RunAs } from "../host/account.ts";
+import type { RunAs } from "../../os/account.ts";
 
 export interface MariadbOptions {
   dataDirectory: string;

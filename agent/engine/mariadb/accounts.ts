@@ -1,6 +1,6 @@
 /** Finds the accounts that a read-only MariaDB server does not refuse. What they write on a replica ends its replication. */
 import type { EngineCheck } from "../engine.ts";
-import { warning, well } from "../finding.ts";
+import { warning, well } from "../check-result.ts";
 import type { Ask } from "../binlog/conditions/table.ts";
 import { isServerRefusal, quoted, textOf } from "../binlog/connection/connection.ts";
 

@@ -1,10 +1,10 @@
 /** Copies the primary with `mariadb-backup`, by a command of the operator's. */
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { Deadline } from "../../deadline.ts";
-import { commandAs } from "../host/account.ts";
-import { Refusal } from "../host/refusal.ts";
-import { lastWords, run } from "../host/run-program.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { commandAs } from "../../os/account.ts";
+import { Refusal } from "../refusal.ts";
+import { lastWords, run } from "../../os/programs.ts";
 import { type Gtid, gtidText, lastOf, parseGtids } from "./gtid.ts";
 import { quoted, ServerConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";

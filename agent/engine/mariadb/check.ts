@@ -1,7 +1,7 @@
 /** The server's part of `rex agent --check`. Changes nothing. */
-import { Deadline } from "../../deadline.ts";
+import { Deadline } from "../../os/deadline.ts";
 import type { EngineCheck } from "../engine.ts";
-import { failing, warning, well } from "../finding.ts";
+import { failing, warning, well } from "../check-result.ts";
 import { parseGtids } from "./gtid.ts";
 import { reignOf } from "../binlog/replication/server-id.ts";
 import { checkConditions } from "../binlog/conditions/watch.ts";

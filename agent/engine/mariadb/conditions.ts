@@ -3,7 +3,7 @@
  * `server_id`, the replication threads, a binary log that has stopped.
  * Spec: WATCH-1
  */
-import type { Orders } from "../orders.ts";
+import type { Orders } from "../conditions.ts";
 import { lastOf, parseGtids } from "./gtid.ts";
 import { textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control, isReadOnly, mustBeReadOnly } from "../binlog/control.ts";

@@ -1,7 +1,7 @@
 /** How far the binary and relay logs of a MariaDB server reach. */
 import type { Trouble } from "#shared/domain/messages.ts";
 import { positionNumber } from "#shared/domain/position.ts";
-import { troubleOf } from "../trouble.ts";
+import { troubleOf } from "../engine.ts";
 import { receivedAfter, walkLog } from "./binlog.ts";
 import { stateOfLog } from "../binlog/log/files.ts";
 import { type Gtid, lastOf, parseGtids, positionOf } from "./gtid.ts";

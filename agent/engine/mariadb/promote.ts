@@ -1,5 +1,5 @@
 /** Promotes a replica. `relay-log.ts` has it apply all that it has received first. */
-import { mustNotBeFenced, assertOk } from "../host/refusal.ts";
+import { mustNotBeFenced, assertOk } from "../refusal.ts";
 import { serverIdOf } from "../binlog/replication/server-id.ts";
 import type { ServerConnection } from "../binlog/connection/connection.ts";
 import { ask, type Control, mustBeReadOnly } from "../binlog/control.ts";

@@ -6,7 +6,7 @@
  */
 import { existsSync } from "node:fs";
 import { basename } from "node:path";
-import { Refusal } from "../host/refusal.ts";
+import { Refusal } from "../refusal.ts";
 import { type Gtid, lastOf, parseGtids } from "./gtid.ts";
 import { receivedAfter } from "./binlog.ts";
 import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";

@@ -1,6 +1,6 @@
 /** The arguments with which the agent starts `mariadbd`. */
 import { parse } from "node:path";
-import type { Deadline } from "../../deadline.ts";
+import type { Deadline } from "../../os/deadline.ts";
 import type { MariadbOptions } from "../binlog/options.ts";
 import { readDefaults } from "../binlog/server/defaults.ts";
 import { readKept } from "../binlog/server/metadata.ts";

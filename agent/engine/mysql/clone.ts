@@ -1,8 +1,8 @@
 /** Copies another server with MySQL's CLONE plugin. The own server fetches the copy, so it must run. */
 import { setTimeout as pause } from "node:timers/promises";
 import { join } from "node:path";
-import { serverProcesses } from "../host/processes.ts";
-import { Refusal } from "../host/refusal.ts";
+import { serverProcesses } from "../../os/processes.ts";
+import { Refusal } from "../refusal.ts";
 import { quoted, ServerConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";
 import { watchGrowth, type Copier, FAILED, type Rebuilding, stop } from "../binlog/rebuild/rebuild.ts";

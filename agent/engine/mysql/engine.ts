@@ -1,8 +1,8 @@
 /** What MySQL 8.0 and 8.4 do otherwise than MariaDB. What is missing here is refused. */
-import { Deadline } from "../../deadline.ts";
+import { Deadline } from "../../os/deadline.ts";
 import type { EngineCheck, Engine } from "../engine.ts";
-import { failing, warning, well } from "../finding.ts";
-import { Refusal } from "../host/refusal.ts";
+import { failing, warning, well } from "../check-result.ts";
+import { Refusal } from "../refusal.ts";
 import { checkConditions } from "../binlog/conditions/watch.ts";
 import { ServerConnection, textOf } from "../binlog/connection/connection.ts";
 import type { Dialect } from "../binlog/dialect.ts";

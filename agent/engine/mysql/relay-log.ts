@@ -2,7 +2,7 @@
  * Has a replica apply what it has received. MySQL keeps that across a restart and a crash of the server, and goes on where it was.
  */
 import { basename } from "node:path";
-import { Refusal } from "../host/refusal.ts";
+import { Refusal } from "../refusal.ts";
 import { isServerRefusal, quoted, textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../binlog/control.ts";
 import { stopIfDelayed } from "../binlog/replication/delay.ts";

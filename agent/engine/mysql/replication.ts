@@ -1,6 +1,6 @@
 /** Promotes, redirects and takes over a MySQL server. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { mustNotBeFenced, assertOk, Refusal } from "../host/refusal.ts";
+import { mustNotBeFenced, assertOk, Refusal } from "../refusal.ts";
 import { optionsOf } from "../binlog/connection/option-file.ts";
 import { quoted, type ServerConnection, textOf } from "../binlog/connection/connection.ts";
 import { tlsIn, masterWords } from "../binlog/connection/tls.ts";

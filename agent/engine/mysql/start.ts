@@ -1,7 +1,7 @@
 /** The arguments with which the agent starts `mysqld`, and the persisted variables that would override them. */
 import { join } from "node:path";
-import { readIfThere, writeDurably } from "../host/durable-file.ts";
-import { Refusal } from "../host/refusal.ts";
+import { readIfThere, writeDurably } from "../../os/files.ts";
+import { Refusal } from "../refusal.ts";
 import { argumentsOf, type Program } from "../binlog/server/start.ts";
 
 /** What every start needs. The command line outweighs option files, and not persisted variables. Spec: OPEN-4 */

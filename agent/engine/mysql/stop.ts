@@ -1,5 +1,5 @@
 import { setTimeout as pause } from "node:timers/promises";
-import { Deadline } from "../../deadline.ts";
+import { Deadline } from "../../os/deadline.ts";
 import type { ServerConnection } from "../binlog/connection/connection.ts";
 
 const LOOK_EVERY_MS = 5;

@@ -2,17 +2,15 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
-import type { Condition, ConditionTable, Deviation } from "../conditions.ts";
-import type { Orders } from "../orders.ts";
-import { setting } from "./check/mend.ts";
+import type { Condition, ConditionTable, Deviation, Orders } from "../conditions.ts";
+import { setting } from "./check/remedies.ts";
 import { endpointOfConninfo, keepConninfo } from "./connection/conninfo.ts";
 import { parseWords } from "./connection/conninfo-words.ts";
-import { configuredSetting, writeSetting } from "./files/configuration.ts";
+import { configuredSetting, writeSetting, ensureStandbySignal, hasStandbySignal } from "./files/configuration.ts";
 import { isSameDirectory } from "./files/packaging.ts";
-import { ensureStandbySignal, hasStandbySignal } from "./files/standby-signal.ts";
 import { type CommitDefault, type Facts, recoveryTargetOf, waitsForReplicas } from "./probe/facts.ts";
-import { NOT_AGENTS } from "./probe/kept-defaults.ts";
-import { neededOf } from "./probe/strangers.ts";
+import { NOT_AGENTS } from "./probe/session-defaults.ts";
+import { neededOf } from "./probe/foreign-standbys.ts";
 import { isMemberSlot, slotOf } from "./replication/slots.ts";
 import { renderStandbyNames, STANDBY_NAMES } from "./replication/sync.ts";
 

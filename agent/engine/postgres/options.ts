@@ -1,6 +1,6 @@
 /** What an engine must know about its server. */
 import type { Logger } from "pino";
-import type { RunAs } from "../host/account.ts";
+import type { RunAs } from "../../os/account.ts";
 
 /** How a data directory may be rebuilt whose log has diverged. */
 export type RebuildOptions = { keepDirectory: string } & (

@@ -3,7 +3,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { Deadline } from "../../../agent/deadline.ts";
+import { Deadline } from "../../../agent/os/deadline.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { type MariadbOptions, socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { keep } from "../../../agent/engine/binlog/server/metadata.ts";

@@ -2,11 +2,10 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { findAddresses, networkOf, ownAddresses, parseLinks } from "../../../agent/setup/address.ts";
 import { SetupError } from "../../../agent/setup/changes.ts";
-import { chooseServer } from "../../../agent/setup/choose.ts";
-import { parseClusters } from "../../../agent/setup/postgres/find.ts";
-import { replicationTasks } from "../../../agent/setup/postgres/replication.ts";
+import { chooseServer, findServers, softwareOf } from "../../../agent/setup/software.ts";
+import { parseClusters } from "../../../agent/engine/postgres/setup/find.ts";
+import { replicationTasks } from "../../../agent/engine/postgres/setup/software.ts";
 import type { FoundServer, ServerFacts } from "../../../agent/setup/server.ts";
-import { findServers, softwareOf } from "../../../agent/setup/software.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 
 let host: FileHost | null = null;

@@ -7,10 +7,10 @@ import { join } from "node:path";
 import { parse } from "smol-toml";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
-import { failing } from "../../../agent/engine/finding.ts";
-import { lockState } from "../../../agent/lock.ts";
+import { failing } from "../../../agent/engine/check-result.ts";
+import { lockState } from "../../../agent/state/lock.ts";
 import { removeMain, setupCoordinatorMain, setupMain } from "../../../agent/setup/main.ts";
-import { StateFile } from "../../../agent/state-file.ts";
+import { StateFile } from "../../../agent/state/state-file.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
 import { removeMain, setupMain } from "../../../agent/setup/main.ts";
-import { StateFile } from "../../../agent/state-file.ts";
+import { StateFile } from "../../../agent/state/state-file.ts";
 import { fileHost, type FileHost } from "./fixtures.ts";
 
 const APPLY = { apply: true, json: false };

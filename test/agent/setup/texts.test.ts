@@ -6,7 +6,7 @@ import { parse } from "smol-toml";
 import { afterEach, describe, expect, test } from "vitest";
 import { readConfig } from "../../../agent/config.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues } from "../../../agent/setup/config-text.ts";
-import { filesOf, giveSettingsBack } from "../../../agent/setup/postgres/give-back.ts";
+import { filesOf, giveSettingsBack } from "../../../agent/engine/postgres/setup/remove.ts";
 import * as units from "../../../agent/setup/units.ts";
 import { settle } from "../../../agent/engine/postgres/files/configuration.ts";
 import { REX } from "../../../harness/rex.ts";

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { comparePositions, coversPosition, type Position } from "#shared/domain/position.ts";
 import { parseBlockResult } from "#shared/domain/session-block.ts";
 import type { Observation, TailRange } from "../../../agent/engine/engine.ts";
-import { serverProcesses, signal } from "../../../agent/engine/host/processes.ts";
+import { serverProcesses, signal } from "../../../agent/os/processes.ts";
 import { demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
 import type { Lab, LabSession, Node } from "./lab.ts";
 import { stallingLinkTo } from "./stalling-link.ts";

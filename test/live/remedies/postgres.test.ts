@@ -9,7 +9,7 @@ import { appendFileSync, chmodSync, chownSync, mkdirSync, readFileSync, rmSync, 
 import { dirname, join, resolve } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import type { EngineCheck, Observation } from "../../../agent/engine/engine.ts";
-import { levelOf } from "../../../agent/engine/finding.ts";
+import { levelOf } from "../../../agent/engine/check-result.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
 import { until } from "../../../harness/until.ts";
 import { AUTHORITY, EXPIRED, GOOD } from "../../agent/certificates.ts";

@@ -1,5 +1,5 @@
 /** A replica that is held back: its server goes on and looks healthy, and receives nothing. */
-import { titleOf } from "../../../agent/engine/host/processes.ts";
+import { titleOf } from "../../../agent/os/processes.ts";
 import { freezeAll, thawAll } from "../../../harness/freeze.ts";
 import type { RealHost } from "../../../harness/host.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";

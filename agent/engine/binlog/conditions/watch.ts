@@ -1,9 +1,8 @@
 /** Compares a MariaDB or MySQL server with its table of conditions: all the time, and for `rex agent --check`. */
 import { statfsSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import { checksOf, Conditions } from "../../conditions.ts";
+import { checksOf, Conditions, type Orders, UNFOUNDED } from "../../conditions.ts";
 import type { EngineCheck } from "../../engine.ts";
-import { type Orders, UNFOUNDED } from "../../orders.ts";
 import type { Dialect } from "../dialect.ts";
 import type { MariadbOptions } from "../options.ts";
 import type { Probe } from "../probe/probe.ts";

@@ -1,7 +1,7 @@
 /** One connection to a MariaDB server, opened when it is first used, and again after it was lost. */
 import type { PeerCertificate, TLSSocket } from "node:tls";
 import { createConnection, type Connection } from "mysql2";
-import { within } from "../../../deadline.ts";
+import { within } from "../../../os/deadline.ts";
 import { clientTls, strangerAt, type TlsWords } from "./tls.ts";
 
 export type Row = Record<string, unknown>;

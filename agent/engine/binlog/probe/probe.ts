@@ -2,16 +2,15 @@
 import { dirname, resolve } from "node:path";
 import { type LogPoint, MOST_TROUBLES, NOTHING_SAID, type Trouble } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/position.ts";
-import { OutOfTime, within } from "../../../deadline.ts";
-import type { Observation } from "../../engine.ts";
-import { diskTroubles } from "../../host/disks.ts";
-import { serverProcesses } from "../../host/processes.ts";
-import { AWAITS_ITS_DELAY, troubleOf } from "../../trouble.ts";
+import { OutOfTime, within } from "../../../os/deadline.ts";
+import { type Observation, AWAITS_ITS_DELAY, troubleOf } from "../../engine.ts";
+import { diskTroubles } from "../../../os/disks.ts";
+import { serverProcesses } from "../../../os/processes.ts";
 import { isLogClosed, LogStart, stateOfLog } from "../log/files.ts";
 import type { Place } from "../log/newest-file.ts";
 import type { Look } from "../conditions/table.ts";
 import { semiSyncStatus, Unacknowledged } from "../conditions/semi-sync.ts";
-import type { AcceptWatch } from "../../host/accept-watch.ts";
+import type { AcceptWatch } from "../../watches.ts";
 import { watchListener, CommitWatch, StoppedApplier } from "./watches.ts";
 import {
   codeOf,

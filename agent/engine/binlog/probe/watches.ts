@@ -2,9 +2,9 @@
 import { connect } from "node:net";
 import { createConnection } from "mysql2";
 import type { Trouble } from "#shared/domain/messages.ts";
-import { AcceptWatch } from "../../host/accept-watch.ts";
+import { AcceptWatch } from "../../watches.ts";
 import type { ConnectionTarget, Row } from "../connection/connection.ts";
-import { troubleOf } from "../../trouble.ts";
+import { troubleOf } from "../../engine.ts";
 
 /**
  * The greeting is the answer. The login follows only because the server logs a warning for a client that leaves without it.

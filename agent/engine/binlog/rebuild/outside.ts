@@ -3,9 +3,9 @@ import { existsSync, realpathSync, constants } from "node:fs";
 import { readdir, rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
 import { dirname, join, resolve, basename, relative } from "node:path";
 import type { EngineCheck } from "../../engine.ts";
-import { warning, well } from "../../finding.ts";
+import { warning, well } from "../../check-result.ts";
 import type { MariadbOptions } from "../options.ts";
-import { makeDirectory } from "../../../whole-file.ts";
+import { makeDirectory } from "../../../os/files.ts";
 import { logFiles } from "../log/files.ts";
 import { readKept } from "../server/metadata.ts";
 

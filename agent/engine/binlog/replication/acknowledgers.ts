@@ -6,7 +6,7 @@
  * names the member. All other replicas stream with the common replication account, and acknowledge nothing.
  * Spec: SYNC-1
  */
-import { Refusal } from "../../host/refusal.ts";
+import { Refusal } from "../../refusal.ts";
 import { codeOf, quoted, type ServerConnection, textOf } from "../connection/connection.ts";
 
 const NO_SUCH_USER = new Set<unknown>([1_133, 1_141, 1_269]);

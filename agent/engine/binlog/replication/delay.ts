@@ -3,7 +3,7 @@
  * delay. It gets that back when it follows again.
  */
 import { setTimeout as pause } from "node:timers/promises";
-import { mustNotBeFenced } from "../../host/refusal.ts";
+import { mustNotBeFenced } from "../../refusal.ts";
 import { ask, type Control } from "../control.ts";
 import { keep, readKept } from "../server/metadata.ts";
 import { connectInTime } from "../server/sessions.ts";

@@ -1,5 +1,5 @@
 /** With which account and password a replica logs in to its upstream. A login that works is never replaced by one that was not tried. */
-import { within } from "../../../deadline.ts";
+import { within } from "../../../os/deadline.ts";
 import {
   codeOf,
   type ConnectionTarget,

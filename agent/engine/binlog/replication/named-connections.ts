@@ -3,10 +3,9 @@
  * where there are several. The agent never removes one, because it may be all that is left of its login.
  */
 import { type Endpoint, MOST_TROUBLES, type Trouble } from "#shared/domain/messages.ts";
-import type { EngineCheck } from "../../engine.ts";
-import { failing, well } from "../../finding.ts";
-import { Refusal } from "../../host/refusal.ts";
-import { troubleOf } from "../../trouble.ts";
+import { type EngineCheck, troubleOf } from "../../engine.ts";
+import { failing, well } from "../../check-result.ts";
+import { Refusal } from "../../refusal.ts";
 import { quoted, type Row, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
 import { masterWords, tlsOfReplica } from "../connection/tls.ts";

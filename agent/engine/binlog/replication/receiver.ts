@@ -1,5 +1,5 @@
 /** Stops a replica's receiver, and takes over a running primary. */
-import { Refusal } from "../../host/refusal.ts";
+import { Refusal } from "../../refusal.ts";
 import { ask, type Control, isReadOnly, mustBeReadOnly } from "../control.ts";
 import { keep } from "../server/metadata.ts";
 import { replicaStatus } from "./status.ts";

@@ -10,8 +10,8 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { SyncSet } from "#shared/domain/messages.ts";
-import { Deadline } from "../../../deadline.ts";
-import { Refusal } from "../../host/refusal.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { Refusal } from "../../refusal.ts";
 import { type ServerConnection, textOf } from "../connection/connection.ts";
 import { type Control, isReadOnly, untilNextLook } from "../control.ts";
 import { keep } from "../server/metadata.ts";

@@ -5,9 +5,9 @@
 import { closeSync, fsyncSync, openSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
-import { writeAll } from "../../../whole-file.ts";
+import { writeAll } from "../../../os/files.ts";
 import type { TailRange } from "../../engine.ts";
-import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
+import { mustNotBeFenced, Refusal } from "../../refusal.ts";
 import { logFiles } from "../log/files.ts";
 import { ask, type Control, mustBeReadOnly } from "../control.ts";
 import { whileApplying } from "../server/sessions.ts";

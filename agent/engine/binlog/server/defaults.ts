@@ -1,9 +1,9 @@
 /** What the server's option files say for its next start, as the server itself reads them. */
 import { join } from "node:path";
-import type { Deadline } from "../../../deadline.ts";
-import { commandAs } from "../../host/account.ts";
-import { Refusal } from "../../host/refusal.ts";
-import { lastWords, run } from "../../host/run-program.ts";
+import type { Deadline } from "../../../os/deadline.ts";
+import { commandAs } from "../../../os/account.ts";
+import { Refusal } from "../../refusal.ts";
+import { lastWords, run } from "../../../os/programs.ts";
 import type { MariadbOptions } from "../options.ts";
 
 /** Every option with its value, by its name with dashes. The last word on an option counts. Fails with `no-defaults`. */

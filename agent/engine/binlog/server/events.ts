@@ -4,11 +4,11 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { Trouble } from "#shared/domain/messages.ts";
-import { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import type { Row, ServerConnection } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
 import type { MariadbOptions } from "../options.ts";
-import { troubleOf } from "../../trouble.ts";
+import { troubleOf } from "../../engine.ts";
 import { isOn, readDefaults } from "./defaults.ts";
 
 const LOOK_EVERY_MS = 30_000;

@@ -5,7 +5,7 @@
 import { join } from "node:path";
 import { statSync } from "node:fs";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { readIfThere, writeDurably } from "../../host/durable-file.ts";
+import { readIfThere, writeDurably } from "../../../os/files.ts";
 
 export interface Kept {
   /** The id in `interrex.service`, which a dead server cannot be asked for. */

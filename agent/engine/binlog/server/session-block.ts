@@ -4,7 +4,7 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { blockResultValue } from "#shared/domain/session-block.ts";
-import { Deadline, within } from "../../../deadline.ts";
+import { Deadline, within } from "../../../os/deadline.ts";
 import type { BlockTask, EngineOutcome } from "../../engine.ts";
 import { codeOf, isServerRefusal, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { clientSessions, endSession, type Session, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";

@@ -1,8 +1,8 @@
 /** Ends client sessions. Replication, the server's own threads and the agent are spared. */
 import { type ServerConnection, codeOf, quoted, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
-import { Deadline } from "../../../deadline.ts";
-import { Refusal } from "../../host/refusal.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { Refusal } from "../../refusal.ts";
 import { type Control, untilNextLook } from "../control.ts";
 
 /** Somebody else has ended the session. */

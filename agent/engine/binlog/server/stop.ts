@@ -1,9 +1,9 @@
 /** Ends a server that is one process, such as mariadbd, or waits until a former one has ended. */
 import { setTimeout as pause } from "node:timers/promises";
-import { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import type { EngineOutcome } from "../../engine.ts";
-import { DiskProgress } from "../../host/disk-progress.ts";
-import { CannotSeeProcesses, processState, serverProcesses, signal } from "../../host/processes.ts";
+import { DiskProgress } from "../../../os/disks.ts";
+import { CannotSeeProcesses, processState, serverProcesses, signal } from "../../../os/processes.ts";
 
 const LOOK_EVERY_MS = 3;
 

@@ -5,7 +5,7 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { ServerConnection } from "../connection/connection.ts";
-import { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import { waitsAtTheEnd } from "../wal/end-of-log.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
 import { endLeftRestoring, isArchiveShut, markShut, openArchive } from "./restore-command.ts";

@@ -3,11 +3,10 @@ import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { configuredSetting, KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
-import { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import type { PostgresOptions } from "../options.ts";
-import { runProgram } from "../host/run-program.ts";
-import { type ProgramEnd } from "../../host/run-program.ts";
-import { configured } from "../host/configured.ts";
+import { runProgram, configured } from "../host/programs.ts";
+import type { ProgramEnd } from "../../../os/programs.ts";
 
 const QUESTION_MS = 5_000;
 const FILE_MS = 60_000;

@@ -4,7 +4,7 @@
  */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { writeDurably } from "../../host/durable-file.ts";
+import { writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { Archive, Stored } from "./command.ts";
 

@@ -11,8 +11,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { archiveOf } from "./command.ts";
 import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
-import { Deadline } from "../../../deadline.ts";
-import { lastWords } from "../../host/run-program.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { lastWords } from "../../../os/programs.ts";
 
 const RETRY_MS = 10_000;
 const ALL_MS = 600_000;

@@ -15,11 +15,12 @@ import { lsnBytes } from "#shared/domain/position.ts";
 import { archiveOf, type Archive, type Stored } from "./command.ts";
 import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
-import { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import { historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
 import { fileOf, segmentBytesOf } from "../wal/extent.ts";
-import { serverProcesses, signal, titleOf } from "../../host/processes.ts";
+import { serverProcesses, signal, titleOf } from "../../../os/processes.ts";
 import { isReady, markDone, markReady } from "./ready.ts";
+import type { ServerConnection } from "../connection/connection.ts";
 
 const LOOK_MS = 200;
 const LOOK_AGAIN_MS = { first: 1_000, most: 10_000 };
@@ -121,4 +122,24 @@ function receivedSegments(dataDirectory: string): Segment[] {
     if (!isHere) break;
   }
   return segments;
+}
+
+// Keeps the log of a standby that is being promoted, until it is known what of it the archive lacks. PostgreSQL itself
+// begins a checkpoint right after a promotion, which deletes all log that counts as archived.
+
+/** Clients wait for the promotion. On a busy disk the slot is made while the server opens. */
+const PATIENCE_MS = 20;
+const HOLD_MS = 5_000;
+/** No member's slot has such a name (`slotOf`). */
+const SLOT = "log_for_archive";
+
+/**
+ * Holds all log from the newest restart point on, until `connection` is discarded: a temporary slot ends with its
+ * session. Never rejects, because a server without a free slot is promoted all the same.
+ */
+export async function holdLog(connection: ServerConnection): Promise<void> {
+  const held = connection
+    .askWithin(`SELECT pg_create_physical_replication_slot('${SLOT}', true, true)`, HOLD_MS)
+    .catch(() => {});
+  await Promise.race([held, pause(PATIENCE_MS)]);
 }

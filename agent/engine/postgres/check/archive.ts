@@ -2,11 +2,11 @@
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { EngineCheck } from "../../engine.ts";
-import { failing, warning, well } from "../../finding.ts";
-import type { Owner } from "../host/account.ts";
+import { failing, warning, well } from "../../check-result.ts";
+import type { Owner } from "../host/programs.ts";
 import { findsProgram } from "./accounts.ts";
 import type { ServerFacts } from "./facts.ts";
-import { settingAtStart } from "./mend.ts";
+import { settingAtStart } from "./remedies.ts";
 
 const TOOLS: { name: string; words: RegExp; files: string[] }[] = [
   { name: "pgBackRest", words: /pgbackrest/, files: ["/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf"] },

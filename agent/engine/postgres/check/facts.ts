@@ -1,6 +1,6 @@
 /** What the running server says about itself, asked once for all checks. */
 import { codeOf, type Row, type ServerConnection } from "../connection/connection.ts";
-import { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import type { HbaRule } from "./hba.ts";
 import { READERS_SQL } from "./rewind-source.ts";
 

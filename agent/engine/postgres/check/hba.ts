@@ -1,5 +1,8 @@
 /** Finds the rule of `pg_hba.conf` that applies to a connection: the first that matches, as in the server itself. */
 import { BlockList, isIP } from "node:net";
+import { dirname, join } from "node:path";
+import type { PostgresOptions } from "../options.ts";
+import { accountName } from "./accounts.ts";
 
 /** A row of `pg_hba_file_rules`. */
 export interface HbaRule {
@@ -90,4 +93,23 @@ function prefixOf(netmask: string): number {
   const [separator, base] = isIP(netmask) === 4 ? [".", 10] : [":", 16];
   const groups = netmask.split(separator).map((group) => Number.parseInt(group || "0", base));
   return groups.reduce((sum, group) => sum + group.toString(2).replaceAll("0", "").length, 0);
+}
+
+/** The accounts that the agent connects as: its own, and if that is root, also the server's. */
+export function ownAccounts({ runAs }: Pick<PostgresOptions, "runAs">): Promise<string[]> {
+  const own = process.geteuid?.() ?? 0;
+  return Promise.all([...new Set([own, runAs?.uid ?? own])].map((uid) => accountName(uid)));
+}
+
+/** Which line belongs in which file. `hbaFile`: the server's `pg_hba.conf`. */
+export async function ownRule(
+  options: Pick<PostgresOptions, "user" | "database" | "runAs">,
+  hbaFile: string,
+  identFile = join(dirname(hbaFile), "pg_ident.conf"),
+): Promise<string> {
+  const { user, database } = options;
+  const accounts = await ownAccounts(options);
+  const line = `put this line first in ${hbaFile}: local ${database} ${user} peer`;
+  if (accounts.includes(user)) return line;
+  return `${line} map=interrex; and this one in ${identFile}: interrex ${accounts.at(-1)} ${user}`;
 }

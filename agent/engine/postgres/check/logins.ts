@@ -4,13 +4,12 @@
  */
 import { lookup } from "node:dns/promises";
 import type { EngineCheck, OtherMember } from "../../engine.ts";
-import { failing, warning, well } from "../../finding.ts";
-import { within } from "../../../deadline.ts";
+import { failing, warning, well } from "../../check-result.ts";
+import { within } from "../../../os/deadline.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findPassword } from "../files/password-file.ts";
 import type { ServerFacts } from "./facts.ts";
-import { ruleFor, type Caller, type HbaRule } from "./hba.ts";
-import { ownAccounts, ownRule } from "./own-rule.ts";
+import { ruleFor, type Caller, type HbaRule, ownAccounts, ownRule } from "./hba.ts";
 
 const LOOK_UP_MS = 2_000;
 const RELOAD = "SELECT pg_reload_conf();";

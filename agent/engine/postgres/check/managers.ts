@@ -2,9 +2,8 @@
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import type { EngineCheck } from "../../engine.ts";
-import { failing, well } from "../../finding.ts";
-import { titleOf } from "../../host/processes.ts";
-import { unitOf } from "../../host/service-unit.ts";
+import { failing, well } from "../../check-result.ts";
+import { titleOf, unitOf } from "../../../os/processes.ts";
 
 interface Manager {
   title: string;

@@ -2,11 +2,11 @@
 import { existsSync, realpathSync, statfsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { EngineCheck } from "../../engine.ts";
-import { failing, failingOf, warning, well } from "../../finding.ts";
+import { failing, failingOf, warning, well } from "../../check-result.ts";
 import type { PostgresOptions } from "../options.ts";
 import { mayClone } from "../rebuild/clone.ts";
 import type { ServerFacts } from "./facts.ts";
-import { setting, settingAtStart } from "./mend.ts";
+import { setting, settingAtStart } from "./remedies.ts";
 
 const MIB = 1_048_576;
 const NOT_ALLOWED = warning(

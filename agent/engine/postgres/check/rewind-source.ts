@@ -1,9 +1,9 @@
 /** Whether the other members would let pg_rewind read their files if they were the primary. Checked before it is needed. */
 import type { EngineCheck } from "../../engine.ts";
-import { failing, warning, well } from "../../finding.ts";
+import { failing, warning, well } from "../../check-result.ts";
 import { ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
 import type { PostgresOptions } from "../options.ts";
-import { remedyFor } from "./refusals.ts";
+import { remedyFor } from "./remedies.ts";
 
 const ASK_MS = 2_000;
 /** The functions that pg_rewind calls on its source (its manual, "Notes"). */

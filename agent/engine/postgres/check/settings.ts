@@ -1,11 +1,11 @@
 /** The settings of a running server that a failover depends on. */
 import type { EngineCheck, Surroundings } from "../../engine.ts";
-import { failing, warning, well } from "../../finding.ts";
+import { failing, warning, well } from "../../check-result.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory } from "../files/packaging.ts";
 import type { ServerFacts } from "./facts.ts";
 import { checkManagersLibrary } from "./managers.ts";
-import { setting, settingAtStart } from "./mend.ts";
+import { setting, settingAtStart } from "./remedies.ts";
 
 /** One stream and one watch for each of two replicas, and the agent's own probe. */
 const FEWEST_WAL_SENDERS = 5;

@@ -1,13 +1,12 @@
 /** Whether the replicas really have copies of the logical slots that are to survive a failover, and why not. */
 import type { EngineCheck } from "../../engine.ts";
-import { warning, well } from "../../finding.ts";
+import { warning, well } from "../../check-result.ts";
 import { ServerConnection, type ConnectionTarget, type Row } from "../connection/connection.ts";
 import { parseWords } from "../connection/conninfo-words.ts";
 import type { PostgresOptions } from "../options.ts";
 import { slotOf } from "../replication/slots.ts";
 import type { ServerFacts } from "./facts.ts";
-import { setting, settingAtStart } from "./mend.ts";
-import { remedyFor } from "./refusals.ts";
+import { setting, settingAtStart, remedyFor } from "./remedies.ts";
 
 const ASK_MS = 2_000;
 const FIRST_TO_SYNCHRONISE_SLOTS = 17;

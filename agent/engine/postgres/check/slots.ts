@@ -1,11 +1,13 @@
 /** Whether there is room for the members' replication slots, and what becomes of all others. */
+import { statfsSync } from "node:fs";
+import { join } from "node:path";
 import type { EngineCheck, Surroundings } from "../../engine.ts";
-import { failing, warning, well } from "../../finding.ts";
+import { failing, warning, well } from "../../check-result.ts";
 import type { PostgresOptions } from "../options.ts";
 import { CLONE_COMMAND } from "../rebuild/clone-command.ts";
 import { isMemberSlot } from "../replication/slots.ts";
 import type { ServerFacts, Slot } from "./facts.ts";
-import { settingAtStart } from "./mend.ts";
+import { settingAtStart, setting } from "./remedies.ts";
 
 const MIB = 1_048_576;
 /** An unused slot is reported when it holds back at least this much. */
@@ -64,4 +66,53 @@ function checkLogical({ name, survivesFailover }: Slot, { major }: ServerFacts):
   const remedy =
     "on the subscriber: ALTER SUBSCRIPTION ... DISABLE; ALTER SUBSCRIPTION ... SET (failover = true); ALTER SUBSCRIPTION ... ENABLE";
   return [warning(what, found, remedy)];
+}
+
+/** A few segments. The server stops when they are written. */
+const FEWEST_MIB = 128;
+
+export function roomChecks({ settings }: ServerFacts, { dataDirectory, memberSlots }: PostgresOptions): EngineCheck[] {
+  const directory = join(dataDirectory, "pg_wal");
+  const { bavail, bsize } = statfsSync(directory);
+  const freeMib = Math.floor((bavail * bsize) / MIB);
+  const [grownMib, slotsMib, keptMib] = ["max_wal_size", "max_slot_wal_keep_size", "wal_keep_size"].map((name) =>
+    Number(settings[name]),
+  ) as [number, number, number];
+  return [
+    checkFree(directory, { freeMib, grownMib }),
+    checkKept({ isBySlots: memberSlots === true, slotsMib, keptMib }),
+  ];
+}
+
+function checkFree(directory: string, { freeMib, grownMib }: { freeMib: number; grownMib: number }): EngineCheck {
+  const name = "room for WAL";
+  const found = `${freeMib} MiB are free under ${directory}`;
+  if (freeMib < FEWEST_MIB)
+    return failing(name, `${found}: the server stops when it is full`, "free some space on that disk");
+  if (freeMib >= grownMib) return well(name, found);
+  return warning(name, `${found}, and max_wal_size lets it grow by ${grownMib}`, "free some space on that disk");
+}
+
+/**
+ * The log that a replica needs after it was away. Where nothing limits its slot, the agent drops the slot before the
+ * disk is full.
+ */
+function checkKept({
+  isBySlots,
+  slotsMib,
+  keptMib,
+}: {
+  isBySlots: boolean;
+  slotsMib: number;
+  keptMib: number;
+}): EngineCheck {
+  const name = "WAL for a replica that was away";
+  if (isBySlots)
+    return well(
+      name,
+      slotsMib === -1 ? "its slot keeps it while there is room" : `its slot keeps up to ${slotsMib} MiB`,
+    );
+  if (keptMib > 0) return well(name, `wal_keep_size keeps ${keptMib} MiB`);
+  const found = "nothing keeps it: after minutes without its primary a replica must be rebuilt";
+  return warning(name, found, `${setting("wal_keep_size", "1GB")} Or member_slots = "on"`);
 }

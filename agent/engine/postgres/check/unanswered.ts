@@ -1,14 +1,14 @@
 /** Why the server does not answer the agent, and the remedy. */
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { OutOfTime } from "../../../deadline.ts";
+import { OutOfTime } from "../../../os/deadline.ts";
 import type { EngineCheck } from "../../engine.ts";
-import { failing } from "../../finding.ts";
+import { failing } from "../../check-result.ts";
 import { codeOf } from "../connection/connection.ts";
 import type { PostgresOptions } from "../options.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
-import { ownRule } from "./own-rule.ts";
+import { ownRule } from "./hba.ts";
 
 const OTHER_USER = "set server.user to a superuser of this server";
 

@@ -3,8 +3,8 @@ import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import type { EngineCheck } from "../../engine.ts";
-import { failing, warning, well } from "../../finding.ts";
-import { unitOf } from "../../host/service-unit.ts";
+import { failing, warning, well } from "../../check-result.ts";
+import { unitOf } from "../../../os/processes.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 

@@ -3,12 +3,11 @@ import { Socket } from "node:net";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { Client, type ClientConfig } from "pg";
-import { within } from "../../../deadline.ts";
-import { socketAs } from "./enter-as.ts";
+import { within } from "../../../os/deadline.ts";
+import { socketAs, firstWay, moreTelling, nextWay, type ServerAccount, type Way } from "./authentication.ts";
 import { findPassword, whyIgnored, type PasswordQuery } from "../files/password-file.ts";
 import { socketPathOf } from "../options.ts";
 import type { Tls } from "./tls.ts";
-import { firstWay, moreTelling, nextWay, type ServerAccount, type Way } from "./ways-in.ts";
 
 export interface ConnectionTarget {
   /** A host, or the directory of a Unix socket. */

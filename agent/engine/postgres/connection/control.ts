@@ -3,7 +3,7 @@ import type { Task } from "../../driver.ts";
 import { setTimeout as pause } from "node:timers/promises";
 import { codeOf, type Row, type ServerConnection } from "./connection.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
-import { Refusal } from "../../host/refusal.ts";
+import { Refusal } from "../../refusal.ts";
 import type { PostgresOptions } from "../options.ts";
 
 const LOOK_EVERY_MS = 4;

@@ -8,7 +8,7 @@
 import { basename, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { parseWords, renderWords, type Words } from "./conninfo-words.ts";
-import { readIfThere, writeDurably } from "../../host/durable-file.ts";
+import { readIfThere, writeDurably } from "../../../os/files.ts";
 import { codeOf } from "./connection.ts";
 import type { PostgresOptions } from "../options.ts";
 import { findPassword, whyIgnored } from "../files/password-file.ts";

@@ -7,7 +7,8 @@
  * the rest of the configuration does not.
  */
 import { join } from "node:path";
-import { readIfThere, writeDurably } from "../../host/durable-file.ts";
+import { existsSync } from "node:fs";
+import { readIfThere, writeDurably } from "../../../os/files.ts";
 
 export const SETTINGS_FILE = "postgresql.auto.conf";
 
@@ -191,4 +192,14 @@ export function configuredSetting(dataDirectory: string, wanted: string): string
 /** `primary_conninfo` in the file; null when the file does not set it. */
 export function configuredConninfo(dataDirectory: string): string | null {
   return configuredSetting(dataDirectory, "primary_conninfo");
+}
+
+/** While `standby.signal` exists, every start of the server is read-only, as a standby. Spec: OPEN-4 */
+export function ensureStandbySignal(dataDirectory: string): void {
+  const path = join(dataDirectory, "standby.signal");
+  if (!existsSync(path)) writeDurably(path, "");
+}
+
+export function hasStandbySignal(dataDirectory: string): boolean {
+  return existsSync(join(dataDirectory, "standby.signal"));
 }

@@ -6,7 +6,7 @@
 import { existsSync } from "node:fs";
 import { dirname, isAbsolute, join } from "node:path";
 import { configuredSetting, type Setting } from "./configuration.ts";
-import { readIfThere } from "../../host/durable-file.ts";
+import { readIfThere } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory, packagedCluster } from "./packaging.ts";
 import { settingIn, settingsFiles, type SettingsFile } from "./setting-files.ts";

@@ -1,7 +1,7 @@
 /** The postmaster of a PostgreSQL server, from its lock file, and the titles of its children. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { CannotSeeProcesses, isGone, isServerOf, titleOf } from "../../host/processes.ts";
+import { CannotSeeProcesses, isGone, isServerOf, titleOf } from "../../../os/processes.ts";
 
 /**
  * Whether a server process is a postmaster's child with a purpose, which its title names. A postmaster has no title,

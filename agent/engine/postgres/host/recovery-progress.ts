@@ -3,8 +3,8 @@
  * so no fixed time fits: the agent waits as long as something moves.
  */
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
-import type { Deadline } from "../../../deadline.ts";
-import { serverProcesses, titleOf } from "../../host/processes.ts";
+import type { Deadline } from "../../../os/deadline.ts";
+import { serverProcesses, titleOf } from "../../../os/processes.ts";
 
 const LOOK_EVERY_MS = 250;
 

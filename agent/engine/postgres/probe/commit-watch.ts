@@ -6,8 +6,12 @@
  * nothing. An idle primary writes no log for the agent's sake. The commit's record is a logical message, which logical
  * replication sends only to consumers that have asked for messages.
  */
+import { connect } from "node:net";
 import { lsnBytes, type Lsn } from "#shared/domain/position.ts";
 import { isServerRefusal, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
+import { AcceptWatch } from "../../watches.ts";
+import { processState } from "../../../os/processes.ts";
+import { readLockFile } from "../host/postmaster.ts";
 
 const COMMIT_SQL = "SELECT pg_logical_emit_message(false, 'interrex', ''), pg_current_xact_id()";
 /** How long log may wait for the disk before that is suspicious. */
@@ -93,4 +97,29 @@ export class CommitWatch {
       this.connection.discard();
     }
   }
+}
+
+/** A server answers this with one byte, before any login. It logs no error if the client then leaves. */
+const SSL_REQUEST = Buffer.from([0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f]);
+
+/** Spec: FENCE-8 */
+export function watchPostmaster(dataDirectory: string, socketPath: string): AcceptWatch {
+  return new AcceptWatch({
+    everyMs: 10_000,
+    dial: (onEnd) => {
+      const socket = connect(socketPath).unref();
+      socket.on("error", onEnd).once("close", onEnd);
+      socket.once("data", () => socket.destroy());
+      socket.write(SSL_REQUEST);
+      return () => socket.destroy();
+    },
+    isStopped: () => {
+      try {
+        const lock = readLockFile(dataDirectory);
+        return lock !== null && processState(lock.pid) === "T";
+      } catch {
+        return false;
+      }
+    },
+  });
 }

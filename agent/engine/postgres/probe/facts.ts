@@ -1,9 +1,9 @@
 /** What the conditions of the guarantees are judged by (`../conditions.ts`). The probe reads it with its other facts. */
 import type { Row } from "../connection/connection.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
-import type { KeptDefault } from "./kept-defaults.ts";
-import { textOrNull } from "./look.ts";
-import type { Contested } from "./strangers.ts";
+import type { KeptDefault } from "./session-defaults.ts";
+import { textOrNull } from "./query.ts";
+import type { Contested } from "./foreign-standbys.ts";
 
 /** A default of `synchronous_commit` for a role, a database, or both; for all of them where it names neither. */
 export interface CommitDefault {

@@ -2,12 +2,11 @@
 import { join } from "node:path";
 import type { Endpoint, ServerHealth, ServerReport, Trouble } from "#shared/domain/messages.ts";
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
-import type { Observation } from "../../engine.ts";
+import { type Observation, troubleOf } from "../../engine.ts";
 import { configuredConninfo } from "../files/configuration.ts";
-import type { AcceptWatch } from "../../host/accept-watch.ts";
+import type { AcceptWatch } from "../../watches.ts";
 import { socketPathOf } from "../options.ts";
-import { watchPostmaster } from "./accepting.ts";
-import { CommitWatch } from "./commit-watch.ts";
+import { watchPostmaster, CommitWatch } from "./commit-watch.ts";
 import {
   codeOf,
   isServerRefusal,
@@ -18,7 +17,7 @@ import {
 import { endpointOfConninfo } from "../connection/conninfo.ts";
 import { readControlFile, type ControlFile } from "../files/control-file.ts";
 import { DeadLog } from "../wal/dead-log.ts";
-import { OutOfTime, within } from "../../../deadline.ts";
+import { OutOfTime, within } from "../../../os/deadline.ts";
 import {
   ArchiveWatch,
   endOfLog,
@@ -30,15 +29,13 @@ import {
 } from "../wal/end-of-log.ts";
 import { TimelineHistories } from "../wal/history.ts";
 import { LogExtent } from "../wal/extent.ts";
-import { factsOf, namesItsEnd, numberOrNull, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./look.ts";
+import { factsOf, namesItsEnd, numberOrNull, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./query.ts";
 import { type CommitDefault, type Facts, type Loaded, LOADED_SQL, loadedOf, withServersCommit } from "./facts.ts";
-import { KeptDefaults, SESSIONS_SQL } from "./kept-defaults.ts";
-import { Strangers, STREAMS_SQL } from "./strangers.ts";
+import { KeptDefaults, SESSIONS_SQL } from "./session-defaults.ts";
+import { Strangers, STREAMS_SQL } from "./foreign-standbys.ts";
 import { livingPostmaster, type LockFile } from "../host/postmaster.ts";
-import { isArchiveShut } from "../archive/restore-command.ts";
-import { RestoreWatch } from "../archive/restore-watch.ts";
-import { diskTroubles } from "../../host/disks.ts";
-import { troubleOf } from "../../trouble.ts";
+import { isArchiveShut, RestoreWatch } from "../archive/restore-command.ts";
+import { diskTroubles } from "../../../os/disks.ts";
 import { ServerCertificate } from "./server-certificate.ts";
 import { endAwaitingSnapshot } from "../server/awaits-snapshot.ts";
 import { isWithoutCluster } from "../server/version.ts";

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Trouble } from "#shared/domain/messages.ts";
 import type { Row } from "../connection/connection.ts";
-import { troubleOf } from "../../trouble.ts";
+import { troubleOf } from "../../engine.ts";
 
 const DAY_MS = 86_400_000;
 const NEAR_DAYS = 14;

@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { Trouble } from "#shared/domain/messages.ts";
-import { troubleOf } from "../../trouble.ts";
+import { troubleOf } from "../../engine.ts";
 import { codeOf, isServerRefusal, type Row } from "../connection/connection.ts";
 import { configuredSetting } from "../files/configuration.ts";
 import { requiredSettings } from "../files/required-settings.ts";

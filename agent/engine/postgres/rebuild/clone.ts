@@ -15,13 +15,13 @@ import {
 import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { lockData } from "../../../lock.ts";
+import { lockData } from "../../../state/lock.ts";
 import type { Copying } from "../../engine.ts";
 import { cloneVariables, copiedIn } from "./clone-command.ts";
 import { codeOf } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
-import { lastWords } from "../../host/run-program.ts";
-import { runProgram } from "../host/run-program.ts";
+import { lastWords } from "../../../os/programs.ts";
+import { runProgram } from "../host/programs.ts";
 import { likeDirectory } from "./files.ts";
 import {
   linkLog,
@@ -36,10 +36,10 @@ import {
 } from "./parts.ts";
 import { tablespacesOf } from "./source.ts";
 import { beforeTrial, stopServer, tryOut } from "./trial.ts";
-import { assertOk, mustNotBeFenced, Refusal } from "../../host/refusal.ts";
-import { orStuck, STUCK } from "../../host/way-back.ts";
+import { assertOk, mustNotBeFenced, Refusal } from "../../refusal.ts";
+import { orStuck, STUCK } from "../../exchange.ts";
 import type { Control } from "../connection/control.ts";
-import { syncDirectory } from "../../../whole-file.ts";
+import { syncDirectory } from "../../../os/files.ts";
 
 const FAILED = "clone-failed";
 

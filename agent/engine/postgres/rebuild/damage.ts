@@ -8,8 +8,7 @@
  */
 import { existsSync, readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { readIfThere, writeDurably } from "../../host/durable-file.ts";
-import { syncDirectory } from "../../../whole-file.ts";
+import { readIfThere, writeDurably, syncDirectory } from "../../../os/files.ts";
 
 const MARK = "rewind-begun";
 

@@ -14,7 +14,7 @@ import {
 } from "node:fs";
 import { copyFile, constants, mkdir, open, rename } from "node:fs/promises";
 import { dirname, join, relative, resolve } from "node:path";
-import { syncDirectory } from "../../../whole-file.ts";
+import { syncDirectory } from "../../../os/files.ts";
 import { settingsFiles } from "../files/setting-files.ts";
 
 /**

@@ -8,9 +8,9 @@ import { existsSync, readdirSync, statSync } from "node:fs";
 import { mkdir, open, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { Deadline } from "../../../deadline.ts";
-import { writeDurably } from "../../host/durable-file.ts";
-import { runProgram } from "../host/run-program.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { writeDurably, syncDirectory } from "../../../os/files.ts";
+import { runProgram } from "../host/programs.ts";
 import { copyDurably, keepConfiguration, makePrivate } from "./files.ts";
 import {
   HEAD_BYTES,
@@ -22,8 +22,7 @@ import {
   type Segment,
   type SegmentHead,
 } from "../wal/segments.ts";
-import { Refusal } from "../../host/refusal.ts";
-import { syncDirectory } from "../../../whole-file.ts";
+import { Refusal } from "../../refusal.ts";
 
 const LISTING_TIMEOUT_MS = 60_000;
 /** Some hundred bytes each: enough to see what was lost, and too little to fill the disk. */

@@ -5,7 +5,7 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { rm, rmdir, symlink } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
-import { syncDirectory } from "../../../whole-file.ts";
+import { syncDirectory } from "../../../os/files.ts";
 import { likeDirectory } from "./files.ts";
 
 export interface Part {

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Copying } from "../../engine.ts";
 import { codeOf } from "../connection/connection.ts";
-import { Refusal } from "../../host/refusal.ts";
+import { Refusal } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import { packagedCluster } from "../files/packaging.ts";

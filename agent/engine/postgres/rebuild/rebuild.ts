@@ -13,7 +13,7 @@ import { unfinishedRewind } from "./damage.ts";
 import { restoreConfiguration } from "./files.ts";
 import { configurationOf, discardLog, keepLog } from "./log.ts";
 import { mayRewind, rewind, rewindersOf } from "./rewind.ts";
-import { Refusal } from "../../host/refusal.ts";
+import { Refusal } from "../../refusal.ts";
 import { untilAnswering, type Control } from "../connection/control.ts";
 import { possibleWriters } from "../server/stopping.ts";
 

@@ -5,10 +5,10 @@ import { primaryConninfo } from "../connection/conninfo.ts";
 import { parseWords, renderWords } from "../connection/conninfo-words.ts";
 import { tlsOf } from "../connection/tls.ts";
 import { homeOf, keptWords } from "../connection/upstream-login.ts";
-import type { Deadline } from "../../../deadline.ts";
+import type { Deadline } from "../../../os/deadline.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
-import { Refusal } from "../../host/refusal.ts";
+import { Refusal } from "../../refusal.ts";
 import { majorOfCluster } from "../server/version.ts";
 
 const QUESTION_MS = 10_000;

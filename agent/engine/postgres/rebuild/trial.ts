@@ -4,17 +4,16 @@
  * until it answers, and is then shut down cleanly. After that it can start without the upstream.
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { writeConfiguration } from "../files/configuration.ts";
+import { writeConfiguration, ensureStandbySignal } from "../files/configuration.ts";
 import { codeOf } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
-import { Deadline } from "../../../deadline.ts";
-import { ensureStandbySignal } from "../files/standby-signal.ts";
-import { stopInOrder } from "../server/orderly-stop.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { stopInOrder } from "../server/stop.ts";
 import type { PostgresOptions } from "../options.ts";
 import { startServer } from "../server/start.ts";
-import { Refusal } from "../../host/refusal.ts";
+import { Refusal } from "../../refusal.ts";
 import { untilAnswering, type Control } from "../connection/control.ts";
-import { syncDirectory } from "../../../whole-file.ts";
+import { syncDirectory } from "../../../os/files.ts";
 
 const STOP_IDLE_MS = 50_000;
 const LONGEST_TRIAL_MS = 60_000;

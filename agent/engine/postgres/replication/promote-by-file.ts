@@ -6,11 +6,11 @@ import { join } from "node:path";
 import { codeOf, type Row } from "../connection/connection.ts";
 import type { Control } from "../connection/control.ts";
 import { readControlFile } from "../files/control-file.ts";
-import { Refusal } from "../../host/refusal.ts";
-import { writeDurably } from "../../host/durable-file.ts";
-import { configured } from "../host/configured.ts";
+import { Refusal } from "../../refusal.ts";
+import { writeDurably } from "../../../os/files.ts";
+import { configured } from "../host/programs.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
-import { signal } from "../../host/processes.ts";
+import { signal } from "../../../os/processes.ts";
 import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
 
 /** Whether the server has refused the agent's connection, rather than its query. */

@@ -7,7 +7,7 @@
  * rows that are cleaned up the oldest snapshot first, and the next one only if the replay still waits.
  */
 import { ask, type Control } from "../connection/control.ts";
-import { isAlive, signal } from "../../host/processes.ts";
+import { isAlive, signal } from "../../../os/processes.ts";
 
 /** The first look comes this late, because most promotions are over by then, and it takes time from them. */
 const FIRST_LOOK_MS = 50;

@@ -13,12 +13,12 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { LogNeed, Trouble } from "#shared/domain/messages.ts";
 import { lsnDistance } from "#shared/domain/position.ts";
-import { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import { codeOf, type Row, type ServerConnection } from "../connection/connection.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
-import { readIfThere, writeDurably } from "../../host/durable-file.ts";
+import { readIfThere, writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
-import { troubleOf } from "../../trouble.ts";
+import { troubleOf } from "../../engine.ts";
 import { KeptRows } from "./kept-rows.ts";
 
 const PREFIX = "interrex_";

@@ -4,11 +4,10 @@
  */
 import { type Endpoint, isStandby, type Trouble } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
-import type { Observation } from "../../engine.ts";
+import { type Observation, AWAITS_ITS_DELAY, troubleOf } from "../../engine.ts";
 import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
-import { Deadline } from "../../../deadline.ts";
-import { pointOf } from "../probe/look.ts";
-import { AWAITS_ITS_DELAY, troubleOf } from "../../trouble.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { pointOf } from "../probe/query.ts";
 
 /** A receiver that merely restarts is back by then. */
 const PATIENCE_MS = 3_000;

@@ -19,9 +19,9 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import type { Row } from "../connection/connection.ts";
-import { Deadline } from "../../../deadline.ts";
-import { Refusal } from "../../host/refusal.ts";
-import { untilReloaded } from "./steering.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { Refusal } from "../../refusal.ts";
+import { untilReloaded } from "./follow.ts";
 
 const LOOK_EVERY_MS = 5;
 /** A walsender that has not read its settings after this time hangs. */

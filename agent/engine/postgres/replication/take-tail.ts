@@ -10,12 +10,11 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
-import { writeAll, syncDirectory } from "../../../whole-file.ts";
+import { writeAll, syncDirectory, handToOwner } from "../../../os/files.ts";
 import type { TailRange } from "../../engine.ts";
-import { handToOwner } from "../../host/durable-file.ts";
 import { endDelay } from "../files/configuration.ts";
 import { LogPages, segmentFile } from "../wal/pages.ts";
-import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
+import { mustNotBeFenced, Refusal } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
 

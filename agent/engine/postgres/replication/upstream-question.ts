@@ -1,6 +1,6 @@
 /** Asks a server whether it accepts writes. A replication connection needs no right that the stream does not have. */
 import { codeOf, isServerRefusal, type Row, type ServerConnection } from "../connection/connection.ts";
-import { Deadline } from "../../../deadline.ts";
+import { Deadline } from "../../../os/deadline.ts";
 
 export type Writability = "writable" | "read-only" | "no-answer";
 

@@ -11,7 +11,7 @@ import { lsnBytes } from "#shared/domain/position.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
-import { processState } from "../../host/processes.ts";
+import { processState } from "../../../os/processes.ts";
 import { DeadLog } from "../wal/dead-log.ts";
 import { segmentBytesOf } from "../wal/extent.ts";
 import { parseSegment, segmentAt, startOf } from "../wal/segments.ts";

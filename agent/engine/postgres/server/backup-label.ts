@@ -8,8 +8,7 @@
  */
 import { existsSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { syncDirectory } from "../../../whole-file.ts";
-import { readIfThere, writeDurably } from "../../host/durable-file.ts";
+import { syncDirectory, readIfThere, writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 
 type Server = Pick<PostgresOptions, "dataDirectory" | "stateDirectory">;

@@ -1,9 +1,9 @@
 /** Waits until a server's old processes have ended, kills orphans, and leaves a server alone that starts anew. */
 import { setTimeout as pause } from "node:timers/promises";
 import type { EngineOutcome } from "../../engine.ts";
-import type { Deadline } from "../../../deadline.ts";
-import { hasStandbySignal } from "../files/standby-signal.ts";
-import { CannotSeeProcesses, parentOf, signal } from "../../host/processes.ts";
+import type { Deadline } from "../../../os/deadline.ts";
+import { hasStandbySignal } from "../files/configuration.ts";
+import { CannotSeeProcesses, parentOf, signal } from "../../../os/processes.ts";
 import { hasTitle, livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { awaitsSnapshot } from "./awaits-snapshot.ts";
 import { possibleWriters } from "./stopping.ts";

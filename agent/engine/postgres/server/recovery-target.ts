@@ -8,7 +8,6 @@ import { lsnBytes } from "#shared/domain/position.ts";
 import type { Setting } from "../files/configuration.ts";
 import { readCheckpoint, type Checkpoint } from "../files/control-file.ts";
 import { operatorSetting, operatorValues } from "../files/operator-arguments.ts";
-import { instantOf } from "../files/timestamps.ts";
 import type { PostgresOptions } from "../options.ts";
 
 const SIGNAL = "recovery.signal";
@@ -51,4 +50,26 @@ function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: str
 /** For a server that accepts writes. If its restore ran with both signal files, the server has deleted only the other. */
 export function endRestore(dataDirectory: string): void {
   rmSync(join(dataDirectory, SIGNAL), { force: true });
+}
+
+const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?(?: +([a-z][\w/+-]*))?$/i;
+
+/** Milliseconds since 1970; NaN if it cannot be read. A time without a zone is one in `timezone`, not in the agent's. */
+export function instantOf(text: string, timezone: string): number {
+  const [, date, time = "00:00", zone = timezone] = LOCAL_TIME.exec(text.trim()) ?? [];
+  if (date === undefined) return Date.parse(text);
+  const asUtc = Date.parse(`${date}T${time}Z`);
+  try {
+    // Twice, because the offset may change between the two instants.
+    return asUtc - offsetMs(zone, asUtc - offsetMs(zone, asUtc));
+  } catch {
+    // An abbreviation, or a zone in POSIX style.
+    return Date.parse(`${date} ${time} ${zone}`);
+  }
+}
+
+function offsetMs(timeZone: string, atMs: number): number {
+  const text = new Intl.DateTimeFormat("en", { timeZone, timeZoneName: "longOffset" }).format(atMs);
+  const [, sign = "+", hours = "0", minutes = "0"] = /GMT([+-])(\d\d):(\d\d)/.exec(text) ?? [];
+  return Number(`${sign}1`) * (Number(hours) * 60 + Number(minutes)) * 60_000;
 }

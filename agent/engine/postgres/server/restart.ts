@@ -1,7 +1,7 @@
 /** Restarts a read-only server for an operator: for a new minor version, or for settings that wait for a restart. */
-import { mustNotBeFenced, Refusal } from "../../host/refusal.ts";
+import { mustNotBeFenced, Refusal } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
-import { stopInOrder } from "./orderly-stop.ts";
+import { stopInOrder } from "./stop.ts";
 import { assertStartable } from "./start-refusal.ts";
 import { startServer } from "./start.ts";
 

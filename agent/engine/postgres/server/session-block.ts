@@ -9,7 +9,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { blockResultValue } from "#shared/domain/session-block.ts";
 import type { EngineOutcome, BlockTask } from "../../engine.ts";
 import { codeOf, isServerRefusal, type ServerConnection } from "../connection/connection.ts";
-import { Deadline, within } from "../../../deadline.ts";
+import { Deadline, within } from "../../../os/deadline.ts";
 
 const LOOK_EVERY_MS = 2;
 /** How long the successor's stream is watched. What it has not confirmed by then, the coordinator waits for. */

@@ -5,7 +5,7 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import { chmodSync, existsSync, lchownSync, mkdirSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { commandOf } from "../host/account.ts";
+import { commandOf } from "../host/programs.ts";
 import { operatorArguments, operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory } from "../files/packaging.ts";

@@ -2,9 +2,9 @@
 import { join } from "node:path";
 import type { ServerReport, Trouble } from "#shared/domain/messages.ts";
 import { START_REFUSED } from "#shared/domain/start-refusal.ts";
-import { Deadline } from "../../../deadline.ts";
-import { Refusal } from "../../host/refusal.ts";
-import { troubleOf } from "../../trouble.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { Refusal } from "../../refusal.ts";
+import { troubleOf } from "../../engine.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isLabelInDoubt, LABEL_ASIDE, labelIdentity, recordLabel } from "./backup-label.ts";
 import { endRestore, pendingTarget } from "./recovery-target.ts";

@@ -1,32 +1,31 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
-import type { Task } from "../../driver.ts";
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, existsSync, openSync, readSync, fstatSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { inOrderOfMemory, stepBack } from "../../../priority.ts";
+import type { Task } from "../../driver.ts";
+import { inOrderOfMemory, stepBack } from "../../../os/priority.ts";
 import type { EngineOutcome } from "../../engine.ts";
-import { commandOf } from "../host/account.ts";
+import { commandOf, configured } from "../host/programs.ts";
 import { ArchiveAtStart } from "../archive/at-start.ts";
-import { hidesRestoreCommand, writeConfiguration } from "../files/configuration.ts";
+import { hidesRestoreCommand, writeConfiguration, ensureStandbySignal } from "../files/configuration.ts";
 import type { ServerConnection } from "../connection/connection.ts";
-import { Deadline } from "../../../deadline.ts";
-import { ensureStandbySignal } from "../files/standby-signal.ts";
+import { Deadline } from "../../../os/deadline.ts";
 import { mendForksAtRest } from "../wal/timeline-fork.ts";
 import { deleteReservedTimelines } from "../wal/history.ts";
-import { operatorArguments } from "../files/operator-arguments.ts";
+import { operatorArguments, FIRST_OWN_SETTING, operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
 import { livingPostmaster, readLockFile } from "../host/postmaster.ts";
-import { processState, serverProcesses, signal } from "../../host/processes.ts";
+import { processState, serverProcesses, signal } from "../../../os/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
-import { markShut } from "../archive/restore-command.ts";
+import { markShut, interruptible } from "../archive/restore-command.ts";
 import { listeningArguments, makeRunDirectories } from "./socket-directories.ts";
-import { raisedSettings, startArguments } from "./start-settings.ts";
 import { possibleWriters } from "./stopping.ts";
 import { SnapshotWait } from "./awaits-snapshot.ts";
 import { LABEL_ASIDE, putLabelAside } from "./backup-label.ts";
 import { assertStartable } from "./start-refusal.ts";
 import { readControlFile } from "../files/control-file.ts";
+import { requiredSettings } from "../files/required-settings.ts";
 
 const LOOK_EVERY_MS = 5;
 const RETRY_EVERY_MS = 100;
@@ -215,4 +214,44 @@ function lastLines(log: number, fromByte: number): string {
   const complaints = lines.filter((line) => /\b(FATAL|PANIC|DETAIL|HINT|error):/.test(line));
   const last = complaints.length > 0 ? complaints.slice(-3) : lines.slice(-3);
   return last.join(" | ") || "the server's process ended without a word";
+}
+
+// What the agent passes a server on its command line. It overrides every file, and no copy of the data directory
+// contains it: a restored backup uses its own files.
+
+/** Clears recovery targets that a restore has left in the files: a standby would promote itself or stop there. */
+const NO_TARGET = [
+  FIRST_OWN_SETTING,
+  "recovery_target_lsn=",
+  "recovery_target_name=",
+  "recovery_target_time=",
+  "recovery_target_xid=",
+];
+
+/**
+ * The arguments of a start. No program is run for them, because a former primary starts just when its clients reconnect
+ * to its successor.
+ * Spec: OPEN-4
+ */
+export function startArguments(options: PostgresOptions): string[] {
+  const restore = operatorSetting(options, "restore_command");
+  const end = operatorSetting(options, "recovery_end_command");
+  const settings = [...NO_TARGET];
+  if (restore) settings.push(`restore_command=${interruptible(restore, options.dataDirectory)}`);
+  // In the background, so that the promotion does not wait for the command.
+  if (end) settings.push(`recovery_end_command=(${end}\n) &`);
+  return settings.flatMap((setting) => ["-c", setting]);
+}
+
+/**
+ * Arguments that raise a standby's limits for connections and locks to its primary's: with lower ones it does not
+ * start. Empty where its own settings suffice.
+ */
+export async function raisedSettings(options: PostgresOptions, deadline: Deadline): Promise<string[]> {
+  const required = Object.entries(requiredSettings(options.dataDirectory) ?? {});
+  const raised = required.map(async ([name, value]) => {
+    const own = await configured(options, name, deadline);
+    return own !== null && Number(own) < value ? ["-c", `${name}=${value}`] : [];
+  });
+  return (await Promise.all(raised)).flat();
 }

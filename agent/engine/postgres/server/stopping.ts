@@ -7,7 +7,7 @@
  */
 import { readdirSync, readlinkSync } from "node:fs";
 import { join } from "node:path";
-import { parentOf, serverProcesses, titleOf } from "../../host/processes.ts";
+import { parentOf, serverProcesses, titleOf } from "../../../os/processes.ts";
 
 /** The title ends with the name of a file. No session's title does, because it goes on with the client's address. */
 const ARCHIVING = /^postgres: (?:.*: )?archiver archiving [0-9A-F]{8}(?:[0-9A-F]{16})?(?:\.[0-9A-Za-z]+)*$/;

@@ -1,7 +1,7 @@
 /** The versions of PostgreSQL whose files, settings and messages the engine knows. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { Refusal } from "../../host/refusal.ts";
+import { Refusal } from "../../refusal.ts";
 
 export const OLDEST_MAJOR = 13;
 export const NEWEST_MAJOR = 18;

@@ -2,8 +2,7 @@
 import { existsSync, readdirSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import type { TimelineEnd } from "#shared/domain/position.ts";
-import { readIfThere, writeDurably } from "../../host/durable-file.ts";
-import { syncDirectory } from "../../../whole-file.ts";
+import { readIfThere, writeDurably, syncDirectory } from "../../../os/files.ts";
 
 /** The entries of a history file, oldest first. */
 export function parseHistory(text: string): TimelineEnd[] {

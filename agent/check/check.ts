@@ -1,0 +1,103 @@
+/** `rex agent --check`: checks everything that the agent will need, also on the other hosts. Changes nothing. */
+import { pino } from "pino";
+import type { HostView } from "#shared/protocol/host-view.ts";
+import { askCoordinator } from "./coordinator.ts";
+import { hostChecks } from "./host.ts";
+import { checkPeers } from "./peers.ts";
+import type { AgentConfig } from "../config.ts";
+import { checkFirewall } from "../firewall/find.ts";
+import type { EngineCheck, Surroundings } from "../engine/engine.ts";
+import { failing, warningOf, levelOf } from "../engine/check-result.ts";
+import { makeEngine } from "../engine/registry.ts";
+import { within } from "../os/deadline.ts";
+
+/** The limit for each part of the checks. Every question in it has a shorter one. */
+const PART_MS = 8_000;
+const PROGRESS_EVERY_MS = 1_000;
+
+/** What is waited for, and its findings. */
+type Part = [string, Promise<EngineCheck[]>];
+
+/** Prints the findings (or one JSON document). The exit status is 0 when nothing stops a failover. */
+export async function checkAgent(config: AgentConfig, { json }: { json: boolean }): Promise<number> {
+  const checks = await agentChecks(config, (awaited) => process.stderr.write(`waiting for ${awaited.join(" and ")}\n`));
+  const ok = checks.every((check) => check.ok);
+  process.stdout.write(json ? `${JSON.stringify({ ok, checks })}\n` : showChecks(checks));
+  return ok ? 0 : 1;
+}
+
+/**
+ * All findings, in the order in which things are checked. `onWait` is called each second with what is still waited for.
+ * Throws a ConfigError if the agent could not even start.
+ * Spec: FOUND-5
+ */
+export async function agentChecks(
+  config: AgentConfig,
+  onWait: (awaited: string[]) => void = () => {},
+): Promise<EngineCheck[]> {
+  const { server, host } = config;
+  const log = pino({ level: "silent" });
+  const engine = server && (await makeEngine(server, host, log));
+  const awaited = new Set<string>();
+  const timer = setInterval(() => onWait([...awaited]), PROGRESS_EVERY_MS);
+  /** A part that fails or hangs becomes one line among the others. */
+  const part = async ([name, checks]: Part): Promise<EngineCheck[]> => {
+    awaited.add(name);
+    try {
+      return await within(checks, PART_MS, name);
+    } catch (error) {
+      return [failing(name, error instanceof Error ? error.message : String(error))];
+    } finally {
+      awaited.delete(name);
+    }
+  };
+  try {
+    const asked = askCoordinator(config);
+    const among = asked.then(({ view }) => view && surroundingsOf(view));
+    const parts: Part[] = [
+      ["the coordinator", asked.then((answer) => answer.checks)],
+      ["the other agents", asked.then((answer) => checkPeers(answer.view))],
+    ];
+    if (engine) parts.push(["the servers", engine.check(among)]);
+    if (server) parts.push(["the lease firewall", checkFirewall(config, server).then((check) => [check])]);
+    const found = await Promise.all(parts.map((each) => part(each)));
+    return [...checkFile(config), ...hostChecks(config), ...found.flat()];
+  } finally {
+    clearInterval(timer);
+    await engine?.close();
+  }
+}
+
+/** The other members, for the check of a server that may be their primary or their replica. */
+function surroundingsOf({ host, durability, members }: HostView): Surroundings {
+  const others = members.filter(({ member }) => member !== host);
+  return { durability, others: others.map(({ member: name, role, server }) => ({ name, role, server })) };
+}
+
+function checkFile({ warnings }: AgentConfig): EngineCheck[] {
+  return warnings.map((complaint) => warningOf("configuration file", complaint));
+}
+
+const LEVELS = [
+  { level: "fail", label: "FAIL", count: "FAIL (stops a failover, or the agent)" },
+  { level: "warning", label: "WARN", count: "WARN (hurts one)" },
+  { level: "ok", label: "ok  ", count: "ok" },
+] as const;
+
+export function showChecks(checks: readonly EngineCheck[]): string {
+  const lines: string[] = [];
+  const counts: string[] = [];
+  for (const { level, label, count } of LEVELS) {
+    const its = checks.filter((check) => levelOf(check) === level);
+    lines.push(...its.flatMap((check) => linesOf(label, check)));
+    if (its.length > 0) counts.push(`${its.length} ${count}`);
+  }
+  return `${[...lines, "", counts.join(", ")].join("\n")}\n`;
+}
+
+/** The remedy gets a line of its own, so that it can be copied. */
+function linesOf(label: string, { name, detail, remedy }: EngineCheck): string[] {
+  const ending = `: ${remedy ?? ""}`;
+  if (remedy === undefined || !detail.endsWith(ending)) return [`${label}  ${name}: ${detail}`];
+  return [`${label}  ${name}: ${detail.slice(0, -ending.length)}`, `      -> ${remedy}`];
+}

@@ -1,0 +1,104 @@
+/**
+ * Which replicas the listener for readers may use, and until when.
+ *
+ * Unlike the proofs of one reign, two lists of replicas contradict each other: a member that is only on the older list
+ * may have been promoted since, or may lag too far behind. So only the newest list counts, for the time that came with
+ * it, and sessions on a member that it does not name are cut at once.
+ */
+import type { Route, Upstream } from "#shared/domain/messages.ts";
+import type { Epoch } from "#shared/domain/reign.ts";
+import { READ_WRITE, type RouteState } from "./route-proof.ts";
+import { type Course, type RouteRules, type ReadOnlyRoute, type RouteChange, sameTarget } from "./route-rules.ts";
+
+export interface ReadOnlyState {
+  /** The highest epoch that a list has named. */
+  epoch: Epoch;
+  /** When the request for this list was sent; ms of the connector's clock. */
+  sentMs: number;
+  targets: Upstream[];
+  /** The first instant, in ms of the connector's clock, at which the list no longer holds. */
+  validUntilMs: number;
+}
+
+/**
+ * Takes a list that answers a request sent at `sentMs`. Ignores a lower epoch (a late reply), an older list of the same
+ * epoch, and times that are not numbers.
+ * Spec: READ-1
+ */
+function acceptReadOnlyRoute(
+  state: ReadOnlyState,
+  route: ReadOnlyRoute,
+  sentMs: number,
+): { state: ReadOnlyState; change: RouteChange } {
+  const ignored = { state, change: "ignored" } as const;
+  if (!Number.isFinite(sentMs) || !Number.isFinite(route.validMs)) return ignored;
+  if (route.epoch < state.epoch || (route.epoch === state.epoch && sentMs < state.sentMs)) return ignored;
+  const { epoch, targets, validMs } = route;
+  const isSame = targets.length === state.targets.length && targets.every((target) => isNamed(state, target));
+  return { state: { epoch, sentMs, targets, validUntilMs: sentMs + validMs }, change: isSame ? "renewed" : "changed" };
+}
+
+function isNamed({ targets }: ReadOnlyState, target: Upstream): boolean {
+  return targets.some((named) => sameTarget(named, target));
+}
+
+function listed({ epoch, targets, validUntilMs }: ReadOnlyState, nowMs: number): Course[] {
+  return nowMs < validUntilMs ? targets.map((target) => ({ epoch, target })) : [];
+}
+
+/**
+ * The rules of the listener for readers. A session is bound to its replica, not to the epoch in which it began: it goes
+ * on when another member is promoted.
+ */
+export const READ_ONLY: RouteRules<ReadOnlyState, ReadOnlyRoute> = {
+  unheard: { epoch: 0, sentMs: Number.NEGATIVE_INFINITY, targets: [], validUntilMs: Number.NEGATIVE_INFINITY },
+  accept: acceptReadOnlyRoute,
+  dialable: listed,
+  reachable: listed,
+  covers: (state, { target }, nowMs) => nowMs < state.validUntilMs && isNamed(state, target),
+  isSuperseded: (state, { target }) => !isNamed(state, target),
+  proofEndsMs: ({ targets, validUntilMs }) => (targets.length > 0 ? [validUntilMs] : []),
+};
+
+export interface FallbackState {
+  replicas: ReadOnlyState;
+  primary: RouteState;
+}
+
+/**
+ * The rules of the readers' port when it may also lead to the primary. Readers go to the replicas of the newest list,
+ * and if none of them can serve a reader, to the primary under the writers' proof.
+ *
+ * A session keeps the kind of proof that it began with. On the primary it is held, paused and cut like a writer's, even
+ * if its server is on a list of replicas later. On a replica it is cut when the replica is promoted. Without
+ * `read_only_fallback` these rules receive no writers' route, so they know no primary.
+ * Spec: READ-3
+ */
+export const READ_ONLY_OR_PRIMARY: RouteRules<FallbackState, Route> = {
+  unheard: { replicas: READ_ONLY.unheard, primary: READ_WRITE.unheard },
+  accept: (before, route, sentMs) => {
+    if (route.service === "read-only") {
+      const { state, change } = READ_ONLY.accept(before.replicas, route, sentMs);
+      return { state: { ...before, replicas: state }, change };
+    }
+    const { state, change } = READ_WRITE.accept(before.primary, route, sentMs);
+    return { state: { ...before, primary: state }, change };
+  },
+  dialable: ({ replicas, primary }, nowMs) => [
+    ...READ_ONLY.dialable(replicas, nowMs),
+    ...READ_WRITE.dialable(primary, nowMs).map(asFallback),
+  ],
+  reachable: ({ replicas, primary }, nowMs) => [
+    ...READ_ONLY.reachable(replicas, nowMs),
+    ...READ_WRITE.reachable(primary, nowMs).map(asFallback),
+  ],
+  covers: ({ replicas, primary }, course, nowMs) =>
+    course.isFallback ? READ_WRITE.covers(primary, course, nowMs) : READ_ONLY.covers(replicas, course, nowMs),
+  isSuperseded: ({ replicas, primary }, course) =>
+    course.isFallback ? READ_WRITE.isSuperseded(primary, course) : READ_ONLY.isSuperseded(replicas, course),
+  proofEndsMs: ({ replicas, primary }) => [...READ_ONLY.proofEndsMs(replicas), ...READ_WRITE.proofEndsMs(primary)],
+};
+
+function asFallback({ epoch, target }: Course): Course {
+  return { epoch, target, isFallback: true };
+}

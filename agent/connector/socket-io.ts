@@ -1,0 +1,75 @@
+/**
+ * Sockets that read into one buffer, which they keep. Others allocate 64 KiB for each chunk and leave them to the garbage collector,
+ * which takes as long as passing the chunk on.
+ */
+import { Socket, type SocketConstructorOpts } from "node:net";
+import { writeSync } from "node:fs";
+
+/** Only the part that chunks have reached takes memory. */
+const BUFFER_BYTES = 65_536;
+
+/** Allows half-open connections. Emits `closing` before it closes its descriptor. */
+export class KeptBufferSocket extends Socket {
+  /**
+   * Gets each chunk instead of the listeners for `data`. The next chunk overwrites it, so whoever still needs it afterwards must pause
+   * the socket.
+   */
+  onChunk: (chunk: Buffer) => void = (chunk) => void this.emit("data", Buffer.from(chunk));
+
+  constructor(options: SocketConstructorOpts = {}) {
+    const buffer = Buffer.allocUnsafeSlow(BUFFER_BYTES);
+    const reader = { read: (_length: number): void => {} };
+    const callback = (length: number): boolean => {
+      reader.read(length);
+      return true;
+    };
+    super({ ...options, allowHalfOpen: true, onread: { buffer, callback } });
+    reader.read = (length) => this.onChunk(buffer.subarray(0, length));
+  }
+
+  override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
+    this.emit("closing");
+    super._destroy(error, callback);
+  }
+}
+
+/**
+ * Moves an accepted connection to such a socket, which Node offers only for connections that it opens. `accepted` must have been paused
+ * by its server. It stays until the connection is closed, because the server counts it. Where a later Node keeps the connection
+ * elsewhere, `accepted` itself is returned, and read as usual.
+ */
+export function withKeptBuffer(accepted: Socket): Socket {
+  const inside = accepted as unknown as { _handle?: NonNullable<SocketConstructorOpts["handle"]> | null };
+  const handle = inside._handle;
+  if (!handle) return accepted.resume();
+  inside._handle = null;
+  const socket = new KeptBufferSocket({ handle });
+  socket.once("close", () => accepted.destroy());
+  return socket;
+}
+
+/** Passes each chunk of a paused socket to `onChunk`, which must pause the socket if it needs the chunk any longer. */
+export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): void {
+  if (source instanceof KeptBufferSocket) source.onChunk = onChunk;
+  else source.on("data", onChunk);
+}
+
+/**
+ * Gives the kernel as much of `chunk` as it takes at once, and returns how many bytes that was. The rest is for the socket's own `write`,
+ * which also reports what is wrong with the connection. Returns 0 where a later Node keeps the descriptor elsewhere. The socket's
+ * `bytesWritten` does not count these bytes.
+ */
+export function writeAtOnce(socket: Socket, chunk: Buffer): number {
+  const descriptor = descriptorOf(socket);
+  if (descriptor < 0 || !socket.writable || socket.writableLength > 0) return 0;
+  try {
+    return writeSync(descriptor, chunk);
+  } catch {
+    return 0;
+  }
+}
+
+/** -1 without one. After the socket's end the number may belong to another file. */
+export function descriptorOf(socket: Socket): number {
+  return (socket as unknown as { _handle?: { fd?: number } | null })._handle?.fd ?? -1;
+}

@@ -1,0 +1,85 @@
+/** Makes the lines of `rex agent --check`, by how bad they are. */
+import type { EngineCheck } from "./engine.ts";
+
+export function well(name: string, found: string): EngineCheck {
+  return { name, ok: true, detail: found, level: "ok" };
+}
+
+/** For what harms a failover, or what comes after it, and does not prevent it. */
+export function warning(name: string, found: string, remedy?: string): EngineCheck {
+  return { name, ok: true, ...explained(found, remedy), level: "warning" };
+}
+
+/** For what prevents a failover, or stops the agent itself. */
+export function failing(name: string, found: string, remedy?: string): EngineCheck {
+  return { name, ok: false, ...explained(found, remedy), level: "fail" };
+}
+
+/** For texts that end with the remedy, behind their last colon. */
+export function warningOf(name: string, text: string): EngineCheck {
+  return warning(name, ...parted(text));
+}
+
+export function failingOf(name: string, text: string): EngineCheck {
+  return failing(name, ...parted(text));
+}
+
+function parted(text: string): [found: string, remedy?: string] {
+  const at = text.lastIndexOf(": ");
+  return at === -1 ? [text] : [text.slice(0, at), text.slice(at + 2)];
+}
+
+function explained(found: string, remedy: string | undefined): Pick<EngineCheck, "detail" | "remedy"> {
+  return remedy === undefined ? { detail: found } : { detail: `${found}: ${remedy}`, remedy };
+}
+
+export function levelOf({ ok, level }: EngineCheck): "ok" | "warning" | "fail" {
+  return level ?? (ok ? "ok" : "fail");
+}
+
+type Values = Readonly<Record<string, string>>;
+
+export interface Limit {
+  name: string;
+  /** Not asked where the server has no such setting. */
+  isBroken: (value: string, all: Values) => boolean;
+  /** What follows from such a value. */
+  harm: string;
+  /** A value that works. */
+  wanted: string;
+  /** Where the engine's usual way to change a setting does not work for this one. */
+  remedy?: string;
+}
+
+/** A line for each limit that is broken. `remedy` says how the engine's settings are changed. Spec: FOUND-5 */
+export function brokenLimits(
+  limits: readonly Limit[],
+  values: Values,
+  remedy: (limit: Limit) => string,
+): EngineCheck[] {
+  return limits.flatMap((limit) => {
+    const value = values[limit.name];
+    if (value === undefined || !limit.isBroken(value, values)) return [];
+    return [failing(limit.name, `it is ${value}, so ${limit.harm}`, limit.remedy ?? remedy(limit))];
+  });
+}
+
+/** For a limit or a timeout that 0 switches off. */
+export function isBelow(least: number): Limit["isBroken"] {
+  return (value) => Number(value) !== 0 && Number(value) < least;
+}
+
+const DAY_MS = 86_400_000;
+const SOON_DAYS = 30;
+
+/** `consequence`: what happens when the certificate has ended. */
+export function checkEnd(
+  name: string,
+  validTo: string,
+  { consequence, remedy }: { consequence: string; remedy: string },
+): EngineCheck {
+  const days = Math.floor((Date.parse(validTo) - Date.now()) / DAY_MS);
+  if (days >= SOON_DAYS) return well(name, `until ${validTo}`);
+  const found = days < 0 ? `has ended (${validTo})` : `ends in ${days} days (${validTo})`;
+  return warning(name, `${found}: ${consequence}`, remedy);
+}

@@ -1,0 +1,37 @@
+/** Undoes the exchange of a data directory for a copy, after a crash or when the copy does not work. */
+import { existsSync, readdirSync, renameSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
+import { syncDirectory } from "../os/files.ts";
+import { Refusal } from "./refusal.ts";
+
+/**
+ * If a host has crashed between the two renames of an exchange, there is no data directory. This puts the old one back.
+ * Returns its former name; null where nothing was missing, or nothing is there to put back.
+ */
+export function undoExchange(data: string): string | null {
+  if (existsSync(data) || !existsSync(dirname(data))) return null;
+  const names = readdirSync(dirname(data));
+  const name = basename(data);
+  const old = names.find((each) => {
+    const moment = /^(.*)\.(?:diverged|replaced)-(\d{8}T\d{9}Z)$/.exec(each);
+    return moment?.[1] === name && names.includes(`${name}.clone-${moment[2]}`);
+  });
+  if (old === undefined) return null;
+  renameSync(join(dirname(data), old), data);
+  syncDirectory(dirname(data));
+  return old;
+}
+
+export const STUCK = "clone-stuck";
+
+/** Fails with `clone-stuck` if the way back fails, too: what lies in the data directory's place must not be trusted. */
+export async function orStuck(
+  { data, old }: { data: string; old: string },
+  goBack: () => Promise<void>,
+): Promise<void> {
+  try {
+    await goBack();
+  } catch (error) {
+    throw new Refusal(STUCK, `${(error as Error).message}: stop the server and rename ${old} to ${data} by hand`);
+  }
+}

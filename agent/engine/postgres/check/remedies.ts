@@ -1,0 +1,79 @@
+/** Commands that change a setting or admit a replica, to be pasted into psql. */
+import { join } from "node:path";
+import { codeOf } from "../connection/connection.ts";
+import { homeOf, PASSWORDS } from "../connection/upstream-login.ts";
+import type { PostgresOptions } from "../options.ts";
+
+interface Asked {
+  member: string;
+  host: string;
+  port: number;
+  user: string;
+  /** `replication` for a stream. */
+  database: string;
+  /** The file that the password was looked up in. */
+  passwordFile: string | null;
+}
+
+/** `isRefusal`: the server answered, and refused. */
+export function remedyFor(
+  error: unknown,
+  asked: Asked,
+  options: PostgresOptions,
+): { isRefusal: boolean; text: string } {
+  const { member, host, port, user, database } = asked;
+  const home = homeOf(options.runAs) ?? "~";
+  // The agent's copy is not for the operator to edit: any file of theirs overrides it.
+  const used = asked.passwordFile?.endsWith(PASSWORDS) === true ? null : asked.passwordFile;
+  const passwordFile = options.passwordFile ?? used;
+  const message = error instanceof Error ? error.message : String(error);
+  const refusal = (text: string) => ({ isRefusal: true, text });
+  const role = `CREATE ROLE ${user} LOGIN REPLICATION PASSWORD '...';`;
+  const passwordLine = `${host}:${port}:${database}:${user}:PASSWORD`;
+  switch (codeOf(error)) {
+    case "28000": {
+      if (message.includes("does not exist")) return refusal(`on the primary: ${role}`);
+      if (/certificate/i.test(message)) return refusal(whereCertificate(user, home));
+      const own = /\bhost "([^"]+)"/.exec(message)?.[1] ?? "THIS_HOST";
+      const line = `host ${database} ${user} ${own}/${own.includes(":") ? 128 : 32} scram-sha-256`;
+      return refusal(`add to pg_hba.conf on ${member}: ${line}; SELECT pg_reload_conf();`);
+    }
+    case "28P01":
+      return refusal(`correct the line ${passwordLine} in ${passwordFile ?? join(home, ".pgpass")}`);
+    case "42501":
+      return refusal(`on the primary: ALTER ROLE ${user} REPLICATION;`);
+    case "53300":
+      return refusal(
+        `end unused connections to ${member}, or raise ${database === "replication" ? "max_wal_senders" : "max_connections"} on every member, the replicas first`,
+      );
+    case "ECONNREFUSED":
+      return {
+        isRefusal: false,
+        text: `start the server of ${member}, and see that its listen_addresses are not localhost alone`,
+      };
+    default:
+      break;
+  }
+  if (/password/.test(message)) {
+    const file =
+      passwordFile === null ? "name a server.password_file with the line" : `add to ${passwordFile} the line`;
+    return refusal(`${file} ${passwordLine}`);
+  }
+  return { isRefusal: false, text: `see that ${member} runs, and that no firewall keeps this host from port ${port}` };
+}
+
+/** A first primary has no `primary_conninfo` that could name one. There libpq finds it, and so does the agent. */
+function whereCertificate(user: string, home: string): string {
+  const [certificate, key] = ["postgresql.crt", "postgresql.key"].map((file) => join(home, ".postgresql", file));
+  return `put a client certificate for ${user} in ${certificate} and its key in ${key} (mode 600, the server's account), or name them by sslcert and sslkey in a replica's primary_conninfo`;
+}
+
+/** For a setting that takes effect with a reload. */
+export function setting(name: string, value: string): string {
+  return `ALTER SYSTEM SET ${name} = '${value}'; SELECT pg_reload_conf();`;
+}
+
+/** For a setting that takes effect at the server's next start. */
+export function settingAtStart(name: string, value: string): string {
+  return `ALTER SYSTEM SET ${name} = '${value}'; then restart the server`;
+}

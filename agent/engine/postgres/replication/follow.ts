@@ -1,0 +1,162 @@
+/** Changes what a running server replicates from: an upstream, or nobody. */
+import type { Endpoint } from "#shared/domain/messages.ts";
+import {
+  writeConfiguration,
+  writeFixedSettings,
+  writeSetting,
+  type Feed,
+  ensureStandbySignal,
+} from "../files/configuration.ts";
+import type { Row } from "../connection/connection.ts";
+import { primaryConninfo } from "../connection/conninfo.ts";
+import { syncDirectory } from "../../../os/files.ts";
+import { archiveWhatIsLeft } from "../archive/ready.ts";
+import { Refusal } from "../../refusal.ts";
+import { ask, askOne, pauseUntilNextLook, type Control } from "../connection/control.ts";
+import { isAlive } from "../../../os/processes.ts";
+import { isInterruptible, openArchive, shutArchive } from "../archive/restore-command.ts";
+
+/** A receiver that has not ended by itself after this time is terminated. */
+const RECEIVER_PATIENCE_MS = 30;
+/** While the startup process is busy, the receiver must have been absent for this long. */
+const ABSENCE_MS = 100;
+
+/** Takes over a running primary without touching its sessions. Fails with `in-recovery`, `not-in-time`. Spec: OPEN-6 */
+export async function adopt(control: Control): Promise<void> {
+  if (await isInRecovery(control)) throw new Refusal("in-recovery", "the server is no primary: promote it instead");
+  ensureStandbySignal(control.options.dataDirectory);
+  await configure(control, { kind: "none" }, ["restart_after_crash", "off"]);
+}
+
+/** Restores the settings that are the same for every member. */
+export async function settleAgain(control: Control): Promise<void> {
+  writeFixedSettings(control.options.dataDirectory);
+  await ask(control, "SELECT pg_reload_conf()");
+}
+
+/** The setting exists since PostgreSQL 17. */
+const COPIES_SLOTS_SQL = "SELECT current_setting('sync_replication_slots', true) AS value";
+
+/** Streams from `upstream` by `slot`; null for the operator's own slot. Fails with `not-in-recovery`, `not-in-time`. */
+export async function follow(control: Control, upstream: Endpoint, slot: string | null): Promise<void> {
+  await mustBeInRecovery(control, "the server is a primary: fence it and start it first");
+  const { options } = control;
+  const copiesSlots = await askOne(control, COPIES_SLOTS_SQL);
+  const slotDatabase = copiesSlots["value"] === "on" ? options.database : null;
+  const conninfo = primaryConninfo(upstream, { ...options, slotDatabase });
+  openArchive(control.options.dataDirectory);
+  const copying = slotDatabase !== null;
+  const feed: Feed = { kind: "stream", conninfo, copiesSlots: copying, slot };
+  await configure(control, feed, ["primary_conninfo", conninfo]);
+  archiveWhatIsLeft(control);
+}
+
+/** Makes a standby stream without a slot. It would ask for ever for one that its upstream does not have. */
+export async function leaveSlot(control: Control): Promise<void> {
+  const isChanged = writeSetting(control.options.dataDirectory, { name: "primary_slot_name", value: "" });
+  if (isChanged) await ask(control, "SELECT pg_reload_conf()");
+}
+
+/**
+ * Stops receiving. That no receiver is seen proves nothing: the startup process may be about to start one with the old
+ * settings. So it must have read the new ones first. Two steps make that certain:
+ *
+ * 1. Three reloads, each requested when the one before has reached this session. The first may be an operator's, from
+ *    before the settings were written. With the second, the postmaster tells its children of the new settings. With the
+ *    third, as it does one thing at a time, it has told all of them.
+ * 2. The startup process is seen waiting for its next attempt, and no receiver is there: before that attempt it reads
+ *    its settings again. Or, while it is busy with replay, no receiver has been there for a while.
+ *
+ * A standby that still reads its own log does not know yet where that ends, so it must be seen waiting. Fails with
+ * `not-in-recovery`, `restore-command-active`, `not-in-time`.
+ * Spec: FREEZE-2
+ */
+export async function freeze(control: Control): Promise<void> {
+  await mustBeInRecovery(control, "the server is a primary: it receives from nobody");
+  const isWrapped = isInterruptible(await restoreCommandOf(control));
+  await configure(control, { kind: isWrapped ? "none" : "frozen" }, ["primary_conninfo", ""]);
+  if (isWrapped) {
+    await shutArchive(control.options.dataDirectory);
+    syncDirectory(control.options.dataDirectory);
+  }
+  await untilReadByAll(control);
+  if (!isWrapped && (await restoreCommandOf(control)) !== "") {
+    throw new Refusal(
+      "restore-command-active",
+      "this server changes restore_command only at a restart: restart it, or remove the command",
+    );
+  }
+  await untilNoReceiver(control);
+}
+
+/** Three reloads, as `freeze` explains. */
+export async function untilReadByAll(control: Control): Promise<void> {
+  const look = () => pauseUntilNextLook(control, "the reload");
+  for (let round = 0; round < 3; round += 1) await untilReloaded((sql) => ask(control, sql), look);
+}
+
+/**
+ * Has the server reload its settings, and waits until this session has read them. `look` pauses, and throws when it is
+ * too late.
+ */
+export async function untilReloaded(asking: (sql: string) => Promise<Row[]>, look: () => Promise<void>): Promise<void> {
+  const loadedAt = async () => (await asking("SELECT pg_conf_load_time()::text AS at"))[0]?.["at"];
+  const before = await loadedAt();
+  await asking("SELECT pg_reload_conf()");
+  while ((await loadedAt()) === before) await look();
+}
+
+const RECEIVER_SQL = `
+  SELECT (SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver' LIMIT 1) AS receiver,
+    EXISTS (SELECT FROM pg_stat_wal_receiver) AS has_row,
+    pg_last_wal_receive_lsn() IS NOT NULL AS has_received,
+    (SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup' LIMIT 1) AS startup_waits_for`;
+
+async function untilNoReceiver(control: Control): Promise<void> {
+  const beganMs = performance.now();
+  let lastSeenMs = beganMs;
+  for (;;) {
+    const row = await askOne(control, RECEIVER_SQL);
+    const nowMs = performance.now();
+    const receiver = Number(row["receiver"] ?? 0);
+    if (receiver > 0 || row["has_row"] === true) {
+      lastSeenMs = nowMs;
+      // A startup process with a backlog keeps its receiver until it has applied the backlog.
+      if (receiver > 0 && nowMs - beganMs > RECEIVER_PATIENCE_MS) endReceiver(receiver);
+    } else {
+      if (row["startup_waits_for"] === "RecoveryRetrieveRetryInterval") return;
+      if (row["has_received"] === true && nowMs - lastSeenMs >= ABSENCE_MS) return;
+    }
+    await pauseUntilNextLook(control, "the end of the receiver");
+  }
+}
+
+/** On SIGTERM a receiver flushes what it has received. */
+function endReceiver(pid: number): void {
+  if (isAlive(pid)) process.kill(pid, "SIGTERM");
+}
+
+async function mustBeInRecovery(control: Control, otherwise: string): Promise<void> {
+  if (!(await isInRecovery(control))) throw new Refusal("not-in-recovery", otherwise);
+}
+
+async function restoreCommandOf(control: Control): Promise<string> {
+  return String((await askOne(control, "SELECT current_setting('restore_command') AS value"))["value"]);
+}
+
+async function isInRecovery(control: Control): Promise<boolean> {
+  return (await askOne(control, "SELECT pg_is_in_recovery() AS value"))["value"] === true;
+}
+
+/**
+ * Writes Interrex's settings and reloads them, until one of them has the expected value. If an ALTER SYSTEM that began
+ * earlier puts the old file back, they are written again.
+ */
+async function configure(control: Control, feed: Feed, [name, value]: [string, string]): Promise<void> {
+  writeConfiguration(control.options.dataDirectory, feed);
+  await ask(control, "SELECT pg_reload_conf()");
+  while ((await askOne(control, `SELECT current_setting('${name}') AS value`))["value"] !== value) {
+    await pauseUntilNextLook(control, `${name} to take effect`);
+    if (writeConfiguration(control.options.dataDirectory, feed)) await ask(control, "SELECT pg_reload_conf()");
+  }
+}

@@ -1,0 +1,71 @@
+/**
+ * Steers a standby that awaits a snapshot (`server/awaits-snapshot.ts`). It answers no question, so its files and a
+ * signal do the work. Where it must be certain that a setting is in use, the server is restarted with it.
+ */
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
+import { syncDirectory } from "../../../os/files.ts";
+import { signal, titleOf } from "../../../os/processes.ts";
+import { archiveWhatIsLeft } from "../archive/ready.ts";
+import { openArchive, shutArchive } from "../archive/restore-command.ts";
+import { primaryConninfo } from "../connection/conninfo.ts";
+import type { Control } from "../connection/control.ts";
+import { SETTINGS_FILE, writeConfiguration, writeSetting } from "../files/configuration.ts";
+import { FIRST_OWN_SETTING } from "../files/operator-arguments.ts";
+import { configured } from "../host/programs.ts";
+import { livingPostmaster } from "../host/postmaster.ts";
+import { restart } from "../server/restart.ts";
+import { renderStandbyNames, STANDBY_NAMES } from "./sync.ts";
+
+type Restartable = Control & { onExit: () => void };
+
+/** The upstream's log lets the server open. `slot`: null for the operator's own, undefined for none. Spec: OPEN-12 */
+export async function followUnasked(
+  control: Control,
+  upstream: Endpoint,
+  slot: string | null | undefined,
+): Promise<void> {
+  const { options, deadline } = control;
+  const copiesSlots = (await configured(options, "sync_replication_slots", deadline)) === "on";
+  const conninfo = primaryConninfo(upstream, { ...options, slotDatabase: copiesSlots ? options.database : null });
+  openArchive(options.dataDirectory);
+  writeConfiguration(options.dataDirectory, {
+    kind: "stream",
+    conninfo,
+    copiesSlots,
+    ...(slot !== undefined && { slot }),
+  });
+  const postmaster = livingPostmaster(options.dataDirectory);
+  if (postmaster) signal(postmaster.pid, "SIGHUP");
+  archiveWhatIsLeft(control);
+}
+
+/** Spec: FREEZE-2 */
+export async function freezeUnasked(control: Restartable): Promise<void> {
+  const { dataDirectory } = control.options;
+  const isChanged = writeConfiguration(dataDirectory, { kind: "none" });
+  await shutArchive(dataDirectory);
+  syncDirectory(dataDirectory);
+  if (isChanged || !hasReadFile(dataDirectory)) await restart(control);
+}
+
+/** Spec: SYNC-3 */
+export async function syncUnasked(control: Restartable, set: SyncSet): Promise<void> {
+  const { dataDirectory } = control.options;
+  const isChanged = writeSetting(dataDirectory, { name: STANDBY_NAMES, value: renderStandbyNames(set) });
+  if (isChanged || !hasReadFile(dataDirectory)) await restart(control);
+}
+
+/**
+ * Whether its agent has started the server since its settings were last written. This rests on the wall clock, which
+ * may have been set back: it is asked only about what an earlier, interrupted attempt may have written.
+ */
+function hasReadFile(dataDirectory: string): boolean {
+  const postmaster = livingPostmaster(dataDirectory);
+  const writtenAt = (file: string) => statSync(join(dataDirectory, file)).mtimeMs;
+  // The server writes down its arguments at each start, after it has read its settings.
+  const isRead = writtenAt(SETTINGS_FILE) < writtenAt("postmaster.opts");
+  // Only a start by an agent lets it shut the archive.
+  return isRead && postmaster !== null && titleOf(postmaster.pid).includes(FIRST_OWN_SETTING);
+}

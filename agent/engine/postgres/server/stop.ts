@@ -1,0 +1,73 @@
+/** Clean stops of a server, and the checkpoint that shortens them. */
+import { setTimeout as pause } from "node:timers/promises";
+import { Deadline } from "../../../os/deadline.ts";
+import type { EngineOutcome } from "../../engine.ts";
+import { isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
+import { postmasterSeen } from "../host/postmaster.ts";
+import { workOf } from "../host/recovery-progress.ts";
+import { fenceServer } from "./fence.ts";
+import { Refusal } from "../../refusal.ts";
+
+const LOOK_EVERY_MS = 5;
+const PROGRESS_EVERY_MS = 200;
+const FORCE = { fastMs: 0, killMs: 5_000, deadlineMs: 10_000 };
+
+/**
+ * A fast shutdown, and a fence once the server has done nothing for `idleMs`. Its last restartpoint can take minutes. If
+ * that were cut short, the next start would replay the same WAL again, and `pg_rewind` could never begin. The task's
+ * `deadline` begins again with each progress.
+ * Spec: RESTART-1
+ */
+export async function stopInOrder(
+  dataDirectory: string,
+  { idleMs, deadline }: { idleMs: number; deadline: Deadline },
+): Promise<EngineOutcome> {
+  const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
+  if (postmaster !== null && processState(postmaster) !== "T") {
+    signal(postmaster, "SIGINT");
+    const [idle, nextCheck] = [new Deadline(idleMs), new Deadline(PROGRESS_EVERY_MS)];
+    let before: string | null = null;
+    while (isAlive(postmaster) && !idle.isOver) {
+      await pause(LOOK_EVERY_MS);
+      if (!nextCheck.isOver) continue;
+      nextCheck.beginAgain();
+      const work = serverProcesses(dataDirectory).filter(isWriter).map(workOf).join("\n");
+      if (before !== null && work !== before) for (const each of [idle, deadline]) each.beginAgain();
+      before = work;
+    }
+  }
+  return fenceServer(dataDirectory, FORCE);
+}
+
+function isWriter(pid: number): boolean {
+  return /^postgres: (?:.*: )?(?:checkpointer|startup)\b/.test(titleOf(pid));
+}
+
+/** After one that is shorter, the last checkpoint takes a moment. */
+const SHORT_MS = 1_000;
+/** The stop of a server in a switch may take no longer (SWITCH-5). */
+const LONGEST_MS = 3_000;
+const CLEARLY_SHORTER = 0.8;
+
+/**
+ * Each checkpoint has to write only what was changed during the one before, so they become shorter. Fails with
+ * `checkpoint-too-long` before any client has noticed: the stop would be cut short, and the switch undone.
+ */
+export async function writeAhead(
+  checkpoint: (withinMs: number) => Promise<unknown>,
+  deadline: Deadline,
+): Promise<void> {
+  for (let beforeMs = Infinity; ;) {
+    const beganMs = performance.now();
+    await checkpoint(deadline.remainingMs);
+    const tookMs = performance.now() - beganMs;
+    if (tookMs < SHORT_MS) return;
+    if (tookMs < CLEARLY_SHORTER * beforeMs) {
+      beforeMs = tookMs;
+      continue;
+    }
+    if (tookMs <= LONGEST_MS) return;
+    const seconds = Math.round(tookMs / 1_000);
+    throw new Refusal("checkpoint-too-long", `a checkpoint takes ${seconds} s: try again when less is written`);
+  }
+}

@@ -1,0 +1,66 @@
+/** Removes Interrex's settings from a server's files: its next start is its package's, as before. */
+import { existsSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { FIXED_SETTINGS, parseSettings, renderSettings, settle, type Setting } from "../files/configuration.ts";
+import { readIfThere, writeDurably, syncDirectory } from "../../../os/files.ts";
+import { PASSWORDS, WORDS } from "../connection/upstream-login.ts";
+import { FORMER } from "../replication/slots.ts";
+import { deleteReservedTimelines } from "../wal/history.ts";
+import { livingPostmaster } from "../host/postmaster.ts";
+import { signal } from "../../../os/processes.ts";
+import { openArchive } from "../archive/restore-command.ts";
+import { deleteFile, type Change } from "../../../setup/changes.ts";
+
+/** The standbys for which commits wait, and the slots for which logical consumers wait. */
+const OF_A_PRIMARY = ["synchronous_standby_names", "synchronized_standby_slots"];
+
+/** `before`: the settings of the same file before Interrex came. */
+export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: boolean): Setting[] {
+  // This restores the operator's own `restore_command` from where a freeze has put it.
+  const settled = settle(now, { kind: "unchanged" });
+  const ours = new Set([...Object.keys(FIXED_SETTINGS), ...OF_A_PRIMARY]);
+  // A replica must go on streaming. An empty `primary_conninfo` is that of a primary.
+  const hasFeed = !isPrimary && settled.some(({ name, value }) => name === "primary_conninfo" && value !== "");
+  if (!hasFeed) ours.add("primary_conninfo");
+  return [...settled.filter(({ name }) => !ours.has(name)), ...before.filter(({ name }) => ours.has(name))];
+}
+
+export function giveServerBack(
+  dataDirectory: string,
+  before: Setting[],
+  role: "primary" | "replica" | "down",
+): Change[] {
+  const path = join(dataDirectory, "postgresql.auto.conf");
+  const now = parseSettings(readIfThere(path) ?? "");
+  const after = giveSettingsBack(now, before, role === "primary");
+  const changes: Change[] = [];
+  const signalFile = join(dataDirectory, "standby.signal");
+  if (role === "primary" && existsSync(signalFile)) {
+    const apply = (): void => {
+      rmSync(signalFile, { force: true });
+      syncDirectory(dataDirectory);
+    };
+    changes.push({ what: `delete ${signalFile}: the next start is that of a primary`, details: [], apply });
+  }
+  if (JSON.stringify(now) !== JSON.stringify(after)) {
+    const apply = (): void => {
+      writeDurably(path, renderSettings(after).replace(/ and by Interrex\./, "."));
+      openArchive(dataDirectory);
+      deleteReservedTimelines(dataDirectory);
+      const postmaster = livingPostmaster(dataDirectory);
+      if (postmaster !== null) signal(postmaster.pid, "SIGHUP");
+    };
+    const gone = now.filter(({ name, value }) => !after.some((each) => each.name === name && each.value === value));
+    const details = gone.map(({ name }) => {
+      const other = after.find((each) => each.name === name);
+      return other ? `${name}: '${other.value}' again` : `${name}: gone`;
+    });
+    changes.push({ what: `take Interrex's settings out of ${path}`, details, apply });
+  }
+  return [...changes, ...filesOf(after).flatMap((name) => deleteFile(join(dataDirectory, name)))];
+}
+
+/** The agent's files in a data directory. A replica's connection to its primary may still read the password file. */
+export function filesOf(settings: Setting[]): string[] {
+  return [WORDS, FORMER, PASSWORDS].filter((name) => !settings.some(({ value }) => value.includes(name)));
+}

@@ -1,0 +1,22 @@
+import type { EngineOutcome } from "./engine.ts";
+
+/** An operation was refused or failed. The supervisor turns this into an outcome. */
+export class Refusal extends Error {
+  readonly code: string;
+
+  constructor(code: string, detail: string) {
+    super(detail);
+    this.code = code;
+  }
+}
+
+/** Throws the failure of an outcome. */
+export async function assertOk(pending: Promise<EngineOutcome>): Promise<void> {
+  const outcome = await pending;
+  if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
+}
+
+/** Throws once the task has been cancelled: after a fence, what it does must not outlive the server. */
+export function mustNotBeFenced({ signal }: { signal: AbortSignal }): void {
+  if (signal.aborted) throw new Refusal("called-off", "cancelled by a fence or a newer command");
+}

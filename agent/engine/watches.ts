@@ -1,0 +1,151 @@
+/** Connections that only watch: whether the own server accepts new ones, and whether the upstream lives. */
+import { setTimeout as pause } from "node:timers/promises";
+import type { Endpoint } from "#shared/domain/messages.ts";
+import type { Observation } from "./engine.ts";
+import { Deadline, within } from "../os/deadline.ts";
+
+// Whether a primary still answers new connections. The agent's own session is old, and works without the process or
+// thread that accepts new ones. So the agent connects now and then, and waits for the server's first byte. Any byte will
+// do: a server that is full, or refuses the login, has answered.
+
+/** Opens a connection. Calls `onEnd` when the server has answered or the connection has failed. Returns what closes it. */
+export type Dial = (onEnd: () => void) => () => void;
+
+export interface AcceptWatchOptions {
+  dial: Dial;
+  /** The pause between two connections. Each costs the server a process or a thread. */
+  everyMs: number;
+  /** Whether the process that accepts connections is seen to be stopped. Called at every probe, and must not throw. */
+  isStopped?: () => boolean;
+}
+
+/** Spec: FENCE-8 */
+export class AcceptWatch {
+  readonly #options: AcceptWatchOptions;
+  /** When the next connection is due; null while the server is no primary. */
+  #dueMs: number | null = null;
+  #attempt: { isPending: boolean; close: () => void } | null = null;
+  /** The first of the probes in a row that found new connections unanswered. A paused agent may be late to see an answer. */
+  #sinceMs: number | null = null;
+
+  constructor(options: AcceptWatchOptions) {
+    this.#options = options;
+  }
+
+  /** Adds `acceptWaitMs` to an observation. */
+  after(observation: Observation): Observation {
+    const { report, health } = observation;
+    // A server that has never answered this agent may be a primary. The silence of a known one counts as a stalled commit.
+    const isWatched =
+      report.state === "running" ? report.writable : report.state === "unresponsive" && health.commitWaitMs === null;
+    if (!isWatched) {
+      this.close();
+      return observation;
+    }
+    const nowMs = performance.now();
+    const isWaiting = this.#attempt?.isPending === true || this.#options.isStopped?.() === true;
+    this.#sinceMs = isWaiting ? (this.#sinceMs ?? nowMs) : null;
+    this.#dueMs ??= nowMs + this.#options.everyMs;
+    if (!isWaiting && nowMs >= this.#dueMs) this.#dial(nowMs);
+    if (this.#sinceMs === null) return observation;
+    return { ...observation, health: { ...health, acceptWaitMs: Math.round(nowMs - this.#sinceMs) } };
+  }
+
+  close(): void {
+    this.#attempt?.close();
+    this.#attempt = null;
+    this.#dueMs = null;
+    this.#sinceMs = null;
+  }
+
+  #dial(nowMs: number): void {
+    this.#attempt?.close();
+    this.#dueMs = nowMs + this.#options.everyMs;
+    const attempt = { isPending: true, close: () => {} };
+    this.#attempt = attempt;
+    attempt.close = this.#options.dial(() => (attempt.isPending = false));
+  }
+}
+
+// An idle connection to the upstream's server. When the upstream dies, the kernel closes it within milliseconds, long
+// before any timeout of the stream.
+
+const CONNECT_TIMEOUT_MS = 2_000;
+const BACKOFF_MS = { first: 250, last: 2_000 };
+/** How long the local receiver may outlive this connection before the loss is reported anyway. */
+const SETTLE_MS = 300;
+const SETTLE_EVERY_MS = 5;
+/** The time for one question about the receiver. */
+const QUESTION_MS = 300;
+
+interface IdleConnection {
+  connect: () => Promise<unknown>;
+  discard: () => void;
+}
+
+export interface UpstreamWatchOptions {
+  /** `onEnd` is to be called when the upstream ends the connection. */
+  connectionTo: (upstream: Endpoint, onEnd: () => void) => IdleConnection;
+  /** Whether the local receiver has ended, so that the log it received is final. No answer counts as yes. */
+  hasReceiverEnded: () => Promise<boolean>;
+  onLost: () => void;
+}
+
+/** Spec: FREEZE-1 */
+export class UpstreamWatch {
+  readonly #options: UpstreamWatchOptions;
+  #upstream: Endpoint | null = null;
+  #connection: IdleConnection | null = null;
+  #timer: NodeJS.Timeout | null = null;
+
+  constructor(options: UpstreamWatchOptions) {
+    this.#options = options;
+  }
+
+  /** Watches `upstream` from now on; null ends the watch. */
+  watch(upstream: Endpoint | null): void {
+    if (isSame(upstream, this.#upstream)) return;
+    this.close();
+    this.#upstream = upstream;
+    if (upstream) this.#connect(upstream, BACKOFF_MS.first);
+  }
+
+  close(): void {
+    if (this.#timer) clearTimeout(this.#timer);
+    this.#connection?.discard();
+    this.#timer = null;
+    this.#connection = null;
+    this.#upstream = null;
+  }
+
+  #connect(upstream: Endpoint, backoffMs: number): void {
+    const connection = this.#options.connectionTo(upstream, () => void this.#ended(connection, upstream));
+    this.#connection = connection;
+    within(connection.connect(), CONNECT_TIMEOUT_MS, "the upstream").catch(() => {
+      connection.discard();
+      // The server still streams from an upstream that cannot be watched. The polls notice the stream's end, only
+      // later.
+      if (this.#connection === connection) this.#retry(upstream, backoffMs);
+    });
+  }
+
+  #retry(upstream: Endpoint, backoffMs: number): void {
+    const next = Math.min(BACKOFF_MS.last, backoffMs * 2);
+    this.#timer = setTimeout(() => this.#connect(upstream, next), backoffMs);
+    this.#timer.unref();
+  }
+
+  async #ended(connection: IdleConnection, upstream: Endpoint): Promise<void> {
+    const isWatched = () => this.#connection === connection;
+    const hasEnded = () => within(this.#options.hasReceiverEnded(), QUESTION_MS, "the server").catch(() => true);
+    const deadline = new Deadline(SETTLE_MS);
+    while (isWatched() && !deadline.isOver && !(await hasEnded())) await pause(SETTLE_EVERY_MS);
+    if (!isWatched()) return;
+    this.#options.onLost();
+    this.#retry(upstream, BACKOFF_MS.first);
+  }
+}
+
+function isSame(a: Endpoint | null, b: Endpoint | null): boolean {
+  return a === b || (a !== null && b !== null && a.host === b.host && a.port === b.port);
+}

@@ -1,0 +1,78 @@
+/** Free space on disks, and the progress of a process by what it reads and writes. */
+import { realpathSync, statfsSync, statSync, readFileSync } from "node:fs";
+import type { Trouble } from "#shared/domain/messages.ts";
+import { troubleOf } from "../engine/engine.ts";
+
+/** With less free space, a disk counts as full. A server that dies of a full disk frees what it was about to use. */
+const FULL_BYTES = 32 * 1_024 * 1_024;
+const MIB = 1_024 * 1_024;
+/** With less free space than both of these, a disk will soon be full. */
+const LOW_BYTES = 2_048 * MIB;
+const LOW_SHARE = 0.05;
+
+/** Reports which of the disks that hold these directories are full, or soon will be, each by the first on it. */
+export function diskTroubles(directories: readonly (string | undefined)[]): Trouble[] {
+  const seen = new Set<number>();
+  const disks = directories.flatMap((path) => {
+    if (path === undefined) return [];
+    try {
+      const { dev } = statSync(path);
+      if (seen.has(dev)) return [];
+      seen.add(dev);
+      const { bavail, blocks, bsize } = statfsSync(path);
+      const [free, size] = [bavail * bsize, blocks * bsize];
+      if (free >= Math.min(LOW_BYTES, size * LOW_SHARE) && free >= FULL_BYTES) return [];
+      const detail = `${realpathSync(path)}: ${Math.floor(free / MIB)} of ${Math.floor(size / MIB)} MiB are free`;
+      return [{ isFull: free < FULL_BYTES, detail }];
+    } catch {
+      return [];
+    }
+  });
+  const told = (isFull: boolean): string =>
+    disks
+      .filter((disk) => disk.isFull === isFull)
+      .map(({ detail }) => detail)
+      .join("; ");
+  const [full, low] = [told(true), told(false)];
+  return [...(full ? [troubleOf("disk-full", full)] : []), ...(low ? [troubleOf("disk-low", low)] : [])];
+}
+
+// Whether a process makes progress, by how much it reads and writes. How long a crash recovery or a shutdown takes depends on the data and
+// the disk, so no fixed time fits.
+
+/** Less than this can be the messages of a process that only waits. */
+const MIN_BYTES = 65_536;
+const LOOK_EVERY_MS = 100;
+
+export class DiskProgress {
+  readonly #pids: () => readonly number[];
+  #countedBytes: number | null = null;
+  #lookedMs = -Infinity;
+
+  /** `pids` is asked ten times a second at most. */
+  constructor(pids: () => readonly number[]) {
+    this.#pids = pids;
+  }
+
+  /** Whether the processes have moved data since this last said so. */
+  hasAdvanced(): boolean {
+    if (performance.now() - this.#lookedMs < LOOK_EVERY_MS) return false;
+    this.#lookedMs = performance.now();
+    const bytes = this.#pids().reduce((sum, pid) => sum + bytesMovedBy(pid), 0);
+    // The sum falls when a process ends.
+    this.#countedBytes = Math.min(this.#countedBytes ?? bytes, bytes);
+    if (bytes - this.#countedBytes < MIN_BYTES) return false;
+    this.#countedBytes = bytes;
+    return true;
+  }
+}
+
+/** Reads from the cache count, and so does what goes to or from the disk in any way. 0 if the kernel does not tell. */
+export function bytesMovedBy(pid: number): number {
+  try {
+    const counts = readFileSync(`/proc/${pid}/io`, "latin1").matchAll(/^(?:rchar|read_bytes|write_bytes): (\d+)$/gm);
+    return [...counts].reduce((sum, [, bytes]) => sum + Number(bytes), 0);
+  } catch {
+    return 0;
+  }
+}

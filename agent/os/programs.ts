@@ -1,0 +1,130 @@
+/** Runs a program of the server's, or a command of the operator's, to its end or to a deadline. */
+import { spawn, type ChildProcess, type StdioOptions } from "node:child_process";
+import type { Deadline } from "./deadline.ts";
+import { inOrderOfMemory, stepBack } from "./priority.ts";
+import type { Command } from "./account.ts";
+
+export interface Run {
+  /** Called once. If it throws, the program counts as not started. */
+  command: () => Command;
+  workingDirectory: string;
+  /** An open file for the program's stdout, which is captured otherwise. */
+  stdout?: number;
+  /** Called with the end of its output, whenever there is more. */
+  onOutput?: (output: string) => void;
+  /** Ends the program when it is aborted. */
+  signal?: AbortSignal;
+  /** May begin again while the program runs. */
+  deadline: Deadline;
+}
+
+export interface ProgramEnd {
+  /** Whether it ended by itself with status 0. */
+  ok: boolean;
+  /** How it ended: `exit status 1`, `SIGKILL`, `not ended in time`, `could not be started (ENOENT)`. */
+  how: string;
+  /** The end of its output on stdout and stderr. */
+  output: string;
+}
+
+const KEPT_OUTPUT_CHARS = 65_536;
+const TOLD_LINES = 5;
+/** `pg_basebackup --progress` writes such a line every second. */
+const PROGRESS = /^\d+\/\d+ kB \(/;
+/** Node cannot wait for longer. */
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
+const OUTPUT_GRACE_MS = 1_000;
+/** A killed program ends at once, unless its disk hangs or it runs as another account. */
+const KILL_GRACE_MS = 5_000;
+
+/** Never rejects. What is left of the program's process group when it ends, or at the deadline, is killed. */
+export function run(program: Run): Promise<ProgramEnd> {
+  let output = "";
+  let child: ChildProcess;
+  try {
+    child = start(program);
+  } catch (error) {
+    return Promise.resolve({ ok: false, how: howNotStarted(error), output });
+  }
+  const take = (text: string) => {
+    output = (output + text).slice(-KEPT_OUTPUT_CHARS);
+    program.onOutput?.(output);
+  };
+  child.stdout?.setEncoding("utf8").on("data", take);
+  child.stderr?.setEncoding("utf8").on("data", take);
+  return new Promise((resolve) => {
+    let isLate = false;
+    let timer: NodeJS.Timeout | undefined;
+    let killTimer: NodeJS.Timeout | undefined;
+    const watch = () => {
+      timer = setTimeout(
+        () => {
+          isLate = program.deadline.isOver;
+          if (isLate) kill();
+          else watch();
+        },
+        Math.min(program.deadline.remainingMs, LONGEST_TIMER_MS),
+      );
+    };
+    const kill = () => {
+      killGroup(child);
+      killTimer ??= setTimeout(() => {
+        for (const stream of [child.stdout, child.stderr]) stream?.destroy();
+        child.unref();
+        settle({ ok: false, how: `process ${child.pid} does not end, even by SIGKILL`, output });
+      }, KILL_GRACE_MS);
+    };
+    const settle = (end: ProgramEnd) => {
+      clearTimeout(timer);
+      clearTimeout(killTimer);
+      program.signal?.removeEventListener("abort", kill);
+      resolve(end);
+    };
+    watch();
+    program.signal?.addEventListener("abort", kill, { once: true });
+    child.once("error", (error) => settle({ ok: false, how: howNotStarted(error), output }));
+    // The program's own end counts. What it has left behind is killed, or is no longer listened to if it has left the
+    // group.
+    child.once("exit", () => {
+      killGroup(child);
+      setTimeout(() => [child.stdout, child.stderr].forEach((stream) => stream?.destroy()), OUTPUT_GRACE_MS).unref();
+    });
+    child.once("close", (status, signal) => {
+      const how = isLate ? "not ended in time" : (signal ?? `exit status ${status}`);
+      settle({ ok: status === 0 && !isLate, how, output });
+    });
+  });
+}
+
+/** How a program ended and the last lines of its output, on one line. */
+export function lastWords({ how, output }: ProgramEnd): string {
+  const lines = output.split(/[\r\n]+/).map((line) => line.trim());
+  const told = lines.filter((line) => line !== "" && !PROGRESS.test(line));
+  return [how, ...told.slice(-TOLD_LINES)].join(" | ");
+}
+
+function start({ command, workingDirectory, stdout }: Run): ChildProcess {
+  const { file, args, env } = command();
+  const stdio: StdioOptions = ["ignore", stdout ?? "pipe", "pipe"];
+  // A process group of its own can be killed as a whole.
+  const options = { cwd: workingDirectory, env, detached: true, stdio };
+  const child = inOrderOfMemory(false, () => spawn(file, args, options));
+  stepBack(child.pid);
+  return child;
+}
+
+function howNotStarted(error: unknown): string {
+  const { code, message } = error as NodeJS.ErrnoException;
+  return `could not be started (${code ?? message})`;
+}
+
+/** Processes that run as another account, as behind `sudo`, are left. */
+function killGroup({ pid }: ChildProcess): void {
+  if (pid === undefined) return;
+  try {
+    process.kill(-pid, "SIGKILL");
+  } catch (error) {
+    const { code = "" } = error as NodeJS.ErrnoException;
+    if (!["ESRCH", "EPERM"].includes(code)) throw error;
+  }
+}

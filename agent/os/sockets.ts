@@ -1,0 +1,51 @@
+/** The sockets of processes, and whether anything listens on one. */
+import { readdirSync, readlinkSync, readFileSync } from "node:fs";
+import { connect } from "node:net";
+import { isGone } from "./processes.ts";
+
+/** The inodes of a process's sockets, as the kernel's tables name them. Throws if they may not be read. */
+export function socketsOf(pid: number): Set<string> {
+  const directory = `/proc/${pid}/fd`;
+  const files = unlessGone(() => readdirSync(directory), []);
+  const links = files.map((file) => unlessGone(() => readlinkSync(`${directory}/${file}`), ""));
+  return new Set(links.flatMap((link) => /^socket:\[(\d+)\]$/.exec(link)?.[1] ?? []));
+}
+
+/** Processes end and close files while they are looked at. */
+function unlessGone<T>(read: () => T, otherwise: T): T {
+  try {
+    return read();
+  } catch (error) {
+    if (isGone(error)) return otherwise;
+    throw error;
+  }
+}
+
+/** The Unix socket on which a process listens; null if the kernel shows none. */
+export function listeningSocketOf(pid: number): string | null {
+  try {
+    const table = readFileSync(`/proc/${pid}/net/unix`, "utf8");
+    const listening = [...table.matchAll(/^\S+ \S+ \S+ 00010000 \S+ \S+ +(\d+) (\/.+)$/gm)];
+    const own = socketsOf(pid);
+    return listening.find(([, inode = ""]) => own.has(inode))?.[2] ?? null;
+  } catch {
+    // The process has ended, or this account may not examine it.
+    return null;
+  }
+}
+
+const PATIENCE_MS = 100;
+
+/** False when there is only the socket's file, as a killed server leaves it. A full queue counts as an answer. */
+export function isListening(path: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = connect(path);
+    const tell = (answer: boolean): void => {
+      socket.destroy();
+      resolve(answer);
+    };
+    socket.setTimeout(PATIENCE_MS, () => tell(true));
+    socket.once("connect", () => tell(true));
+    socket.once("error", ({ code }: NodeJS.ErrnoException) => tell(code === "EAGAIN"));
+  });
+}

@@ -1,0 +1,26 @@
+/** What an agent does when one of its invariants is broken: it can no longer trust what it knows. */
+import type { Engine } from "../engine/engine.ts";
+
+/**
+ * Tries once to make the server unable to write, and settles after that. The server of a member that was never founded
+ * is left alone: its agent only observes.
+ * Spec: ID-11
+ */
+export async function breakDown(parts: {
+  error: unknown;
+  engine: Pick<Engine, "fence"> | null;
+  isFounded: boolean;
+  fenceMs: number;
+  log: { fatal(fields: object, message: string): void };
+}): Promise<void> {
+  const { engine, isFounded, fenceMs: deadlineMs, log } = parts;
+  const error = String(parts.error);
+  if (!isFounded || !engine) return log.fatal({ error }, "broken rule: ending");
+  log.fatal({ error }, "broken rule: fencing and ending");
+  try {
+    const outcome = await engine.fence({ fastMs: deadlineMs / 3, killMs: (deadlineMs * 2) / 3, deadlineMs });
+    if (!outcome.ok) log.fatal(outcome, "the server could not be fenced: the guardian ends it with its lease");
+  } catch (failure) {
+    log.fatal({ error: String(failure) }, "the server could not be fenced: the guardian ends it with its lease");
+  }
+}

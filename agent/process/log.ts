@@ -1,0 +1,94 @@
+/**
+ * Writes the agent's log to stderr, and never makes the agent wait. If the log's reader stands still, lines beyond the
+ * buffer are dropped and counted. If the disk is full, lines are lost. An agent that waited would miss its lease.
+ */
+import { fstatSync, writeSync } from "node:fs";
+import { Writable } from "node:stream";
+import { setTimeout as pause } from "node:timers/promises";
+import type { Logger } from "pino";
+import type { MemberLogEvent } from "#shared/core/member/state.ts";
+
+const STDERR = 2;
+/** Enough for hours of an agent at rest, or minutes of one in trouble. */
+const MOST_BYTES = 1_048_576;
+/** pino's number for the level. These lines report a broken invariant, and are never dropped. */
+const FATAL = 60;
+const METADATA = Symbol.for("pino.metadata");
+
+/** Spec: LOG-1 */
+export class LogStream {
+  /** Makes pino set `lastLevel` before each line. */
+  readonly [METADATA] = true;
+  lastLevel = 0;
+  readonly #out: Writable;
+  readonly #onFlow: (dropped: number) => void;
+  #dropped = 0;
+
+  /** `onFlow`: the log is being read again, and this many lines were dropped meanwhile. */
+  constructor(out: Writable, onFlow: (dropped: number) => void) {
+    this.#out = out;
+    this.#onFlow = onFlow;
+    out.on("drain", () => this.#flows());
+    // When the log's reader is gone, there is nowhere to report that.
+    out.on("error", () => {});
+  }
+
+  write(line: string): void {
+    if (this.#out.writableLength < MOST_BYTES || this.lastLevel >= FATAL) this.#out.write(line);
+    else this.#dropped += 1;
+  }
+
+  /** Settles when everything is written, or after this long. */
+  async flush(withinMs: number): Promise<void> {
+    if (this.#out.writableLength === 0) return;
+    await Promise.race([new Promise((resolve) => this.#out.once("drain", resolve)), pause(withinMs)]);
+  }
+
+  #flows(): void {
+    const dropped = this.#dropped;
+    this.#dropped = 0;
+    if (dropped > 0) this.#onFlow(dropped);
+  }
+}
+
+/**
+ * This process's stderr. A file takes each line at once or not at all. Only the reader of a pipe or socket can stand
+ * still.
+ * Spec: LOG-1
+ */
+export function stderrOut(): Writable {
+  const stat = fstatSync(STDERR);
+  return stat.isFIFO() || stat.isSocket() ? process.stderr : new FileOut(STDERR);
+}
+
+class FileOut extends Writable {
+  readonly #fd: number;
+
+  constructor(fd: number) {
+    super({ decodeStrings: false });
+    this.#fd = fd;
+  }
+
+  override _write(line: string, _encoding: string, done: () => void): void {
+    try {
+      writeSync(this.#fd, line);
+    } catch {
+      // A log that cannot be written cannot report that.
+    }
+    done();
+  }
+}
+
+export function logEvent(log: Pick<Logger, "debug" | "info" | "warn" | "error">, reason: MemberLogEvent): void {
+  const { kind, ...data } = reason;
+  if (kind === "lease-extended") log.debug(data, kind);
+  else if (kind === "lease-door-failed") log.error(data, kind);
+  else if (reason.kind === "promise-missing") log.warn(reason, missingPromise(reason));
+  else log.info(data, kind);
+}
+
+function missingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
+  const [who, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
+  const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until the coordinator answers`;
+  return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back`;
+}
