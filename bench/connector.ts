@@ -54,7 +54,7 @@ const LOADS: Readonly<Record<string, Load>> = {
   bytes: { unit: "MB", units: "MB", title: `one COPY of ${(STREAM_ROWS * STREAM_ROW_BYTES) / 1e6} MB`, run: copyOut },
 };
 
-const HELP = `Usage: node run.mjs bench/connector.ts [OPTIONS]
+const HELP = `Usage: node scripts/run.mjs bench/connector.ts [OPTIONS]
 
 How fast do applications reach their primary: straight, through Interrex's connector, through HAProxy (mode tcp), and
 through pgbouncer (pool_mode = session)? \`pgbench -S\` and one COPY run on each way by turns, on a dataservice of their own.

@@ -11,7 +11,7 @@ import { clearDirectory, makeTempdir } from "../harness/tempdir.ts";
 import { LoadedDataservice, type Line } from "./load/dataservice.ts";
 import { processorSeconds, withDescendants } from "./load/processes.ts";
 
-const HELP = `Usage: node run.mjs bench/coordinator-load.ts [OPTIONS]
+const HELP = `Usage: node scripts/run.mjs bench/coordinator-load.ts [OPTIONS]
 
 How many dataservices does one coordinator carry, and what do the others cost one of them? Simulated agents, three a
 dataservice, send real polls over HTTP to \`rex coordinator\`, which stores durably what it grants.

@@ -41,7 +41,7 @@ async function run(words) {
   // load.
   if (command === "agent" && option === "--config" && words.length === 3) {
     goAhead();
-    const { AGENT, isBundleFresh } = await import(join(here, "..", "agent", "bundled.mjs"));
+    const { AGENT, isBundleFresh } = await import(join(here, "..", "scripts", "bundled.mjs"));
     // The agent starts programs of its own, whose sources an older Node could not read.
     if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !isBundleFresh() && !(await buildAgent())) return 1;
     if (isBundleFresh()) {
@@ -88,7 +88,7 @@ function ownCache() {
 /** Bundles the agent of a checkout. Returns whether that was possible, and says why not. */
 async function buildAgent() {
   try {
-    await import(join(here, "..", "agent", "build.mjs"));
+    await import(join(here, "..", "scripts", "build", "agent.mjs"));
     return true;
   } catch (error) {
     const remedy = `Run \`npm run build\` in ${dirname(here)}, as its owner.`;

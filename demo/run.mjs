@@ -3,7 +3,7 @@
 import { spawnSync } from "node:child_process";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { runSources } from "../node.mjs";
+import { runSources } from "../scripts/node.mjs";
 
 const BUILD_TIMEOUT_MS = 120_000;
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -16,10 +16,10 @@ function refuse(message) {
 if (process.platform !== "linux") {
   refuse(`The demo runs on Linux; this is ${process.platform}: use a Linux machine, a container or WSL 2.`);
 }
-await import("../ensure-packages.mjs");
+await import("../scripts/ensure-packages.mjs");
 for (const [what, script] of [
-  ["coordinator", "worker/build.mjs"],
-  ["agent", "agent/build.mjs"],
+  ["coordinator", "scripts/build/worker.mjs"],
+  ["agent", "scripts/build/agent.mjs"],
 ]) {
   const options = { cwd: root, stdio: ["ignore", 2, 2], timeout: BUILD_TIMEOUT_MS };
   const build = spawnSync(process.execPath, [script], options);

@@ -30,7 +30,7 @@ const BUILD_MS = 120_000;
 const HEALTH_MS = 5_000;
 
 const BUNDLE = fileURLToPath(new URL("../../dist/worker/index.js", import.meta.url));
-const BUILD = fileURLToPath(new URL("../../worker/build.mjs", import.meta.url));
+const BUILD = fileURLToPath(new URL("../../scripts/build/worker.mjs", import.meta.url));
 
 export interface CoordinatorOptions {
   /** The data folder; created if it does not exist. */

@@ -10,7 +10,7 @@ interface Bundled {
   stateOf: (source: string) => string | null;
 }
 
-const MODULE = new URL("../../agent/bundled.mjs", import.meta.url).pathname;
+const MODULE = new URL("../../scripts/bundled.mjs", import.meta.url).pathname;
 const REX = new URL("../../cli/rex.mjs", import.meta.url).pathname;
 const SOURCES = ["agent/main.ts", "shared/lease.ts"];
 
@@ -32,8 +32,9 @@ function write(path: string, text: string): void {
 /** Another checkout, with a bundle that was made from its sources. */
 async function checkout(): Promise<Bundled> {
   for (const source of SOURCES) write(source, "one");
-  copyFileSync(MODULE, join(root, "agent", "bundled.mjs"));
-  const bundled = (await import(join(root, "agent", "bundled.mjs"))) as Bundled;
+  mkdirSync(join(root, "scripts"));
+  copyFileSync(MODULE, join(root, "scripts", "bundled.mjs"));
+  const bundled = (await import(join(root, "scripts", "bundled.mjs"))) as Bundled;
   const states = SOURCES.map((source) => [source, bundled.stateOf(source)]);
   write("dist/agent/sources.json", JSON.stringify(Object.fromEntries(states)));
   return bundled;
@@ -64,7 +65,7 @@ describe("a bundle", () => {
 });
 
 test("the bundle is small: `import { z }` would add all of zod to it, where `import * as z` adds what is used", () => {
-  execFileSync(process.execPath, [new URL("../../agent/build.mjs", import.meta.url).pathname]);
+  execFileSync(process.execPath, [new URL("../../scripts/build/agent.mjs", import.meta.url).pathname]);
   const { size } = statSync(new URL("../../dist/agent/agent.cjs", import.meta.url));
   expect(size).toBeLessThan(1_000_000);
 });

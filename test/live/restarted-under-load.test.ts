@@ -24,7 +24,7 @@ let spinners: ChildProcess[] = [];
 
 beforeEach(() => {
   // From its sources an agent takes several times as long to start.
-  execFileSync(process.execPath, [new URL("../../agent/build.mjs", import.meta.url).pathname]);
+  execFileSync(process.execPath, [new URL("../../scripts/build/agent.mjs", import.meta.url).pathname]);
 });
 
 afterEach(() => {

@@ -114,12 +114,12 @@ test("the package holds what runs, and installed from git it is the same", () =>
   expect(sources).toEqual([
     "LICENSE",
     "README.md",
-    "agent/bundled.mjs",
     "cli/rex.mjs",
     "monitoring/alerts.yml",
     "monitoring/dashboard.json",
     "monitoring/haproxy.cfg",
     "package.json",
+    "scripts/bundled.mjs",
   ]);
   expect(filesIn(fromGit)).toEqual(filesIn(packed));
 });

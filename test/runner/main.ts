@@ -50,7 +50,7 @@ function minutesSince(atMs: number): string {
 }
 
 async function run(): Promise<FileOutcome[]> {
-  for (const script of ["worker/build.mjs", "agent/build.mjs"]) {
+  for (const script of ["scripts/build/worker.mjs", "scripts/build/agent.mjs"]) {
     const how = await runNode([script]);
     if (how !== null) return [failureOf(script, how)];
   }

@@ -112,7 +112,7 @@ function orderOrExit(): { majors: number[]; names: string[] } {
 }
 
 function build(): void {
-  for (const script of ["worker/build.mjs", "agent/build.mjs"]) {
+  for (const script of ["scripts/build/worker.mjs", "scripts/build/agent.mjs"]) {
     const { status } = spawnSync(NODE, [script], { cwd: ROOT, stdio: ["ignore", 2, 2] });
     if (status !== 0) throw new Error(`${script} failed: see above`);
   }

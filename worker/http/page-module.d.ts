@@ -1,4 +1,4 @@
-/** What `web/build.mjs` makes. */
+/** What `scripts/build/web.mjs` makes. */
 declare module "#status-page" {
   /** The whole page, with its script and style. */
   export const PAGE: string;

@@ -133,7 +133,7 @@ async function sweepOn(database: Database, stage: Stage): Promise<boolean> {
 }
 
 // From their sources, agents and consoles take several times as long to start.
-execFileSync(process.execPath, [join(import.meta.dirname, "../../../prepare.mjs")], { stdio: "inherit" });
+execFileSync(process.execPath, [join(import.meta.dirname, "../../../scripts/build.mjs")], { stdio: "inherit" });
 
 for (const database of DATABASES.filter(({ engine }) => flags.engine?.includes(engine) ?? true)) {
   const stage = await Stage.open(say, database);

@@ -1,16 +1,15 @@
 /**
  * Bundles the status page into dist/web/page.js: a module with the text of the page, and with the policy that lets a
  * browser run its own script and style and nothing else. Does nothing when the bundle is newer than everything it was made
- * from. Plain JavaScript: `node web/build.mjs`.
+ * from. Plain JavaScript: `node scripts/build/web.mjs`.
  */
 import { createHash } from "node:crypto";
 import { mkdir, rename, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
 import * as esbuild from "esbuild";
-import { isNewer } from "../newer.mjs";
+import { ROOT } from "../bundled.mjs";
+import { isNewer } from "./options.mjs";
 
-const ROOT = dirname(dirname(fileURLToPath(import.meta.url)));
 const SOURCES = ["web", "shared/domain", "shared/protocol", "cli/render", "cli/stream-text.ts", "package-lock.json"];
 const PAGE = join(ROOT, "dist", "web", "page.js");
 

@@ -1,11 +1,11 @@
 /**
  * Bundles the console into dist/cli for the package, because Node runs no TypeScript below node_modules. A checkout
- * runs the sources. Plain JavaScript: `node cli/build.mjs`.
+ * runs the sources. Plain JavaScript: `node scripts/build/cli.mjs`.
  */
 import { readFileSync, rmSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import * as esbuild from "esbuild";
-import { FOR_NODE, mariadbApart } from "../bundle.mjs";
+import { FOR_NODE, binlogApart } from "./options.mjs";
 
 const ROOT = FOR_NODE.absWorkingDir;
 /** The console loads the long-running parts on demand, each from a constant that holds its path. */
@@ -24,7 +24,7 @@ const loader = readFileSync(join(ROOT, "cli", "commands", "process.ts"), "utf8")
     const name = basename(dirname(source));
     if (name in entryPoints) throw new Error(`two bundles would be called ${name}: ${entryPoints[name]}, ${source}`);
     entryPoints[name] = source;
-    bundles.set(source, `./${name}.cjs`);
+    bundles.set(source, `../../cli/${name}.cjs`);
   }
   return JSON.stringify(bundles.get(source));
 });
@@ -39,7 +39,7 @@ await esbuild.build({
   entryPoints,
   outdir,
   plugins: [
-    mariadbApart("../agent/mariadb.cjs"),
+    binlogApart("../agent/binlog.cjs"),
     {
       name: "loader",
       setup: (build) =>

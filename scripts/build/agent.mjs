@@ -1,12 +1,12 @@
 /**
  * Bundles the agent and its guardian into dist/agent, so that they start faster. Does nothing when the bundle is fresh.
- * Without a bundle the agent runs from its sources. Plain JavaScript: `node agent/build.mjs`.
+ * Without a bundle the agent runs from its sources. Plain JavaScript: `node scripts/build/agent.mjs`.
  */
 import { mkdirSync, mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import * as esbuild from "esbuild";
-import { FOR_NODE, mariadbApart } from "../bundle.mjs";
-import { BUNDLE, isBundleFresh, ROOT, SOURCES, stateOf } from "./bundled.mjs";
+import { FOR_NODE, binlogApart } from "./options.mjs";
+import { BUNDLE, isBundleFresh, ROOT, SOURCES, stateOf } from "../bundled.mjs";
 
 /** The source of each bundle, by its name. */
 const ENTRY_POINTS = {
@@ -14,10 +14,10 @@ const ENTRY_POINTS = {
   guardian: "agent/guardian/main.ts",
   check: "agent/check/main.ts",
   carrier: "agent/connector/carrier/thread.ts",
-  mariadb: "agent/engine/binlog-engines.ts",
+  binlog: "agent/engine/binlog-engines.ts",
 };
 /** Other files that shape the bundle. The last one changes with whatever npm installs. */
-const BESIDE = ["agent/build.mjs", "bundle.mjs", "package.json", "node_modules/.package-lock.json"];
+const BESIDE = ["scripts/build/agent.mjs", "scripts/build/options.mjs", "package.json", "node_modules/.package-lock.json"];
 /** How far a file's time may lag behind the clock. */
 const CLOCK_STEP_MS = 20;
 
@@ -29,7 +29,7 @@ async function build() {
     const { metafile } = await esbuild.build({
       ...FOR_NODE,
       entryPoints: ENTRY_POINTS,
-      plugins: [mariadbApart("./mariadb.cjs")],
+      plugins: [binlogApart("./binlog.cjs")],
       outdir: folder,
       metafile: true,
     });

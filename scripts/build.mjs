@@ -5,9 +5,9 @@ import { createRequire } from "node:module";
 const PACKING = ["pack", "publish"];
 
 if (hasBundler()) {
-  await import("./agent/build.mjs");
-  await import("./worker/build.mjs");
-  await import("./cli/build.mjs");
+  await import("./build/agent.mjs");
+  await import("./build/worker.mjs");
+  await import("./build/cli.mjs");
 } else {
   process.stderr.write("Nothing is bundled, and agents start more slowly: that needs the development packages.\n");
   // A checkout runs from its sources, but a package has nothing else.

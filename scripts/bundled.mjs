@@ -1,6 +1,6 @@
 /**
  * The agent as one file, which starts in a fraction of the time that its sources take. Plain JavaScript, because the
- * entry of `rex` uses it, and so does `build.mjs`.
+ * entry of `rex` uses it, and so does the build.
  */
 import { readFileSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";

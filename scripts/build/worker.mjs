@@ -1,16 +1,15 @@
 /**
  * Bundles the Worker into dist/worker/index.js, for self-hosting. Does nothing if the bundle is newer than all its
- * sources. Plain JavaScript: `node worker/build.mjs`.
+ * sources. Plain JavaScript: `node scripts/build/worker.mjs`.
  */
 import { mkdir, mkdtemp, rename, rm } from "node:fs/promises";
-import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
+import { join } from "node:path";
 import * as esbuild from "esbuild";
-import { isNewer } from "../newer.mjs";
+import { ROOT } from "../bundled.mjs";
+import { isNewer } from "./options.mjs";
 // The status page is a part of the Worker.
-import "../web/build.mjs";
+import "./web.mjs";
 
-const ROOT = dirname(dirname(fileURLToPath(import.meta.url)));
 const SOURCES = ["worker", "shared", "dist/web", "package-lock.json"];
 const OUT = join(ROOT, "dist", "worker");
 

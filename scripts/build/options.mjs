@@ -1,0 +1,46 @@
+/** What the bundles have in common. Plain JavaScript, for the Node that packs and installs: 20 or newer. */
+import { join } from "node:path";
+import { ROOT } from "../bundled.mjs";
+import { readdir, stat } from "node:fs/promises";
+
+/** Options for esbuild; the result is for every Node that package.json allows. */
+export const FOR_NODE = {
+  absWorkingDir: ROOT,
+  bundle: true,
+  platform: "node",
+  target: "node20",
+  tsconfigRaw: {},
+  // A module of Node's that is imported makes everything that it can offer; one that is required does not.
+  format: "cjs",
+  outExtension: { ".js": ".cjs" },
+  define: { "import.meta.url": "moduleUrl" },
+  banner: { js: 'const moduleUrl = require("node:url").pathToFileURL(__filename).href;' },
+  external: ["pg-native"],
+  // Node keeps the text in memory. Names stay, for the traces of errors.
+  minifyWhitespace: true,
+  lineLimit: 120,
+  logLevel: "warning",
+};
+
+/**
+ * The engines of MariaDB and MySQL, with their client library, are a bundle of their own: only agents that need it load it. `path`: where it
+ * lies, from the bundle that is being made.
+ */
+export function binlogApart(path) {
+  const resolve = ({ kind }) => (kind === "dynamic-import" ? { path, external: true } : null);
+  return { name: "binlog", setup: (build) => build.onResolve({ filter: /\/binlog-engines\.ts$/ }, resolve) };
+}
+
+/** Whether the file at `path` is there, and newer than all that lies below `sources`. */
+export async function isNewer(path, sources) {
+  const built = await stat(path).catch(() => null);
+  return built !== null && built.mtimeMs > Math.max(...(await Promise.all(sources.map(newest))));
+}
+
+/** The newest modification time below `path`, in milliseconds. */
+async function newest(path) {
+  const { mtimeMs } = await stat(path);
+  const entries = await readdir(path, { withFileTypes: true }).catch(() => []);
+  const times = await Promise.all(entries.map((entry) => newest(join(path, entry.name))));
+  return Math.max(mtimeMs, ...times);
+}
