@@ -1,20 +1,21 @@
 /**
- * The coordinator's shell: it loads the state, steps, stores, then answers. It can crash between any two of these, and
+ * Runs the coordinator's shell on a simulated platform. It can crash between step, store and answer, and
  * an incarnation that was replaced can go on without knowing it.
  *
  * A replaced incarnation may still give answers that need no write. An answer with authority needs one, which fails:
  * the answer is withheld, and the incarnation ends. Spec: SWITCH-8
  */
-import { freshLive, bootstrapState } from "#shared/core/cluster/state.ts";
-import type {
-  ClusterEvent,
-  ClusterState,
-  ClusterStep,
-  DurableState,
-  LeaseRecord,
-  OperatorRequest,
-  ReplyBody,
+import {
+  bootstrapState,
+  type ClusterEvent,
+  type ClusterState,
+  type ClusterStep,
+  type DurableState,
+  type LeaseRecord,
+  type OperatorRequest,
+  type ReplyBody,
 } from "#shared/core/cluster/state.ts";
+import { Clock, type ClusterRequest, CoordinatorShell, mustWrite, type Stored } from "#shared/core/cluster/shell.ts";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import type { SettingsChange } from "#shared/core/cluster/settings.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
@@ -37,11 +38,13 @@ const COPIES = 6;
 const FIRST_PLACE = "first";
 
 interface Incarnation {
-  state: ClusterState;
-  lastWallMs: number;
-  at: number;
+  shell: CoordinatorShell;
+  clock: Clock;
   alarm: Appointment | null;
 }
+
+/** A write has failed, or the machine has thrown. The request gets no answer. */
+class Unanswered extends Error {}
 
 export interface CoordinatorPorts {
   world: World;
@@ -95,16 +98,16 @@ export class Coordinator {
   }
 
   get state(): ClusterState | null {
-    return this.#current?.state ?? null;
+    return this.#current?.shell.state ?? null;
   }
 
   /** The state with the current time, which a question needs. The last step may be long ago. */
   get stateNow(): ClusterState | null {
     if (!this.#current) return null;
-    const { state } = this.#current;
+    const { state } = this.#current.shell;
     return {
       ...state,
-      live: { ...state.live, at: Math.max(state.live.at, this.#time(this.#current).at - state.live.originAt) },
+      live: { ...state.live, at: Math.max(state.live.at, this.#current.clock.read().at - state.live.originAt) },
     };
   }
 
@@ -112,16 +115,20 @@ export class Coordinator {
     if (this.#current || this.#isScrapped) return;
     const generation = this.stored.generation + 1;
     this.stored = { ...this.stored, generation };
-    const wallMs = this.clock.read();
-    const { machines, world, name, random } = this.#ports;
-    const { durable, lease } = this.stored;
+    const { world, random } = this.#ports;
+    const clock = new Clock(() => this.clock.read());
     // A stream of its own: another draw here would change every run.
     const dice = random.fork(`${this.#place} at ${world.nowMs}`).between(0, 1);
-    const event = { kind: "placed", at: 0, wallMs, place: this.#place, random: dice } as const;
-    const { state, reasons } = machines.cluster.step({ durable, lease, live: freshLive(generation, wallMs) }, event);
-    this.stored = { ...this.stored, durable: state.durable };
-    this.#current = { state, lastWallMs: wallMs, at: 0, alarm: null };
-    world.note(name, [`incarnation ${generation}`, ...reasons.map((reason) => JSON.stringify(reason))].join(" "));
+    const isCurrent = (): boolean => this.#current?.clock === clock;
+    const shell = new CoordinatorShell(
+      {
+        clock,
+        step: (state, event) => this.#stepMachine(state, event, isCurrent()),
+        store: (before, step, event) => this.#store(before, step, { event, isCurrent: isCurrent() }),
+      },
+      { ...this.stored, place: this.#place, random: dice },
+    );
+    this.#current = { shell, clock, alarm: null };
     this.#wakeLater(this.#current);
   }
 
@@ -194,7 +201,7 @@ export class Coordinator {
     if (!incarnation) return;
     const voucher = poll.mac === "" ? null : voucherOfText(poll.mac);
     const installation = poll.installation?.number ?? 0;
-    const result = this.#step(incarnation, { kind: "poll", ...this.#time(incarnation), poll, voucher, installation });
+    const result = this.#step(incarnation, { kind: "poll", poll, voucher, installation });
     if (!result) return;
     if (result.answer.kind === "reply") respond(replyOf(result.answer.reply));
     else respond(null);
@@ -203,7 +210,7 @@ export class Coordinator {
   /** An operator's command. */
   command(command: OperatorRequest, force = false): void {
     if (!this.#current) return;
-    const asked = { kind: "command", ...this.#time(this.#current), command, by: "operator", force } as const;
+    const asked = { kind: "command", command, by: "operator", force } as const;
     const result = this.#step(this.#current, asked);
     const how = `${JSON.stringify(command)}${force ? " by force" : ""}`;
     const { answer } = result ?? { answer: { kind: "unanswered" } as const };
@@ -213,7 +220,7 @@ export class Coordinator {
   /** An operator adds, changes or removes a host. Without an answer it may have been done all the same. */
   changeHosts(change: HostChange): "done" | "refused" | "unanswered" {
     if (!this.#current) return "unanswered";
-    const result = this.#step(this.#current, { kind: "hosts", ...this.#time(this.#current), change, by: "operator" });
+    const result = this.#step(this.#current, { kind: "hosts", change, by: "operator" });
     const answer = result?.answer ?? { kind: "unanswered" as const };
     this.#ports.world.note(
       "operator",
@@ -226,58 +233,63 @@ export class Coordinator {
   /** An operator changes settings. */
   changeSettings(change: SettingsChange): void {
     if (!this.#current) return;
-    const asked = { kind: "settings", ...this.#time(this.#current), change, by: "operator" } as const;
+    const asked = { kind: "settings", change, by: "operator" } as const;
     const answer = this.#step(this.#current, asked)?.answer;
     const done = answer?.kind === "refused" ? answer.refusal.code : "done";
     this.#ports.world.note("operator", `${JSON.stringify(change)} ${done}`);
   }
 
-  #time(incarnation: Incarnation): { at: number; wallMs: number } {
-    const wallMs = this.clock.read();
-    // Time also passes with an event that is refused.
-    incarnation.at += Math.max(0, wallMs - incarnation.lastWallMs);
-    incarnation.lastWallMs = wallMs;
-    return { at: incarnation.at, wallMs };
+  /** Null if no answer may be sent. */
+  #step(incarnation: Incarnation, request: ClusterRequest): ClusterStep | null {
+    const { checkers } = this.#ports;
+    const before = incarnation.shell.state;
+    try {
+      const result = incarnation.shell.handle(request);
+      if (incarnation === this.#current && this.#diesHere()) return null;
+      if (result.hasAdvanced) this.#wakeLater(incarnation);
+      if (result.answer.kind !== "reply") return result;
+      checkers.answers(result.answer.reply, this.stored);
+      if (request.kind === "poll") checkers.gaps.answered(request.poll, before, result.state);
+      return result;
+    } catch (error) {
+      if (error instanceof Unanswered) return null;
+      throw error;
+    }
   }
 
-  /** Steps and stores the result. Null if no answer may be sent. */
-  #step(incarnation: Incarnation, event: ClusterEvent): ClusterStep | null {
-    const { machines, checkers, world } = this.#ports;
-    let result: ClusterStep;
+  #stepMachine(state: ClusterState, event: ClusterEvent, isCurrent: boolean): ClusterStep {
+    const { machines, checkers, world, name } = this.#ports;
     try {
-      result = machines.cluster.step(incarnation.state, event);
+      const step = machines.cluster.step(state, event);
+      const events = step.reasons.map((reason) => JSON.stringify(reason));
+      if (event.kind === "placed") world.note(name, [`incarnation ${this.stored.generation}`, ...events].join(" "));
+      else if (events.length > 0) world.note(isCurrent ? name : "zombie", `${event.kind}: ${events.join(" ")}`);
+      return step;
     } catch (error) {
+      if (event.kind === "placed") throw error;
       checkers.broken("coordinator", error);
-      return null;
+      throw new Unanswered();
     }
-    const before = incarnation.state;
-    const isCurrent = incarnation === this.#current;
-    if (result.reasons.length > 0) {
-      const who = isCurrent ? this.#ports.name : "zombie";
-      world.note(who, `${event.kind}: ${result.reasons.map((reason) => JSON.stringify(reason)).join(" ")}`);
+  }
+
+  #store(before: Stored, step: ClusterStep, { event, isCurrent }: { event: ClusterEvent; isCurrent: boolean }): void {
+    const { checkers, world } = this.#ports;
+    const { durable, lease } = step.state;
+    if (event.kind === "placed") {
+      this.stored = { ...this.stored, durable };
+      return;
     }
-    const writes = result.confirm || result.state.durable !== before.durable || result.state.lease !== before.lease;
-    if (!isCurrent && writes) {
+    // The simulated storage has no event log.
+    if (!mustWrite(before, step)) return;
+    if (!isCurrent) {
       world.note("zombie", "withheld");
       this.endZombies();
-      return null;
     }
-    if (writes && this.#diesHere()) return null;
-    incarnation.state = result.state;
-    if (writes) {
-      const { durable, lease } = result.state;
-      checkers.persisted(this.stored.durable, result, event.kind === "command");
-      this.stored = { ...this.stored, durable, lease };
-      // Chosen by version, not at random: another draw here would change every run.
-      if (durable.version % COPY_EVERY === 0) this.#copies = [...this.#copies, this.stored].slice(-COPIES);
-    }
-    if (isCurrent && this.#diesHere()) return null;
-    // A refused event advances no time in the state machine, and sets no alarm.
-    if (result.answer.kind !== "refused" || result.state !== before) this.#wakeLater(incarnation);
-    if (result.answer.kind === "reply") checkers.answers(result.answer.reply, this.stored);
-    if (result.answer.kind === "reply" && event.kind === "poll")
-      checkers.gaps.answered(event.poll, before, result.state);
-    return result;
+    if (!isCurrent || this.#diesHere()) throw new Unanswered();
+    checkers.persisted(this.stored.durable, step, event.kind === "command");
+    this.stored = { ...this.stored, durable, lease };
+    // Chosen by version, not at random: another draw here would change every run.
+    if (durable.version % COPY_EVERY === 0) this.#copies = [...this.#copies, this.stored].slice(-COPIES);
   }
 
   #diesHere(): boolean {
@@ -291,12 +303,12 @@ export class Coordinator {
     const { world, machines, random } = this.#ports;
     world.cancel(incarnation.alarm);
     incarnation.alarm = null;
-    const deadline = machines.cluster.nextDeadline(incarnation.state);
+    const deadline = machines.cluster.nextDeadline(incarnation.shell.state);
     if (deadline === null) return;
-    const waitMs = this.clock.trueMs(Math.max(0, deadline - incarnation.state.live.at)) + random.between(0, 10);
+    const waitMs = this.clock.trueMs(Math.max(0, deadline - incarnation.shell.state.live.at)) + random.between(0, 10);
     incarnation.alarm = world.after(waitMs, () => {
       const isAlive = incarnation === this.#current || this.#zombies.includes(incarnation);
-      if (isAlive) this.#step(incarnation, { kind: "tick", ...this.#time(incarnation) });
+      if (isAlive) this.#step(incarnation, { kind: "tick" });
     });
   }
 }

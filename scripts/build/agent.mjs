@@ -17,7 +17,12 @@ const ENTRY_POINTS = {
   binlog: "agent/engine/binlog-engines.ts",
 };
 /** Other files that shape the bundle. The last one changes with whatever npm installs. */
-const BESIDE = ["scripts/build/agent.mjs", "scripts/build/options.mjs", "package.json", "node_modules/.package-lock.json"];
+const BESIDE = [
+  "scripts/build/agent.mjs",
+  "scripts/build/options.mjs",
+  "package.json",
+  "node_modules/.package-lock.json",
+];
 /** How far a file's time may lag behind the clock. */
 const CLOCK_STEP_MS = 20;
 

@@ -33,6 +33,7 @@ const COPIED_FOR_TESTS = [
   "cli",
   "demo",
   "harness",
+  "scripts",
   "test/agent",
   "test/connector",
   "test/live",

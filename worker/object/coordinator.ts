@@ -61,7 +61,7 @@ import {
 import type { Backlog, DeliveriesPage } from "../webhooks/outbox.ts";
 import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
-import { Clock } from "./clock.ts";
+import { Clock } from "#shared/core/cluster/shell.ts";
 import { firstState, warningsOf } from "./creation.ts";
 import { Dataservice } from "./dataservice.ts";
 import { EventStreams } from "./event-streams.ts";
@@ -106,7 +106,7 @@ export type ChangeName =
   | "retryDeliveries";
 
 export class Coordinator extends DurableObject<CoordinatorEnv> {
-  readonly #clock = new Clock();
+  readonly #clock = new Clock(() => Date.now());
   readonly #store: Store;
   readonly #streams: EventStreams;
   readonly #samples = new Samples();
@@ -178,7 +178,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     // What a member remembers of the cluster's state counts only if this coordinator has signed it.
     const voucher = this.#macs.vouched(poll.dataservice, poll.mac);
     const installation = signedNumber(this.#macs, poll);
-    const done = found.value.step({ kind: "poll", ...this.#clock.read(), poll, voucher, installation });
+    const done = found.value.step({ kind: "poll", poll, voucher, installation });
     if (!done.ok) return done;
     const { answer } = done.value;
     if (answer.kind !== "reply") return refuse("internal", `a poll was answered with '${answer.kind}'`);
@@ -214,7 +214,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const refused = refuseCommand(command);
     if (refused) return refused;
     const asked = { command: requestOf(command), by: this.#rights.nameOf(caller), force: isForced(command) };
-    const done = found.value.step({ kind: "command", ...this.#clock.read(), ...asked });
+    const done = found.value.step({ kind: "command", ...asked });
     if (!done.ok) return done;
     const { answer } = done.value;
     if (answer.kind !== "accepted") return refuse("internal", `a command was answered with '${answer.kind}'`);
@@ -225,7 +225,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
     // Time passes first. A dataservice at rest has no alarm, so nothing else would notice that all members are silent.
-    const done = found.value.step({ kind: "tick", ...this.#clock.read() });
+    const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
     return { ok: true, value: statusOf(state, this.env.COORDINATOR_NAME, failedRecoveries(this.#store, state)) };
@@ -245,7 +245,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   readiness(caller: Caller): Answer<Readiness> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
-    const done = found.value.step({ kind: "tick", ...this.#clock.read() });
+    const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
     return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), this.#checks) };
@@ -282,7 +282,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const refused = refuseSettingsChange(found.value.state.durable, change);
     if (refused) return refused;
     const by = this.#rights.nameOf(caller);
-    const done = found.value.step({ kind: "settings", ...this.#clock.read(), change, by });
+    const done = found.value.step({ kind: "settings", change, by });
     return done.ok ? { ok: true, value: settingsInForce(done.value.state.durable) } : done;
   }
 

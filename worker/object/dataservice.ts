@@ -5,12 +5,12 @@
  * storage or here. After a change, the deliveries that are due are started, and the alarm is set for what is due later.
  */
 import { step } from "#shared/core/cluster/step.ts";
-import { freshLive, type ClusterEvent, type ClusterState, type ClusterStep } from "#shared/core/cluster/state.ts";
-import { refuse, type Answer, type Refused } from "../answer.ts";
+import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
+import { refuse, type Answer } from "../answer.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, dueAt } from "./alarm.ts";
-import type { Clock } from "./clock.ts";
 import { StaleInstance, type Instance, type Store } from "./store.ts";
 import { Waits } from "./waits.ts";
 
@@ -30,7 +30,7 @@ export class Dataservice {
   readonly #deliverer: Deliverer;
   readonly #instance: Instance;
   readonly #waits = new Waits();
-  #state: ClusterState;
+  readonly #shell: CoordinatorShell;
   #isStartLogged = false;
 
   /**
@@ -53,20 +53,18 @@ export class Dataservice {
       disable: (webhook, why) => disableWebhook(store, webhook, { why, wallMs: clock.read().wallMs }),
     });
     this.#instance = store.nextInstance();
-    const { generation } = this.#instance;
-    const { at, wallMs } = clock.last;
-    const loaded = { ...store.load(), live: { ...freshLive(generation, wallMs), at } };
-    const placed = step(loaded, { kind: "placed", at, wallMs, place, random: Math.random() });
-    store.save(loaded, placed, wallMs);
-    this.#state = placed.state;
+    this.#shell = new CoordinatorShell(
+      { clock, step, store: (before, next, { wallMs }) => store.save(before, next, wallMs) },
+      { ...store.load(), generation: this.#instance.generation, place, random: Math.random() },
+    );
   }
 
   get state(): ClusterState {
-    return this.#state;
+    return this.#shell.state;
   }
 
   get name(): string {
-    return this.#state.durable.dataservice;
+    return this.#shell.state.durable.dataservice;
   }
 
   /**
@@ -87,40 +85,39 @@ export class Dataservice {
    * Passes one event to the state machine, and stores what it changes. Returns the machine's refusal as one. `also` writes
    * what else belongs to the change, in the same transaction, unless the machine refuses.
    */
-  step(event: ClusterEvent, also?: () => void): Answer<ClusterStep> {
-    const before = this.#state;
-    const done = this.#commit(event.kind, () => {
-      const next = step(before, event);
-      this.#store.save(before, next, event.wallMs);
-      if (next.answer.kind !== "refused") also?.();
-      return next;
-    });
+  step(request: ClusterRequest, also?: () => void): Answer<ClusterStep> {
+    const done = attempt(request.kind, () =>
+      this.#shell.handle(request, (work) =>
+        this.#transaction(() => {
+          const next = work();
+          if (next.answer.kind !== "refused") also?.();
+          return next;
+        }),
+      ),
+    );
     if (!done.ok) return done;
-    const { state, answer } = done.value;
-    this.#state = state;
+    const { answer, hasAdvanced } = done.value;
     this.#waits.check();
-    // A refused poll can change the state too: it can reveal a duplicate agent.
-    if (answer.kind !== "refused" || state !== before) this.startDue();
+    if (hasAdvanced) this.startDue();
     return answer.kind === "refused" ? refuse(answer.refusal.code, answer.refusal.detail) : done;
   }
 
   /** Settles when operation `op` is not under way, or after `ms`. */
   untilEnded(op: number, ms: number): Promise<void> {
-    return this.#waits.until(() => this.#state.durable.operation?.op !== op, ms);
+    return this.#waits.until(() => this.#shell.state.durable.operation?.op !== op, ms);
   }
 
   /** Makes a change in which the state machine takes no part. */
   write<T>(change: () => T): Answer<T> {
-    const done = this.#commit("change", change);
+    const done = attempt("change", () => this.#transaction(change));
     if (done.ok) this.startDue();
     return done;
   }
 
   /** Called when the alarm fires: advances the state machine's time although no request comes. */
   wake(): void {
-    const time = this.#clock.read();
-    this.#alarm.setBackstop(time.wallMs);
-    const done = this.step({ kind: "tick", ...time });
+    this.#alarm.setBackstop(this.#clock.read().wallMs);
+    const done = this.step({ kind: "tick" });
     this.startDue();
     if (done.ok) this.#alarm.postpone(this.#dueMs());
   }
@@ -148,32 +145,31 @@ export class Dataservice {
    * Called before the dataservice is deleted. Refuses if this instance may not write, else aborts all deliveries.
    */
   close(): Answer<void> {
-    const done = this.#commit("change", () => {});
+    const done = attempt("change", () => this.#transaction(() => {}));
     if (done.ok) this.#deliverer.abort();
     return done;
   }
 
   #dueMs(): number | null {
-    return dueAt(this.#state, { deliveryMs: this.#deliverer.dueMs() });
+    return dueAt(this.#shell.state, { deliveryMs: this.#deliverer.dueMs() });
   }
 
   /** Spec: ID-8 */
-  #commit<T>(what: string, change: () => T): Answer<T> {
-    try {
-      const value = this.#storage.transactionSync(() => {
-        this.#store.assertCurrent(this.#instance);
-        return change();
-      });
-      return { ok: true, value };
-    } catch (error) {
-      return failed(what, error);
-    }
+  #transaction<T>(change: () => T): T {
+    return this.#storage.transactionSync(() => {
+      this.#store.assertCurrent(this.#instance);
+      return change();
+    });
   }
 }
 
-/** Nothing has changed: the last stored state stays in force. Spec: ID-11 */
-function failed(event: string, error: unknown): Refused {
-  if (error instanceof StaleInstance) return refuse("coordinator-unavailable", `${error.message}: try again`);
-  console.error(JSON.stringify({ message: "step failed, nothing persisted", event, error: String(error) }));
-  return refuse("internal", `handling a ${event} failed and changed nothing: the coordinator's log says why`);
+/** After a failure nothing has changed: the last stored state stays in force. Spec: ID-11 */
+function attempt<T>(event: string, change: () => T): Answer<T> {
+  try {
+    return { ok: true, value: change() };
+  } catch (error) {
+    if (error instanceof StaleInstance) return refuse("coordinator-unavailable", `${error.message}: try again`);
+    console.error(JSON.stringify({ message: "step failed, nothing persisted", event, error: String(error) }));
+    return refuse("internal", `handling a ${event} failed and changed nothing: the coordinator's log says why`);
+  }
 }

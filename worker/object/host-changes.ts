@@ -7,7 +7,7 @@ import type { Macs } from "../auth/mac.ts";
 import { revokeToken } from "../auth/manage-tokens.ts";
 import { newToken } from "../auth/token.ts";
 import type { Change } from "../change.ts";
-import type { Clock } from "./clock.ts";
+import type { Clock } from "#shared/core/cluster/shell.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
 
@@ -33,7 +33,7 @@ export function changeHosts(
 ): Answer<string | null> {
   const time = clock.read();
   let token: string | null = null;
-  const done = dataservice.step({ kind: "hosts", ...time, change, by }, () => {
+  const done = dataservice.step({ kind: "hosts", change, by }, () => {
     const about = { store, dataservice: dataservice.name, by, wallMs: time.wallMs };
     if (change.kind === "add-member" || change.kind === "add-router") token = tokenFor(about, change.name, macs);
     if (change.kind === "remove-member" || change.kind === "remove-router") revokeTokensOf(about, change.name);

@@ -95,10 +95,7 @@ export class Store {
     };
   }
 
-  /**
-   * Writes what a step changed. If it changed nothing and its answer carries no authority, nothing is written.
-   * Spec: POLL-4
-   */
+  /** Writes what a step changed. */
   save(before: { durable: DurableState; lease: LeaseRecord | null }, step: ClusterStep, wallMs: number): void {
     const { durable, lease } = step.state;
     if (durable !== before.durable) this.#saveDurable(before.durable, durable);

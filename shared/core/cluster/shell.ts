@@ -1,0 +1,89 @@
+/**
+ * The coordinator's shell: each request is one step of the machine, what the step changed is stored, and only then is it in
+ * force and answered. It has no clock or storage of its own. The Durable Object and the simulator both run it.
+ */
+import { type ClusterEvent, type ClusterState, type ClusterStep, freshLive } from "./state.ts";
+
+export interface Time {
+  /** Milliseconds that never run backwards: the sum of all forward steps of the wall clock. */
+  at: number;
+  wallMs: number;
+}
+
+/** The time of one instance of the coordinator. Spec: LEASE-5 */
+export class Clock {
+  readonly #readWallMs: () => number;
+  /** The time as it was read last. */
+  last: Time;
+
+  constructor(readWallMs: () => number) {
+    this.#readWallMs = readWallMs;
+    this.last = { at: 0, wallMs: readWallMs() };
+  }
+
+  read(): Time {
+    const wallMs = this.#readWallMs();
+    this.last = { at: this.last.at + Math.max(0, wallMs - this.last.wallMs), wallMs };
+    return this.last;
+  }
+}
+
+type Untimed<Event> = Event extends Time ? Omit<Event, keyof Time> : never;
+
+/** An event without its time, which the shell adds. */
+export type ClusterRequest = Untimed<ClusterEvent>;
+
+export type Stored = Pick<ClusterState, "durable" | "lease">;
+
+export interface ShellPorts {
+  clock: Clock;
+  step: (state: ClusterState, event: ClusterEvent) => ClusterStep;
+  /** Writes a step. Throws if that fails, or if another instance has started since. */
+  store: (before: Stored, step: ClusterStep, event: ClusterEvent) => void;
+}
+
+export interface Handled extends ClusterStep {
+  /** Whether the machine's next deadline may have moved. */
+  hasAdvanced: boolean;
+}
+
+export class CoordinatorShell {
+  readonly #ports: ShellPorts;
+  #state: ClusterState;
+
+  /** Starts an instance on what is stored. `random` is at least 0 and less than 1. Spec: ID-8 */
+  constructor(ports: ShellPorts, start: Stored & { generation: number; place: string | null; random: number }) {
+    const { durable, lease, generation, place, random } = start;
+    const { at, wallMs } = ports.clock.last;
+    this.#ports = ports;
+    const loaded = { durable, lease, live: { ...freshLive(generation, wallMs), at } };
+    this.#state = this.#stepAndStore(loaded, { kind: "placed", at, wallMs, place, random }).state;
+  }
+
+  get state(): ClusterState {
+    return this.#state;
+  }
+
+  /** If the machine, the storage or `transaction` throws, nothing has changed. Spec: ID-11 */
+  handle(request: ClusterRequest, transaction = (work: () => ClusterStep) => work()): Handled {
+    const before = this.#state;
+    const event = { ...request, ...this.#ports.clock.read() };
+    const step = transaction(() => this.#stepAndStore(before, event));
+    this.#state = step.state;
+    // A refused poll can change the state too: it can reveal a duplicate agent.
+    return { ...step, hasAdvanced: step.answer.kind !== "refused" || step.state !== before };
+  }
+
+  /** An answer that carries authority comes with a write, even if nothing has changed. Spec: POLL-4 */
+  #stepAndStore(before: ClusterState, event: ClusterEvent): ClusterStep {
+    const step = this.#ports.step(before, event);
+    if (mustWrite(before, step) || step.reasons.length > 0 || step.effects.length > 0)
+      this.#ports.store(before, step, event);
+    return step;
+  }
+}
+
+/** Whether a step has changed the stored state, or carries authority. A replaced instance must not answer such a step. */
+export function mustWrite(before: Stored, { confirm, state }: ClusterStep): boolean {
+  return confirm || state.durable !== before.durable || state.lease !== before.lease;
+}
