@@ -5,8 +5,9 @@ import { closest, distance } from "fastest-levenshtein";
 import { parse as parseToml, TomlError } from "smol-toml";
 import * as z from "zod";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
-import { ENGINE_TITLES } from "#shared/domain/position.ts";
 import { zName } from "#shared/protocol/wire.ts";
+import { ENGINES } from "#shared/domain/engines.ts";
+import type { EngineName } from "#shared/domain/position.ts";
 
 const zPort = z.int().min(1, "must be a port, 1 to 65535").max(65_535, "must be a port, 1 to 65535");
 /** 0 lets the system choose. */
@@ -183,8 +184,8 @@ export function readConfig(path: string): AgentConfig {
 type ConnectorConfig = z.infer<typeof zConnector>;
 
 /** What a connector's clients speak is by default what this host's server speaks. */
-function speaking(path: string, connector: ConnectorConfig, engine?: string): ConnectorConfig {
-  const protocol = connector.protocol ?? (engine === undefined || engine === "postgres" ? "postgres" : "mysql");
+function speaking(path: string, connector: ConnectorConfig, engine: EngineName = "postgres"): ConnectorConfig {
+  const protocol = connector.protocol ?? ENGINES[engine].protocol;
   if (protocol === "mysql" && connector.read_only_fallback) {
     throw new ConfigError([
       `${path}: connector.read_only_fallback = true: on MariaDB and MySQL it would let readers write to the primary: remove it`,
@@ -204,10 +205,10 @@ function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof z
   const given = (raw as { server: Record<string, unknown> }).server;
   const lines = POSTGRES_ONLY.filter((key) => key in given).map(
     (key) =>
-      `${path}: server.${key} = ${JSON.stringify(given[key])}: not supported for ${ENGINE_TITLES[server.engine]}: remove it`,
+      `${path}: server.${key} = ${JSON.stringify(given[key])}: not supported for ${ENGINES[server.engine].title}: remove it`,
   );
   if (server.rebuild === "rewind")
-    lines.push(`${path}: server.rebuild = "rewind": ${ENGINE_TITLES[server.engine]} has no such thing: use "clone"`);
+    lines.push(`${path}: server.rebuild = "rewind": ${ENGINES[server.engine].title} has no such thing: use "clone"`);
   if (server.engine === "mysql" && server.clone_command !== undefined)
     lines.push(`${path}: server.clone_command: MySQL copies servers by itself: remove it`);
   if (server.engine === "mariadb" && server.rebuild === "clone" && server.clone_command === undefined) {
@@ -237,7 +238,7 @@ function placeServer(server: z.infer<typeof zServer>, { path, base, state_direct
   }
   return {
     ...placed,
-    user: server.user ?? (server.engine === "postgres" ? "postgres" : "root"),
+    user: server.user ?? ENGINES[server.engine].superuser,
     keep_directory,
     state_directory,
   };

@@ -4,7 +4,7 @@ import { copyText } from "#shared/domain/copy-progress.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { Failure, failure, operationRemedy } from "./failure.ts";
 import { startProgress } from "./progress.ts";
-import { plain } from "./render/plain.ts";
+import { plain } from "./render/text.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "./session.ts";
 
 /** How long a request waits for the operation's end, and so how often new lines are shown. More requests would slow a switch down. */

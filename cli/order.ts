@@ -2,8 +2,8 @@
 import type { CommandRequest } from "./client.ts";
 import type { Call, OptionSpec } from "./commands/command.ts";
 import { followOperation } from "./follow.ts";
-import { confirmExpert } from "./guard.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
+import { failure } from "./failure.ts";
 
 /** A command, with the words that the confirmation question shows. */
 export interface Order {
@@ -33,4 +33,34 @@ export async function carryOut(session: Session, { words, isExpert, command, wan
 /** The `force` field of a command that can be forced; nothing if neither its flag nor the session sets it. */
 export function forceOf(call: Call, session: Session): { force?: true } {
   return session.state.isForced || call.options["force"] === true ? { force: true } : {};
+}
+
+const WARNING = `
+WARNING: This is an expert-level command:
+Incorrect use may cause data corruption
+or make the cluster unavailable.
+
+`;
+
+/**
+ * Returns in expert mode, with --yes, or if the operator agrees; throws a Failure otherwise. If nobody can be asked,
+ * the command is refused.
+ */
+export async function confirmExpert(session: Session, what: string): Promise<void> {
+  if (session.state.isExpert || session.isAssumingYes) return;
+  const { ask, write } = session.screen;
+  if (!ask) {
+    throw failure(
+      "needs-confirmation",
+      `'${what}' is an expert-level command and nobody can be asked`,
+      "add --yes, or put `expert` first in the script",
+    );
+  }
+  write(WARNING);
+  const answer = await ask("Do you want to continue? (y/n)> ");
+  if (!isYes(answer)) throw failure("not-confirmed", `'${what}' was not carried out`, "");
+}
+
+function isYes(answer: string | null): boolean {
+  return ["y", "yes"].includes((answer ?? "").trim().toLowerCase());
 }

@@ -1,13 +1,12 @@
 /** Parses words into a command: the command table as a commander program. */
 import { Command, CommanderError } from "commander";
-import packageJson from "../package.json" with { type: "json" };
 import type { Call, CommandSpec, OptionSpec } from "./commands/command.ts";
 import type { Place } from "./commands/help.ts";
 import { commandsIn, noSuchCommand } from "./commands/table.ts";
 import { failure, usageFailure } from "./failure.ts";
-import { COMMON_OPTIONS } from "./flags.ts";
-import { renderCommandHelp, renderHelp } from "./render/help.ts";
+import { COMMON_OPTIONS, renderCommandHelp, renderHelp } from "./render/help.ts";
 import type { Flags } from "./settings.ts";
+import packageJson from "../package.json" with { type: "json" };
 
 /** What the words ask for. */
 export type Parsed =

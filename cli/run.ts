@@ -2,7 +2,7 @@
 import { parseWords, type Parsed } from "./program.ts";
 import { Failure, failure } from "./failure.ts";
 import { renderFailure, renderFailureJson } from "./render/failure.ts";
-import { plain } from "./render/plain.ts";
+import { plain } from "./render/text.ts";
 import type { Screen, Session, SessionState } from "./session.ts";
 import { resolveSettings, type Flags, type Settings } from "./settings.ts";
 

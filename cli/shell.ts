@@ -1,15 +1,18 @@
 /** The prompt. */
 import { createInterface, type Interface } from "node:readline";
+import { readFileSync, writeFileSync } from "node:fs";
+import { homedir } from "node:os";
+import { join } from "node:path";
 import { createClient } from "./client.ts";
 import { commandsIn } from "./commands/table.ts";
-import { complete } from "./completion.ts";
 import { Failure } from "./failure.ts";
-import { HISTORY_LINES, readHistory, writeHistory } from "./history.ts";
 import { createLines } from "./lines.ts";
 import { runWords, type Console } from "./run.ts";
 import { parseScript } from "./script.ts";
 import type { SessionState } from "./session.ts";
 import { resolveSettings, type Settings } from "./settings.ts";
+import { COMMON_OPTIONS } from "./render/help.ts";
+import type { CommandSpec } from "./commands/command.ts";
 
 /**
  * Reads commands at a prompt until `exit` or Ctrl-D. Ctrl-C clears the line, or ends the running command. A failed
@@ -81,4 +84,62 @@ function learnMembers(settings: Settings, state: SessionState): void {
     .catch((error: unknown) => {
       if (!(error instanceof Failure)) throw error;
     });
+}
+
+/** What can replace the last word of `line`, each with a space after it, and that word: readline expects this pair. */
+export function complete(
+  line: string,
+  commands: readonly CommandSpec[],
+  members: readonly string[],
+): [string[], string] {
+  const words = line.trimStart().split(/\s+/);
+  const last = words.at(-1) ?? "";
+  const candidates = candidatesFor(words.slice(0, -1), last, { commands, members });
+  return [candidates.filter((candidate) => candidate.startsWith(last)).map((candidate) => `${candidate} `), last];
+}
+
+interface Known {
+  commands: readonly CommandSpec[];
+  members: readonly string[];
+}
+
+function candidatesFor(before: readonly string[], last: string, { commands, members }: Known): readonly string[] {
+  const [name, ...operands] = before;
+  if (name === undefined) return commands.flatMap((spec) => [spec.name, spec.aliases]).flat();
+  const spec = commands.find((each) => each.name === name || each.aliases.includes(name));
+  if (!spec) return [];
+  if (last.startsWith("-")) return [...spec.options, ...COMMON_OPTIONS].map(({ flags }) => flags.split(" ")[0] ?? "");
+  return spec.next(operands, members);
+}
+
+export const HISTORY_LINES = 500;
+
+/** Newest first, as readline expects; empty if there is no readable history. */
+export function readHistory(): string[] {
+  try {
+    return readFileSync(historyPath(), "utf8").split("\n").filter(Boolean).toReversed();
+  } catch {
+    return [];
+  }
+}
+
+/** Stores the history, newest first, without lines that contain a token. If the file cannot be written, it is lost. */
+export function writeHistory(history: readonly string[]): void {
+  const kept = history.filter((line) => !/--token\b(?!-)/.test(line)).slice(0, HISTORY_LINES);
+  try {
+    writeFileSync(
+      historyPath(),
+      kept
+        .toReversed()
+        .map((line) => `${line}\n`)
+        .join(""),
+      { mode: 0o600 },
+    );
+  } catch {
+    return;
+  }
+}
+
+function historyPath(): string {
+  return join(homedir(), ".rex_history");
 }

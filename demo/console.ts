@@ -1,13 +1,12 @@
 /** The demo's console: all commands of `rex` and the demo's own, at a prompt or from a script. */
 import { createInterface, type Interface } from "node:readline";
 import { commandsIn } from "../cli/commands/table.ts";
-import { complete } from "../cli/completion.ts";
+import { complete, promptOf } from "../cli/shell.ts";
 import { createLines } from "../cli/lines.ts";
 import { renderCommandHelp } from "../cli/render/help.ts";
 import { runCommand, runWords, type Console } from "../cli/run.ts";
 import { parseScript } from "../cli/script.ts";
 import type { Session } from "../cli/session.ts";
-import { promptOf } from "../cli/shell.ts";
 import { DATASERVICE } from "../harness/cluster.ts";
 import { renderDemoHelp, type Playground } from "./playground.ts";
 

@@ -1,6 +1,7 @@
 /** Reads the demo's command line. */
 import { parseArgs, type ParseArgsConfig } from "node:util";
-import { ENGINE_TITLES, type EngineName } from "#shared/domain/position.ts";
+import { type EngineName } from "#shared/domain/position.ts";
+import { ENGINES } from "#shared/domain/engines.ts";
 import { SCENARIOS, type ScenarioName } from "../harness/scenarios/scenario.ts";
 
 /** `engine`: which database the cluster runs. */
@@ -122,7 +123,7 @@ function valuesOf(args: readonly string[]) {
 }
 
 function engineOf(text: string): EngineName {
-  const names = Object.keys(ENGINE_TITLES) as EngineName[];
+  const names = Object.keys(ENGINES) as EngineName[];
   const engine = names.find((name) => name === text);
   if (engine === undefined) throw new OptionsError(`--engine is '${text}': give one of ${names.join(", ")}`);
   return engine;

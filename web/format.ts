@@ -1,4 +1,7 @@
 /** Numbers and times as people read them. */
+import { positionNumber, unitOf, type EngineName, type Position } from "#shared/domain/position.ts";
+import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
+import { ENGINES } from "#shared/domain/engines.ts";
 
 const CLOCK = new Intl.DateTimeFormat(undefined, {
   hour: "2-digit",
@@ -35,4 +38,71 @@ export function clock(wallMs: number): string {
 /** The same with milliseconds. */
 export function exactClock(wallMs: number): string {
   return `${clock(wallMs)}.${String(Math.trunc(wallMs % 1_000)).padStart(3, "0")}`;
+}
+
+export function figuresOf(datasource: DatasourceStatus, status: Status): [string, string][] {
+  const { member, role, latencyMs, position, connections, dataserver, manager, sinceWallMs } = datasource;
+  const { lease, wallMs = Date.now() } = status;
+  const figures: [string, string][] = [
+    ["Sessions", `${connections.active} open`],
+    ["Unchanged for", duration(Math.max(0, wallMs - sinceWallMs))],
+    [
+      ENGINES[dataserver.engine as EngineName]?.title,
+      dataserver.state === "online" ? dataserver.version : SERVER_WORDS[dataserver.state],
+    ],
+    ["Log position", position ? placeOf(position) : "unknown"],
+  ];
+  if (manager.state === "stopped") figures.unshift(["Agent", "not heard"]);
+  if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : duration(latencyMs)]);
+  if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);
+  return figures;
+}
+
+const SERVER_WORDS = { stopped: "stopped", unknown: "does not answer" };
+
+/** As the server's own administrators write it: only PostgreSQL has LSNs. */
+function placeOf(position: Position): string {
+  return unitOf(position.engine) === "bytes" ? position.lsn : `transaction ${positionNumber(position)}`;
+}
+
+function leaseText({ leftMs }: NonNullable<Status["lease"]>): string {
+  if (leftMs === null) return "has no end";
+  return leftMs === 0 ? "over" : `${(leftMs / 1_000).toFixed(1)} s left`;
+}
+
+/** Causes that `reason` replaces with older ones. */
+const NEWER: Record<string, string> = {
+  "not-replicating": "gets nothing from the primary",
+  "log-removed": "its next log is gone from the primary",
+};
+
+/** Null if there is no reason. */
+export function reasonOf({ reason, cause = "" }: DatasourceStatus): string | null {
+  if (Object.hasOwn(NEWER, cause)) return NEWER[cause] ?? null;
+  switch (reason.kind) {
+    case "none":
+      return null;
+    case "dataserver-stopped":
+      return "its server is stopped";
+    case "manager-stopped":
+      return "its agent is not heard";
+    case "manually-failed":
+      return "an operator has failed it";
+    case "manually-shunned":
+      return "an operator has shunned it";
+    case "failed-over-to":
+      return `${reason.to} took over`;
+    case "diverged":
+      return "holds writes that the primary lacks";
+    case "needs-provision":
+      return "its rebuild has failed";
+    case "identity-forked":
+      return "two agents speak for it";
+    case "log-lost":
+      return "its data is an older copy";
+    case "failsafe-shun":
+      return "its lease ran out";
+    case "failover-aborted":
+      return "nobody could take over from it";
+  }
 }

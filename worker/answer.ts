@@ -29,3 +29,12 @@ export function pageOf<T>(rows: T[], limit: number, numberOf: (row: T) => number
   const last = page.at(-1);
   return { page, next: rows.length > limit && last !== undefined ? numberOf(last) : null };
 }
+
+/** A change to tokens or webhooks that an operator asked for. The cluster's state machine takes no part in it. */
+export interface Change<Store> {
+  store: Store;
+  dataservice: string;
+  /** The caller's name in the event log. */
+  by: string;
+  wallMs: number;
+}

@@ -1,6 +1,6 @@
 /** `rex agent --check`: checks everything that the agent will need, also on the other hosts. Changes nothing. */
 import { pino } from "pino";
-import type { HostView } from "#shared/protocol/host-view.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
 import { askCoordinator } from "./coordinator.ts";
 import { hostChecks } from "./host.ts";
 import { checkPeers } from "./peers.ts";

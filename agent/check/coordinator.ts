@@ -2,7 +2,7 @@
 import { isIP } from "node:net";
 import { connect } from "node:tls";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { zHostView, type HostView } from "#shared/protocol/host-view.ts";
+import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { checkEnd, failing, warning, well } from "../engine/check-result.ts";
 import type { AgentConfig } from "../config.ts";

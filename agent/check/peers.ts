@@ -4,7 +4,7 @@
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import type { HostView } from "#shared/protocol/host-view.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { warning, well } from "../engine/check-result.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";

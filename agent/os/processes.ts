@@ -4,6 +4,7 @@
  */
 import { readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from "node:fs";
 import { basename } from "node:path";
+import { ENGINES } from "#shared/domain/engines.ts";
 
 /** One letter of `/proc/PID/stat`: Z is dead and not reaped, T is stopped. */
 export type ProcessState = string;
@@ -87,8 +88,8 @@ export function isServerOf(pid: number, dataDirectory: string): boolean {
   return isServerProcess(pid, identify(dataDirectory));
 }
 
-/** The programs of all engines. */
-const SERVER_PROGRAM = /^(postgres|postmaster|edb-postgres|mariadbd|mysqld)\b/;
+const PROGRAMS = Object.values(ENGINES).flatMap(({ programs }) => programs);
+const SERVER_PROGRAM = new RegExp(`^(${PROGRAMS.join("|")})\\b`);
 /**
  * Carries the server's environment until its process has changed its account. Such a process is recognised by this
  * name.

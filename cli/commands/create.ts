@@ -1,7 +1,7 @@
 import { zLocation } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { renderCreated } from "../render/created.ts";
+import { renderCreated } from "../render/lists.ts";
 import type { CreateRequest } from "../client.ts";
 import { clientOf, writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";

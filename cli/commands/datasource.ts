@@ -1,10 +1,9 @@
 import { failure, usageFailure } from "../failure.ts";
 import { carryOut, FORCE, forceOf } from "../order.ts";
-import { fetchStatus } from "../picture.ts";
+import { fetchStatus, untilStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
-import { plain } from "../render/plain.ts";
+import { plain } from "../render/text.ts";
 import { writeJson, type Session } from "../session.ts";
-import { untilStatus } from "../until-status.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec, type OptionSpec } from "./command.ts";
 import { parseCount, parseName } from "./operands.ts";
 import { notCarried } from "./unsupported.ts";

@@ -1,9 +1,8 @@
 import type { Status } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { draw, fetchStatus } from "../picture.ts";
+import { draw, fetchStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
-import { renderBeside } from "../render/beside.ts";
-import { renderProblems } from "../render/problems.ts";
+import { renderBeside, renderProblems } from "../render/problems.ts";
 import { writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";

@@ -1,7 +1,7 @@
 import type { MemberChange } from "#shared/protocol/hosts.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { renderConfiguration, renderHostAdded } from "../render/hosts.ts";
+import { renderConfiguration, renderHostAdded } from "../render/lists.ts";
 import { FORCE, forceOf } from "../order.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";

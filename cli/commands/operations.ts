@@ -1,6 +1,6 @@
 import { usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { renderOperation, renderOperationWhole } from "../render/operations.ts";
+import { renderOperation, renderOperationWhole } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
 import { parseCount } from "./operands.ts";

@@ -1,10 +1,9 @@
 /** `why` and `validate`: what a failover would do now, and what would stop or hurt it. */
 import type { Readiness } from "#shared/protocol/readiness.ts";
-import { certificateFinding } from "../certificate.ts";
+import { certificateFinding, freshReadiness } from "../readiness.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { freshReadiness } from "../fresh-readiness.ts";
 import { withProgress } from "../progress.ts";
-import { renderOutlook, renderReadiness } from "../render/readiness.ts";
+import { renderOutlook, renderReadiness } from "../render/problems.ts";
 import { clientOf, serviceOf, writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
 import { expectNoOperands, parseName } from "./operands.ts";

@@ -1,11 +1,10 @@
 import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { usageFailure } from "../failure.ts";
-import { fetchStatus } from "../picture.ts";
+import { fetchStatus, untilStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
-import { renderHostAdded } from "../render/hosts.ts";
+import { renderHostAdded } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { untilStatus } from "../until-status.ts";
 import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";
 

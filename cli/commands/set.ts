@@ -6,8 +6,7 @@ import { carryOut } from "../order.ts";
 import { withProgress } from "../progress.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
-import { nearest } from "./nearest.ts";
-import { parseCount } from "./operands.ts";
+import { nearest, parseCount } from "./operands.ts";
 
 const POLICIES = ["automatic", "manual", "maintenance"] as const;
 const TRUTHS = ["true", "false"] as const;

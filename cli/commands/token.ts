@@ -1,7 +1,7 @@
 import type { TokenSpec } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { renderToken } from "../render/token.ts";
+import { renderToken } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { optionText, parseId, parseName } from "./operands.ts";

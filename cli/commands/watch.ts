@@ -1,7 +1,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { Failure } from "../failure.ts";
-import { draw, fetchStatus } from "../picture.ts";
-import { renderBeside } from "../render/beside.ts";
+import { draw, fetchStatus } from "../status.ts";
+import { renderBeside } from "../render/problems.ts";
 import { renderFailure, renderFailureJson } from "../render/failure.ts";
 import type { Session } from "../session.ts";
 import { parseSeconds } from "../settings.ts";

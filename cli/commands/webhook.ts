@@ -1,7 +1,7 @@
 import type { WebhookSpec, WebhookTemplate } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { renderDelivery, renderWebhook } from "../render/webhook.ts";
+import { renderDelivery, renderWebhook } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { optionText, parseCount, parseId } from "./operands.ts";

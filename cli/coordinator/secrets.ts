@@ -10,7 +10,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
-import { CannotStart } from "./cannot-start.ts";
+import { CannotStart } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
 
 const MIN_LENGTH = 16;

@@ -15,7 +15,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { dirname } from "node:path";
-import { CannotStart } from "./cannot-start.ts";
+import { CannotStart } from "./config.ts";
 
 /** Writes `path`, readable by its owner only. With `isNew` it must not exist yet. Throws `CannotStart`. */
 export function writeWhole(path: string, content: string, { isNew }: { isNew: boolean }): void {

@@ -6,7 +6,7 @@ import { createRequire } from "node:module";
 import { setPriority } from "node:os";
 import { createInterface } from "node:readline";
 import type { Readable } from "node:stream";
-import { CannotStart } from "./cannot-start.ts";
+import { CannotStart } from "./config.ts";
 
 /** flock's exit status if another process holds the lock. */
 const LOCK_HELD = 75;

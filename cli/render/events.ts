@@ -1,7 +1,6 @@
 /** Renders an event as one line. */
 import type { EventLine } from "#shared/protocol/api.ts";
-import { plain } from "./plain.ts";
-import { logTime } from "./time.ts";
+import { plain, logTime } from "./text.ts";
 
 /** `12 2025-01-27 13:51:23.042 UTC failover-started cause=server-died deposed=db1`, with sorted keys. */
 export function renderEvent(event: EventLine): string {

@@ -3,10 +3,8 @@
  * `master` and `slave` that operators' scripts look for.
  */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
-import { box } from "./box.ts";
-import { plain } from "./plain.ts";
+import { box, plain, statusTime } from "./text.ts";
 import { reasonRow, reasonText } from "./reason.ts";
-import { statusTime } from "./time.ts";
 
 export interface LsOptions {
   /** The width between the two bars of a row. */

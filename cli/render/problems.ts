@@ -1,7 +1,7 @@
 /** The problems and their remedies, below the status screen. */
 import type { Status } from "#shared/protocol/api.ts";
-import { wrap } from "./box.ts";
-import { plain } from "./plain.ts";
+import type { Readiness } from "#shared/protocol/readiness.ts";
+import { wrap, plain } from "./text.ts";
 
 type Problem = NonNullable<Status["problems"]>[number];
 
@@ -35,3 +35,61 @@ function folded(text: string, width: number): string[] {
 
 /** Replaces spaces at which no line may be broken. `plain` has removed this character from the text. */
 const JOINT = "\u0000";
+
+type Outlook = Omit<Readiness, "findings" | "ready">;
+
+/** What a failover would do now, then each member on its own. */
+export function renderOutlook({ detail, remedy, members }: Outlook, width: number): string {
+  const summary = bulleted([{ detail, remedy }], width, "");
+  return [...summary, ...(members.length === 0 ? [] : [""]), ...bulleted(members, width), ""].join("\n");
+}
+
+/** The findings, or that there are none, and then the warnings. */
+export function renderReadiness({ dataservice, detail, findings, warnings = [] }: Readiness, width: number): string {
+  const ready = `${plain(dataservice)} is ready for a failover. ${plain(detail)}`;
+  const verdict = findings.length === 0 ? [ready] : linesOf(findings, width);
+  return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
+}
+
+/** The remedy of a host's check is printed as `rex agent --check` prints it: on one line, so that it can be copied. */
+function linesOf(findings: Readiness["findings"], width: number): string[] {
+  return findings.flatMap(({ check, detail, remedy }) =>
+    check === undefined || remedy === ""
+      ? bulleted([{ detail, remedy }], width)
+      : [...bulleted([{ detail, remedy: "" }], width), `  -> ${plain(remedy)}`],
+  );
+}
+
+// The text below the status screen. Scripts rely on the screen's exact bytes, so this is separate. Empty if nothing is
+// wrong or unusual.
+
+/** The problems, and what durability promises, unless that is nothing. `width` is the length of a line. */
+export function renderBeside({ founding, durability, problems }: Status, width: number): string {
+  // An older coordinator reports no problems, but does say what the founding waits for.
+  const wrong =
+    problems === undefined && founding !== null
+      ? `Not founded yet: ${plain(founding.detail)}.\n`
+      : renderProblems(problems ?? [], width);
+  // Before the founding there is no commit for which anything could be promised.
+  const promised = founding !== null || isPlain(durability) ? "" : `Durability: ${promiseOf(durability)}.\n`;
+  return wrong + (wrong !== "" && promised !== "" ? "\n" : "") + promised;
+}
+
+function isPlain({ mode, goal, settled }: Status["durability"]): boolean {
+  return mode === "async" && goal === "async" && settled;
+}
+
+function promiseOf({ mode, goal, k, members, settled, doubt }: Status["durability"]): string {
+  if (doubt?.kind === "broken") return `sync is not kept, and a failover may lose commits: ${plain(doubt.detail)}`;
+  if (doubt && k > 0) return `sync is ordered, and not observed now: ${plain(doubt.detail)}`;
+  const now = mode === "async" ? "async" : syncOf(k, members, settled);
+  if (goal !== mode) return `${now}; it is being changed to ${goal}`;
+  // Commits that were acknowledged before the change need a read quorum until every replica has them.
+  return mode === "async" && !settled ? "async; what was acknowledged while it was sync is still looked after" : now;
+}
+
+function syncOf(k: number, members: readonly string[], isSettled: boolean): string {
+  if (k === 0) return "sync, but no replica acknowledges: a failover may lose commits";
+  const who = `sync, ${k} of ${members.join(", ")} acknowledge every commit`;
+  return isSettled ? who : `${who}; others may still be asked about earlier ones`;
+}

@@ -2,7 +2,7 @@
 import { findConflicts } from "#shared/domain/settings.ts";
 import type { SettingsInForce } from "#shared/protocol/api.ts";
 import { meaningOf, typedName, withTypedNames } from "../changeable.ts";
-import { plain } from "./plain.ts";
+import { plain } from "./text.ts";
 
 export function renderSettings(settings: SettingsInForce): string {
   const rows = Object.entries(settings).map(([key, value]) => ({

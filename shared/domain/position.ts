@@ -11,13 +11,6 @@
 /** The database server that wrote a log. */
 export type EngineName = "postgres" | "mariadb" | "mysql";
 
-/** What people call them. */
-export const ENGINE_TITLES: Readonly<Record<EngineName, string>> = {
-  postgres: "PostgreSQL",
-  mariadb: "MariaDB",
-  mysql: "MySQL",
-};
-
 /**
  * A place in a log, as PostgreSQL prints it: two hexadecimal halves, `0/3000060`. For MariaDB the sequence number of a
  * transaction, and for MySQL how many there are, in the same form.

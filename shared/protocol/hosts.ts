@@ -1,6 +1,6 @@
 /** The HTTP API's forms for the hosts of a dataservice: members, and hosts that carry only a connector. */
 import * as z from "zod";
-import { zName } from "./wire.ts";
+import { zName, zEndpoint } from "./wire.ts";
 
 const zPriority = z.int().min(0).max(1_000);
 
@@ -47,3 +47,27 @@ export type MemberChange = z.output<typeof zMemberChange>;
 export type MemberConfiguration = z.output<typeof zMemberConfiguration>;
 export type Hosts = z.output<typeof zHosts>;
 export type HostAdded = z.output<typeof zHostAdded>;
+
+// `GET /v1/dataservices/{s}/hosts/{host}`: what one host's agent may know of its dataservice before it polls. An agent
+// ignores fields that it does not know, because a later coordinator may send more.
+
+export const zHostView = z.object({
+  host: zName,
+  /** Whether the host has a database server; one that carries only a connector has none. */
+  isMember: z.boolean(),
+  /** The coordinator's wall clock. */
+  wallMs: z.number(),
+  durability: z.enum(["async", "sync"]),
+  members: z.array(
+    z.object({
+      member: zName,
+      role: z.enum(["primary", "replica"]),
+      /** Where clients and replicas reach its server; null until its agent was heard. */
+      server: zEndpoint.nullable(),
+      /** Where the other agents reach its agent; null if unknown. */
+      agent: zEndpoint.nullable(),
+    }),
+  ),
+});
+
+export type HostView = z.infer<typeof zHostView>;

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
-import type { HostView } from "#shared/protocol/host-view.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
 import { agentChecks, showChecks } from "../../agent/check/check.ts";
 import { checkCertificate } from "../../agent/check/coordinator.ts";
 import { readConfig, type AgentConfig } from "../../agent/config.ts";

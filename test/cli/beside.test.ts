@@ -1,7 +1,7 @@
 /** What is said beside the status screen. */
 import { describe, expect, it } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { renderBeside } from "../../cli/render/beside.ts";
+import { renderBeside } from "../../cli/render/problems.ts";
 import { RECOVERED } from "./statuses.ts";
 
 const WIDTH = 83;

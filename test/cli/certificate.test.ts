@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { expect, test } from "vitest";
-import { certificateFinding } from "../../cli/certificate.ts";
+import { certificateFinding } from "../../cli/readiness.ts";
 import { GOOD } from "../agent/certificates.ts";
 
 const ENDS_MS = Date.parse("2125-06-15T12:28:45Z");

@@ -1,9 +1,8 @@
 import { describe, expect, it } from "vitest";
 import { COMMANDS, commandsIn } from "../../cli/commands/table.ts";
 import { renderCommandHelp } from "../../cli/render/help.ts";
-import { complete } from "../../cli/completion.ts";
+import { complete, promptOf } from "../../cli/shell.ts";
 import { parseScript } from "../../cli/script.ts";
-import { promptOf } from "../../cli/shell.ts";
 
 const MEMBERS = ["db1", "db2", "app1"];
 

@@ -1,6 +1,6 @@
 /** A replica's own word to connectors that hear no coordinator: when it may be read from. */
 import { describe, expect, test } from "vitest";
-import { readableUnder } from "#shared/core/member/readable.ts";
+import { readableUnder } from "#shared/core/member/health-checks.ts";
 import { give, memberPhases, ordered, commandOf, finished, viewOf, type Member } from "./member-events.ts";
 import { clocksAt, IN_RECOVERY, STOPPED, WRITABLE } from "./builders.ts";
 import type { ServerView } from "#shared/core/member/state.ts";

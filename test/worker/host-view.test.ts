@@ -1,5 +1,5 @@
 import { expect } from "vitest";
-import { zHostView } from "#shared/protocol/host-view.ts";
+import { zHostView } from "#shared/protocol/hosts.ts";
 import { it } from "./fixtures.ts";
 import { ask, refusedWith, stored } from "./service.ts";
 

@@ -1,8 +1,7 @@
 /** The way of the data: connectors lead to the primary, and the other members replicate from it. */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
-import { figuresOf } from "../figures.ts";
+import { figuresOf, reasonOf } from "../format.ts";
 import { memberOrders, type Order } from "../orders.ts";
-import { reasonOf } from "../reasons.ts";
 
 interface TopologyProps {
   status: Status;

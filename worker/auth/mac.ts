@@ -2,7 +2,7 @@
  * Message authentication codes, with keys that are derived from the Worker's secret. The keys are never stored in an
  * object. So a copy of its storage is not enough to sign in the coordinator's name.
  */
-import { createHmac, hkdfSync, timingSafeEqual } from "node:crypto";
+import { createHmac, hkdfSync, timingSafeEqual, createCipheriv, createDecipheriv, randomBytes } from "node:crypto";
 import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher.ts";
 
 /** Hexadecimal digits of a whole MAC. */
@@ -62,4 +62,34 @@ export function equalInConstantTime(a: string, b: string): boolean {
 
 function keyOf(secret: string, purpose: Purpose): Buffer {
   return Buffer.from(hkdfSync("sha256", secret, "interrex", purpose, 32));
+}
+
+const CIPHER = "aes-256-gcm";
+const NONCE_BYTES = 12;
+const TAG_BYTES = 16;
+
+export interface Seal {
+  close: (text: string) => string;
+  /** Throws when the text was closed with another secret, or was changed. */
+  open: (sealed: string) => string;
+}
+
+/** The key is derived from the Worker's secret, which no object stores. */
+export function sealOf(secret: string): Seal {
+  const key = Buffer.from(hkdfSync("sha256", secret, "interrex", "seal", 32));
+  return {
+    close: (text) => {
+      const nonce = randomBytes(NONCE_BYTES);
+      const cipher = createCipheriv(CIPHER, key, nonce);
+      const body = Buffer.concat([cipher.update(text, "utf8"), cipher.final()]);
+      return Buffer.concat([nonce, cipher.getAuthTag(), body]).toString("base64");
+    },
+    open: (sealed) => {
+      const bytes = Buffer.from(sealed, "base64");
+      const decipher = createDecipheriv(CIPHER, key, bytes.subarray(0, NONCE_BYTES));
+      decipher.setAuthTag(bytes.subarray(NONCE_BYTES, NONCE_BYTES + TAG_BYTES));
+      const body = decipher.update(bytes.subarray(NONCE_BYTES + TAG_BYTES));
+      return Buffer.concat([body, decipher.final()]).toString();
+    },
+  };
 }

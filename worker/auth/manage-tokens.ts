@@ -1,11 +1,9 @@
 /** Creating and revoking tokens, and how many can be valid at once. */
 import type { TokenCreated, TokenLine, TokenSpec } from "#shared/protocol/api.ts";
-import { refuse, type Answer, type Refused } from "../answer.ts";
-import type { Change } from "../change.ts";
-import type { TokenEvent } from "./events.ts";
+import { refuse, type Answer, type Refused, type Change } from "../answer.ts";
+import { type TokenEvent, newToken } from "./token.ts";
 import type { Macs } from "./mac.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
-import { newToken } from "./token.ts";
 
 /** The token in use, and the one that replaces it. */
 const MOST_OF_A_HOST = 2;

@@ -1,8 +1,7 @@
 /** What each kind of token may do with a dataservice, and whether the caller's token is valid here. */
 import { refuse, type Refused } from "../answer.ts";
-import type { ForbiddenEvent } from "./events.ts";
+import { type ForbiddenEvent, isSameToken, type Caller, type TokenKind } from "./token.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
-import { isSameToken, type Caller, type TokenKind } from "./token.ts";
 
 /** `manage` is about tokens and webhooks. `administer` is deleting the dataservice, which no token may. */
 export type Right = "read" | "command" | "manage" | "poll" | "administer";

@@ -8,6 +8,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import { isName } from "#shared/domain/names.ts";
 import { equalInConstantTime, type Macs } from "./mac.ts";
+import type { Right } from "./rights.ts";
 
 const TOKEN_KINDS = ["operator", "viewer", "agent"] as const;
 export type TokenKind = (typeof TOKEN_KINDS)[number];
@@ -68,3 +69,24 @@ function isTokenKind(text: string): text is TokenKind {
 function sha256(text: string): string {
   return createHash("sha256").update(text).digest("hex");
 }
+
+interface AboutToken {
+  /** The token's id. */
+  token: string;
+  tokenKind: TokenKind;
+  host: string | null;
+}
+
+/** A valid token was refused because it lacks this right. */
+export interface ForbiddenEvent extends AboutToken {
+  kind: "forbidden";
+  right: Right;
+}
+
+interface TokenChanged extends AboutToken {
+  kind: "token-created" | "token-revoked";
+  label: string | null;
+  by: string;
+}
+
+export type TokenEvent = TokenChanged | ForbiddenEvent;

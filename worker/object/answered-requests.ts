@@ -6,7 +6,7 @@
  * can contain a new token.
  */
 import { refuse, type Answer, type Refused } from "../answer.ts";
-import type { Seal } from "../auth/seal.ts";
+import type { Seal } from "../auth/mac.ts";
 
 const KEPT_MS = 86_400_000;
 const MOST_KEPT = 1_000;

@@ -37,17 +37,15 @@ import type {
   WebhookLine,
   WebhookSpec,
 } from "#shared/protocol/api.ts";
-import type { HostView } from "#shared/protocol/host-view.ts";
-import type { Hosts } from "#shared/protocol/hosts.ts";
+import type { HostView, Hosts } from "#shared/protocol/hosts.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
-import { pageOf, refuse, type Answer, type PageRequest } from "../answer.ts";
-import { macsOf, type Macs } from "../auth/mac.ts";
+import { Clock } from "#shared/core/cluster/shell.ts";
+import { pageOf, refuse, type Answer, type PageRequest, type Change } from "../answer.ts";
+import { macsOf, type Macs, sealOf } from "../auth/mac.ts";
 import { createToken, revokeToken, tokenLine } from "../auth/manage-tokens.ts";
 import { mayManage, Rights, type Right } from "../auth/rights.ts";
 import { RequestRate } from "../auth/request-rate.ts";
-import { sealOf } from "../auth/seal.ts";
 import { newToken, type Caller } from "../auth/token.ts";
-import type { Change } from "../change.ts";
 import {
   createWebhook,
   deleteWebhook,
@@ -61,20 +59,14 @@ import {
 import type { Backlog, DeliveriesPage } from "../webhooks/outbox.ts";
 import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
-import { Clock } from "#shared/core/cluster/shell.ts";
-import { firstState, warningsOf } from "./creation.ts";
+import { firstState, warningsOf, refuseSettingsChange } from "./creation.ts";
 import { Dataservice } from "./dataservice.ts";
-import { EventStreams } from "./event-streams.ts";
-import { failedRecoveries } from "./failed-recoveries.ts";
-import { changeHosts, hostsOf } from "./host-changes.ts";
-import { hostViewOf } from "./host-view.ts";
+import { EventStreams } from "./event-stream.ts";
+import { failedRecoveries, operationStatus, isForced, refuseCommand, requestOf } from "./operations.ts";
+import { changeHosts, hostsOf, hostViewOf, signedNumber, signedReply } from "./hosts.ts";
 import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
-import { operationStatus } from "./operation-status.ts";
-import { isForced, refuseCommand, requestOf } from "./operator-request.ts";
 import type { Deletion } from "./registry.ts";
 import { Samples } from "./samples.ts";
-import { refuseSettingsChange } from "./settings-change.ts";
-import { signedNumber, signedReply } from "./signed-reply.ts";
 import { Store, type StoredEvent } from "./store.ts";
 
 export interface CoordinatorEnv {

@@ -12,7 +12,6 @@ import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, dueAt } from "./alarm.ts";
 import { StaleInstance, type Instance, type Store } from "./store.ts";
-import { Waits } from "./waits.ts";
 
 export interface DataserviceOptions {
   storage: DurableObjectStorage;
@@ -171,5 +170,28 @@ function attempt<T>(event: string, change: () => T): Answer<T> {
     if (error instanceof StaleInstance) return refuse("coordinator-unavailable", `${error.message}: try again`);
     console.error(JSON.stringify({ message: "step failed, nothing persisted", event, error: String(error) }));
     return refuse("internal", `handling a ${event} failed and changed nothing: the coordinator's log says why`);
+  }
+}
+
+export class Waits {
+  readonly #checks = new Set<() => void>();
+
+  /** Settles when `hasHappened`, which is asked now and at each `check`; after `ms` at the latest. */
+  until(hasHappened: () => boolean, ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      const end = (): void => {
+        clearTimeout(timer);
+        this.#checks.delete(check);
+        resolve();
+      };
+      const check = (): void => (hasHappened() ? end() : undefined);
+      const timer = setTimeout(end, ms);
+      this.#checks.add(check);
+      check();
+    });
+  }
+
+  check(): void {
+    for (const check of this.#checks) check();
   }
 }

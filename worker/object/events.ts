@@ -1,7 +1,7 @@
 /** The kinds of events in the event log: those of the cluster's state machine, and those that happen around it. */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
-import type { TokenEvent } from "../auth/events.ts";
-import type { WebhookEvent } from "../webhooks/events.ts";
+import type { TokenEvent } from "../auth/token.ts";
+import type { WebhookEvent } from "../webhooks/news.ts";
 
 export type LoggedEvent = LogEvent | { kind: "dataservice-created"; by: string } | TokenEvent | WebhookEvent;
 

@@ -1,9 +1,8 @@
 /** Creating, disabling, enabling and deleting webhooks, listing their deliveries, and retrying dead ones. */
 import { randomBytes } from "node:crypto";
 import type { Deliveries, Delivery, Retried, WebhookCreated, WebhookLine, WebhookSpec } from "#shared/protocol/api.ts";
-import { refuse, type Answer, type Refused } from "../answer.ts";
-import type { Change } from "../change.ts";
-import type { WebhookEvent } from "./events.ts";
+import { refuse, type Answer, type Refused, type Change } from "../answer.ts";
+import type { WebhookEvent } from "./news.ts";
 import type { DeliveriesPage, Outbox } from "./outbox.ts";
 import { refuseTemplate, templateOf } from "./templates.ts";
 import { refuseUrl } from "./url.ts";

@@ -6,7 +6,6 @@
  */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { isSetByOperator, type StateReason } from "#shared/domain/datasource.ts";
-import type { WebhookEvent } from "./events.ts";
 
 /** An outage that was reported to a webhook, and is not over. */
 export interface Outage {
@@ -115,3 +114,24 @@ const WHY: Record<StateReason["kind"], string> = {
   "failsafe-shun": "it reached neither the coordinator nor enough other members",
   "failover-aborted": "nobody could take over",
 };
+
+/** The event log's entries about webhooks. */
+interface AboutWebhook {
+  /** The webhook's id. */
+  webhook: string;
+  /** The URL without its path, which may be a secret of the receiver. */
+  origin: string;
+}
+
+interface WebhookChanged extends AboutWebhook {
+  kind: "webhook-created" | "webhook-deleted" | "webhook-enabled";
+  by: string;
+}
+
+/** The receiver answered that it wants no more messages. */
+interface WebhookDisabled extends AboutWebhook {
+  kind: "webhook-disabled";
+  why: string;
+}
+
+export type WebhookEvent = WebhookChanged | WebhookDisabled;

@@ -8,10 +8,10 @@
 import type { ConnectorOrder } from "../../domain/messages.ts";
 import { isKnownToFirstAgents, type HostName, type MemberName } from "../../domain/names.ts";
 import { emit, member, setIdentity, setMember, type StepContext } from "./context.ts";
-import { refuseFewer } from "./durability/too-few.ts";
+import { refuseFewer } from "./durability/shortage.ts";
 import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
 import { giveWay } from "./operations/rejoin.ts";
-import { KNOWS_ORDERS } from "./reply/connector-orders.ts";
+import { KNOWS_ORDERS } from "./reply/orders.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
 import { type Answer, refused, restoring, underWay } from "./responses.ts";
 import { type Identity, type MemberRecord, NEW_IDENTITY } from "./state.ts";

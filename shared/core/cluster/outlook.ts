@@ -16,8 +16,8 @@ import {
   choose,
   eligibleMembers,
   ineligible,
+  ineligibleText,
 } from "./failover/candidates.ts";
-import { ineligibleText } from "./failover/ineligible-text.ts";
 import { isLossBeyondLimit } from "./failover/no-primary.ts";
 import { whyNobodySucceeds } from "./failover/policy.ts";
 import { bootstrapProblem, restorationProblem } from "./problems/dataservice.ts";

@@ -8,7 +8,7 @@
  */
 import type { PromiseRequest, ReaderQuestion, Route, Upstream } from "../../domain/messages.ts";
 import { routeOf } from "../member/promises.ts";
-import { readableUnder } from "../member/readable.ts";
+import { readableUnder } from "../member/health-checks.ts";
 import { whyNotReplace } from "../member/rebuild.ts";
 import type { MemberEffect, MemberEvent, MemberState, MemberStep, PromiseRefusal, Task } from "../member/state.ts";
 import { FirewallRequests } from "./firewall-requests.ts";

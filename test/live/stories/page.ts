@@ -3,7 +3,7 @@
  * back, as the console prints it; its numbers and times stand for any.
  */
 import { readFileSync } from "node:fs";
-import { row } from "../../../cli/render/box.ts";
+import { row } from "../../../cli/render/text.ts";
 
 export interface Page {
   text: string;

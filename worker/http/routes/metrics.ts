@@ -1,14 +1,15 @@
-/** `/metrics`: what Prometheus scrapes. */
+/** `/metrics` for Prometheus, and `/healthz`. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
 import { zName } from "#shared/protocol/wire.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { identified } from "../authenticate.ts";
-import type { App } from "../env.ts";
+import { type App, missingSecret } from "../env.ts";
 import { type MeasuredDataservice, METRICS } from "../metrics.ts";
 import { coordinator, registry } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
-import { refused, SECURITY } from "./parts.ts";
+import { refused, SECURITY, json } from "./parts.ts";
 
 const showMetrics = createRoute({
   operationId: "showMetrics",
@@ -56,4 +57,20 @@ async function measure(c: Context<App>, asked: string | undefined): Promise<Meas
     }
   });
   return (await Promise.all(all)).flat();
+}
+
+const showHealth = createRoute({
+  operationId: "showHealth",
+  method: "get",
+  path: "/healthz",
+  summary: "Whether this coordinator answers",
+  responses: { 200: json(z.strictObject({ status: z.literal("ok"), protocol: z.int() }), "It does"), ...refused },
+});
+
+export function serveHealth(app: OpenAPIHono<App>): void {
+  app.openapi(showHealth, (c) => {
+    const missing = missingSecret(c.env);
+    if (missing !== null) throw new Refusal("coordinator-unavailable", missing);
+    return c.json({ status: "ok" as const, protocol: PROTOCOL_VERSION }, 200);
+  });
 }

@@ -1,13 +1,16 @@
 /** `/v1/dataservices/{s}/poll`: agents' polls, and the replies to them. */
+import { createHmac } from "node:crypto";
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
-import type { MiddlewareHandler } from "hono";
+import type { MiddlewareHandler, Context } from "hono";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { zPoll, zReply } from "#shared/protocol/wire.ts";
+import type { Reply } from "#shared/domain/messages.ts";
+import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
-import { signatureOf } from "../reply-signature.ts";
 import { body, json, refused, SECURITY, zPath } from "./parts.ts";
+import { bearerOf } from "../../auth/token.ts";
 
 /** Runs before the schema is applied, because polls of other versions can have another shape. */
 const spokenProtocol: MiddlewareHandler<App> = async (c, next) => {
@@ -45,4 +48,12 @@ export function servePoll(app: OpenAPIHono<App>): void {
     const reply = valueOf(await coordinator(c, s).poll(c.var.caller, poll));
     return c.json(reply, 200, await signatureOf(c, reply));
   });
+}
+
+/** The header that signs `reply` as the answer to this request. Refusals carry no authority, so they have none. */
+export async function signatureOf(c: Context, reply: Reply): Promise<Record<string, string>> {
+  const token = bearerOf(c.req.header("Authorization"));
+  if (token === null) return {};
+  const signed = signedPartOf(await c.req.text(), JSON.stringify(reply));
+  return { [REPLY_SIGNATURE_HEADER]: createHmac("sha256", token).update(signed).digest("base64url") };
 }

@@ -1,7 +1,7 @@
 /** Creating, listing and revoking tokens, and checking whether an agent's token is valid for its host. */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zToken, zTokenCreated, zTokens, zTokenSpec } from "#shared/protocol/api.ts";
-import { zHostView } from "#shared/protocol/host-view.ts";
+import { zHostView } from "#shared/protocol/hosts.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";

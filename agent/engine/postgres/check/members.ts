@@ -4,7 +4,7 @@
  */
 import { connect } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
-import { NOT_LOWER_ON_STANDBYS } from "#shared/domain/standby-settings.ts";
+import { NOT_LOWER_ON_STANDBYS } from "#shared/domain/engines.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { EngineCheck, OtherMember } from "../../engine.ts";
 import { failing, warning, well } from "../../check-result.ts";

@@ -1,7 +1,7 @@
 /** Starts that the agent refuses, because they would ruin a restore or never end. */
 import { join } from "node:path";
 import type { ServerReport, Trouble } from "#shared/domain/messages.ts";
-import { START_REFUSED } from "#shared/domain/start-refusal.ts";
+import { START_REFUSED } from "#shared/domain/engines.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal } from "../../refusal.ts";
 import { troubleOf } from "../../engine.ts";

@@ -3,7 +3,7 @@
  * elected.
  */
 import { type Padding, paddingOf } from "../../../domain/messages.ts";
-import { START_REFUSED } from "../../../domain/start-refusal.ts";
+import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import {
   amountOf,
@@ -41,10 +41,9 @@ import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { judgeHandover, resultOf, STOP_PATIENCE_MS } from "../operations/switchover.ts";
 import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease/promises.ts";
-import { emitFailoverSteps } from "../transcript-events.ts";
+import { emitFailoverSteps, type StepContext, emit, emitOnce, member, setPhase, setStep } from "../context.ts";
 import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { isProtected, type Missing, missingQuorums } from "../durability/sync-sets.ts";
-import { type StepContext, emit, emitOnce, member, setPhase, setStep } from "../context.ts";
 
 export function emitCandidates(work: StepContext): void {
   const { phase } = work.durable;

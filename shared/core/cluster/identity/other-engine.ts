@@ -4,14 +4,15 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { ENGINE_TITLES, type EngineName } from "../../../domain/position.ts";
+import { type EngineName } from "../../../domain/position.ts";
 import type { ClusterState, Refusal } from "../state.ts";
+import { ENGINES } from "../../../domain/engines.ts";
 
 /** Agents of every version know this code. Spec: ID-4 */
 export function refuseOtherEngine(state: ClusterState, poll: Poll): Refusal | null {
   const needed = engineNeeded(state, poll);
   if (needed === null || poll.server === null) return null;
-  const [own, right] = [ENGINE_TITLES[poll.server.engine], ENGINE_TITLES[needed]];
+  const [own, right] = [ENGINES[poll.server.engine].title, ENGINES[needed].title];
   return {
     code: "wrong-system",
     detail: `the agent of '${poll.host}' is configured for ${own}, and the servers of '${poll.dataservice}' are ${right}: type \`rex agent remove --apply\` there, then ${installing(needed)}`,
@@ -21,7 +22,7 @@ export function refuseOtherEngine(state: ClusterState, poll: Poll): Refusal | nu
 /** How an agent is installed beside a server of this engine. */
 export function installing(engine: EngineName): string {
   if (engine === "mysql") return "install it as docs/MYSQL.md says";
-  return `\`rex agent setup\` with the data directory of a ${ENGINE_TITLES[engine]} server`;
+  return `\`rex agent setup\` with the data directory of a ${ENGINES[engine].title} server`;
 }
 
 /** The engine that the host's server should be of; null if it is that one, or nothing shows which. */

@@ -7,6 +7,7 @@
 import { type CopyProgress, parseCopyProgress } from "../../../domain/copy-progress.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { ClusterState } from "../state.ts";
+import type { Poll } from "../../../domain/messages.ts";
 
 export interface Copy {
   /** The member that is copied. */
@@ -29,4 +30,14 @@ export function unattendedCopy(state: ClusterState): MemberName | null {
   const { members, plan } = state.durable;
   const others = Object.keys(members).filter((name) => plan?.kind !== "recover" || plan.member !== name);
   return others.find((name) => copyInto(state, name) !== null) ?? null;
+}
+
+export const AGENT_TOO_OLD = "its agent is of an earlier version, which cannot do that: upgrade it first";
+
+/** The protocol version from which on agents know the commands `provision`, `restart` and `cancel`. */
+const KNOWS_NEWER_COMMANDS = 2;
+
+/** Whether the sender of a poll does not know the newer commands. An agent that was never heard counts as old. */
+export function isOldAgent(poll: Pick<Poll, "protocol"> | undefined): boolean {
+  return (poll?.protocol ?? 0) < KNOWS_NEWER_COMMANDS;
 }

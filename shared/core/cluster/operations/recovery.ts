@@ -24,8 +24,7 @@ import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import type { RecoverFailure } from "../events.ts";
 import { hasApplied, idleMs, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
-import { AGENT_TOO_OLD, isOldAgent } from "./old-agents.ts";
-import { copyInto } from "./copies.ts";
+import { AGENT_TOO_OLD, isOldAgent, copyInto } from "./copies.ts";
 import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
 import { emit, endPlan, member, setMember, setState, setStep, type StepContext } from "../context.ts";
 

@@ -8,7 +8,7 @@
  * notice. From `stopping` on, the old primary must be opened in a new epoch instead. The successor's epoch is started
  * only when the target has everything that the stopped server wrote.
  */
-import { emitSavepoint } from "../transcript-events.ts";
+import { emitSavepoint, emit, endPlan, setPhase, setPlan, setState, setStep, type StepContext } from "../context.ts";
 import {
   comparePositions,
   coversPosition,
@@ -24,7 +24,6 @@ import { isHeard, isOnline, isPossibleSuccessor, livingPrimary, streamsFrom } fr
 import type { SwitchFailure } from "../events.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
-import { emit, endPlan, setPhase, setPlan, setState, setStep, type StepContext } from "../context.ts";
 
 /** How long connections that were let in just before the hold have for their first bytes. */
 const SETTLE_MS = 30;

@@ -4,8 +4,7 @@ import { hasDiverged, hasReported, isHeard, livingPrimary, streamsFrom } from ".
 import { copyLeftMs, copyText } from "../../../domain/copy-progress.ts";
 import { factsOfEngine } from "../engines.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
-import { copyInto } from "../operations/copies.ts";
-import { isOldAgent } from "../operations/old-agents.ts";
+import { copyInto, isOldAgent } from "../operations/copies.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 import { endFork } from "./obstacles.ts";
 import type { ProblemView } from "./view.ts";

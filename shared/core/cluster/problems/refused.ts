@@ -1,10 +1,11 @@
 /** Agents whose polls are refused. Only a person can tell which of two agents is the member. */
-import { ENGINE_TITLES, type EngineName } from "../../../domain/position.ts";
+import { type EngineName } from "../../../domain/position.ts";
 import { installing } from "../identity/other-engine.ts";
 import { refusedNow } from "../identity/refused-polls.ts";
 import type { ClusterState, Refusal } from "../state.ts";
 import { endFork } from "./obstacles.ts";
 import type { ProblemView } from "./view.ts";
+import { ENGINES } from "../../../domain/engines.ts";
 
 type Words = Pick<ProblemView, "detail" | "remedy">;
 
@@ -16,7 +17,7 @@ export function refusedProblems(state: ClusterState): ProblemView[] {
 }
 
 function ofOtherEngine(host: string, needed: EngineName): Words {
-  const title = ENGINE_TITLES[needed];
+  const title = ENGINES[needed].title;
   return {
     detail: `The agent of ${host} is not configured for ${title}, which this dataservice has, so it is refused.`,
     remedy: `Type \`rex agent remove --apply\` there, then ${installing(needed)}. If it is still refused then: \`datasource ${host} recover\`.`,

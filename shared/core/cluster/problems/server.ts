@@ -2,7 +2,7 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { emit, type StepContext } from "../context.ts";
-import { NOT_LOWER_ON_STANDBYS } from "../../../domain/standby-settings.ts";
+import { NOT_LOWER_ON_STANDBYS } from "../../../domain/engines.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
 import { isOnlyOfDurability } from "../durability/observed.ts";
 import { askedFor } from "../durability/sync-sets.ts";

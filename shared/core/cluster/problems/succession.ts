@@ -1,10 +1,8 @@
 /** Why there is no primary, what a failover waits for, and the command that ends it. */
 import type { MemberName } from "../../../domain/names.ts";
-import type { EngineName } from "../../../domain/position.ts";
 import { lossLimitOf } from "../../../domain/settings.ts";
 import { heldBackMs } from "../failover/budget.ts";
-import { eligibleMembers, ineligible } from "../failover/candidates.ts";
-import { ineligibleText } from "../failover/ineligible-text.ts";
+import { eligibleMembers, ineligible, ineligibleText } from "../failover/candidates.ts";
 import { isHeard } from "../datasources.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
@@ -14,6 +12,7 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { leaseLost } from "./member.ts";
 import { listed, type ProblemView } from "./view.ts";
+import { engineOf } from "../engines.ts";
 
 type Words = Pick<ProblemView, "detail" | "remedy">;
 type NoPrimary = PhaseOf<"vacant">;
@@ -144,12 +143,6 @@ function fallOf({ deposed, cause }: Over): string {
   }
 }
 
-/** All members of a dataservice have the same engine. */
-function engineOf({ live }: ClusterState): EngineName {
-  const servers = Object.values(live.hosts).map(({ poll }) => poll.server);
-  return servers.find((server) => server !== null)?.engine ?? "postgres";
-}
-
 /** Unknown codes, of later versions, are shown as they are. */
 function whyNoPrimary(state: ClusterState, phase: NoPrimary): Words {
   const { settings, policy } = state.durable;
@@ -193,7 +186,7 @@ function whyNoPrimary(state: ClusterState, phase: NoPrimary): Words {
           "`events` shows each member's position. For the member whose writes you give up, type `datasource MEMBER shun`, then `failover`.",
       };
     case "loss-exceeds-limit": {
-      const { bytes, unit = "bytes" } = lossLimitOf(settings, engineOf(state));
+      const { bytes, unit = "bytes" } = lossLimitOf(settings, engineOf(state, deposed));
       return {
         detail: `The best replica lacks more than ${bytes} ${unit} (max_loss_${unit}) of what ${deposed} wrote, so there was no automatic failover.`,
         remedy: `To lose nothing, bring ${deposed} back: ${reopen}. To accept the loss, type \`failover\`.`,

@@ -22,7 +22,7 @@ import { hasDiverged, livingPrimary } from "../datasources.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
-import { isOldAgent } from "../operations/old-agents.ts";
+import { isOldAgent } from "../operations/copies.ts";
 import { isOver, resultOf, blockForMs, STOP_PATIENCE_MS } from "../operations/switchover.ts";
 import { mayBeBlocked } from "../operations/undo-switch.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";

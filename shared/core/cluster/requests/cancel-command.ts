@@ -1,8 +1,7 @@
 /** The operator's command to cancel the operation under way. */
 import { type Answer, noPrimary, refused } from "../responses.ts";
 import { livingPrimary } from "../datasources.ts";
-import { unattendedCopy } from "../operations/copies.ts";
-import { AGENT_TOO_OLD, isOldAgent } from "../operations/old-agents.ts";
+import { unattendedCopy, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
 import { cancelRecovery } from "../operations/recovery.ts";
 import { postponeRejoin } from "../operations/rejoin.ts";
 import { isUndoable, rollBack } from "../operations/switchover.ts";

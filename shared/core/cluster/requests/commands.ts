@@ -12,8 +12,7 @@ import {
   withoutEnd,
 } from "../responses.ts";
 import { heldBackMs } from "../failover/budget.ts";
-import { candidatesOf, choose, ineligible } from "../failover/candidates.ts";
-import { ineligibleText } from "../failover/ineligible-text.ts";
+import { candidatesOf, choose, ineligible, ineligibleText } from "../failover/candidates.ts";
 import { emitPositions } from "../failover/election.ts";
 import { datasource } from "./datasource-commands.ts";
 import { isHeard, isReignChanging, livingPrimary } from "../datasources.ts";

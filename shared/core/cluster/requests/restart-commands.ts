@@ -2,7 +2,7 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, noPrimary, refused } from "../responses.ts";
 import { isHeard, isReplicating, livingPrimary } from "../datasources.ts";
-import { AGENT_TOO_OLD, isOldAgent } from "../operations/old-agents.ts";
+import { AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
 import { beginMember } from "../operations/recovery.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
 import type { ClusterState, MemberRecord, OperatorRequest, RecoverPlan } from "../state.ts";

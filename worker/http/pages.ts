@@ -1,9 +1,9 @@
-/**
- * The page for people at `/docs`: the routes of the OpenAPI document, the kinds of events, and the codes of refusals.
- */
+/** The pages for people: the status page at `/`, and the description of the API. */
 import type { OpenAPIHono } from "@hono/zod-openapi";
 import { ERRORS } from "#shared/protocol/errors.ts";
+import { PAGE, POLICY } from "#status-page";
 import { EVENT_KINDS } from "../object/events.ts";
+import type { App } from "./env.ts";
 
 type Document = ReturnType<OpenAPIHono["getOpenAPI31Document"]>;
 
@@ -62,4 +62,16 @@ function code(text: string): string {
 
 function escape(text: string): string {
   return text.replaceAll("&", "&amp;").replaceAll("<", "&lt;").replaceAll(">", "&gt;");
+}
+
+const HEADERS = {
+  "Content-Security-Policy": POLICY,
+  "Cache-Control": "no-cache",
+  "Cross-Origin-Opener-Policy": "same-origin",
+  "Referrer-Policy": "no-referrer",
+  "X-Content-Type-Options": "nosniff",
+};
+
+export function serveStatusPage(app: OpenAPIHono<App>): void {
+  app.get("/", (c) => c.html(PAGE, 200, HEADERS));
 }

@@ -1,10 +1,24 @@
-/** Waits until the status shows what an operator has ordered. */
+/** Fetches and draws the status, and waits for a change in it. */
 import { setTimeout as delay } from "node:timers/promises";
-import type { Status } from "#shared/protocol/api.ts";
+import type { Status, DatasourceStatus } from "#shared/protocol/api.ts";
+import { PLAIN_LS, renderDatasource, renderLs } from "./render/ls.ts";
+import { clientOf, serviceOf, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
-import { fetchStatus } from "./picture.ts";
 import { withProgress } from "./progress.ts";
-import type { Session } from "./session.ts";
+
+/** The current status. Its members are remembered for completion. */
+export async function fetchStatus(session: Session): Promise<Status> {
+  const status = await clientOf(session).status(serviceOf(session));
+  session.state.members = status.datasources.map(({ member }) => member);
+  return status;
+}
+
+/** Draws the status, in colour if the screen has colours. With `isPart` only the boxes of the datasources. */
+export function draw(status: Status, session: Session, isPart = false): string {
+  const options = session.screen.hasColour ? { ...PLAIN_LS, paint: colour } : PLAIN_LS;
+  if (!isPart) return renderLs(status, options);
+  return status.datasources.map((datasource) => renderDatasource(datasource, status.dataservice, options)).join("");
+}
 
 const ASK_EVERY_MS = 500;
 
@@ -43,4 +57,13 @@ async function pause({ signal }: Session, forMs: number): Promise<void> {
       "`ls` shows how far it is",
     );
   }
+}
+
+type Word = DatasourceStatus["status"];
+
+const SGR: Record<Word, number> = { ok: 32, diminished: 33, warn: 33, critical: 31, shunned: 35 };
+
+/** `text` in the colour of `word`, between codes that take no room on the screen. */
+export function colour(word: Word, text: string): string {
+  return `\u001b[${SGR[word]}m${text}\u001b[0m`;
 }

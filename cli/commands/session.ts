@@ -1,6 +1,21 @@
-import { confirmExpert } from "../guard.ts";
+/** The commands that concern the session itself. */
 import { ORDINARY, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
+import { confirmExpert } from "../order.ts";
+
+/** Ends a session. */
+export const EXIT: CommandSpec = {
+  ...ORDINARY,
+  name: "exit",
+  aliases: ["quit"],
+  summary: "leave the console (also Ctrl-D)",
+  example: "exit",
+  place: "session",
+  run: async (call, session) => {
+    expectNoOperands(call, EXIT);
+    session.state.isOver = true;
+  },
+};
 
 /** Expert mode: the session asks for no more confirmations. */
 export const EXPERT: CommandSpec = {

@@ -1,0 +1,120 @@
+/** The operations on the whole dataservice: switch, failover, recover, restart, cancel. */
+import { carryOut, FORCE, forceOf } from "../order.ts";
+import { ORDINARY, type CommandSpec, usageOf, type Call } from "./command.ts";
+import { usageFailure } from "../failure.ts";
+import { parseName, expectNoOperands } from "./operands.ts";
+
+/** Moves the primary to another member as planned. */
+export const SWITCH: CommandSpec = {
+  ...ORDINARY,
+  name: "switch",
+  operands: "[to MEMBER]",
+  summary: "move the primary to a replica, losing nothing",
+  details: [
+    "Without a target the most caught-up replica takes over. Clients that connect meanwhile wait and see no error.",
+    "What fails before the new primary is chosen for good is undone: the prior primary goes on.",
+    "The transcript appears as it happens; the operation goes on when this console ends.",
+  ],
+  example: "switch to db2",
+  next: nextTarget,
+  run: async (call, session) => {
+    const to = parseTarget(call, SWITCH);
+    await carryOut(session, { words: "switch", isExpert: false, command: { command: "switch", ...to } });
+  },
+};
+
+/** Starts a failover by hand. */
+export const FAILOVER: CommandSpec = {
+  ...ORDINARY,
+  name: "failover",
+  operands: "[to MEMBER]",
+  summary: "promote a replica in place of a FAILED primary",
+  details: [
+    "Without a target the most advanced eligible replica is promoted; a named one first fetches what it lacks.",
+    "Not needed in AUTOMATIC. A primary that is well is moved with `switch`.",
+    "With force a primary that nobody can hear is taken for dead on your word, without waiting for its lease to end.",
+  ],
+  example: "failover to db2",
+  options: [FORCE],
+  isExpert: true,
+  next: nextTarget,
+  run: async (call, session) => {
+    const to = parseTarget(call, FAILOVER);
+    const command = { command: "failover", ...to, ...forceOf(call, session) } as const;
+    await carryOut(session, { words: "failover", isExpert: true, command });
+  },
+};
+
+/** The member that the operator named; empty if the coordinator chooses. */
+export function parseTarget({ operands }: Call, spec: CommandSpec): { to?: string } {
+  if (operands.length === 0) return {};
+  const [to, member] = operands;
+  if (operands.length !== 2 || to !== "to" || member === undefined) {
+    throw usageFailure(`'${operands.join(" ")}' is not understood after '${spec.name}'`, usageOf(spec));
+  }
+  return { to: parseName(member, "the member") };
+}
+
+/** Completion of these operands. */
+export function nextTarget(before: readonly string[], members: readonly string[]): readonly string[] {
+  if (before.length === 0) return ["to"];
+  return before.length === 1 && before[0] === "to" ? members : [];
+}
+
+/** Recovers all members that are out of service. */
+export const RECOVER: CommandSpec = {
+  ...ORDINARY,
+  name: "recover",
+  summary: "bring every FAILED or SHUNNED datasource back as a replica",
+  details: [
+    "Needs a primary that is ONLINE. `datasource MEMBER recover` brings back one.",
+    "A datasource whose log holds what the primary's lacks is rebuilt only where its host allows that.",
+  ],
+  example: "recover",
+  run: async (call, session) => {
+    expectNoOperands(call, RECOVER);
+    await carryOut(session, { words: "recover", isExpert: false, command: { command: "recover" } });
+  },
+};
+
+/** Restarts the servers of a dataservice while it serves. */
+export const RESTART: CommandSpec = {
+  ...ORDINARY,
+  name: "restart",
+  summary: "restart all servers, one after the other, while clients are served",
+  details: [
+    "For a new minor version, and for settings that need a restart. Each replica is ONLINE again before the next one is",
+    "restarted. Then one of them takes over by a switch, which restarts the server of the old primary.",
+    "`datasource MEMBER restart` restarts one replica.",
+  ],
+  example: "restart --rolling",
+  options: [
+    { flags: "--rolling", summary: "one after the other; there is no other way", isRequired: true },
+    { flags: "--pending", summary: "only servers with settings that wait for a restart" },
+  ],
+  run: async (call, session) => {
+    expectNoOperands(call, RESTART);
+    if (call.options["rolling"] !== true) {
+      throw usageFailure("say which: `datasource MEMBER restart` restarts one server", usageOf(RESTART));
+    }
+    const command = { command: "restart", onlyPending: call.options["pending"] === true } as const;
+    await carryOut(session, { words: "restart --rolling", isExpert: false, command });
+  },
+};
+
+/** Ends the operation under way. */
+export const CANCEL: CommandSpec = {
+  ...ORDINARY,
+  name: "cancel",
+  summary: "end the operation under way, if it can still be undone",
+  details: [
+    "A switch is undone up to the moment at which the old primary is stopped.",
+    "A provision ends its copy, and the old data directory stays as it is. A recovery or restart goes no further.",
+  ],
+  example: "cancel",
+  run: async (call, session) => {
+    expectNoOperands(call, CANCEL);
+    const command = { command: "cancel" } as const;
+    await carryOut(session, { words: "cancel", isExpert: false, command, wanted: "cancelled" });
+  },
+};

@@ -1,0 +1,66 @@
+/** Text for a terminal: foreign text made safe, times, wrapped lines and boxes. */
+
+/**
+ * `text` without control and formatting characters. A server's error message or a name from the network must not move
+ * the cursor, change colours or forge another line.
+ */
+export function plain(text: string): string {
+  return text.replaceAll(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) => {
+    const hex = character.codePointAt(0)?.toString(16) ?? "";
+    return `\\u${hex.padStart(4, "0")}`;
+  });
+}
+
+/** `2025/01/27 01:51:23 PM UTC`: the time of a STATUS row in `timeZone` (an IANA name). */
+export function statusTime(wallMs: number, timeZone: string): string {
+  const format = new Intl.DateTimeFormat("en-GB", {
+    timeZone,
+    timeZoneName: "short",
+    hourCycle: "h12",
+    year: "numeric",
+    month: "2-digit",
+    day: "2-digit",
+    hour: "2-digit",
+    minute: "2-digit",
+    second: "2-digit",
+  });
+  const part = Object.fromEntries(format.formatToParts(wallMs).map(({ type, value }) => [type, value]));
+  const date = `${part["year"]}/${part["month"]}/${part["day"]}`;
+  const time = `${part["hour"]}:${part["minute"]}:${part["second"]} ${part["dayPeriod"]?.toUpperCase()}`;
+  return `${date} ${time} ${part["timeZoneName"]}`;
+}
+
+/** `2025-01-27 13:51:23.042 UTC`: sorts as text, and keeps the milliseconds that a log needs. */
+export function logTime(wallMs: number): string {
+  return `${new Date(wallMs).toISOString().replace("T", " ").replace("Z", "")} UTC`;
+}
+
+/** A duration, such as `3.042 s`. */
+export function seconds(durationMs: number): string {
+  return `${(durationMs / 1_000).toFixed(3)} s`;
+}
+
+/** Breaks `text` at spaces into lines of at most `width`. A longer word is cut. Continuations are not indented. */
+export function wrap(text: string, width: number): string[] {
+  if (text.length <= width) return [text];
+  const indent = text.length - text.trimStart().length;
+  const space = text.lastIndexOf(" ", width);
+  if (space <= indent) return [text.slice(0, width), ...wrap(text.slice(width), width)];
+  return [text.slice(0, space), ...wrap(text.slice(space + 1), width)];
+}
+
+/** The line above, between and below the rows. */
+export function border(width: number): string {
+  return `+${"-".repeat(width)}+`;
+}
+
+/** One row, wrapped and padded. */
+export function row(text: string, width: number): string[] {
+  return wrap(text, width).map((line) => `|${line.padEnd(width)}|`);
+}
+
+/** Groups of rows, with a border around each. Neighbours share a border. */
+export function box(groups: readonly (readonly string[])[], width: number): string[] {
+  const line = border(width);
+  return [line, ...groups.flatMap((rows) => [...rows.flatMap((text) => row(text, width)), line])];
+}

@@ -1,0 +1,77 @@
+/** What a reply says besides lease and commands: orders for connectors, the WAL that others need, the member's own state. */
+import {
+  type ConnectorOrders,
+  type Poll,
+  type LogNeed,
+  type OwnDatasource,
+  isStandby,
+} from "../../../domain/messages.ts";
+import type { ClusterState, MemberRecord } from "../state.ts";
+import { isHeard, livingPrimary, isSilent } from "../datasources.ts";
+import type { StepContext } from "../context.ts";
+import { lsnOf, recordsEnd } from "../../../domain/position.ts";
+import { syncState } from "../durability/sync-sets.ts";
+import { dataAgeMs, standsStill } from "../replication.ts";
+
+/** Agents of earlier protocol versions refuse a reply with orders. */
+export const KNOWS_ORDERS = 2;
+
+/** The orders for a host's connector; null if there are none, or if its agent cannot read them. Spec: ROUTER-1 */
+export function ordersFor(state: ClusterState, { host, connector, protocol }: Poll): ConnectorOrders | null {
+  if (connector === null || protocol < KNOWS_ORDERS) return null;
+  const order = state.durable.identities[host]?.connectorOrder ?? "online";
+  const draining = Object.values(state.durable.members).filter((record) => isDraining(state, record));
+  if (order === "online" && draining.length === 0) return null;
+  return { order, draining: draining.map(({ name }) => name) };
+}
+
+/** Whether the sessions of a replica that an operator has shunned may still go on. Spec: ROUTER-2 */
+export function isDraining({ live }: Pick<ClusterState, "live">, { state, drain, reason }: MemberRecord): boolean {
+  if (state !== "shunned" || reason.kind !== "manually-shunned" || drain === null) return false;
+  return drain.untilWallMs === null || live.wallMs < drain.untilWallMs;
+}
+
+/** Null for a host without a server or with an old protocol, and before the founding. Spec: SLOT-1 */
+export function logNeedsFor(work: StepContext, { host, protocol, server }: Poll): LogNeed[] | null {
+  if (protocol < 2 || !server || work.durable.phase.kind === "founding") return null;
+  const primary = livingPrimary(work);
+  return Object.keys(work.durable.members)
+    .filter((member) => member !== host)
+    .map((member) => {
+      const other = work.live.hosts[member]?.poll.server;
+      // A member that streams needs no earlier log. One that stands still may have to give up the end of its own.
+      const goesOn = primary !== null && (member === primary || other?.receiver.state === "streaming");
+      return { member, from: goesOn && isHeard(work, member) ? (other?.position?.lsn ?? null) : null };
+    });
+}
+
+/** The field of the reply; none for agents that do not know it, and for hosts without a server. Spec: POLL-8 */
+export function ownDatasource(
+  work: StepContext,
+  { host, protocol, server }: Poll,
+): { datasource: OwnDatasource } | undefined {
+  const record = work.durable.members[host];
+  if (protocol < 2 || !server || !record) return undefined;
+  const primary = livingPrimary(work);
+  const end = primary === null ? null : (work.live.hosts[primary]?.poll.server?.position ?? null);
+  const primaryEnd = end && lsnOf(BigInt(recordsEnd(end)));
+  const isSync = work.durable.durability === "sync" && syncState(work)?.members.includes(host) === true;
+  return { datasource: { state: record.state, isReadable: isReadable(work, record), isSync, primaryEnd } };
+}
+
+/**
+ * Whether readers may reach a replica: its data is fresh enough, and comes from the living primary. Without a primary its data is
+ * the best there is. A replica leaves the list when it is elected, so that nobody writes through the port for readers.
+ * Spec: READ-1
+ */
+export function isReadable(work: StepContext, { name, role, state }: MemberRecord): boolean {
+  const { phase, settings } = work.durable;
+  const isPromoted = phase.kind === "reigning" && phase.primary === name;
+  // Readers can hold up what it has to apply first (Spec: CHOOSE-10).
+  if (phase.kind === "collecting" && phase.salvage.kind === "fetching" && phase.salvage.winner === name) return false;
+  if (role !== "replica" || state !== "online" || isPromoted) return false;
+  if (!isStandby(work.live.hosts[name]?.poll.server?.report)) return false;
+  if ((dataAgeMs(work, name) ?? Infinity) > settings.maxLatencyMs) return false;
+  // In MAINTENANCE the member's state does not show this.
+  return !isSilent(work, name) && !standsStill(work, name);
+}

@@ -1,0 +1,66 @@
+/** What coordinator and agents know about each engine. `agent/engine/registry.ts` has their drivers. */
+import type { EngineName } from "./position.ts";
+
+export interface EngineFacts {
+  title: string;
+  /** The names of the server's programs. A fence looks for these. */
+  programs: readonly string[];
+  /** What its clients speak. */
+  protocol: "postgres" | "mysql";
+  /** The account with which the agent logs in by default. */
+  superuser: string;
+  /** Where the server keeps its log, as its administrators call it. */
+  log: string;
+  /** For how many replicas a commit can wait with synchronous durability. */
+  mostToWaitFor: number;
+  /** Whether a copy of a replica says exactly what it holds. */
+  canCopyReplica: boolean;
+  /** What a host's agent.toml must say before a server is rebuilt. */
+  rebuildSetting: string;
+}
+
+export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
+  postgres: {
+    title: "PostgreSQL",
+    programs: ["postgres", "postmaster", "edb-postgres"],
+    protocol: "postgres",
+    superuser: "postgres",
+    log: "pg_wal",
+    mostToWaitFor: Infinity,
+    canCopyReplica: true,
+    rebuildSetting: 'rebuild = "rewind" or "clone"',
+  },
+  // A backup of a replica that applies several transactions at once does not say exactly what it holds.
+  mariadb: {
+    title: "MariaDB",
+    programs: ["mariadbd", "mysqld"],
+    protocol: "mysql",
+    superuser: "root",
+    log: "binlog",
+    mostToWaitFor: 1,
+    canCopyReplica: false,
+    rebuildSetting: 'rebuild = "clone" and a clone_command',
+  },
+  mysql: {
+    title: "MySQL",
+    programs: ["mysqld"],
+    protocol: "mysql",
+    superuser: "root",
+    log: "binlog",
+    mostToWaitFor: 0,
+    canCopyReplica: false,
+    rebuildSetting: 'rebuild = "clone"',
+  },
+};
+
+/** The settings of PostgreSQL that may not be lower on a standby than on its primary: it would stop applying the log. */
+export const NOT_LOWER_ON_STANDBYS: readonly string[] = [
+  "max_connections",
+  "max_worker_processes",
+  "max_wal_senders",
+  "max_prepared_transactions",
+  "max_locks_per_transaction",
+];
+
+/** The code of a start that an agent refuses until an operator has acted. Trying again changes nothing. */
+export const START_REFUSED = "start-refused";

@@ -1,0 +1,82 @@
+/** What the object does for hosts: adding and removing them, their view of it, and signed replies. */
+import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state.ts";
+import type { Hosts, HostView } from "#shared/protocol/hosts.ts";
+import type { Clock } from "#shared/core/cluster/shell.ts";
+import type { Poll, Reply } from "#shared/domain/messages.ts";
+import { type Answer, type Change, refuse } from "../answer.ts";
+import { type Macs, equalInConstantTime } from "../auth/mac.ts";
+import { revokeToken } from "../auth/manage-tokens.ts";
+import { newToken } from "../auth/token.ts";
+import type { Dataservice } from "./dataservice.ts";
+import type { Store } from "./store.ts";
+
+export function hostsOf({ identities, members }: DurableState): Hosts {
+  return {
+    members: Object.values(members).map(({ name, priority, neverPrimary }) => ({ name, priority, neverPrimary })),
+    routers: Object.keys(identities).filter((name) => !Object.hasOwn(members, name)),
+  };
+}
+
+export interface HostChangeOptions {
+  dataservice: Dataservice;
+  store: Store;
+  macs: Macs;
+  clock: Clock;
+  by: string;
+}
+
+/** Answers the new host's token; null where the change needs none. Spec: HOSTS-1, TOKEN-1 */
+export function changeHosts(
+  { dataservice, store, macs, clock, by }: HostChangeOptions,
+  change: HostChange,
+): Answer<string | null> {
+  const time = clock.read();
+  let token: string | null = null;
+  const done = dataservice.step({ kind: "hosts", change, by }, () => {
+    const about = { store, dataservice: dataservice.name, by, wallMs: time.wallMs };
+    if (change.kind === "add-member" || change.kind === "add-router") token = tokenFor(about, change.name, macs);
+    if (change.kind === "remove-member" || change.kind === "remove-router") revokeTokensOf(about, change.name);
+  });
+  return done.ok ? { ok: true, value: token } : done;
+}
+
+function tokenFor({ store, dataservice, by, wallMs }: Change<Store>, host: string, macs: Macs): string {
+  const { text, token } = newToken(macs, "agent", dataservice);
+  store.tokens.add(token, { host, label: null }, wallMs);
+  store.appendEvent({ kind: "token-created", token: token.id, tokenKind: "agent", host, label: null, by }, wallMs);
+  return text;
+}
+
+function revokeTokensOf(change: Change<Store>, host: string): void {
+  for (const token of change.store.tokens.list()) if (token.host === host) revokeToken(change, token.id);
+}
+
+export function hostViewOf({ durable, live }: ClusterState, host: string, wallMs: number): Answer<HostView> {
+  if (!Object.hasOwn(durable.identities, host)) {
+    return refuse("unknown-member", `host: '${host}' is no host of '${durable.dataservice}'`);
+  }
+  const members = Object.values(durable.members).map(({ name, role, endpoint }) => ({
+    member: name,
+    role,
+    server: endpoint,
+    agent: live.hosts[name]?.poll.peer ?? null,
+  }));
+  const isMember = Object.hasOwn(durable.members, host);
+  return { ok: true, value: { host, isMember, wallMs, durability: durable.durability, members } };
+}
+
+export function signedReply(macs: Macs, dataservice: string, body: ReplyBody): Reply {
+  const { leaseEndedEpoch: epoch, voucher, installation, ...reply } = body;
+  const mac = macs.voucher(dataservice, voucher);
+  const leaseEnded = epoch === null ? null : { epoch, mac: macs.leaseEnded(dataservice, epoch) };
+  const signed = installation && { ...installation, mac: macs.installation(dataservice, installation.number) };
+  return { ...reply, mac, leaseEnded, peerKey: macs.peerKey(dataservice), ...(signed && { installation: signed }) };
+}
+
+/** The number of the installation that a poll names; 0 if it was not signed with this secret. Spec: ONE-2 */
+export function signedNumber(macs: Macs, { dataservice, installation }: Poll): number {
+  if (!installation) return 0;
+  const { number, mac } = installation;
+  return equalInConstantTime(mac, macs.installation(dataservice, number)) ? number : 0;
+}
