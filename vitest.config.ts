@@ -1,4 +1,3 @@
-import { existsSync } from "node:fs";
 import { defineConfig } from "vitest/config";
 import { LIVE } from "./test/runner/suites.ts";
 
@@ -7,7 +6,6 @@ const UNIT_ROOMS = [
   "core",
   "protocol",
   "web",
-  "connector",
   "cli",
   "agent",
   "sim",
@@ -46,7 +44,7 @@ export default defineConfig({
           fileParallelism: false,
           globalSetup: ["test/runner/servers.ts"],
           runner: "test/runner/skipping.ts",
-          setupFiles: ["test/live/tell-failures.ts", "test/live/patience.ts"],
+          setupFiles: ["test/live/support/tell-failures.ts", "test/live/support/patience.ts"],
           // Longer than any wait in a test, which says better what is missing.
           testTimeout: 300_000,
           hookTimeout: 300_000,

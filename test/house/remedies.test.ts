@@ -30,14 +30,14 @@ const NO_REMEDY = /^(?:\/\*|\*|\/\/|export function |must: |setting\((?:$|"\w+",
 const live = (...names: string[]) => names.map((name) => `test/live/${name}.test.ts`);
 const POSTGRES = live("remedies/postgres");
 const MARIADB = live("remedies/mariadb");
-const CONDITIONS = live("mariadb-conditions", "mysql-conditions");
+const CONDITIONS = live("mariadb/conditions", "mysql/conditions");
 const CORE = ["test/cli/remedies.test.ts"];
-const VALIDATE = live("validate");
+const VALIDATE = live("cluster/validate");
 
 /** By the end of a file's path: the tests that type its remedies, and how many of its lines hold one. */
 const TYPED: Record<string, [tests: string[], lines: number]> = {
-  "postgres/check.ts": [[...POSTGRES, ...live("provisioning")], 2],
-  "postgres/conditions.ts": [live("conditions"), 5],
+  "postgres/check.ts": [[...POSTGRES, ...live("cluster/provisioning")], 2],
+  "postgres/conditions.ts": [live("postgres/conditions"), 5],
   "check/among.ts": [POSTGRES, 1],
   "check/archive.ts": [POSTGRES, 1],
   "check/files.ts": [POSTGRES, 1],
@@ -53,14 +53,14 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
   "check/slot-copies.ts": [POSTGRES, 7],
   "check/slots.ts": [POSTGRES, 2],
   "check/tls-files.ts": [POSTGRES, 2],
-  "check/unanswered.ts": [[...POSTGRES, ...live("packaged")], 4],
+  "check/unanswered.ts": [[...POSTGRES, ...live("postgres/packaged")], 4],
   "check/coordinator.ts": [VALIDATE, 1],
   "check/results.ts": [VALIDATE, 1],
-  "mariadb/check.ts": [[...MARIADB, ...live("mariadb-cluster", "mariadb-tls")], 7],
+  "mariadb/check.ts": [[...MARIADB, ...live("mariadb/cluster", "mariadb/tls")], 7],
   "mariadb/limits.ts": [[...MARIADB, ...CONDITIONS], 4],
   "conditions/mariadb.ts": [CONDITIONS, 5],
   "conditions/rows.ts": [CONDITIONS, 1],
-  "replication/named-connections.ts": [live("binlog-operations"), 2],
+  "replication/named-connections.ts": [live("binlog/operations"), 2],
   "server/defaults.ts": [MARIADB, 1],
   "server/grant.ts": [MARIADB, 1],
   "server/writers.ts": [CONDITIONS, 1],
@@ -77,7 +77,14 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
       ...CORE,
       ...POSTGRES,
       ...MARIADB,
-      ...live("troubles-told", "promoted-slots", "mariadb", "mariadb-cluster", "mariadb-disk", "mariadb-watch-cluster"),
+      ...live(
+        "cluster/problems",
+        "postgres/promoted-slots",
+        "mariadb/engine",
+        "mariadb/cluster",
+        "mariadb/disk",
+        "mariadb/watch-cluster",
+      ),
     ],
     14,
   ],

@@ -23,7 +23,9 @@ describe("the suites", () => {
   test("give each file of real servers to one lane, and Debian's clusters to the first", () => {
     const { first, second } = lanesOf(rest.live);
     expect([...first, ...second].toSorted()).toEqual(rest.live);
-    expect(first).toEqual(expect.arrayContaining(["test/live/packaged.test.ts", "test/live/setup.test.ts"]));
+    expect(first).toEqual(
+      expect.arrayContaining(["test/live/postgres/packaged.test.ts", "test/live/setup/postgres.test.ts"]),
+    );
   });
 });
 

@@ -112,7 +112,7 @@ describe("a run on other versions", () => {
   const passed = { status: "passed", fullName: "log has an end" };
 
   test("names what failed and what did not run", () => {
-    const file = outcomeOfFile(13, "test/live/tail.test.ts", {
+    const file = outcomeOfFile(13, "test/live/postgres/tail.test.ts", {
       testResults: [
         {
           status: "failed",
@@ -131,7 +131,7 @@ describe("a run on other versions", () => {
       failed: ["log is taken\nit was not"],
       notRun: ["with pg_rewind (skipped where there is none) rewinds"],
     });
-    const other = outcomeOfFile(14, "test/live/tail.test.ts", {
+    const other = outcomeOfFile(14, "test/live/postgres/tail.test.ts", {
       testResults: [{ status: "passed", assertionResults: [passed] }],
     });
     expect(renderOutcomes([file, other])).toBe(

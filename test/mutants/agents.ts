@@ -40,19 +40,21 @@ const BY_CALLS = { tests: ["test/core/reply/nudges.test.ts"] } as const;
 const BY_LEASE_FIREWALL = {
   tests: ["test/core/lease/firewall.test.ts", "test/core/tables/member-table.test.ts"],
 } as const;
-const BY_CONNECTOR = { tests: ["test/connector/connector.test.ts"] } as const;
-const BY_FLOW = { tests: ["test/connector/flow.test.ts", "test/connector/proof-property.test.ts"] } as const;
-const BY_CARRIER = { tests: ["test/connector/carrier.test.ts"] } as const;
-const BY_ROUTE_PROOF = { tests: ["test/connector/route-proof.test.ts"] } as const;
-const BY_READ_ONLY = { tests: ["test/connector/read-only-proof.test.ts"] } as const;
-const BY_WIRE = { tests: ["test/connector/wire.test.ts"] } as const;
-const BY_KERNEL = { tests: ["test/live/firewall.test.ts"] } as const;
-const BY_LEASE_VIEW = { tests: ["test/agent/guardian-lease-view.test.ts"] } as const;
-const BY_GUARDIAN = { tests: ["test/agent/guardian.test.ts"] } as const;
-const BY_PEER = { tests: ["test/agent/peer.test.ts"] } as const;
-const BY_ASKING = { tests: ["test/agent/peer-asking.test.ts", "test/agent/peer-answers.test.ts"] } as const;
-const BY_TAIL = { tests: ["test/agent/peer-tail.test.ts"] } as const;
-const BY_BOOK = { tests: ["test/agent/address-book.test.ts"] } as const;
+const BY_CONNECTOR = { tests: ["test/agent/connector/connector.test.ts"] } as const;
+const BY_FLOW = {
+  tests: ["test/agent/connector/flow.test.ts", "test/agent/connector/proof-property.test.ts"],
+} as const;
+const BY_CARRIER = { tests: ["test/agent/connector/carrier.test.ts"] } as const;
+const BY_ROUTE_PROOF = { tests: ["test/agent/connector/route-proof.test.ts"] } as const;
+const BY_READ_ONLY = { tests: ["test/agent/connector/read-only-proof.test.ts"] } as const;
+const BY_WIRE = { tests: ["test/agent/connector/wire.test.ts"] } as const;
+const BY_KERNEL = { tests: ["test/live/firewall/rules.test.ts"] } as const;
+const BY_LEASE_VIEW = { tests: ["test/agent/guardian/lease-view.test.ts"] } as const;
+const BY_GUARDIAN = { tests: ["test/agent/guardian/guardian.test.ts"] } as const;
+const BY_PEER = { tests: ["test/agent/peer/channel.test.ts"] } as const;
+const BY_ASKING = { tests: ["test/agent/peer/asking.test.ts", "test/agent/peer/answers.test.ts"] } as const;
+const BY_TAIL = { tests: ["test/agent/peer/tail.test.ts"] } as const;
+const BY_BOOK = { tests: ["test/agent/peer/address-book.test.ts"] } as const;
 
 export const AGENT_FAULTS: readonly Fault[] = [
   // Whom a host is told to nudge.
@@ -453,7 +455,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: SPACED_SIGNAL,
     search: "this.#isOwed = true;",
     replace: "this.#isOwed = false;",
-    tests: ["test/connector/spaced-signal.test.ts"],
+    tests: ["test/agent/connector/spaced-signal.test.ts"],
   },
 
   // The lease firewall: the machine that asks for it, and what does it.
@@ -672,7 +674,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: LEASE_FIREWALL,
     search: "orphansOf(port) > 0) && performance",
     replace: "orphansOf(port) < 0) && performance",
-    tests: ["test/agent/firewall-removal.test.ts"],
+    tests: ["test/agent/firewall/removal.test.ts"],
   },
   {
     id: "overtaken-firewall-removed",
@@ -690,7 +692,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: ORPHANS,
     search: "state !== TIME_WAIT && ",
     replace: "",
-    tests: ["test/agent/orphans.test.ts"],
+    tests: ["test/agent/firewall/orphans.test.ts"],
   },
   {
     id: "open-socket-counts",
@@ -699,7 +701,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: FIND_FIREWALL,
     search: "if ((mode & 0o077) === 0 && uid === statSync(data_directory).uid) return null;",
     replace: "if ((mode & 0o700) === 0o700 || uid === statSync(data_directory).uid) return null;",
-    tests: ["test/live/firewall-find.test.ts"],
+    tests: ["test/live/firewall/find.test.ts"],
   },
   {
     id: "others-socket-counts",
@@ -708,7 +710,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: FIND_FIREWALL,
     search: " && uid === statSync(data_directory).uid) return null;",
     replace: ") return null;",
-    tests: ["test/live/firewall-find.test.ts"],
+    tests: ["test/live/firewall/find.test.ts"],
   },
   {
     id: "required-firewall-waived",
@@ -717,7 +719,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: FIND_FIREWALL,
     search: "if (why !== null && isRequired) throw",
     replace: "if (why === null && isRequired) throw",
-    tests: ["test/live/firewall-find.test.ts"],
+    tests: ["test/live/firewall/find.test.ts"],
   },
 
   // The guardian.
@@ -845,7 +847,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: KILL,
     search: "const pids = serverProcesses(dataDirectory);",
     replace: "const pids = livingPostmaster(dataDirectory) === null ? [] : serverProcesses(dataDirectory);",
-    tests: ["test/agent/guardian-kill.test.ts"],
+    tests: ["test/agent/guardian/kill.test.ts"],
   },
   {
     id: "kill-not-called-off",
@@ -854,7 +856,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: KILL,
     search: "if (!mayGoOn()) return null;",
     replace: "",
-    tests: ["test/agent/guardian-kill.test.ts"],
+    tests: ["test/agent/guardian/kill.test.ts"],
   },
   {
     id: "one-scan-is-enough",
@@ -863,7 +865,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: KILL,
     search: "emptyScans < 2;",
     replace: "emptyScans < 1;",
-    tests: ["test/agent/guardian-kill.test.ts"],
+    tests: ["test/agent/guardian/kill.test.ts"],
   },
   {
     id: "torn-lease-is-a-lease",
@@ -873,7 +875,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     search:
       '  try {\n    return asLease(readJson(join(stateDirectory, "lease.json"))?.["lease"] ?? null);\n  } catch {\n    return null;\n  }',
     replace: '  return asLease(readJson(join(stateDirectory, "lease.json"))?.["lease"] ?? "");',
-    tests: ["test/agent/guardian-kept.test.ts"],
+    tests: ["test/agent/guardian/state-files.test.ts"],
   },
   {
     id: "number-guessed",
@@ -882,7 +884,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: LINES,
     search: 'throw new Error("not a count");',
     replace: "return 0;",
-    tests: ["test/agent/guardian-lines.test.ts"],
+    tests: ["test/agent/guardian/lines.test.ts"],
   },
   {
     id: "told-only-once",
@@ -985,7 +987,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     search:
       'if (size > maxBytes) outgoing.destroy(new Error("the answer is too large"));\n        else chunks.push(chunk);',
     replace: "if (size > 0 || maxBytes > 0) chunks.push(chunk);",
-    tests: ["test/agent/peer-answers.test.ts"],
+    tests: ["test/agent/peer/answers.test.ts"],
   },
   {
     id: "unsigned-request-answered",
@@ -1102,7 +1104,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: TUNNEL,
     search: "const timer = setTimeout(() => end(), LIFE_MS);",
     replace: "const timer = setTimeout(() => {}, LIFE_MS);",
-    tests: ["test/agent/peer-tunnel.test.ts"],
+    tests: ["test/agent/peer/tunnel.test.ts"],
   },
   {
     id: "carried-without-bound",
@@ -1111,7 +1113,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: TUNNEL,
     search: "if (size > MAX_BYTES) end();",
     replace: "if (size < 0) end();",
-    tests: ["test/agent/peer-tunnel.test.ts"],
+    tests: ["test/agent/peer/tunnel.test.ts"],
   },
   {
     id: "carried-for-everybody",
@@ -1120,6 +1122,6 @@ export const AGENT_FAULTS: readonly Fault[] = [
     file: TUNNEL,
     search: "if (this.#carried.size >= MAX_CARRIED) return",
     replace: "if (this.#carried.size < 0) return",
-    tests: ["test/agent/peer-tunnel.test.ts"],
+    tests: ["test/agent/peer/tunnel.test.ts"],
   },
 ];

@@ -1627,7 +1627,7 @@ export const FAULTS: readonly Fault[] = [
     file: TAKE_TAIL,
     search: "if (!pages.raw(from - overlap, from).equals(tail.subarray(0, overlap))) {",
     replace: "if (overlap < 0) {",
-    tests: ["test/live/tail.test.ts"],
+    tests: ["test/live/postgres/tail.test.ts"],
   },
   {
     id: "tail-not-replayed",
@@ -1636,7 +1636,7 @@ export const FAULTS: readonly Fault[] = [
     file: TAKE_TAIL,
     search: "  await untilReplayed(control, until.lsn);\n",
     replace: "",
-    tests: ["test/live/tail.test.ts"],
+    tests: ["test/live/postgres/tail.test.ts"],
   },
   {
     id: "tail-waits-for-readers",
@@ -1645,7 +1645,7 @@ export const FAULTS: readonly Fault[] = [
     file: TAKE_TAIL,
     search: "    await conflicts.look();\n",
     replace: "",
-    tests: ["test/live/readers-in-the-way.test.ts"],
+    tests: ["test/live/postgres/replay-conflicts.test.ts"],
   },
   {
     id: "delay-not-restored",
@@ -1663,7 +1663,7 @@ export const FAULTS: readonly Fault[] = [
     file: TAKE_TAIL,
     search: 'if (row["streams"] === true)',
     replace: 'if (row["streams"] === 1)',
-    tests: ["test/live/tail.test.ts"],
+    tests: ["test/live/postgres/tail.test.ts"],
   },
 
   // A standby that was cut off near a fork.
@@ -1674,7 +1674,7 @@ export const FAULTS: readonly Fault[] = [
     file: TIMELINE_FORK,
     search: "if (end === fork.at) for",
     replace: "if (end > fork.at) for",
-    tests: ["test/live/timeline-fork.test.ts"],
+    tests: ["test/live/postgres/timeline-fork.test.ts"],
   },
   {
     id: "fork-beyond-the-log",
@@ -1683,7 +1683,7 @@ export const FAULTS: readonly Fault[] = [
     file: TIMELINE_FORK,
     search: "if (end < fork.at) return { unreached: fork.timeline };",
     replace: "",
-    tests: ["test/live/timeline-fork.test.ts"],
+    tests: ["test/live/postgres/timeline-fork.test.ts"],
   },
   {
     id: "fork-not-mended-at-rest",
@@ -1692,7 +1692,7 @@ export const FAULTS: readonly Fault[] = [
     file: START,
     search: "() => mendForksAtRest(dataDirectory)",
     replace: "() => {}",
-    tests: ["test/live/timeline-fork.test.ts"],
+    tests: ["test/live/postgres/timeline-fork.test.ts"],
   },
 
   // Two agents with one identity.

@@ -35,7 +35,6 @@ const COPIED_FOR_TESTS = [
   "harness",
   "scripts",
   "test/agent",
-  "test/connector",
   "test/live",
   "test/tsconfig.json",
   "web/tsconfig.json",

@@ -45,7 +45,7 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     file: "agent/connector/route-proof.ts",
     search: "return heardMs <= downMs;",
     replace: "return false;",
-    tests: ["test/connector/route-proof.test.ts"],
+    tests: ["test/agent/connector/route-proof.test.ts"],
   },
   {
     id: "restored-fork-stale",

@@ -1,4 +1,4 @@
-/** Prometheus' text format. Whether Prometheus reads it: test/live/monitoring.test.ts. */
+/** Prometheus' text format. Whether Prometheus reads it: test/live/interfaces/monitoring.test.ts. */
 import { expect, test } from "vitest";
 import { type Metric, oneOf, renderMetrics } from "#shared/protocol/prometheus.ts";
 

@@ -5,14 +5,14 @@ import { join, matchesGlob } from "node:path";
 export const ROOT = join(import.meta.dirname, "..", "..");
 
 /** Tests of real servers and processes. */
-export const LIVE = ["test/live/**/*.test.ts", "test/worker/selfhost.test.ts", "test/connector/postgres.test.ts"];
+export const LIVE = ["test/live/**/*.test.ts", "test/worker/selfhost.test.ts", "test/agent/connector/postgres.test.ts"];
 
 /** The only ones of them in `npm test`: of each engine a failover under load and its contract, and a few more. */
 const SHORT_LIVE = [
-  "test/live/{kill-primary,sync,released-storage}.test.ts",
+  "test/live/{cluster/kill-primary,cluster/sync,released/storage}.test.ts",
   "test/live/contract/{postgres,mariadb,mysql}.test.ts",
   "test/live/stories/automatic.test.ts",
-  "test/connector/postgres.test.ts",
+  "test/agent/connector/postgres.test.ts",
 ];
 
 /** Of all other tests, those that are left to `npm run test:all`. */
@@ -24,8 +24,8 @@ const LONG_OTHERS = [
 
 /** These mostly wait, for a lease or a deadline to end. They use no fixed name, path or port of the machine. */
 const WAITING = [
-  "test/live/{alone,archive-backlog,bad-days,firewall-failover,guardian,older-data,rebuild,replicating}.test.ts",
-  "test/live/{moved-coordinator,restarted-alone,slots,troubles-told,upgrade}.test.ts",
+  "test/live/{cluster/alone,postgres/archive-backlog,cluster/ordinary-faults,firewall/failover,cluster/guardian,cluster/older-data,postgres/rebuild,cluster/replicating}.test.ts",
+  "test/live/{cluster/moved-coordinator,cluster/restarted-alone,postgres/slots,cluster/problems,cluster/upgrade}.test.ts",
   "test/live/stories/states.test.ts",
 ];
 

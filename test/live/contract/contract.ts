@@ -13,7 +13,7 @@ import { serverProcesses, signal } from "../../../agent/os/processes.ts";
 import { demoDirectory, removeDirectory } from "../../../harness/postgres.ts";
 import type { Lab, LabSession, Node } from "./lab.ts";
 import { stallingLinkTo } from "./stalling-link.ts";
-import { eventually } from "../eventually.ts";
+import { eventually } from "../support/eventually.ts";
 
 const STEP_MS = 30_000;
 const DELAY_S = 3_600;

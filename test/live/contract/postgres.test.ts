@@ -4,8 +4,8 @@ import { demoAccount, createCluster, removeLeftovers, sharedMemoryOf } from "../
 import { fixedPorts } from "../../../harness/ports.ts";
 import type { RealMember, SharedMemory } from "../../../harness/postgres.ts";
 import { engineOf, launchServer } from "../../../harness/server.ts";
-import { eventually } from "../eventually.ts";
-import { server } from "../servers.ts";
+import { eventually } from "../support/eventually.ts";
+import { server } from "../support/servers.ts";
 import { describeContract } from "./contract.ts";
 import type { LabSession } from "./lab.ts";
 

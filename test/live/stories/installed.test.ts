@@ -19,10 +19,10 @@ import {
   restore,
   subscribe,
   type Company,
-} from "../company.ts";
-import { BIN, hasPackages, type PackagedServer } from "../packaged.ts";
-import { PATIENT } from "../patience.ts";
-import { Writers } from "../writers.ts";
+} from "../support/company.ts";
+import { BIN, hasPackages, type PackagedServer } from "../postgres/packaged.ts";
+import { PATIENT } from "../support/patience.ts";
+import { Writers } from "../support/writers.ts";
 
 const SHOP = "shop";
 const LOOK = { deadlineMs: 60_000, everyMs: 50 };

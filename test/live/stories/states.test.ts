@@ -3,7 +3,7 @@
  * Spec: STATE-1
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { eventually } from "../eventually.ts";
+import { eventually } from "../support/eventually.ts";
 import { ENGINES, isIn, Story } from "./story.ts";
 
 const WATCH_MS = 2_000;

@@ -1,0 +1,93 @@
+/** Other managers of a server are a danger while they run, and not by what they leave behind. */
+import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
+import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { titleOf } from "../../../../agent/os/processes.ts";
+import {
+  checkManagers,
+  checkManagersLibrary,
+  findsManager,
+  isManagersUnit,
+} from "../../../../agent/engine/postgres/check/managers.ts";
+
+let directory: string;
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), "interrex-managers-"));
+});
+afterEach(() => rmSync(directory, { recursive: true }));
+
+/** Node reports a start before the kernel has given the process its new name and words. */
+async function untilNamed({ pid }: ChildProcess, name: string): Promise<void> {
+  await expect.poll(() => titleOf(pid ?? 0), { timeout: 5_000, interval: 2 }).toContain(name);
+}
+
+/** What `look` finds while a program of this name runs, and after it has ended. */
+async function around<T>(program: string, args: string[], look: () => T): Promise<[during: T, after: T]> {
+  const running = spawn(join(directory, program), args, { stdio: "ignore" });
+  await untilNamed(running, program);
+  const during = look();
+  const ended = once(running, "close");
+  running.kill("SIGKILL");
+  await ended;
+  return [during, look()];
+}
+
+test.each([
+  ["patroni", "postgresql.base.conf", "patronictl pause"],
+  ["pg_autoctl", "postgresql-auto-failover.conf", "on the primary's last"],
+])("%s is one as long as it runs", async (program, file, remedy) => {
+  copyFileSync("/bin/sleep", join(directory, program));
+  const look = () => checkManagers(directory, directory);
+  expect((await around(program, ["60"], look)).map(({ ok }) => ok)).toEqual([true, true]);
+  writeFileSync(join(directory, file), "");
+  const [during, after] = await around(program, ["60"], look);
+  expect(findsManager(during)).toBe(true);
+  expect(during.remedy).toContain(remedy);
+  // The server needs the file for its next start.
+  expect(during.remedy).toContain(`Leave ${file} where it is`);
+  expect(findsManager(after)).toBe(false);
+});
+
+test("one that starts with the host is one although it does not run", () => {
+  writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
+  mkdirSync(join(directory, "multi-user.target.wants"));
+  writeFileSync(join(directory, "multi-user.target.wants", "patroni@15-main.service"), "");
+  const check = checkManagers(directory, directory);
+  expect(check.detail).toContain("starts with this host");
+  expect(check.remedy).toContain("disable --now patroni@15-main.service");
+});
+
+test("repmgrd is one for a server that has loaded its library", async () => {
+  copyFileSync("/bin/sleep", join(directory, "repmgrd"));
+  const look = () =>
+    ["pg_stat_statements", "pg_stat_statements, repmgr"].map((libraries) =>
+      findsManager(checkManagersLibrary(libraries, directory)),
+    );
+  expect(await around("repmgrd", ["60"], look)).toEqual([
+    [false, true],
+    [false, false],
+  ]);
+});
+
+test.each([
+  ["patroni.service", true],
+  ["patroni@15-main.service", true],
+  ["postgresql-15.service", false],
+])("%s starts no server any more when its manager has ended: %s", (unit, isIts) => {
+  expect(isManagersUnit(unit)).toBe(isIts);
+});
+
+test("a program in Python is recognised behind its interpreter", async () => {
+  writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
+  copyFileSync("/bin/sh", join(directory, "python3"));
+  writeFileSync(join(directory, "patroni"), "read line\n");
+  chmodSync(join(directory, "patroni"), 0o755);
+  const running = spawn(join(directory, "python3"), [join(directory, "patroni"), "/etc/patroni/config.yml"]);
+  await untilNamed(running, "python3");
+  expect(findsManager(checkManagers(directory, directory))).toBe(true);
+  running.stdin.end();
+  await once(running, "close");
+});

@@ -1,0 +1,86 @@
+/**
+ * The primary's agent is killed and started again, on a host where everybody wants the processor: it is there again long
+ * before its lease ends, so nobody notices.
+ */
+import { execFileSync, spawn, type ChildProcess } from "node:child_process";
+import { afterEach, beforeEach, expect } from "vitest";
+import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { hurry } from "../../../agent/os/priority.ts";
+import { conclude, now, untilQuiet, untilWritesSince } from "../../../harness/scenarios/actors.ts";
+import { WritingClients } from "../../../harness/clients.ts";
+import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
+import { Probe } from "../../../harness/probe.ts";
+import { until } from "../../../harness/until.ts";
+import { test } from "../support/fixtures.ts";
+
+/** `bench/agent-start.ts` measures how long a start takes on busier hosts. */
+const SPINNERS = 2;
+const RESTARTS = 3;
+const DEADLINE_MS = 60_000;
+/** Other tests run beside this one, so a start can take any time. Whether it fits the default lease is the benchmark's to say. */
+const LEASE_MS = 20_000;
+
+let spinners: ChildProcess[] = [];
+
+beforeEach(() => {
+  // From its sources an agent takes several times as long to start.
+  execFileSync(process.execPath, [new URL("../../../scripts/build/agent.mjs", import.meta.url).pathname]);
+});
+
+afterEach(() => {
+  for (const spinner of spinners) spinner.kill("SIGKILL");
+});
+
+/** Each in a session of its own: where the kernel shares the processor out by session, they would count as one. */
+function spin(): ChildProcess {
+  return spawn(process.execPath, ["-e", "for (;;);"], { stdio: "ignore", detached: true });
+}
+
+async function startsHeard(cluster: RealCluster, since: number): Promise<number> {
+  const { events } = await cluster.client.events(DATASERVICE, since);
+  return events.filter(({ kind }) => kind === "agent-started").length;
+}
+
+// Spec: FENCE-5
+test("an agent that is killed and started again on a busy host costs no session, no fence and no epoch", async ({
+  ownStage,
+}) => {
+  const cluster = await ownStage.cluster({ create: { settings: { ttlMs: LEASE_MS } } });
+  const { primary } = await cluster.untilOnline();
+  const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS });
+  const probe = new Probe(cluster.servers);
+  try {
+    await clients.start();
+    await probe.start(primary ?? "");
+    const quiet = await untilQuiet({ cluster, clients, probe });
+    const host = cluster.host(quiet.primary);
+    const postmasterNow = () => livingPostmaster(host.plan.server?.member.dataDirectory ?? "")?.pid ?? null;
+    const postmaster = postmasterNow();
+    // It is on another host as a rule, and does not share this one's processors.
+    hurry(cluster.coordinator.pid ?? 0);
+    spinners = Array.from({ length: SPINNERS }, spin);
+    const began = now();
+    for (let restart = 1; restart <= RESTARTS; restart += 1) {
+      // Every other time the guardian goes too, as when a service manager ends all that a service has started.
+      if (restart % 2 === 0) host.killAgents();
+      else host.killAgent();
+      await host.startAgent();
+      await until("the coordinator hears of the start", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
+        const heard = await startsHeard(cluster, quiet.lastEvent);
+        return heard === restart ? { found: true } : { missing: `it has heard of ${heard}` };
+      });
+      await untilWritesSince({ cluster, clients, probe }, now().atMs);
+    }
+    for (const spinner of spinners) spinner.kill("SIGKILL");
+    const { figures, events, errors } = await conclude({ cluster, clients, probe }, quiet, began);
+    const kinds = events.map(({ kind }) => kind);
+    expect(kinds.join()).toBe(Array.from({ length: RESTARTS }, () => "agent-started").join());
+    expect(errors.join()).toBe("");
+    expect(figures).toMatchObject({ clientErrors: 0, lost: 0, dualWriters: 0 });
+    expect(await cluster.status()).toMatchObject({ primary: quiet.primary, epoch: quiet.before.epoch });
+    expect(postmaster).not.toBeNull();
+    expect(postmasterNow()).toBe(postmaster);
+  } finally {
+    await Promise.all([clients.abandon(), probe.stop()]);
+  }
+});

@@ -1,0 +1,87 @@
+/** The status page in a real browser, before a real dataservice: through a failover, and with commands given on it. */
+import type { Browser } from "playwright-core";
+import { afterAll, beforeAll, describe, expect } from "vitest";
+import { hasBrowser, launchBrowser, Visitor } from "./browser.ts";
+import { test as base } from "../support/fixtures.ts";
+
+const test = base.extend("cluster", { scope: "file" }, async ({ stage }) => {
+  const cluster = await stage.cluster();
+  await cluster.untilOnline();
+  return cluster;
+});
+
+describe.skipIf(!hasBrowser)("the status page", () => {
+  let browser: Browser;
+
+  beforeAll(async () => {
+    browser = await launchBrowser();
+  });
+
+  afterAll(() => browser.close());
+
+  test("shows a failover as it happens, and gives the commands that follow it", async ({ cluster }) => {
+    const visitor = await Visitor.open(browser, cluster.coordinator.url);
+    const { page } = visitor;
+    const token = await cluster.createToken("operator", "anna");
+    await visitor.signIn(token);
+    await visitor.untilHeadline("Clients can write to db1");
+
+    await cluster.host("db1").kill();
+    await visitor.untilHeadline(/Clients can write to db[23]/);
+    const last = page.getByRole("region", { name: "The last failover" });
+    await last.getByText("The failover is complete").waitFor();
+    expect(await last.innerText()).toMatch(/followed db1\.\s+Nobody could write for [\d.]+ m?s/);
+
+    // What is wrong comes with the command that ends it.
+    await visitor.order("Recover db1", page.getByRole("region", { name: "What is wrong" }));
+    await page.getByRole("region", { name: "What is wrong" }).waitFor({ state: "detached" });
+
+    await visitor.order("Make db1 the primary", page.getByRole("article", { name: "db1" }));
+    await visitor.untilHeadline("Clients can write to db1");
+    expect(await cluster.status()).toMatchObject({ primary: "db1", epoch: 3 });
+    const events = page.getByRole("region", { name: "Events" });
+    await events.getByLabel("Topic").selectOption("What operators did");
+    await events.getByText("command=switch").first().waitFor();
+    expect(await events.innerText()).toMatch(/operator-command.*\n?.*anna.*command=switch/);
+
+    expect(visitor.troubles).toEqual([]);
+    const { origin } = new URL(cluster.coordinator.url);
+    expect(visitor.requests.filter((url) => !url.startsWith(origin) && !url.startsWith("data:"))).toEqual([]);
+    expect(visitor.requests.filter((url) => url.includes("rex_"))).toEqual([]);
+  });
+
+  test("works by the keyboard alone, on a phone's width", async ({ cluster }) => {
+    const { page } = await Visitor.open(browser, cluster.coordinator.url, { viewport: { width: 390, height: 844 } });
+    await page.keyboard.type(await cluster.createToken("operator"));
+    await page.keyboard.press("Enter");
+    const move = page.getByRole("button", { name: "Move the primary" });
+    await move.waitFor();
+    const isFocused = () => move.evaluate((button) => button === button.ownerDocument.activeElement);
+    for (let presses = 0; presses < 30 && !(await isFocused()); presses += 1) await page.keyboard.press("Tab");
+    await page.keyboard.press("Enter");
+    const dialog = page.getByRole("dialog", { name: "Move the primary?" });
+    await dialog.waitFor();
+    // A second Enter confirms nothing.
+    await page.keyboard.press("Enter");
+    await dialog.waitFor({ state: "detached" });
+    expect(await isFocused()).toBe(true);
+    expect(await cluster.status()).toMatchObject({ operation: null, primary: "db1" });
+    expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(390);
+  });
+
+  test("lets a viewer look, and forgets a token that was revoked", async ({ cluster }) => {
+    const visitor = await Visitor.open(browser, cluster.coordinator.url);
+    await visitor.signIn("no-token-of-ours");
+    await visitor.page.getByText(/does not know that token/).waitFor();
+    await visitor.signIn(await cluster.createToken("viewer"));
+    await visitor.untilHeadline("Clients can write to");
+    await visitor.page.getByRole("button", { name: "Show more" }).waitFor();
+    const buttons = await visitor.page.getByRole("button").allInnerTexts();
+    expect(buttons).toEqual(["Sign out", "Show more"]);
+
+    const tokens = await cluster.client.tokens("alpha");
+    await cluster.client.revokeToken("alpha", tokens.find(({ kind }) => kind === "viewer")?.id ?? "");
+    await visitor.page.getByText(/was revoked/).waitFor();
+    expect(await visitor.page.evaluate("sessionStorage.length")).toBe(0);
+  });
+});

@@ -1,0 +1,48 @@
+/** A MySQL cluster is switched and restarted while applications write through the connector. */
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { WritingClients } from "../../../harness/clients.ts";
+import { HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
+import { MYSQL } from "../../../harness/mysql.ts";
+import { Stage } from "../../../harness/stage.ts";
+import { until } from "../../../harness/until.ts";
+
+const WRITES_MS = 60_000;
+const LOOK_EVERY_MS = 20;
+
+let stage: Stage;
+let cluster: RealCluster;
+let clients: WritingClients;
+
+beforeAll(async () => {
+  stage = await Stage.open(() => {}, MYSQL);
+  cluster = await stage.cluster();
+  await cluster.untilOnline();
+  const { connectorPort, database } = cluster;
+  clients = new WritingClients({ connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS, database });
+  await clients.start();
+});
+
+afterAll(async () => {
+  await clients.abandon();
+  const left = await stage.end();
+  if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
+});
+
+async function untilWritten(): Promise<void> {
+  const before = clients.ackCount;
+  await until("writes", { deadlineMs: WRITES_MS, everyMs: LOOK_EVERY_MS }, () =>
+    clients.ackCount > before + 50 ? { found: true } : { missing: `${clients.ackCount - before} of 50` },
+  );
+}
+
+// Spec: RESTART-2, SWITCH-4
+test("all servers are restarted, one after the other, right after a switch under load", async () => {
+  await untilWritten();
+  expect(await cluster.rex(["switch", "to", "db2"])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["restart", "--rolling"])).toMatchObject({ status: 0 });
+  await cluster.untilOnline();
+  await untilWritten();
+  const acks = [...clients.perWrite.acks, ...clients.kept.acks];
+  const present = await clients.present();
+  expect(acks.filter(({ n }) => !present.has(n))).toEqual([]);
+});

@@ -1,0 +1,281 @@
+/** Three MariaDB servers of Debian's that replicate and serve get their agents and lose them again, and no session notices. */
+import { execFile } from "node:child_process";
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { createConnection, type Connection } from "mysql2/promise";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import type { Status } from "#shared/protocol/api.ts";
+import { runProgram, thisHost, type Host } from "../../../agent/setup/host.ts";
+import { removeMain, setupMain } from "../../../agent/setup/main.ts";
+import type { Client } from "../../../cli/client.ts";
+import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
+import { fixedPorts } from "../../../harness/ports.ts";
+import { REX } from "../../../harness/rex.ts";
+import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
+import { until } from "../../../harness/until.ts";
+import { hasMariadb, PackagedMariadb } from "../mariadb/packaged.ts";
+import { LONG_LEASE, PATIENT } from "../support/patience.ts";
+import { ServiceManager } from "./service-manager.ts";
+
+const run = promisify(execFile);
+const PATIENCE = { deadlineMs: 60_000, everyMs: 50 };
+const AGENT_UNIT = "interrex-agent.service";
+const APPLY = { apply: true, json: false };
+
+interface Site {
+  name: string;
+  server: PackagedMariadb;
+  host: Host;
+  manager: ServiceManager;
+  /** What was said since the last question. */
+  said: string;
+}
+
+// Spec: FOUND-9
+describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, and without root)", () => {
+  const directory = makeTempdir();
+  const sites: Site[] = [];
+  let coordinator: RealCoordinator;
+  let client: Client;
+  /** A client of the first primary, from before the agents came. */
+  let session: Connection;
+  let written = 0;
+
+  beforeAll(async () => {
+    const ports = await fixedPorts(3);
+    for (const [index, port] of ports.entries()) sites.push(makeSite(`db${index + 1}`, port, index + 1));
+    const [first, ...others] = sites as [Site, ...Site[]];
+    await first.server.initialise();
+    for (const { server } of others) server.copyOf(first.server);
+    await Promise.all(sites.map(({ server }) => server.start()));
+    await first.server.sql(
+      "CREATE USER replicator@'%' IDENTIFIED BY 'secret'",
+      "GRANT REPLICATION SLAVE ON *.* TO replicator@'%'",
+      "CREATE DATABASE shop",
+      "CREATE TABLE shop.orders (id INT PRIMARY KEY)",
+      "CREATE USER app@'%' IDENTIFIED BY 'secret'",
+      "GRANT ALL ON shop.* TO app@'%'",
+    );
+    const upstream = `master_host='127.0.0.1', master_port=${first.server.port}, master_user='replicator', master_password='secret'`;
+    for (const { server } of others)
+      await server.sql(`CHANGE MASTER TO ${upstream}, master_use_gtid=slave_pos`, "START SLAVE");
+    coordinator = await RealCoordinator.start(join(directory, "coordinator"));
+    client = clientFor(coordinator.url, coordinator.adminToken, AbortSignal.timeout(600_000));
+    const { port } = first.server;
+    session = await createConnection({ host: "127.0.0.1", port, user: "app", password: "secret", database: "shop" });
+    session.on("error", () => {});
+  }, 240_000);
+
+  afterAll(async () => {
+    session?.destroy();
+    for (const { manager } of sites) await manager.close();
+    await coordinator?.end();
+    const left = await clearDirectory(directory, { files: [], segments: [] });
+    if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
+  });
+
+  function makeSite(name: string, port: number, serverId: number): Site {
+    const home = join(directory, name);
+    const settings = [`server_id = ${serverId}`, "log_bin = binlog", "log_slave_updates = 1"];
+    const server = new PackagedMariadb(home, port, settings);
+    const manager = new ServiceManager(join(home, "units"), home);
+    const say = (text: string) => void (site.said += text);
+    const host: Host = {
+      ...thisHost(REX),
+      configuration: join(home, "etc"),
+      state: join(home, "state"),
+      units: join(home, "units"),
+      packagedUnits: [server.unitDirectory],
+      hasSystemd: true,
+      write: say,
+      complain: say,
+      run: (program, args) => (program === "systemctl" ? manager.ask(args) : runProgram(program, args)),
+    };
+    const site: Site = { name, server, host, manager, said: "" };
+    return site;
+  }
+
+  const siteOf = (name: string) => sites.find((site) => site.name === name) as Site;
+  const wordsOf = ({ name, server }: Site) => ({
+    dataservice: "shop",
+    host: name,
+    coordinator: coordinator.url,
+    tokenFile: join(directory, `${name}.token`),
+    dataDirectory: server.dataDirectory,
+    address: "127.0.0.1",
+  });
+
+  /** What is said, and the exit status. */
+  async function saying(site: Site, act: () => Promise<number>): Promise<{ status: number; text: string }> {
+    site.said = "";
+    const status = await act();
+    return { status, text: site.said };
+  }
+
+  /** The session of before writes on. */
+  async function write(): Promise<void> {
+    written += 1;
+    await session.query("INSERT INTO orders VALUES (?)", [written]);
+  }
+
+  function untilStatus(what: string, missing: (status: Status) => string | null): Promise<Status> {
+    return until(what, PATIENCE, async () => {
+      const status = await client.status("shop");
+      const lacking = missing(status);
+      return lacking === null ? { found: status } : { missing: lacking };
+    });
+  }
+
+  const untilOnline = () =>
+    untilStatus("all ONLINE", ({ primary, datasources, problems }) => {
+      const others = datasources.filter(({ state, replicator }) => state !== "online" || replicator.state !== "online");
+      if (primary === null)
+        return `there is no primary: ${JSON.stringify(problems)}\n${sites.map(({ manager }) => manager.logs).join("\n")}`;
+      return others.length === 0 ? null : others.map(({ member, state }) => `${member} is ${state}`).join(", ");
+    });
+
+  test("are refused with every line that they need, and nothing is written", async () => {
+    const { tokens } = await client.create({
+      name: "shop",
+      members: sites.map(({ name }) => ({ name })),
+      primary: "db1",
+      routers: [],
+      settings: { ...PATIENT, ...LONG_LEASE },
+    });
+    for (const { host, token } of tokens) writeFileSync(join(directory, `${host}.token`), token, { mode: 0o600 });
+    await siteOf("db1").server.sql("CREATE TABLE shop.old (id INT) ENGINE=MyISAM");
+    for (const site of sites) {
+      const { status, text } = await saying(site, () => setupMain(wordsOf(site), APPLY, site.host));
+      expect({ status, text }).toMatchObject({ status: 1 });
+      expect(text).toContain("cannot be taken over as it is. Nothing was changed.");
+      expect(text).toContain("binlog_format is MIXED");
+      expect(text).toContain("shop.old");
+      expect(text).toContain("[replicator]\n      password = PASSWORD");
+      expect([site.host.configuration, site.host.state, site.host.units].filter((path) => existsSync(path))).toEqual(
+        [],
+      );
+      await typeLines(site, text);
+      mkdirSync(site.host.configuration);
+      writeFileSync(join(site.host.configuration, "passwords"), "[replicator]\npassword = secret\n", { mode: 0o600 });
+    }
+    await siteOf("db1").server.sql("DROP TABLE shop.old");
+    await write();
+  });
+
+  /** Types the commands that were shown, at the server of this host. */
+  async function typeLines({ server }: Site, text: string): Promise<void> {
+    const lines = text.split("\n").filter((line) => line.trim().startsWith("mariadb "));
+    expect(lines.length).toBeGreaterThan(0);
+    const here = `mariadb() { command mariadb --no-defaults --socket=${server.socket} "$@"; }`;
+    await run("/bin/bash", ["-ec", [here, ...lines].join("\n")]);
+  }
+
+  test("are taken over while they serve", async () => {
+    for (const site of sites) {
+      const { status, text } = await saying(site, () => setupMain(wordsOf(site), APPLY, site.host));
+      expect({ status, text }).toMatchObject({ status: 0 });
+      // All these hosts are one machine: the next one must not choose the same port for its peer channel.
+      await until(`the agent of ${site.name} listens`, PATIENCE, () =>
+        site.manager.logs.includes("agent started") ? { found: true } : { missing: site.manager.logs },
+      );
+      await write();
+    }
+    expect((await untilOnline()).primary).toBe("db1");
+    await write();
+    const { units } = siteOf("db1").host;
+    const paths = readdirSync(units).map((name) => join(units, name));
+    expect(await run("systemd-analyze", ["verify", "--man=no", ...paths])).toEqual({ stdout: "", stderr: "" });
+  });
+
+  test("start read-only, and by their agent alone, from then on", async () => {
+    for (const site of sites) {
+      const { host, manager, server } = site;
+      expect(await saying(site, () => setupMain({}, APPLY, host))).toMatchObject({ status: 0 });
+      expect(manager.asked).toContain("mask mariadb.service");
+      const options = readFileSync(join(server.optionDirectory, "zz-interrex.cnf"), "utf8");
+      for (const line of ["read-only = 1", "init-rpl-role = MASTER"]) expect(options).toContain(line);
+    }
+    const site = siteOf("db1");
+    const again = await saying(site, () => setupMain({}, APPLY, site.host));
+    expect(again.text).toContain("Everything is as it should be");
+    const check = await run(process.execPath, [
+      REX,
+      "agent",
+      "--config",
+      join(site.host.configuration, "agent.toml"),
+      "--check",
+    ]);
+    expect(check.stdout).not.toContain("FAIL");
+    await write();
+  });
+
+  test("go on while their agent is restarted, and so does the guardian", async () => {
+    const { host, manager, server } = siteOf("db1");
+    const guardian = () => readFileSync(join(host.state, "guardian.pid"), "utf8");
+    const lives = [server.pid, guardian()];
+    await manager.ask(["restart", AGENT_UNIT]);
+    await untilOnline();
+    expect([server.pid, guardian()]).toEqual(lives);
+    await write();
+  });
+
+  test("fail over, and the old primary is started again as its package would", async () => {
+    const { server } = siteOf("db1");
+    process.kill(Number(server.pid), "SIGKILL");
+    const { primary } = await untilStatus("a new primary", (status) =>
+      status.primary === "db1" ? "it is db1" : status.primary === null ? "none" : null,
+    );
+    const [row] = await siteOf(String(primary)).server.sql("SELECT COUNT(*) AS count FROM shop.orders");
+    expect(row?.["count"]).toBe(written);
+    await untilStatus("db1 failed", ({ datasources }) => {
+      const state = datasources.find(({ member }) => member === "db1")?.state;
+      return state === "failed" || state === "shunned" ? null : `it is ${state}`;
+    });
+    await client.command("shop", { command: "datasource-recover", member: "db1" });
+    await untilOnline();
+    const [settings] = await server.sql("SELECT @@expire_logs_days AS days, @@read_only AS ro");
+    expect(settings).toEqual({ days: 10, ro: 1 });
+  });
+
+  test("are their package's again after the removal, and go on", async () => {
+    await client.command("shop", { command: "set-policy", policy: "maintenance" });
+    for (const site of sites) {
+      const { host, server } = site;
+      await until("the agent to hear of it", PATIENCE, () => {
+        const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };
+        return policy === "maintenance" ? { found: true } : { missing: policy };
+      });
+      const { pid } = server;
+      const shutdown = readFileSync(join(host.units, "interrex-shutdown.service"), "utf8");
+      const { status, text } = await saying(site, () => removeMain(APPLY, host));
+      expect({ status, text }).toMatchObject({ status: 0 });
+      expect(site.manager.asked).toContain("unmask mariadb.service");
+      expect(server.pid).toBe(pid);
+      expect(readdirSync(server.optionDirectory)).not.toContain("zz-interrex.cnf");
+      expect(existsSync(join(server.dataDirectory, "interrex.json"))).toBe(false);
+      expect(existsSync(join(host.configuration, "agent.toml"))).toBe(false);
+      // What its host's shutdown would have done.
+      const script = /^ExecStop=\/bin\/sh -c '(.*)'$/m.exec(shutdown)?.[1]?.replaceAll("$$", () => "$") ?? "";
+      await run("/bin/sh", ["-c", script]);
+      expect(server.pid).toBeNull();
+    }
+  });
+
+  test("are asked over the socket that they have, and all that they need is named at once", async () => {
+    const site = siteOf("db3");
+    const { server } = site;
+    const wanted = server.socket;
+    rmSync(site.host.state, { recursive: true });
+    // As Red Hat's package has both.
+    server.socketName = "mysql.sock";
+    server.writeOptions("70-other.cnf", [`socket = ${server.socket}`, "skip_log_bin"]);
+    await server.start();
+    const { status, text } = await saying(site, () => setupMain(wordsOf(site), APPLY, site.host));
+    await server.stop();
+    expect(status).toBe(1);
+    expect(text).toContain(`[client]\n      socket = ${wanted}`);
+    expect(text).toContain("log_bin must be on");
+    expect(text).not.toMatch(/ENOENT|let root in/);
+  });
+});
