@@ -27,7 +27,7 @@ export default defineConfig({
           testTimeout: 30_000,
         },
       },
-      ...(existsSync("test/worker/vitest.config.ts") ? ["./test/worker/vitest.config.ts"] : []),
+      "./test/worker/vitest.config.ts",
       {
         test: {
           name: "package",

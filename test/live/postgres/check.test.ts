@@ -71,7 +71,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     const options = { ...control.options, memberSlots: true, ...changes };
     control.connection.discard();
     const engine = postgresEngine(options);
-    const checks = await engine.check(Promise.resolve(surroundings)).finally(() => engine.close());
+    const checks = await engine.check(Promise.resolve(surroundings)).finally(() => void engine.close());
     // A name stands for one line.
     expect(new Set(checks.map(({ name }) => name)).size).toBe(checks.length);
     return new Map(checks.map((check) => [check.name, check]));

@@ -139,7 +139,7 @@ async function check(node: Node): Promise<EngineCheck[]> {
   const role = other === db1 ? "primary" : "replica";
   const others = [{ name: other.member.name, role, server: other.engine.endpoint } as const];
   const engine = postgresEngine(options);
-  return engine.check(Promise.resolve({ durability: "async", others })).finally(() => engine.close());
+  return engine.check(Promise.resolve({ durability: "async", others })).finally(() => void engine.close());
 }
 
 /** A reload takes a moment, and so does replication. */

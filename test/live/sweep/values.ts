@@ -91,6 +91,6 @@ export const GIVEN: Readonly<Record<EngineName, Values>> = {
 /** Values that have broken the agent. Every sample has them. */
 export const ALWAYS: Readonly<Record<EngineName, readonly string[]>> = {
   postgres: ["full_page_writes=off", "temp_file_limit=1", "work_mem=64"],
-  mariadb: ["autocommit=OFF", "require_secure_transport=ON", "sql_select_limit=0"],
+  mariadb: ["autocommit=OFF", "old_passwords=ON", "require_secure_transport=ON", "sql_select_limit=0"],
   mysql: ["autocommit=OFF", "replica_max_allowed_packet=1024", "sql_select_limit=0"],
 };

@@ -254,6 +254,8 @@ const BOTH = {
 };
 
 const MARIADB = {
+  // A replica could not log in to an account that the agent has created.
+  old_passwords: 0,
   tx_isolation: "'REPEATABLE-READ'",
   tx_read_only: 0,
   max_statement_time: 0,

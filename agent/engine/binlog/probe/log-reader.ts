@@ -1,7 +1,7 @@
 /** How far the log of a server reaches: by its own answers while it lives, by its files when it is dead. */
 import type { Trouble } from "#shared/domain/messages.ts";
 import { type Position } from "#shared/domain/position.ts";
-import { NewestFile } from "../log/newest-file.ts";
+import type { NewestFile } from "../log/newest-file.ts";
 import { type Row } from "../connection/connection.ts";
 import type { Kept } from "../server/metadata.ts";
 

@@ -76,10 +76,10 @@ function realPathOf(path: string): string {
  */
 export async function removeTableLinks(copy: string): Promise<void> {
   const links = (await readdir(copy, { recursive: true })).filter((name) => name.endsWith(".isl"));
-  for (const link of links) {
-    const table = link.replace(/isl$/, "ibd");
+  for (const path of links) {
+    const table = path.replace(/isl$/, "ibd");
     if (!existsSync(join(copy, table))) throw new Error(`the backup lacks ${table}, a table with a DATA DIRECTORY`);
-    await rm(join(copy, link));
+    await rm(join(copy, path));
   }
 }
 

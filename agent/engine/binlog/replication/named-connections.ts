@@ -8,7 +8,7 @@ import { failing, well } from "../../check-result.ts";
 import { Refusal } from "../../refusal.ts";
 import { quoted, type Row, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
-import { masterWords, tlsOfReplica } from "../connection/tls.ts";
+import { masterWords, tlsOfReplica } from "./tls-clause.ts";
 import { inMariadbWords, steeredAmong } from "./status.ts";
 
 type Engine = "mariadb" | "mysql";

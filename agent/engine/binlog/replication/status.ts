@@ -4,8 +4,8 @@ import { quoted, type Row, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
 
 /** How the server replicates, in the words of MariaDB. Undefined if it has no upstream that the agent steers. */
-export async function replicaStatus(ask: (sql: string) => Promise<Row[]>): Promise<Row | undefined> {
-  return steeredAmong((await ask("SHOW REPLICA STATUS")).map(inMariadbWords));
+export async function replicaStatus(query: (sql: string) => Promise<Row[]>): Promise<Row | undefined> {
+  return steeredAmong((await query("SHOW REPLICA STATUS")).map(inMariadbWords));
 }
 
 /** MySQL has sources and replicas where MariaDB has masters and slaves. */

@@ -2,7 +2,7 @@
 import { passwordOf } from "../../binlog/connection/option-file.ts";
 import type { Row } from "../../binlog/connection/connection.ts";
 import type { EngineCheck } from "../../engine.ts";
-import { linesOfReplica } from "../../binlog/connection/tls.ts";
+import { linesOfReplica } from "../../binlog/replication/tls-clause.ts";
 import { isInner } from "../../../setup/address.ts";
 import { SetupError, taskLines, type Task } from "../../../setup/changes.ts";
 import { passwordsFile, type Host } from "../../../setup/host.ts";

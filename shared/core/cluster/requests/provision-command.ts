@@ -4,7 +4,7 @@ import { amountOf, commonPoint, logBeyond } from "../../../domain/position.ts";
 import { factsOfEngine } from "../engines.ts";
 import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
 import { hasDiverged, isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
-import { refuseFewer } from "../durability/shortage.ts";
+import { refuseFewer } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
 import { copyInto, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
 import { dataAgeMs } from "../replication.ts";

@@ -1,0 +1,62 @@
+/** Which folder may import which. */
+import { globSync, readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { expect, test } from "vitest";
+import { ROOT } from "../runner/suites.ts";
+
+/**
+ * Each row is a folder and its layers, the lowest first. A layer imports only from those before it. Layers that are joined
+ * by `|` do not import each other. A file belongs to the longest path of a row that it begins with, or is not affected.
+ */
+const LAYERS: [folder: string, layers: string][] = [
+  ["", "shared  agent|worker|cli|sim  harness  demo|bench  test"],
+  ["", "shared  agent|worker|sim|web"],
+  ["", "cli  web"],
+  ["", "shared/core|cli"],
+  ["", "shared/core|web"],
+  ["", "shared/core/cluster|agent"],
+  // Planted faults are hunted in a copy that has only shared/ and sim/ beside these tests.
+  ["", "test/core|test/domain|agent|worker|cli"],
+  ["", "test/core|test/domain|harness"],
+  ["shared/", "domain  core|protocol"],
+  ["shared/core/", "cluster|member"],
+  ["shared/core/", "member  shell|cluster"],
+  [
+    "shared/core/cluster/",
+    "context.ts  identity  datasources.ts  lease  durability  operations  failover  requests  reply  problems  step.ts|status.ts",
+  ],
+  ["worker/", "answer.ts  auth|webhooks  object  http  http/routes  index.ts"],
+  ["agent/", "os  engine/binlog|engine/postgres  engine/registry.ts"],
+  ["agent/engine/", "supervisor.ts  binlog  mariadb|mysql"],
+  ["agent/engine/", "postgres|mariadb|mysql"],
+  [
+    "agent/engine/postgres/",
+    "options.ts  files  host  connection  wal  archive  server  probe  replication  rebuild  check  driver.ts|setup",
+  ],
+];
+
+function importsOf(file: string): string[] {
+  const specifiers = readFileSync(join(ROOT, file), "utf8").matchAll(/(?:from |import\()"([.#][^"]+)"/g);
+  return [...specifiers].map(([, path = ""]) => (path.startsWith("#") ? path.slice(1) : join(dirname(file), path)));
+}
+
+const IMPORTS = globSync("{agent,bench,cli,demo,harness,shared,sim,test,web,worker}/**/*.{ts,tsx}", {
+  cwd: ROOT,
+}).flatMap((file) => importsOf(file).map((imported) => ({ file, imported })));
+
+test.each(LAYERS)("%s %s", (folder, row) => {
+  const layers = row
+    .split(/ +/)
+    .flatMap((layer, rank) => layer.split("|").map((name) => ({ path: folder + name, rank })))
+    .toSorted((a, b) => b.path.length - a.path.length);
+  const layerOf = (file: string) => layers.find(({ path }) => `${file}/`.startsWith(`${path}/`));
+  const upwards = IMPORTS.filter(({ file, imported }) => {
+    const [from, to] = [layerOf(file), layerOf(imported)];
+    return from && to && from !== to && to.rank >= from.rank;
+  });
+  expect(upwards).toEqual([]);
+  const empty = layers.filter(
+    (layer) => !IMPORTS.some(({ file, imported }) => [file, imported].map(layerOf).includes(layer)),
+  );
+  expect(empty).toEqual([]);
+});
