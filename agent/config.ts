@@ -8,6 +8,7 @@ import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
+import type { Fault } from "./engine/engine.ts";
 
 const zPort = z.int().min(1, "must be a port, 1 to 65535").max(65_535, "must be a port, 1 to 65535");
 /** 0 lets the system choose. */
@@ -144,7 +145,7 @@ export type AgentConfig = Omit<z.infer<typeof zConfig>, "token" | "token_file" |
   token: string;
   server?: ServerConfig;
   /** Problems in the file that do not stop the agent. */
-  warnings: string[];
+  warnings: Fault[];
 };
 
 /** The configuration cannot be used; one line per problem. */
@@ -290,9 +291,14 @@ function tokenIn(text: string, where: string): string {
 }
 
 /** Only a warning: an agent that already runs with such a file must come back from its next restart. */
-function exposedToken(path: string): string[] {
+function exposedToken(path: string): Fault[] {
   if (!isExposed(path)) return [];
-  return [`${path} holds the agent's token and is readable by others: chmod 600 it, or name a token_file in it`];
+  return [
+    {
+      found: `${path} holds the agent's token and is readable by others`,
+      remedy: "chmod 600 it, or name a token_file in it",
+    },
+  ];
 }
 
 function isExposed(path: string): boolean {

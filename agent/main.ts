@@ -89,7 +89,7 @@ async function runLogged(config: AgentConfig, configPath: string, log: Logger): 
   if (!(await lockDirectories(config, log))) return 0;
   const onKeepFailure = tellOfChange((message) => log.error(message));
   const file = new StateFile(config.state_directory, onKeepFailure);
-  for (const warning of config.warnings) log.warn(warning);
+  for (const { found, remedy } of config.warnings) log.warn(`${found}: ${remedy}`);
   if (!isAhead) log.info("this account may not put the agent before other processes: CAP_SYS_NICE would let it");
   const durable = countStart(file, config);
   const engine = config.server ? await makeEngine(config.server, config.host, log) : null;

@@ -14,21 +14,18 @@ export interface Order {
 
 type Policy = Status["policy"];
 
-/** The order that these words of the console stand for; null where the page cannot give it. */
+/** The order for a command of the console; null where the page does not offer it. */
 export function orderOf(words: string, status: Status): Order | null {
-  const [first = "", second, third, ...rest] = words.trim().split(/\s+/);
-  if (rest.length > 0 || words.includes("--")) return null;
-  if (first === "switch" || first === "failover") {
-    if (second !== undefined && (second !== "to" || third === undefined)) return null;
-    return first === "switch" ? switchTo(status, third) : failoverTo(status, third);
-  }
-  if (first === "recover" && second === undefined) return recoverAll(status);
-  if (first === "set" && second === "policy" && isPolicy(third)) return setPolicy(third);
-  if (first === "datasource" && status.datasources.some(({ member }) => member === second)) {
-    return datasourceOrder(second ?? "", third ?? "", status);
-  }
-  return null;
+  const ofMembers = status.datasources.flatMap(({ member }) => [
+    switchTo(status, member),
+    failoverTo(status, member),
+    ...VERBS.map((verb) => datasourceOrder(member, verb, status)),
+  ]);
+  const all = [switchTo(status), failoverTo(status), recoverAll(status), ...POLICIES.map(setPolicy), ...ofMembers];
+  return all.find((order) => order.words === words) ?? null;
 }
+
+const VERBS = ["recover", "online", "shun", "welcome"] as const;
 
 /** What can be done with one member now. */
 export function memberOrders(member: string, status: Status): Order[] {
@@ -64,10 +61,6 @@ export function serviceOrders(status: Status): Order[] {
 }
 
 export const POLICIES = ["automatic", "manual", "maintenance"] as const satisfies Policy[];
-
-function isPolicy(text: string | undefined): text is Policy {
-  return (POLICIES as readonly string[]).includes(text ?? "");
-}
 
 function switchTo({ primary }: Status, to?: string): Order {
   return {
@@ -116,7 +109,7 @@ function recovering(primary: string | null): string[] {
   ];
 }
 
-function datasourceOrder(member: string, verb: string, { primary, policy }: Status): Order | null {
+function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary, policy }: Status): Order {
   const words = `datasource ${member} ${verb}`;
   switch (verb) {
     case "recover": {
@@ -152,8 +145,6 @@ function datasourceOrder(member: string, verb: string, { primary, policy }: Stat
             : `${member} is OFFLINE then. Take it in when it replicates.`,
         ],
       };
-    default:
-      return null;
   }
 }
 

@@ -7,7 +7,7 @@ import { checkPeers } from "./peers.ts";
 import type { AgentConfig } from "../config.ts";
 import { checkFirewall } from "../firewall/find.ts";
 import type { EngineCheck, Surroundings } from "../engine/engine.ts";
-import { failing, warningOf, levelOf } from "../engine/check-result.ts";
+import { failing, levelOf, foundBy, warning } from "../engine/check-result.ts";
 import { makeEngine } from "../engine/registry.ts";
 import { within } from "../os/deadline.ts";
 
@@ -75,7 +75,7 @@ function surroundingsOf({ host, durability, members }: HostView): Surroundings {
 }
 
 function checkFile({ warnings }: AgentConfig): EngineCheck[] {
-  return warnings.map((complaint) => warningOf("configuration file", complaint));
+  return warnings.map(({ found, remedy }) => warning("configuration file", found, remedy));
 }
 
 const LEVELS = [
@@ -96,8 +96,9 @@ export function showChecks(checks: readonly EngineCheck[]): string {
 }
 
 /** The remedy gets a line of its own, so that it can be copied. */
-function linesOf(label: string, { name, detail, remedy }: EngineCheck): string[] {
-  const ending = `: ${remedy ?? ""}`;
-  if (remedy === undefined || !detail.endsWith(ending)) return [`${label}  ${name}: ${detail}`];
-  return [`${label}  ${name}: ${detail.slice(0, -ending.length)}`, `      -> ${remedy}`];
+function linesOf(label: string, check: EngineCheck): string[] {
+  return [
+    `${label}  ${check.name}: ${foundBy(check)}`,
+    ...(check.remedy === undefined ? [] : [`      -> ${check.remedy}`]),
+  ];
 }

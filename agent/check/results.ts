@@ -3,7 +3,7 @@ import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
 import { agentChecks } from "./check.ts";
 import { ConfigError, readConfig, type AgentConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { failing, failingOf, levelOf, warning } from "../engine/check-result.ts";
+import { failing, levelOf, warning, foundBy } from "../engine/check-result.ts";
 import { PRIORITY } from "./host.ts";
 import type { CheckOrder } from "./on-request.ts";
 
@@ -45,14 +45,14 @@ function checksOf(config: AgentConfig): Promise<EngineCheck[]> {
 
 function refused(error: unknown): EngineCheck[] {
   if (!(error instanceof ConfigError)) throw error;
-  return error.lines.map((line) => failingOf(FILE, `the agent would not start again: ${line}`));
+  return error.lines.map((line) => failing(FILE, `the agent would not start again: ${line}`));
 }
 
 function resultOf(check: EngineCheck): CheckResult[] {
-  const { name, detail, remedy = "" } = check;
+  const { name, remedy = "" } = check;
   const level = levelOf(check);
   if (level === "ok") return [];
-  const found = remedy !== "" && detail.endsWith(`: ${remedy}`) ? detail.slice(0, -remedy.length - 2) : detail;
+  const found = foundBy(check);
   // Half a command must not be typed.
   const whole = remedy.length <= MAX_CHECK.text ? remedy : "rex agent --check";
   return [{ name: name.slice(0, MAX_CHECK.name), level, found: found.slice(0, MAX_CHECK.text), remedy: whole }];

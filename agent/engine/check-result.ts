@@ -15,22 +15,13 @@ export function failing(name: string, found: string, remedy?: string): EngineChe
   return { name, ok: false, ...explained(found, remedy), level: "fail" };
 }
 
-/** For texts that end with the remedy, behind their last colon. */
-export function warningOf(name: string, text: string): EngineCheck {
-  return warning(name, ...parted(text));
-}
-
-export function failingOf(name: string, text: string): EngineCheck {
-  return failing(name, ...parted(text));
-}
-
-function parted(text: string): [found: string, remedy?: string] {
-  const at = text.lastIndexOf(": ");
-  return at === -1 ? [text] : [text.slice(0, at), text.slice(at + 2)];
-}
-
 function explained(found: string, remedy: string | undefined): Pick<EngineCheck, "detail" | "remedy"> {
   return remedy === undefined ? { detail: found } : { detail: `${found}: ${remedy}`, remedy };
+}
+
+/** What a check has found, without the remedy that `explained` has added. */
+export function foundBy({ detail, remedy }: EngineCheck): string {
+  return remedy === undefined ? detail : detail.slice(0, -`: ${remedy}`.length);
 }
 
 export function levelOf({ ok, level }: EngineCheck): "ok" | "warning" | "fail" {

@@ -15,6 +15,7 @@ import {
 } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
 import type { OrdersNow } from "./conditions.ts";
+import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 
 /** What the engine sees of its server at one moment. The member's state machine takes it in as it is. */
 export type Observation = ServerView;
@@ -37,6 +38,12 @@ export type EngineOutcome =
   | { ok: true; value?: string; detail?: string }
   /** `code`: a stable word in lower case, with dashes; `detail`: for people. */
   | { ok: false; code: string; detail: string };
+
+/** What is wrong, and what to do about it. */
+export interface Fault {
+  found: string;
+  remedy: string;
+}
 
 /** One line of `rex agent --check`. */
 export interface EngineCheck {
@@ -198,8 +205,11 @@ export interface Engine {
 }
 
 /** Cuts `detail` to its limit, because a poll with a longer one would be refused as a whole. */
-export function troubleOf(code: string, detail: string): Trouble {
-  return { code, detail: detail.slice(0, MOST_TROUBLES.detail) };
+export function troubleOf(code: ServerProblemCode, detail: string, names?: readonly string[]): Trouble {
+  const facts = names && {
+    names: names.slice(0, MOST_TROUBLES.names).map((name) => name.slice(0, MOST_TROUBLES.name)),
+  };
+  return { code, detail: detail.slice(0, MOST_TROUBLES.detail), ...facts };
 }
 
 /** A delayed replica turns to another upstream only after its delay. */

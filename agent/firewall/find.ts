@@ -5,15 +5,15 @@ import type { Logger } from "pino";
 import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../os/clocks.ts";
 import { ConfigError, type AgentConfig, type ServerConfig } from "../config.ts";
-import type { EngineCheck } from "../engine/engine.ts";
+import type { EngineCheck, Fault } from "../engine/engine.ts";
 import { socketDirectoriesOf } from "../engine/registry.ts";
 import { processSeen, serverProcesses } from "../os/processes.ts";
 import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
 import { OtherPorts, unixListeners, tcpListeners } from "./listeners.ts";
 import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
-import { warningOf } from "../engine/check-result.ts";
 import { socketsOf } from "../os/sockets.ts";
+import { failing, warning } from "../engine/check-result.ts";
 
 interface FoundFirewall {
   port: FirewallPort;
@@ -33,8 +33,10 @@ export async function findFirewall(
 ): Promise<FoundFirewall> {
   const { firewall, why, canWork } = await judge(config, server);
   const isRequired = server.kernel_door === "require";
-  if (why !== null && isRequired) throw new ConfigError([`server.kernel_door = "require": ${why}`]);
-  if (why !== null && server.kernel_door === "auto") log.warn({ why }, "no lease firewall: going on without");
+  if (why !== null && isRequired)
+    throw new ConfigError([`server.kernel_door = "require": ${why.found}: ${why.remedy}`]);
+  if (why !== null && server.kernel_door === "auto")
+    log.warn({ why: `${why.found}: ${why.remedy}` }, "no lease firewall: going on without");
   const isAble = why === null && server.kernel_door !== "off";
   if (isAble) firewall.keepReady();
   // Agents of the first release have kept no record.
@@ -60,8 +62,7 @@ export async function checkFirewall(config: AgentConfig, server: ServerConfig): 
   const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
   if (why === null) return { name, ok: true, detail: `${table} closes the server's ${closed} when the lease ends` };
   const without = "going on without, a failover from a silent host waits for the fence, fence_ms";
-  const detail = `none, ${without}: ${why}`;
-  return server.kernel_door === "auto" ? warningOf(name, detail) : { name, ok: false, detail };
+  return (server.kernel_door === "auto" ? warning : failing)(name, `none, ${without}: ${why.found}`, why.remedy);
 }
 
 function recordOf(config: AgentConfig, server: ServerConfig): FirewallRecord {
@@ -76,7 +77,7 @@ function tableOf(config: AgentConfig, { port }: ServerConfig): string {
 async function judge(
   config: AgentConfig,
   server: ServerConfig,
-): Promise<{ firewall: LeaseFirewall; ports: number[]; why: string | null; canWork: boolean }> {
+): Promise<{ firewall: LeaseFirewall; ports: number[]; why: Fault | null; canWork: boolean }> {
   const target = { table: tableOf(config, server), port: server.port };
   const otherPorts = new OtherPorts(server.port, server.data_directory);
   const firewall = new LeaseFirewall(target, readClocks, recordOf(config, server), otherPorts);
@@ -88,51 +89,63 @@ async function judge(
     ports.push(...otherPorts.current());
     why ??= whyOtherSocket(server);
   } catch (error) {
-    why ??= `what the server listens on cannot be seen (${String(error)}): run the agent as root`;
+    why ??= { found: `what the server listens on cannot be seen (${String(error)})`, remedy: "run the agent as root" };
   }
   for (const port of ports) why ??= whyShared(config, server, port);
   return { firewall, ports, why, canWork: true };
 }
 
-function whyRefused({ code, detail }: { code: string; detail: string }): string {
+function whyRefused({ code, detail }: { code: string; detail: string }): Fault {
   switch (code) {
     case "nft-missing":
-      return `the program nft is not there (${detail}): install nftables`;
+      return { found: `the program nft is not there (${detail})`, remedy: "install nftables" };
     case "nft-not-started":
-      return `the program nft cannot be started (${detail}): give the agent more of what this host is short of`;
+      return {
+        found: `the program nft cannot be started (${detail})`,
+        remedy: "give the agent more of what this host is short of",
+      };
     default:
-      return `the kernel takes no rules from this account (${detail}): run the agent as root or with CAP_NET_ADMIN`;
+      return {
+        found: `the kernel takes no rules from this account (${detail})`,
+        remedy: "run the agent as root or with CAP_NET_ADMIN",
+      };
   }
 }
 
 /** The firewall does not filter Unix sockets. */
-function whySocketOpen(server: ServerConfig): string | null {
-  return socketDirectoriesOf(server).reduce<string | null>((why, each) => why ?? whyOpen(each, server), null);
+function whySocketOpen(server: ServerConfig): Fault | null {
+  return socketDirectoriesOf(server).reduce<Fault | null>((why, each) => why ?? whyOpen(each, server), null);
 }
 
-function whyOpen(directory: string, { data_directory, socket_directory }: ServerConfig): string | null {
+function whyOpen(directory: string, { data_directory, socket_directory }: ServerConfig): Fault | null {
   const remedy =
     directory === socket_directory
       ? "give the server's account a directory of mode 700"
       : `take it out of unix_socket_directories, or set kernel_door = "require": then the server listens in ${socket_directory} alone`;
-  if (directory.startsWith("@")) return `${directory} can be reached by others, who would bypass it: ${remedy}`;
+  if (directory.startsWith("@")) return { found: `${directory} can be reached by others, who would bypass it`, remedy };
   try {
     const { uid, mode } = statSync(directory);
     if ((mode & 0o077) === 0 && uid === statSync(data_directory).uid) return null;
-    return `${directory} can be entered by others, who would bypass it: ${remedy}`;
+    return { found: `${directory} can be entered by others, who would bypass it`, remedy };
   } catch (error) {
-    return `${directory} cannot be read (${(error as NodeJS.ErrnoException).code}): create it with mode 700`;
+    return {
+      found: `${directory} cannot be read (${(error as NodeJS.ErrnoException).code})`,
+      remedy: "create it with mode 700",
+    };
   }
 }
 
 /** Such as that of MySQL's X protocol. PostgreSQL has none beside those of its socket directories. */
-function whyOtherSocket(server: ServerConfig): string | null {
+function whyOtherSocket(server: ServerConfig): Fault | null {
   if (server.engine === "postgres") return null;
   const open = unixListeners(server.data_directory).find(
     (path) => whyOpen(path.startsWith("@") ? path : dirname(resolve(server.data_directory, path)), server) !== null,
   );
   if (open === undefined) return null;
-  return `the server also listens on ${open}, where others would bypass it: move that socket to ${server.socket_directory}, or switch it off`;
+  return {
+    found: `the server also listens on ${open}, where others would bypass it`,
+    remedy: `move that socket to ${server.socket_directory}, or switch it off`,
+  };
 }
 
 /** The rules close the port at every address of the host. Whoever requires a firewall accepts that. */
@@ -140,23 +153,31 @@ function whyShared(
   { connector }: AgentConfig,
   { data_directory, kernel_door }: ServerConfig,
   port: number,
-): string | null {
+): Fault | null {
   if (kernel_door === "require") return null;
   const isConnectors = connector?.port === port || connector?.read_only_port === port;
   if (!isConnectors && !hasNeighbour(port, data_directory)) return null;
   const who = isConnectors ? "the connector of this host listens" : "another program listens";
-  return `${who} on port ${port} at another address, and would lose its clients too: give the server a port of its own`;
+  return {
+    found: `${who} on port ${port} at another address, and would lose its clients too`,
+    remedy: "give the server a port of its own",
+  };
 }
 
 /** Rules in another network namespace than the server's do not reach its port. */
-function whyElsewhere({ data_directory: directory }: ServerConfig): string | null {
+function whyElsewhere({ data_directory: directory }: ServerConfig): Fault | null {
   const pid = processSeen(directory);
   if (pid === null) return null;
   try {
     const [own, its] = ["self", pid].map((which) => readlinkSync(`/proc/${which}/ns/net`));
-    return own === its ? null : "the server lives in another network namespace: run the agent in the same";
+    return own === its
+      ? null
+      : { found: "the server runs in another network namespace", remedy: "run the agent in the same" };
   } catch (error) {
-    return `the server's network namespace cannot be seen (${(error as NodeJS.ErrnoException).code}): run the agent as root`;
+    return {
+      found: `the server's network namespace cannot be seen (${(error as NodeJS.ErrnoException).code})`,
+      remedy: "run the agent as root",
+    };
   }
 }
 

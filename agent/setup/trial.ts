@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { ConfigError } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
-import { levelOf } from "../engine/check-result.ts";
+import { levelOf, foundBy } from "../engine/check-result.ts";
 import { SetupError, type Task } from "./changes.ts";
 import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
@@ -34,9 +34,10 @@ export function tasksOf(checks: readonly EngineCheck[]): Task[] {
 }
 
 function taskOf(check: EngineCheck): Task {
-  const { name, detail, remedy } = check;
-  const isAdvice = levelOf(check) === "warning";
-  const ending = `: ${remedy ?? ""}`;
-  if (remedy === undefined || !detail.endsWith(ending)) return { why: `${name}: ${detail}`, lines: [], isAdvice };
-  return { why: `${name}: ${detail.slice(0, -ending.length)}`, lines: [remedy], isAdvice };
+  const { name, remedy } = check;
+  return {
+    why: `${name}: ${foundBy(check)}`,
+    lines: remedy === undefined ? [] : [remedy],
+    isAdvice: levelOf(check) === "warning",
+  };
 }

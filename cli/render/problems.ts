@@ -1,7 +1,7 @@
 /** The problems and their remedies, below the status screen. */
 import type { Status } from "#shared/protocol/api.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
-import { wrap, plain } from "./text.ts";
+import { plain } from "./text.ts";
 
 type Problem = NonNullable<Status["problems"]>[number];
 
@@ -27,14 +27,19 @@ export function bulleted(
   ]);
 }
 
-/** Breaks `text` into lines of that width. Commands are not broken, so that they can be copied. */
-function folded(text: string, width: number): string[] {
-  const joined = plain(text).replaceAll(/`[^`]*`/g, (command) => command.replaceAll(" ", JOINT));
-  return wrap(joined, width).map((line) => line.replaceAll(JOINT, " "));
-}
+/** A command in backticks or an SQL literal counts as one word. */
+const WORD = /(?:`[^`]*`|(?<=[ (=])'[^']*'|(?<=[ (=])"[^"]*"|\S)+/g;
 
-/** Replaces spaces at which no line may be broken. `plain` has removed this character from the text. */
-const JOINT = "\u0000";
+/** Breaks `text` into lines of that width. A longer word stays whole, so that it can be copied. */
+function folded(text: string, width: number): string[] {
+  const lines: string[] = [];
+  for (const word of plain(text).match(WORD) ?? []) {
+    const last = lines.at(-1);
+    if (last !== undefined && last.length + word.length < width) lines[lines.length - 1] = `${last} ${word}`;
+    else lines.push(word);
+  }
+  return lines;
+}
 
 type Outlook = Omit<Readiness, "findings" | "ready">;
 

@@ -9,8 +9,9 @@ export interface EngineFacts {
   protocol: "postgres" | "mysql";
   /** The account with which the agent logs in by default. */
   superuser: string;
-  /** Where the server keeps its log, as its administrators call it. */
+  /** What it replicates, and where that is located, as its administrators call them. */
   log: string;
+  logDirectory: string;
   /** For how many replicas a commit can wait with synchronous durability. */
   mostToWaitFor: number;
   /** Whether a copy of a replica says exactly what it holds. */
@@ -25,7 +26,8 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     programs: ["postgres", "postmaster", "edb-postgres"],
     protocol: "postgres",
     superuser: "postgres",
-    log: "pg_wal",
+    log: "WAL",
+    logDirectory: "pg_wal",
     mostToWaitFor: Infinity,
     canCopyReplica: true,
     rebuildSetting: 'rebuild = "rewind" or "clone"',
@@ -36,7 +38,8 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     programs: ["mariadbd", "mysqld"],
     protocol: "mysql",
     superuser: "root",
-    log: "binlog",
+    log: "binary log",
+    logDirectory: "the binary log",
     mostToWaitFor: 1,
     canCopyReplica: false,
     rebuildSetting: 'rebuild = "clone" and a clone_command',
@@ -46,7 +49,8 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     programs: ["mysqld"],
     protocol: "mysql",
     superuser: "root",
-    log: "binlog",
+    log: "binary log",
+    logDirectory: "the binary log",
     mostToWaitFor: 0,
     canCopyReplica: false,
     rebuildSetting: 'rebuild = "clone"',

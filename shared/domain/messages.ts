@@ -114,12 +114,14 @@ export interface PromiseRequest {
   bindsMs: number;
 }
 
-/** A problem that an agent has found with its server. `shared/core/cluster/problems.ts` words the remedies. */
+/** A problem that an agent has found with its server. `problems/servers.ts` has the sentences. */
 export interface Trouble {
   /** A stable code, such as `login-refused` or `replay-paused`. */
   code: string;
   /** What was observed, for people; the server's own message if there is one. */
   detail: string;
+  /** The settings, standbys or slots that it is about; protocol version 3. */
+  names?: string[] | undefined;
   /** What to type or do, where only the agent knows that; protocol version 3. */
   remedy?: string | undefined;
   /** The guarantees that do not hold while it lasts; protocol version 3. */
@@ -172,7 +174,7 @@ export function paddingOf(known: Padding | null | undefined): Padding {
 export const NOTHING_SAID: ServerHealth = { troubles: [], commitWaitMs: null, logStart: null, paddingBytes: 0 };
 
 /** How many troubles a poll can report, and the longest `detail` of each, in characters. */
-export const MOST_TROUBLES = { count: 16, detail: 500, repairs: 4 } as const;
+export const MOST_TROUBLES = { count: 16, detail: 500, repairs: 4, names: 32, name: 100 } as const;
 
 export interface MemberServerReport {
   phase: MemberPhase;

@@ -144,6 +144,20 @@ export const zOperation = z.strictObject({
   transcript: z.array(z.string()),
 });
 
+export const zProblemLine = z.strictObject({
+  /** Null if the problem concerns the whole dataservice. */
+  member: zName.nullable(),
+  /** A stable code. */
+  code: z.string(),
+  detail: z.string(),
+  remedy: z.string(),
+  /** The commands of the console that the remedy names, and what the sentences were made from. Both since version 0.3. */
+  commands: z.array(z.string()).optional(),
+  facts: z
+    .record(z.string(), z.union([z.string(), z.number(), z.boolean(), z.null(), z.array(z.string()).readonly()]))
+    .optional(),
+});
+
 /** `GET /v1/dataservices/{s}`: what `ls` shows. */
 export const zStatus = z.strictObject({
   dataservice: zName,
@@ -247,18 +261,7 @@ export const zStatus = z.strictObject({
     }),
   ),
   /** The problems and their remedies, the most urgent first. Missing from an older coordinator. */
-  problems: z
-    .array(
-      z.strictObject({
-        /** Null if the problem concerns the whole dataservice. */
-        member: zName.nullable(),
-        /** A stable code. */
-        code: z.string(),
-        detail: z.string(),
-        remedy: z.string(),
-      }),
-    )
-    .optional(),
+  problems: z.array(zProblemLine).optional(),
 });
 
 const zPolicy = z.enum(["automatic", "manual", "maintenance"]);

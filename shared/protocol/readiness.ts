@@ -2,14 +2,9 @@
 import * as z from "zod";
 import { MAX_CHECK } from "../domain/host-check.ts";
 import { zName } from "./wire.ts";
+import { zProblemLine } from "./api.ts";
 
-const zFinding = z.strictObject({
-  /** Null if the finding concerns the whole dataservice. */
-  member: zName.nullable(),
-  /** A stable code. */
-  code: z.string(),
-  detail: z.string(),
-  remedy: z.string(),
+const zFinding = zProblemLine.extend({
   /** With the code `host-check`: the name of that line in `rex agent --check`. */
   check: z.string().optional(),
 });

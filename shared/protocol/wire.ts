@@ -123,6 +123,7 @@ export const zHealth = z.strictObject({
     .array(
       z.strictObject({
         ...zFinding,
+        names: z.array(z.string().max(MOST_TROUBLES.name)).max(MOST_TROUBLES.names).optional(),
         remedy: z.string().max(MOST_TROUBLES.detail).optional(),
         breaks: zGuarantees.optional(),
       }),

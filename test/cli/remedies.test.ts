@@ -7,7 +7,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
-import type { FailedRecovery } from "#shared/core/cluster/problems/recovery.ts";
+import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import { freshLive, type ClusterStep, type OperatorRequest, type PhaseOf } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import type { StateReason } from "#shared/domain/datasource.ts";
 import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
-import type { FailedRecovery } from "#shared/core/cluster/problems/recovery.ts";
+import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
 import {
   ask,

@@ -15,9 +15,9 @@ export function Problems({ status, ask }: ProblemsProps) {
     <section aria-labelledby="problems">
       <h2 id="problems">What is wrong</h2>
       <ol class="card problems">
-        {problems.map(({ code, member, detail, remedy }) => {
+        {problems.map(({ code, member, detail, remedy, commands = [] }) => {
           const parts = remedy.split("`");
-          const orders = parts.flatMap((part, index) => (index % 2 === 1 ? (orderOf(part, status) ?? []) : []));
+          const orders = commands.flatMap((command) => orderOf(command, status) ?? []);
           return (
             <li key={`${code} ${member}`}>
               <div>

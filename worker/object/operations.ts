@@ -9,7 +9,7 @@ import {
 import type { DurabilityChange, OperatorCommand, OperationStatus } from "#shared/protocol/api.ts";
 import { copyOf } from "#shared/core/cluster/status.ts";
 import { transcriptOf } from "#shared/protocol/transcript.ts";
-import type { FailedRecovery } from "#shared/core/cluster/problems/recovery.ts";
+import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import { refuse, type Refused } from "../answer.ts";
 import type { Store } from "./store.ts";
 
@@ -101,8 +101,8 @@ export function failedRecoveries(
     .flatMap(({ op, endedWallMs }) =>
       store.transcript(op).flatMap((entry): FailedRecovery[] => {
         if (entry.kind !== "recovery-failed") return [];
-        const { member, code, detail } = entry;
-        return [{ member, code, detail, endedWallMs: endedWallMs ?? 0 }];
+        const { member, code, detail, agentCode } = entry;
+        return [{ member, code, detail, agentCode, endedWallMs: endedWallMs ?? 0 }];
       }),
     );
 }

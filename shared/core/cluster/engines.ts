@@ -1,8 +1,9 @@
-/** Which engine a member has. Everything else that it knows of a server's log is its position. */
+/** Which engine a member has, and what its agent reports about it. */
 import type { MemberName } from "../../domain/names.ts";
 import type { EngineName } from "../../domain/position.ts";
 import type { ClusterState } from "./state.ts";
 import { type EngineFacts, ENGINES } from "../../domain/engines.ts";
+import type { Trouble } from "../../domain/messages.ts";
 
 export function factsOfEngine(state: Pick<ClusterState, "live">, member: MemberName): EngineFacts {
   return ENGINES[engineOf(state, member)];
@@ -12,4 +13,15 @@ export function factsOfEngine(state: Pick<ClusterState, "live">, member: MemberN
 export function engineOf({ live }: Pick<ClusterState, "live">, member: MemberName): EngineName {
   const polls = [live.hosts[member], ...Object.values(live.hosts)].map((host) => host?.poll);
   return polls.find((poll) => poll?.server)?.server?.engine ?? "postgres";
+}
+
+/** Agents of protocol versions 1 and 2 send no `names`. This is the only place that reads facts out of a sentence. */
+export function withNames(trouble: Trouble): Trouble & { names: string[] } {
+  const { code, detail, names } = trouble;
+  if (names !== undefined) return { ...trouble, names };
+  const [, slotDetail, slot] = /^(.*): SELECT pg_drop_replication_slot\('(.*)'\)$/.exec(detail) ?? [];
+  if (code === "slot-holds-log" && slotDetail && slot) return { ...trouble, detail: slotDetail, names: [slot] };
+  if (code === "replay-paused") return { ...trouble, names: detail.match(/\w+(?= is \d+, the primary's is)/g) ?? [] };
+  const isList = code === "own-standby-names" || code === "restart-pending";
+  return { ...trouble, names: (isList && detail.match(/[\w*.-]+/g)) || [] };
 }

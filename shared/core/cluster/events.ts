@@ -253,7 +253,14 @@ export type LogEvent =
   | { kind: "recovery-using"; op: number; member: MemberName; primary: MemberName }
   | { kind: "role-changed"; op: number; member: MemberName; from: Role; to: Role }
   | { kind: "recovery-completed"; op: number; member: MemberName }
-  | { kind: "recovery-failed"; op: number; member: MemberName; code: RecoverFailure; detail: string }
+  | {
+      kind: "recovery-failed";
+      op: number;
+      member: MemberName;
+      code: RecoverFailure;
+      detail: string;
+      agentCode?: string;
+    }
   | { kind: "service-recovered"; op: number; count: number }
   | { kind: "no-active-primary"; op: number };
 

@@ -20,13 +20,14 @@ import {
 } from "./failover/candidates.ts";
 import { isLossBeyondLimit } from "./failover/no-primary.ts";
 import { whyNobodySucceeds } from "./failover/policy.ts";
-import { bootstrapProblem, restorationProblem } from "./problems/dataservice.ts";
-import { installationProblem } from "./problems/installation.ts";
+import { bootstrapProblem, restorationProblem, installationProblem } from "./problems/dataservice.ts";
 import { remedyFor } from "./problems/obstacles.ts";
 import { successionProblem } from "./problems/succession.ts";
-import { HELD_BACK, listed, type ProblemView } from "./problems/view.ts";
 import { hasReceivedAll } from "./replication.ts";
 import type { ClusterState, PhaseOf } from "./state.ts";
+import { type Problem, problemOf } from "../../domain/problems/declare.ts";
+import { FORECASTS, SHUN_ONE } from "../../domain/problems/dataservice.ts";
+import { engineOf } from "./engines.ts";
 
 export interface MemberOutlook {
   member: MemberName;
@@ -46,22 +47,21 @@ export interface Outlook {
   detail: string;
   remedy: string;
   members: MemberOutlook[];
+  /** The problem that these words are of, while a primary serves. */
+  obstacle: Problem | null;
 }
 
-const PUT_ASIDE = "Put aside whose may be lost: `datasource MEMBER shun`.";
-
-type Verdict = Pick<Outlook, "code" | "detail" | "remedy">;
 /** The reign whose successor is looked for, and its primary. */
 type Fall = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
 
 /** `problems` are the present ones: they say what ends the state of a member. Spec: STATE-7 */
-export function outlookOf(state: ClusterState, problems: readonly ProblemView[]): Outlook {
+export function outlookOf(state: ClusterState, problems: readonly Problem[]): Outlook {
   const { phase, members } = state.durable;
   const copied = installationProblem(state);
   const unready = copied ?? restorationProblem(state) ?? bootstrapProblem(state);
   if (copied || phase.kind === "founding" || state.durable.restoration?.kind === "reporting") {
     const { code, detail, remedy } = unready ?? { code: "not-founded", detail: "", remedy: "" };
-    return { successor: null, code, detail, remedy, members: [] };
+    return { successor: null, code, detail, remedy, members: [], obstacle: null };
   }
   const isOver = phase.kind === "collecting" || phase.kind === "vacant";
   const fall: Fall = isOver ? phase : { epoch: phase.epoch, deposed: phase.primary };
@@ -69,10 +69,13 @@ export function outlookOf(state: ClusterState, problems: readonly ProblemView[])
   const candidates = candidatesNow(state, search, fall);
   const choice = choose(candidates);
   const best = choice.kind === "chosen" ? choice.winner : null;
-  const obstacle = isOver ? presentObstacle(state) : obstacleTo(state, fall, candidates);
+  const obstacle = isOver ? successionProblem(state) : obstacleTo(state, fall, candidates);
   return {
-    successor: obstacle === null || obstacle.code === HELD_BACK ? (best?.member ?? null) : null,
-    ...(obstacle ?? { code: "", detail: `If ${fall.deposed} fails now, ${best?.member} takes over.`, remedy: "" }),
+    successor: obstacle === null || obstacle.code === "failover-held-back" ? (best?.member ?? null) : null,
+    code: obstacle?.code ?? "",
+    detail: obstacle?.detail ?? `If ${fall.deposed} fails now, ${best?.member} takes over.`,
+    remedy: obstacle?.remedy ?? "",
+    obstacle,
     members: Object.keys(members).map((name): MemberOutlook => {
       if (name === fall.deposed && !isOver) {
         return { member: name, verdict: "primary", code: "", detail: `${name} is the primary.`, remedy: "" };
@@ -106,47 +109,25 @@ function withPosition(candidate: Candidate, position: Position): Candidate {
   return { ...candidate, position };
 }
 
-/** While there is no primary, the problem of the succession says what it waits for. */
-function presentObstacle(state: ClusterState): Verdict | null {
-  const problem = successionProblem(state);
-  return problem && { code: problem.code, detail: problem.detail, remedy: problem.remedy };
-}
-
 /** Why nobody would take over by itself if the primary failed now; null if somebody would. */
-function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candidate[]): Verdict | null {
-  const { deposed } = fall;
+function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candidate[]): Problem | null {
   const { policy, settings } = state.durable;
-  const nobody = `If ${deposed} fails now, nobody takes over`;
+  const primary = fall.deposed;
+  const { bytes: lossLimit, unit: lossUnit = "bytes" } = lossLimitOf(settings, engineOf(state, primary));
+  const delayMs = heldBackMs(state, { cause: "server-died", byOperator: false });
+  const forecast = (code: keyof typeof FORECASTS, members: readonly MemberName[] = []) =>
+    problemOf(FORECASTS, code, { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayMs });
   const choice = choose(candidates);
-  if (choice.kind === "none") {
-    return { code: "no-candidate", detail: `${nobody}: no other member can.`, remedy: "`why` says what keeps each." };
-  }
-  if (whyNobodySucceeds(state, "server-died") !== null) {
-    const remedy = "Type `set policy automatic`.";
-    return { code: "not-automatic", detail: `${nobody} by itself: the policy is ${policy.toUpperCase()}.`, remedy };
-  }
+  if (choice.kind === "none") return forecast("no-candidate");
+  if (whyNobodySucceeds(state, "server-died") !== null) return forecast("not-automatic");
   const names = candidates.map(({ member }) => member);
   const unread = [...new Set(missingQuorums(state, names).flatMap(({ missing }) => missing))];
-  if (unread.length > 0) {
-    const detail = `${nobody} before ${listed(unread)} can be asked for the last acknowledged writes.`;
-    return { code: "read-quorum-missing", detail, remedy: `Bring ${listed(unread)} back.` };
-  }
-  if (choice.kind === "diverged") {
-    const detail = `${nobody}: ${listed(choice.members)} hold different transactions.`;
-    return { code: "candidates-diverged", detail, remedy: PUT_ASIDE };
-  }
-  const { member, position } = choice.winner;
+  if (unread.length > 0) return forecast("read-quorum-missing", unread);
+  if (choice.kind === "diverged") return forecast("candidates-diverged", choice.members);
+  const { member } = choice.winner;
   const isBehind = !hasReceivedAll(state, member) && !isProtected(state) && isLossBeyondLimit(beginWork(state), fall);
-  if (isBehind) {
-    const { bytes, unit = "bytes" } = lossLimitOf(settings, position.engine);
-    const detail = `${nobody} by itself: ${member} lacks more of the log than the ${bytes} ${unit} that may be lost.`;
-    const remedy = `Find out why ${member} receives the log so late, or raise max_loss_${unit}.`;
-    return { code: "loss-exceeds-limit", detail, remedy };
-  }
-  const heldBackS = heldBackMs(state, { cause: "server-died", byOperator: false }) / 1_000;
-  if (heldBackS === 0) return null;
-  const detail = `If ${deposed} fails now, ${member} takes over ${heldBackS} s later: primaries have failed too often of late.`;
-  return { code: HELD_BACK, detail, remedy: "Find out why they fail: `events`, and the logs of their servers." };
+  if (isBehind) return forecast("loss-exceeds-limit", [member]);
+  return delayMs === 0 ? null : forecast("failover-held-back", [member]);
 }
 
 function electable(candidate: Candidate, winner: Candidate): MemberOutlook {
@@ -160,7 +141,7 @@ function electable(candidate: Candidate, winner: Candidate): MemberOutlook {
 
 function undecided(member: MemberName): MemberOutlook {
   const detail = `${member} cannot take over by itself: others hold different transactions.`;
-  return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: PUT_ASIDE };
+  return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: SHUN_ONE };
 }
 
 function reasonFor(winner: Candidate, other: Candidate): string {
@@ -184,7 +165,7 @@ function reasonFor(winner: Candidate, other: Candidate): string {
 function excluded(
   state: ClusterState,
   { name, why }: { name: MemberName; why: ReturnType<typeof ineligible> },
-  problems: readonly ProblemView[],
+  problems: readonly Problem[],
 ): MemberOutlook {
   const about = { member: name, verdict: "excluded" } as const;
   const problem = problems.find(({ member }) => member === name);

@@ -5,26 +5,29 @@
 import type { MemberName } from "../../domain/names.ts";
 import { livingPrimary } from "./datasources.ts";
 import {
-  COMMITS_WAIT,
   connectorProblems,
   durabilityProblem,
   bootstrapProblem,
   restorationProblem,
+  installationProblem,
 } from "./problems/dataservice.ts";
-import { installationProblem } from "./problems/installation.ts";
-import { stateProblem } from "./problems/member.ts";
-import { type FailedRecovery, recoveryProblem } from "./problems/recovery.ts";
-import { refusedProblems } from "./problems/refused.ts";
-import { COMMIT_STALLED, serverProblems, unseenProblem } from "./problems/server.ts";
+import {
+  stateProblem,
+  type FailedRecovery,
+  recoveryProblem,
+  refusedProblems,
+  unseenProblem,
+} from "./problems/member.ts";
+import { serverProblems } from "./problems/server.ts";
 import { successionProblem } from "./problems/succession.ts";
-import type { ProblemView } from "./problems/view.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
+import type { Problem } from "../../domain/problems/declare.ts";
 
 /**
  * All present problems, the most urgent first: what keeps clients from writing, then those of each member.
  * Spec: STATE-6
  */
-export function problemsOf(state: ClusterState, failures: readonly FailedRecovery[] = []): ProblemView[] {
+export function problemsOf(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
   const refused = refusedProblems(state);
   const undecided = installationProblem(state);
   if (undecided) return [undecided, ...refused.filter(({ code }) => code !== undecided.code)];
@@ -40,7 +43,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     successionProblem(state),
     durability,
     // A commit that waits for replicas says nothing about the disk.
-    ...ofPrimary.filter(({ code }) => code !== COMMIT_STALLED || durability?.code !== COMMITS_WAIT),
+    ...ofPrimary.filter(({ code }) => code !== "commit-stalled" || durability?.code !== "commits-wait"),
     ...refused,
     ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
     ...connectorProblems(state),
@@ -56,8 +59,8 @@ const URGENCY: Record<MemberRecord["state"], number> = { failed: 0, shunned: 1, 
 function memberProblems(
   state: ClusterState,
   record: MemberRecord,
-  { refused, failures }: { refused: readonly ProblemView[]; failures: readonly FailedRecovery[] },
-): (ProblemView | null)[] {
+  { refused, failures }: { refused: readonly Problem[]; failures: readonly FailedRecovery[] },
+): (Problem | null)[] {
   const reported = serverProblems(state, record.name);
   const seen = stateProblem(state, record) ?? (reported.length === 0 ? unseenProblem(state, record) : null);
   const isExplained = seen !== null && EXPLAINED.has(seen.code) && isNamed(refused, record.name);
@@ -66,13 +69,13 @@ function memberProblems(
 }
 
 /** Whether the problem of the succession already says what has become of the last primary. */
-function isOfSuccession({ durable: { phase } }: ClusterState, { member, remedy }: ProblemView): boolean {
+function isOfSuccession({ durable: { phase } }: ClusterState, { member, remedy }: Problem): boolean {
   const subject = phase.kind === "vacant" || phase.kind === "collecting" ? phase.deposed : phase.primary;
   return subject === member && remedy === "";
 }
 
 const EXPLAINED: ReadonlySet<string> = new Set(["manager-stopped", "agent-silent", "identity-forked"]);
 
-function isNamed(problems: readonly ProblemView[], name: MemberName): boolean {
+function isNamed(problems: readonly Problem[], name: MemberName): boolean {
   return problems.some(({ member }) => member === name);
 }

@@ -4,11 +4,11 @@ import { type HostChecks, NO_CHECKS } from "./host-checks.ts";
 import { type Outlook, outlookOf } from "./outlook.ts";
 import { problemsOf } from "./problems.ts";
 import { type CheckedProblem, checkedOf, type CheckedView } from "./problems/host-checks.ts";
-import type { FailedRecovery } from "./problems/recovery.ts";
+import type { FailedRecovery } from "./problems/member.ts";
 import { risksOf } from "./problems/risks.ts";
 import type { ClusterState } from "./state.ts";
 
-export interface ReadinessView extends Outlook, Omit<CheckedView, "failures"> {
+export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
   dataservice: string;
   /** Whether there are no findings. */
   ready: boolean;
@@ -23,11 +23,11 @@ export function readinessOf(
   checks: HostChecks = NO_CHECKS,
 ): ReadinessView {
   const problems = problemsOf(state, failures);
-  const outlook = outlookOf(state, problems);
-  const { code, detail, remedy } = outlook;
+  const { obstacle, ...outlook } = outlookOf(state, problems);
   // Without a primary the problems say why already.
-  const isNews = code !== "" && livingPrimary(state) !== null && !problems.some((problem) => problem.code === code);
-  const known = [...problems, ...(isNews ? [{ member: null, code, detail, remedy }] : []), ...risksOf(state)];
+  const isNews =
+    obstacle !== null && livingPrimary(state) !== null && !problems.some(({ code }) => code === obstacle.code);
+  const known = [...problems, ...(isNews ? [obstacle] : []), ...risksOf(state)];
   const { failures: failed, ...checked } = checkedOf(state, checks, known);
   const findings = [...known, ...failed];
   return { dataservice: state.durable.dataservice, ready: findings.length === 0, ...outlook, findings, ...checked };

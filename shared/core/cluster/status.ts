@@ -22,13 +22,13 @@ import { hasNoExpiry } from "./lease/lease.ts";
 import { copyLeftMs } from "../../domain/copy-progress.ts";
 import { copyInto } from "./operations/copies.ts";
 import { problemsOf } from "./problems.ts";
-import type { FailedRecovery } from "./problems/recovery.ts";
-import type { ProblemView } from "./problems/view.ts";
+import type { FailedRecovery } from "./problems/member.ts";
 import { dataAgeMs } from "./replication.ts";
 import { heardAt } from "./silence.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
 import { type Doubt, doubtOf } from "./durability/observed.ts";
 import { askedFor, syncState } from "./durability/sync-sets.ts";
+import type { Problem } from "../../domain/problems/declare.ts";
 
 export interface DatasourceView {
   member: MemberName;
@@ -77,7 +77,7 @@ export interface DataserviceView {
   operation: { op: number; kind: string; step: string; copy?: CopyView } | null;
   datasources: DatasourceView[];
   routers: RouterView[];
-  problems: ProblemView[];
+  problems: Problem[];
 }
 
 export interface CoordinatorView {

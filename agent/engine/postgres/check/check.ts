@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { EngineCheck, OtherMember, Surroundings } from "../../engine.ts";
-import { failing, failingOf, warning, well } from "../../check-result.ts";
+import { failing, warning, well } from "../../check-result.ts";
 import { amongChecks } from "./members.ts";
 import { unreadable, tlsChecks } from "./accounts.ts";
 import { archiveChecks } from "./archive.ts";
@@ -125,7 +125,7 @@ async function checkPasswordFile({ passwordFile, runAs, dataDirectory }: Postgre
   if (passwordFile === null) return [];
   const name = "password file";
   const ignored = whyIgnored(passwordFile, runAs?.uid ?? process.getuid?.() ?? 0);
-  if (ignored !== null) return [failingOf(name, `${passwordFile} ${ignored}`)];
+  if (ignored !== null) return [failing(name, `${passwordFile} ${ignored.found}`, ignored.remedy)];
   if ((await unreadable({ dataDirectory, runAs }, [passwordFile])).length > 0) {
     const found = `the server's account cannot get to ${passwordFile}, and libpq goes on without`;
     return [failing(name, found, "move it into that account's home, and name that in server.password_file")];

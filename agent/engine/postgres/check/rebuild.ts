@@ -2,11 +2,11 @@
 import { existsSync, realpathSync, statfsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { EngineCheck } from "../../engine.ts";
-import { failing, failingOf, warning, well } from "../../check-result.ts";
+import { failing, warning, well } from "../../check-result.ts";
 import type { PostgresOptions } from "../options.ts";
-import { mayClone } from "../rebuild/clone.ts";
 import type { ServerFacts } from "./facts.ts";
 import { setting, settingAtStart } from "./remedies.ts";
+import { whyNotReplaceable } from "../rebuild/clone.ts";
 
 const MIB = 1_048_576;
 const NOT_ALLOWED = warning(
@@ -63,10 +63,10 @@ function toolsOf(rebuild: PostgresOptions["rebuild"]): string[] {
 function checkExchange(options: PostgresOptions): EngineCheck {
   const name = "place for a clone";
   try {
-    mayClone({ options });
-    return well(name, `beside ${options.dataDirectory}`);
+    const fault = whyNotReplaceable(options.dataDirectory);
+    return fault ? failing(name, fault.found, fault.remedy) : well(name, `beside ${options.dataDirectory}`);
   } catch (error) {
-    return failingOf(name, error instanceof Error ? error.message : String(error));
+    return failing(name, error instanceof Error ? error.message : String(error));
   }
 }
 

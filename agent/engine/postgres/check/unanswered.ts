@@ -41,7 +41,11 @@ export async function unanswered(error: unknown, options: PostgresOptions): Prom
       break;
   }
   if (error instanceof OutOfTime)
-    return failing(name, found, "check again; if it stays so, see whether the server is overloaded, or hangs");
+    return failing(
+      name,
+      "the connection timed out",
+      "check again; if it stays so, see whether the server is overloaded, or hangs",
+    );
   // A missing password is an error of the driver, which has no code.
   const isLogin = codeOf(error).startsWith("28") || (codeOf(error) === "" && /password/i.test(words));
   if (!isLogin) return failing(name, found, "see the server's log, and check again");

@@ -3,6 +3,7 @@
  * server's own stream uses the same lines.
  */
 import { readFileSync, statSync } from "node:fs";
+import type { Fault } from "../../engine.ts";
 
 export interface PasswordQuery {
   host: string;
@@ -56,15 +57,18 @@ function fieldsOf(line: string): Field[] {
 }
 
 /** Why the server's libpq ignores the file; null when it does not. `uid`: the account that the server runs as. */
-export function whyIgnored(path: string, uid: number): string | null {
+export function whyIgnored(path: string, uid: number): Fault | null {
   try {
     const file = statSync(path);
     const { mode, uid: owner } = file;
-    if (!file.isFile()) return "is no file: name one in server.password_file";
-    if ((mode & 0o077) !== 0) return `has mode ${(mode & 0o777).toString(8)}, and libpq ignores it: chmod 600 ${path}`;
-    return owner === uid ? null : `belongs to uid ${owner}, and the server runs as ${uid}: chown ${uid} ${path}`;
+    if (!file.isFile()) return { found: "is no file", remedy: "name one in server.password_file" };
+    if ((mode & 0o077) !== 0)
+      return { found: `has mode ${(mode & 0o777).toString(8)}, and libpq ignores it`, remedy: `chmod 600 ${path}` };
+    return owner === uid
+      ? null
+      : { found: `belongs to uid ${owner}, and the server runs as ${uid}`, remedy: `chown ${uid} ${path}` };
   } catch (error) {
     const { code = "unreadable" } = error as NodeJS.ErrnoException;
-    return `cannot be read (${code}): make it, with mode 600, for the server's account`;
+    return { found: `cannot be read (${code})`, remedy: "make it, with mode 600, for the server's account" };
   }
 }

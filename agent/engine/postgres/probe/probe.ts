@@ -307,7 +307,9 @@ export class Probe {
           pauseTrouble(row, this.#dataDirectory),
           standbyNamesTrouble(row, this.#dataDirectory),
           this.#certificate.trouble(row),
-          this.#loaded.pending === "" ? null : troubleOf("restart-pending", this.#loaded.pending),
+          this.#loaded.pending === ""
+            ? null
+            : troubleOf("restart-pending", this.#loaded.pending, this.#loaded.pending.split(", ")),
         ]),
         commitWaitMs: this.#commits.after(writtenOf(row) ?? "none"),
       },

@@ -77,7 +77,7 @@ export function standbyNamesTrouble(row: Row, dataDirectory: string): Trouble | 
   if (typeof names !== "string" || names === "") return null;
   return configuredSetting(dataDirectory, "synchronous_standby_names") === names && /^ANY \d+ \("/.test(names)
     ? null
-    : troubleOf("own-standby-names", names);
+    : troubleOf("own-standby-names", names, names.match(/[\w*.-]+/g) ?? []);
 }
 
 /** The replay stands still, because `pg_wal_replay_pause()` was called or a setting is lower than the primary's. */
@@ -86,5 +86,9 @@ export function pauseTrouble(row: Row, dataDirectory: string): Trouble | null {
   const needed = Object.entries(requiredSettings(dataDirectory) ?? {});
   const lower = needed.filter(([name, value]) => Number(row[name]) < value);
   const detail = lower.map(([name, value]) => `${name} is ${String(row[name])}, the primary's is ${value}`).join("; ");
-  return troubleOf("replay-paused", detail || "pg_wal_replay_pause() was called");
+  return troubleOf(
+    "replay-paused",
+    detail || "pg_wal_replay_pause() was called",
+    lower.map(([name]) => name),
+  );
 }

@@ -16,7 +16,7 @@ import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { lockData } from "../../../state/lock.ts";
-import type { Copying } from "../../engine.ts";
+import type { Copying, Fault } from "../../engine.ts";
 import { cloneVariables, copiedIn } from "./clone-command.ts";
 import { codeOf } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
@@ -70,19 +70,27 @@ interface Directories {
  * `clone-failed`.
  */
 export function mayClone({ options }: Pick<Clone, "options">): void {
-  const data = realpathSync(options.dataDirectory);
-  const [mounted] = mountsFrom(data);
-  if (mounted === data || statSync(data).dev !== statSync(dirname(data)).dev)
-    throw new Refusal(FAILED, isMounted(data));
-  if (mounted === undefined) return;
-  throw new Refusal(
-    FAILED,
-    `${mounted} is mounted within the data directory, and would not go with it: mount it elsewhere, and put a link in its place`,
-  );
+  const fault = whyNotReplaceable(options.dataDirectory);
+  if (fault) throw new Refusal(FAILED, `${fault.found}: ${fault.remedy}`);
 }
 
-function isMounted(data: string): string {
-  return `${data} is a mount point, and a clone takes the place of the directory itself: set server.rebuild = "rewind", which works within it, or stop the server, move all that is in it into a new directory below it, and name that one in server.data_directory`;
+function mountPoint(data: string): Fault {
+  return {
+    found: `${data} is a mount point, and a clone takes the place of the directory itself`,
+    remedy:
+      'set server.rebuild = "rewind", which works within it, or stop the server, move all that is in it into a new directory below it, and name that one in server.data_directory',
+  };
+}
+
+export function whyNotReplaceable(dataDirectory: string): Fault | null {
+  const data = realpathSync(dataDirectory);
+  const [mounted] = mountsFrom(data);
+  if (mounted === data || statSync(data).dev !== statSync(dirname(data)).dev) {
+    return mountPoint(data);
+  }
+  if (mounted === undefined) return null;
+  const found = `${mounted} is mounted within the data directory, and would not go with it`;
+  return { found, remedy: "mount it elsewhere, and put a link in its place" };
 }
 
 /**
@@ -289,7 +297,7 @@ async function tryOutOrReturn(control: Clone, directories: Directories): Promise
 }
 
 function remedyOf(error: unknown, { parent, data }: Directories): string {
-  const apart = isMounted(data);
+  const apart = Object.values(mountPoint(data)).join(": ");
   const { path = data } = error as NodeJS.ErrnoException;
   const rights = `let the agent's account create and rename directories in ${dirname(path)}`;
   const remedies: Record<string, string> = {

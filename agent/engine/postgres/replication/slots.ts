@@ -218,7 +218,7 @@ export class SlotKeeper {
       const [held, free] = [heldBytes, round.freeBytes].map(inMib);
       this.#droppedSlots.set(
         member,
-        `the slot of ${member} held back ${held} MiB of the log, with ${free} MiB free on the disk`,
+        `the slot of ${member} held back ${held} MiB of WAL, with ${free} MiB free on the disk`,
       );
     } else if (aheadBytes > 0n && !slot.isActive) {
       await ask(`SELECT pg_replication_slot_advance('${name}', '${from}')`);
@@ -260,7 +260,7 @@ export class SlotKeeper {
       if (!isActive && former.has(name) && (foreignSlots === "drop" || isInTheWay)) await this.#drop(ask, name);
       else if (!isActive && heldBytes >= (inRecovery ? SEGMENT_BYTES : Math.max(SEGMENT_BYTES, freeBytes))) {
         const what = `${isLogical ? "logical" : "physical"} slot ${name} holds back ${inMib(heldBytes)} MiB of the log`;
-        troubles.push(troubleOf("slot-holds-log", `${what}: SELECT pg_drop_replication_slot('${name}')`));
+        troubles.push(troubleOf("slot-holds-log", what, [name]));
       }
     }
     return troubles;

@@ -5,7 +5,7 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
-import { factsOfEngine } from "../engines.ts";
+import { factsOfEngine, withNames } from "../engines.ts";
 import type { BootstrapObstacle } from "../events.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 
@@ -66,8 +66,9 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
 /** Whether the operator's own `synchronous_standby_names` on a member's server name no member. */
 export function waitsForNobody({ durable, live }: ClusterState, name: MemberName): boolean {
   const troubles = live.hosts[name]?.poll.server?.health.troubles ?? [];
-  const names = troubles.find(({ code }) => code === "own-standby-names")?.detail.match(/[\w*-]+/g);
-  return !!names && !names.some((each) => each === "*" || Object.hasOwn(durable.members, each));
+  const trouble = troubles.find(({ code }) => code === "own-standby-names");
+  const names = trouble ? withNames(trouble).names : [];
+  return names.length > 0 && !names.some((each) => each === "*" || Object.hasOwn(durable.members, each));
 }
 
 /** An old report does not show which server is writable now. Spec: FOUND-2 */

@@ -286,7 +286,11 @@ function rebuild(work: StepContext, plan: RecoverPlan, waited: number): void {
   const needsClone = isTooOld && ONLY_A_CLONE.has(result.code);
   const cause = needsClone ? CLONE_IT : `${result.code} ${result.detail}`.trim();
   const detail = isTooOld ? `the primary has removed the log that it needs next: ${cause}` : cause;
-  fail(work, plan, { code: isDamaged ? "rebuild-failed" : "rebuild-refused", detail });
+  fail(work, plan, {
+    code: isDamaged ? "rebuild-failed" : "rebuild-refused",
+    detail,
+    ...(!needsClone && { agentCode: result.code }),
+  });
 }
 
 /** Refusals of an agent that may not clone. No `pg_rewind` brings back log that the primary has removed. */
@@ -366,9 +370,10 @@ function troublesOf(work: StepContext, name: MemberName): string {
 }
 
 /** Ends the recovery of one member, whose state then says why it stays out, and continues with the next. */
-function fail(work: StepContext, plan: RecoverPlan, { code, detail }: Failure): void {
+function fail(work: StepContext, plan: RecoverPlan, failure: Failure & { agentCode?: string }): void {
   const { op, member: name } = plan;
-  emit(work, { kind: "recovery-failed", op, member: name, code, detail }, op);
+  emit(work, { kind: "recovery-failed", op, member: name, ...failure }, op);
+  const { code } = failure;
   const { state } = member(work, name);
   const primary = livingPrimary(work);
   // A slow replica has not failed: it replicates, and serves readers when its data is fresh enough.

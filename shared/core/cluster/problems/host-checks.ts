@@ -4,9 +4,10 @@ import type { HostName } from "../../../domain/names.ts";
 import { isHeard } from "../datasources.ts";
 import { basisOf, canCheck, CHECK_EVERY_MS, isBusy, type HostCheck, type HostChecks } from "../host-checks.ts";
 import type { ClusterState } from "../state.ts";
-import { listed, type ProblemView } from "./view.ts";
+import { type Problem, listed, problemOf } from "../../../domain/problems/declare.ts";
+import { RISKS, type Gap } from "../../../domain/problems/dataservice.ts";
 
-export interface CheckedProblem extends ProblemView {
+export interface CheckedProblem extends Problem {
   /** The name of the line in `rex agent --check`, if it comes from one. */
   check?: string;
 }
@@ -21,7 +22,7 @@ export interface CheckedView {
 type Result = CheckResult & { host: HostName };
 
 /** `problems`: what is said already, and not said again. Spec: VALIDATE-2 */
-export function checkedOf(state: ClusterState, checks: HostChecks, problems: readonly ProblemView[]): CheckedView {
+export function checkedOf(state: ClusterState, checks: HostChecks, problems: readonly Problem[]): CheckedView {
   const hosts = Object.keys(state.durable.identities);
   const all = hosts.flatMap((host) => (checks.get(host)?.last?.results ?? []).map((result) => onHost(host, result)));
   const news = all.filter((result) => !isSaid(result, problems) && !isSeenFromTheOtherSide(result, all));
@@ -43,7 +44,7 @@ export function checkedOf(state: ClusterState, checks: HostChecks, problems: rea
 }
 
 /** Something that is said of one host. */
-interface Line extends Omit<CheckedProblem, "member"> {
+interface Line extends CheckedProblem {
   host: HostName;
   level: Result["level"];
 }
@@ -53,7 +54,7 @@ function onHost(host: HostName, result: CheckResult): Result {
 }
 
 function lineOf({ host, name, level, found, remedy }: Result): Line {
-  return { host, level, code: "host-check", check: name, detail: `${name}: ${found}`, remedy };
+  return { host, level, check: name, ...problemOf(RISKS, "host-check", { check: name, found, advice: remedy }) };
 }
 
 /** One problem for all hosts of which the same is said. */
@@ -65,32 +66,28 @@ function merged(lines: readonly Line[]): CheckedProblem[] {
   }
   return Array.from(groups.values(), ({ line, hosts }) => {
     const { host, level: _, detail, ...rest } = line;
-    return { member: hosts.length === 1 ? host : null, detail: `${listed(hosts)}: ${detail}`, ...rest };
+    const facts = { ...rest.facts, hosts };
+    return { ...rest, member: hosts.length === 1 ? host : null, detail: `${listed(hosts)}: ${detail}`, facts };
   });
 }
 
-const BY_HAND = "Run `rex agent --check` there.";
-const TIMED_OUT = { code: "check-timed-out", remedy: BY_HAND };
-const UNSUPPORTED = "check-unsupported";
-
-/** Why a host's word is missing or old. Only an agent that should have answered makes `validate` fail. */
+/** Why a host's check is missing or old. Only an agent that should have answered makes `validate` fail. */
 function gapOf(state: ClusterState, host: HostName, check: HostCheck | undefined): Line[] {
-  const level = "warning";
-  const gap = (code: string, detail: string, remedy = ""): Line[] => [{ host, level, code, detail, remedy }];
   const last = check?.last ?? null;
-  const said = last === null ? "not checked" : `last checked ${ageText(state.live.at - last.at)} ago`;
-  const code = last === null ? "check-missing" : "check-old";
-  if (!isHeard(state, host)) return gap(code, `${said}: no report can come while the agent is silent.`);
-  if (!canCheck(state, host)) return gap(UNSUPPORTED, `${said}: agents before version 0.3 report no checks.`, BY_HAND);
+  const age = last && ageText(state.live.at - last.at);
+  const gap = (
+    why: Gap["why"],
+    code: "check-missing" | "check-old" | "check-unsupported" = last ? "check-old" : "check-missing",
+  ): Line[] => [{ host, level: "warning", ...problemOf(RISKS, code, { age, why }) }];
+  if (!isHeard(state, host)) return gap("silent");
+  if (!canCheck(state, host)) return gap("due", "check-unsupported");
   if (check !== undefined && check.timedOutAt !== null) {
-    const detail = `${said}: the agent's check did not report within ${CHECK_TIMEOUT_MS / 1_000} s.`;
-    return [{ host, level: "fail", ...TIMED_OUT, detail }];
+    const facts = { age, why: "due", timeoutS: CHECK_TIMEOUT_MS / 1_000 } as const;
+    return [{ host, level: "fail", ...problemOf(RISKS, "check-timed-out", facts) }];
   }
-  if (isBusy(state, host)) return gap(code, `${said}: no check runs during a failover, a switch or its recovery.`);
-  const again = "Type `validate`, which asks for a check.";
-  if (last === null) return gap(code, "not checked yet.", again);
-  if (last.basis !== basisOf(state, host)) return gap(code, `${said}, before the last change.`, again);
-  return state.live.at - last.at > 2 * CHECK_EVERY_MS ? gap(code, `${said}.`, again) : [];
+  if (isBusy(state, host)) return gap("busy");
+  if (last && last.basis !== basisOf(state, host)) return gap("changed");
+  return !last || state.live.at - last.at > 2 * CHECK_EVERY_MS ? gap("due") : [];
 }
 
 function ageText(ms: number): string {
@@ -100,7 +97,8 @@ function ageText(ms: number): string {
 
 const SERVER_DOWN = new Set(["dataserver-stopped", "server-stopping", "needs-provision", "provisioning"]);
 const AGENT_DOWN = new Set(["agent-silent", "manager-stopped", "primary-silent"]);
-const NOT_ASKED = [...SERVER_DOWN, "login-refused", "no-connection-free"];
+/** A former primary stays down until it is recovered. */
+const NOT_ASKED = [...SERVER_DOWN, "failed-over-to", "manually-failed", "login-refused", "no-connection-free"];
 
 /** The problems of a member that say the same as a line of its own check. */
 const SAME = new Map<string, readonly string[]>([
@@ -122,7 +120,7 @@ const SAME = new Map<string, readonly string[]>([
 /** A failure under this name is news all the same: a pending restart does not say that the server would not start. */
 const SAME_WARNING = new Map<string, readonly string[]>([["configuration of the server", ["restart-pending"]]]);
 
-function isSaid({ host, name, level, remedy }: Result, problems: readonly ProblemView[]): boolean {
+function isSaid({ host, name, level, remedy }: Result, problems: readonly Problem[]): boolean {
   return problems.some((problem) => {
     const { member, code } = problem;
     if (level === "warning" && member !== null && echoesOf(member, code).includes(name)) return true;

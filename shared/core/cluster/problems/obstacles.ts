@@ -1,15 +1,11 @@
 /** What makes a member electable again. */
 import type { MemberName } from "../../../domain/names.ts";
 import type { Ineligible } from "../events.ts";
+import { endFork } from "../../../domain/problems/members.ts";
 
 const BY_ITSELF = (): string => "";
 const recover = (member: MemberName): string => `Type \`datasource ${member} recover\`.`;
 const startAgent = (member: MemberName): string => `Start the agent of ${member}, or its host.`;
-
-/** For a member as which two agents report. */
-export function endFork(member: MemberName): string {
-  return `Shut the copy down and make sure that it does not start again. Then type \`datasource ${member} recover --force\`.`;
-}
 
 const REMEDIES: Record<Ineligible, (member: MemberName) => string> = {
   "not-in-electorate": BY_ITSELF,
@@ -17,7 +13,7 @@ const REMEDIES: Record<Ineligible, (member: MemberName) => string> = {
   shunned: recover,
   offline: (member) => `Type \`datasource ${member} online\`.`,
   "failed-by-operator": recover,
-  "identity-forked": endFork,
+  "identity-forked": (member) => endFork(member).text,
   "of-another-life": () => "If the coordinator's storage was put back, type `restored`.",
   "no-report": startAgent,
   silent: startAgent,

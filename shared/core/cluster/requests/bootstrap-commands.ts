@@ -7,6 +7,7 @@ import { judgeBootstrap } from "../failover/bootstrap.ts";
 import type { BootstrapObstacle } from "../events.ts";
 import type { ClusterState, OperatorRequest, PhaseOf } from "../state.ts";
 import { type StepContext, emit, setIdentity, setMember, setPhase, setState } from "../context.ts";
+import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 
 /**
  * Before the founding an operator can name another first primary, and readmit an agent that has lost its state.
@@ -80,36 +81,8 @@ export interface BootstrapView {
 /** What keeps the dataservice from being founded. Spec: FOUND-8 */
 export function bootstrapOf(state: ClusterState, phase: PhaseOf<"founding">): BootstrapView {
   const verdict = judgeBootstrap(state, phase);
-  switch (verdict.kind) {
-    case "ready":
-      return { waitsFor: [], obstacle: null, members: [], detail: "it is being founded" };
-    case "waiting": {
-      const { missing: waitsFor } = verdict;
-      return { waitsFor, obstacle: null, members: [], detail: `waiting for reports of ${waitsFor.join(", ")}` };
-    }
-    case "blocked": {
-      const { why: obstacle, members } = verdict;
-      return { waitsFor: [], obstacle, members, detail: OBSTACLES[obstacle](phase.primary, members.join(", ")) };
-    }
-  }
+  const waitsFor = verdict.kind === "waiting" ? verdict.missing : [];
+  const { why: obstacle, members } = verdict.kind === "blocked" ? verdict : { why: null, members: [] };
+  const facts = { dataservice: state.durable.dataservice, primary: phase.primary, members: [...waitsFor, ...members] };
+  return { waitsFor, obstacle, members, detail: BOOTSTRAP_PROBLEMS[obstacle ?? "not-founded"].why(facts) };
 }
-
-const OBSTACLES: Record<BootstrapObstacle, (primary: MemberName, members: string) => string> = {
-  "several-systems": () =>
-    "its members' servers are not copies of one server (their system identifiers differ): replace the wrong ones with pg_basebackup",
-  "member-has-an-epoch": (_, members) =>
-    `${members} belonged to a dataservice before: if it was this one, and the coordinator has lost its storage, delete the dataservice and create it again with \`--restored\``,
-  "another-member-is-writable": (primary, members) => `${members} accepts writes, and ${primary} is to be the primary`,
-  "another-member-is-unclear": (_, members) =>
-    `the server of ${members} does not answer, and may accept writes: its log says why. Mend that, or stop the server`,
-  "primary-not-running": (primary) =>
-    `start the server of ${primary}, or name another first primary: \`failover to MEMBER\``,
-  "another-member-is-ahead": (primary, members) =>
-    `${members} has writes that ${primary} lacks. To keep them, type \`failover to MEMBER\` with its name. To give them up, type \`failover to ${primary} --force\``,
-  "commits-would-wait": (_, members) =>
-    `synchronous_standby_names of ${members} contains no member's name, so every commit would hang. Empty it there, and reload the server; for synchronous commits create the dataservice with \`--sync 1\``,
-  "server-id-reset": (primary) =>
-    `the log of ${primary} holds what an earlier dataservice wrote, and ${primary} now writes under a server_id of its own, so its replicas would be taken for diverged. Run \`SET GLOBAL read_only = 1\` there: it is then made primary under a new server_id, and clients reconnect`,
-  "not-synchronous": () =>
-    "a commit of MariaDB can wait for one replica only, and of MySQL for none: delete the dataservice, and create it again: on MariaDB with `--sync 1`, on MySQL without `--sync`",
-};

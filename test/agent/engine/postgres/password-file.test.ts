@@ -41,9 +41,9 @@ test("names the lines in which libpq finds nothing", () => {
 test("says why libpq would ignore it", () => {
   writeFileSync(path, "", { mode: 0o600 });
   expect(whyIgnored(path, OWN_UID)).toBeNull();
-  expect(whyIgnored(path, OWN_UID + 1)).toContain(`belongs to uid ${OWN_UID}`);
+  expect(whyIgnored(path, OWN_UID + 1)?.found).toContain(`belongs to uid ${OWN_UID}`);
   chmodSync(path, 0o644);
-  expect(whyIgnored(path, OWN_UID)).toContain("mode 644");
-  expect(whyIgnored(join(directory, "missing"), OWN_UID)).toContain("ENOENT");
-  expect(whyIgnored(directory, OWN_UID)).toContain("is no file");
+  expect(whyIgnored(path, OWN_UID)?.found).toContain("mode 644");
+  expect(whyIgnored(join(directory, "missing"), OWN_UID)?.found).toContain("ENOENT");
+  expect(whyIgnored(directory, OWN_UID)?.found).toContain("is no file");
 });

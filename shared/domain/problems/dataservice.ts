@@ -1,0 +1,226 @@
+/** Problems of the bootstrap and of the coordinator, and what only `validate` prints. */
+import { listed, rex, rowsWith, say } from "./declare.ts";
+
+const BOOTSTRAP = { dataservice: "alpha", primary: "db1", members: ["db2"] as readonly string[] };
+type Bootstrap = typeof BOOTSTRAP;
+
+/** `obstacle` is also `founding.detail` of the status. */
+function bootstrap(obstacle: (members: string, primary: string) => string, note: string) {
+  const why = ({ members, primary }: Bootstrap) => obstacle(members.join(", "), primary);
+  const detail = (facts: Bootstrap) => `${facts.dataservice} is not bootstrapped yet: ${why(facts)}.`;
+  return { ...rowsWith(BOOTSTRAP)({ detail, note }), why };
+}
+
+export const BOOTSTRAP_PROBLEMS = {
+  "not-founded": {
+    ...bootstrap(
+      (members) => (members === "" ? "it is being bootstrapped" : `waiting for reports of ${members}`),
+      "`rex agent --check` there says why it does not report.",
+    ),
+    remedy: ({ members }: Bootstrap) =>
+      members.length === 0 ? "" : `Start the agent of ${listed(members)}; its log says what keeps it.`,
+  },
+  "several-systems": bootstrap(
+    () =>
+      "its members' servers are not copies of one server (their system identifiers differ): replace the wrong ones with pg_basebackup",
+    "Every member must be a copy of the primary.",
+  ),
+  "member-has-an-epoch": bootstrap(
+    (members) =>
+      `${members} belonged to a dataservice before: if it was this one, and the coordinator has lost its storage, delete the dataservice and create it again with \`--restored\``,
+    "Its agent's state directory records an epoch.",
+  ),
+  "another-member-is-writable": bootstrap(
+    (members, primary) => `${members} accepts writes, and ${primary} is to be the primary`,
+    "Make `db2` a replica, or name it as the first primary: `failover to db2`.",
+  ),
+  "another-member-is-unclear": bootstrap(
+    (members) =>
+      `the server of ${members} does not answer, and may accept writes: its error log says why. Fix that, or stop the server`,
+    "No agent fences a server before the bootstrap.",
+  ),
+  "primary-not-running": bootstrap(
+    (_, primary) => `start the server of ${primary}, or name another first primary: \`failover to MEMBER\``,
+    "No agent starts a server before the bootstrap.",
+  ),
+  "another-member-is-ahead": bootstrap(
+    (members, primary) =>
+      `${members} has writes that ${primary} lacks. To keep them, type \`failover to MEMBER\` with its name. To give them up, type \`failover to ${primary} --force\``,
+    "A first primary that does not accept writes yet must have all that the others have.",
+  ),
+  "commits-would-wait": bootstrap(
+    (members) =>
+      `synchronous_standby_names of ${members} contains no member's name, so every commit would hang. Empty it there, and reload the server; for synchronous commits create the dataservice with \`--sync 1\``,
+    "Members stream under their own names.",
+  ),
+  "server-id-reset": bootstrap(
+    (_, primary) =>
+      `the binary log of ${primary} holds what an earlier dataservice wrote, and ${primary} now writes under a server_id of its own, so its replicas would be taken for diverged. Run \`SET GLOBAL read_only = 1\` there: it is then made primary under a new server_id, and clients reconnect`,
+    "MariaDB.",
+  ),
+  "not-synchronous": bootstrap(
+    () =>
+      "a commit of MariaDB can wait for one replica only, and of MySQL for none: delete the dataservice, and create it again: on MariaDB with `--sync 1`, on MySQL without `--sync`",
+    "MariaDB and MySQL.",
+  ),
+};
+
+const coordinator = rowsWith({ awaited: ["db3"] as readonly string[] });
+
+export const COORDINATOR_PROBLEMS = {
+  "coordinator-taking-over": coordinator({
+    detail: ({ awaited }) =>
+      `The coordinator was moved or told to take over. Nothing fails over until it has heard ${listed(awaited)}.`,
+    remedy: () =>
+      say`Give their agents its address, and restart them. If they are lost and no other coordinator runs, type ${rex("takeover --force")}.`,
+    note: "The primary keeps writing. Routers need the new address too.",
+  }),
+  "coordinator-superseded": coordinator({
+    detail: () => "Another coordinator has taken over. This one decides nothing, and what it shows is outdated.",
+    remedy: () =>
+      say`Give every agent the address of the other, and stop this one. To keep this one instead, type ${rex("takeover")}.`,
+    note: "Members obey only the newer one, so there is no split brain.",
+  }),
+  "coordinator-restoring": coordinator({
+    detail: ({ awaited }) =>
+      `The coordinator's storage was restored: it decides nothing before every member has reported.${awaited.length === 0 ? "" : ` It waits for ${listed(awaited)}.`}`,
+    remedy: ({ awaited }) =>
+      awaited.length === 0
+        ? ""
+        : say`Start their agents. If their servers are dead for certain, type ${rex("restored --force")}.`,
+    note: "The primary keeps writing. If it fails, nobody replaces it.",
+  }),
+  "coordinator-restored": coordinator({
+    detail: () => "The coordinator's storage was restored: the last requests of operators may be lost.",
+    remedy: () => say`Check every member's state, then type ${rex("set policy automatic")}.`,
+    note: "The policy is MANUAL, so there is no automatic failover. A `fail` or `shun` may be missing.",
+  }),
+};
+
+const FORECAST = {
+  primary: "db1",
+  policy: "manual",
+  /** The best candidate, or those that are the obstacle. */
+  members: ["db2"] as readonly string[],
+  lossLimit: 1_048_576,
+  lossUnit: "bytes",
+  heldBackMs: 4_000,
+};
+export type Forecast = typeof FORECAST;
+const forecast = rowsWith(FORECAST);
+const nobody = ({ primary }: Forecast): string => `If ${primary} fails now, nobody takes over`;
+
+export const SHUN_ONE = "Shun the member whose writes may be lost: `datasource MEMBER shun`.";
+
+/** What a failover would meet. */
+export const FORECASTS = {
+  "no-candidate": forecast({
+    detail: (facts) => `${nobody(facts)}: no other member can.`,
+    remedy: () => say`${rex("why")} says what keeps each.`,
+    note: "A failure of the primary would be an outage.",
+  }),
+  "not-automatic": forecast({
+    detail: (facts) => `${nobody(facts)} by itself: the policy is ${facts.policy.toUpperCase()}.`,
+    remedy: () => say`Type ${rex("set policy automatic")}.`,
+    note: "Usual during maintenance.",
+  }),
+  "read-quorum-missing": forecast({
+    detail: (facts) =>
+      `${nobody(facts)} before ${listed(facts.members)} can be asked for the last acknowledged writes.`,
+    remedy: ({ members }) => `Bring ${listed(members)} back.`,
+    note: "With synchronous durability.",
+  }),
+  "candidates-diverged": forecast(
+    {
+      detail: (facts) => `${nobody(facts)}: ${listed(facts.members)} hold different transactions.`,
+      remedy: () => SHUN_ONE,
+      note: "Interrex does not choose whose writes to lose.",
+    },
+    { members: ["db2", "db3"] },
+  ),
+  "loss-exceeds-limit": forecast({
+    detail: (facts) =>
+      `${nobody(facts)} by itself: ${listed(facts.members)} lacks more than the ${facts.lossLimit} ${facts.lossUnit} that may be lost.`,
+    remedy: ({ members, lossUnit }) => `Find out why ${listed(members)} lags, or raise max_loss_${lossUnit}.`,
+    note: "With asynchronous durability.",
+  }),
+  "failover-held-back": forecast({
+    detail: ({ primary, members, heldBackMs }) =>
+      `If ${primary} fails now, ${listed(members)} takes over ${heldBackMs / 1_000} s later: primaries have failed too often of late.`,
+    remedy: () => say`Find out why they fail: ${rex("events")}, and their servers' error logs.`,
+    note: "A longer outage (CHOOSE-7).",
+  }),
+};
+
+const BY_HAND = () => "Run `rex agent --check` there.";
+
+const GAP = {
+  /** Since the last check; null if there was none. */
+  age: "3 h" as string | null,
+  why: "due" as "due" | "silent" | "busy" | "changed",
+};
+export type Gap = typeof GAP;
+const gap = rowsWith(GAP);
+const checked = ({ age }: Gap): string => (age === null ? "not checked" : `last checked ${age} ago`);
+
+const UNCHECKED = {
+  detail: (facts: Gap) =>
+    checked(facts) +
+    {
+      silent: ": no report can come while the agent is silent.",
+      busy: ": no check runs during a failover, a switch or its recovery.",
+      changed: ", before the last change.",
+      due: facts.age === null ? " yet." : ".",
+    }[facts.why],
+  remedy: ({ why }: Gap) =>
+    why === "silent" || why === "busy" ? "" : say`Type ${rex("validate")}, which asks for a check.`,
+  note: "A warning: what is shown of that host may be out of date.",
+};
+
+/** What does no harm while the primary serves, and would hurt a failover. */
+export const RISKS = {
+  "promises-in-use": rowsWith({ primary: "db1", members: ["db2"] as readonly string[], forS: 4 })({
+    detail: ({ primary, members, forS }) =>
+      `The agent of ${primary} did not reach the coordinator a moment ago: ${listed(members)} cannot replace ${primary} within the next ${forS} s.`,
+    remedy: ({ primary }) => `If this happens again, check the network between ${primary} and the coordinator.`,
+    note: "A failover waits until the members' promises have expired (ALONE-4).",
+  }),
+  "replay-late": rowsWith({ member: "db2", log: "WAL" })({
+    detail: ({ member, log }) =>
+      `${member} has much ${log} that it has not applied: as the next primary it would open late.`,
+    remedy: () => "Look for a long query there, a configured delay or a slow disk.",
+    note: "It accepts writes only when all of that is applied.",
+  }),
+  "settings-conflict": rowsWith({ key: "suspicionMs", value: 500, advice: "use at least 2000" })({
+    detail: ({ key, value }) => `The setting ${key} is ${value}, and contradicts others.`,
+    remedy: ({ advice }) => `Type \`set\`, and ${advice}.`,
+    note: "A healthy member would be taken for failed between two polls (SETTING-1).",
+  }),
+  "clock-differs": rowsWith({ member: "db2", aheadMs: 63_000 })({
+    detail: ({ member, aheadMs }) =>
+      `The clock of ${member} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? "ahead of" : "behind"} the coordinator's.`,
+    remedy: () =>
+      "Let chronyd or systemd-timesyncd keep it. A clock that is set while a lease runs can stop a primary, or delay a failover.",
+    note: "An offset that stays does no harm (LEASE-2, LEASE-4).",
+  }),
+  "host-check": rowsWith({ check: "sync_binlog", found: "it is 0", advice: "SET GLOBAL sync_binlog = 1" })({
+    detail: ({ check, found }) => `${check}: ${found}`,
+    remedy: ({ advice }) => advice,
+    note: "A line of `rex agent --check`, after the names of the hosts. A FAIL makes `validate` exit with 1. A WARN is listed under `WARNINGS`, and does not.",
+  }),
+  "check-timed-out": rowsWith({ ...GAP, timeoutS: 20 })({
+    detail: (facts) => `${checked(facts)}: the agent's check did not report within ${facts.timeoutS} s.`,
+    remedy: BY_HAND,
+    note: "The result is unknown, so `validate` exits with 1. The agent's log says why.",
+  }),
+  "check-missing": gap(UNCHECKED, { age: null }),
+  "check-old": gap(UNCHECKED),
+  "check-unsupported": gap(
+    {
+      detail: (facts) => `${checked(facts)}: agents before version 0.3 report no checks.`,
+      remedy: BY_HAND,
+      note: "A warning, during an upgrade.",
+    },
+    { age: null },
+  ),
+};

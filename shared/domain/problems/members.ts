@@ -1,0 +1,291 @@
+/** Why a member is not ONLINE, or its agent is refused. The codes of states are also the `cause` of `ls --json`. */
+import { rex, rowsWith, say } from "./declare.ts";
+import { leaseExpired, recover } from "./primary.ts";
+
+const MEMBER = {
+  member: "db2",
+  /** The living primary. */
+  primary: "db1" as string | null,
+  /** The member that has replaced it. */
+  successor: null as string | null,
+  /** `impossible`: there is no primary to follow, or the member has two agents. */
+  recovery: "manual" as "manual" | "automatic" | "needs-agent" | "impossible",
+  server: "stopped" as "stopped" | "restarting" | "failing" | "running",
+  agent: "silent" as "silent" | "reporting" | "new",
+  isReplicating: false as boolean,
+  hasDiverged: false as boolean,
+  log: "WAL",
+  rebuildSetting: 'rebuild = "rewind" or "clone"',
+};
+export type MemberFacts = typeof MEMBER;
+const state = rowsWith(MEMBER);
+
+/** How a member that needs no new data comes back. */
+function recovery({ member, recovery: how }: MemberFacts) {
+  const command = recover(member);
+  return {
+    impossible: "",
+    "needs-agent": say`Start its agent, then type ${command}.`,
+    automatic: say`It is brought back by itself; ${command} does it at once.`,
+    manual: say`Type ${command} to have it back.`,
+  }[how];
+}
+
+function rebuild({ member, rebuildSetting }: MemberFacts) {
+  return say`Type ${recover(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
+}
+
+/** For a member as which two agents report. */
+export function endFork(member: string) {
+  return say`Shut the copy down and make sure that it does not start again. Then type ${rex(`datasource ${member} recover --force`)}.`;
+}
+
+const START_AGENT = "Start it, or its host; its log says why it exited or cannot reach the coordinator.";
+const TWO_AGENTS = (host: string) =>
+  `Two agents report as ${host}, probably because its machine was copied. The coordinator ignores both.`;
+
+export const STATES = {
+  offline: state(
+    {
+      detail: ({ member, primary, agent, isReplicating }) => {
+        if (agent === "new") return `${member} was added, and its agent has not reported yet.`;
+        return `${member} is OFFLINE${isReplicating ? ": no client is sent to it" : ` and does not replicate from ${primary}`}.`;
+      },
+      remedy: (facts) => {
+        const { member, agent, isReplicating } = facts;
+        if (agent === "new")
+          return say`Run \`rex agent setup\` on its host. If it has no data yet, then type ${rex(`datasource ${member} provision`)}.`;
+        return isReplicating ? say`Type ${rex(`datasource ${member} online`)}.` : recovery(facts);
+      },
+      note: "An operator took it out, or it has not joined yet. In AUTOMATIC it comes back by itself once it replicates.",
+    },
+    { isReplicating: true },
+  ),
+  "dataserver-stopped": state({
+    detail: ({ member, server }) => {
+      if (server === "running")
+        return `The server of ${member} had stopped; it runs again, and replicates from nobody yet.`;
+      return `The server of ${member} is stopped${server === "failing" ? ", and does not stay up when it is started" : ""}.`;
+    },
+    remedy: (facts) => {
+      if (facts.server === "failing") return "Its error log says why.";
+      return facts.server === "restarting" ? "It is started again by itself." : recovery(facts);
+    },
+    note: "In AUTOMATIC a replica is restarted by itself.",
+  }),
+  "manager-stopped": state({
+    detail: ({ member, agent }) =>
+      agent === "reporting"
+        ? `The agent of ${member} was silent for a while. It reports again, but ${member} is still out of service.`
+        : `The agent of ${member} is not reporting.`,
+    remedy: (facts) => (facts.agent === "reporting" ? recovery(facts) : START_AGENT),
+    note: "The agent has been silent for `silent_ms`: the host is down or cut off, or only the agent is. Its server may be running. See `journalctl -u interrex-agent`.",
+  }),
+  "not-replicating": state({
+    detail: ({ member, primary }) =>
+      `${member} receives no changes from ${primary ?? "the primary"}. Its data is getting old, so connectors send no readers to it.`,
+    remedy: (facts) => say`Its server's error log says why. ${recovery(facts)}`,
+    note: "The cause is often a password or `pg_hba.conf`. A failover could lose what it lacks.",
+  }),
+  "log-removed": state({
+    detail: ({ member, primary, log }) =>
+      `${primary ?? "The primary"} has already deleted the ${log} that ${member} needs next.`,
+    remedy: rebuild,
+    note: "It was away for too long.",
+  }),
+  diverged: state({
+    detail: ({ member, primary }) =>
+      `${member} has writes that ${primary ?? "the primary"} does not have, so it cannot replicate from there.`,
+    remedy: rebuild,
+    note: "The rebuild saves those writes in a directory first.",
+  }),
+  "needs-provision": state({
+    detail: ({ member }) => `${member} has no usable data: its data directory is empty, or a rebuild of it has failed.`,
+    remedy: ({ member }) =>
+      say`Type ${rex(`datasource ${member} provision`)}, which copies another member. Its agent's log says why the last attempt failed.`,
+    note: "If the disk of an existing member is not mounted, mount it instead.",
+  }),
+  "identity-forked": state({
+    detail: ({ member }) => TWO_AGENTS(member),
+    remedy: ({ member }) => endFork(member),
+    note: "A machine or state directory was copied, and both copies run. If it was the primary, the copy may accept writes too.",
+  }),
+  "log-lost": state({
+    detail: ({ member, log }) =>
+      `The data directory of ${member} is an older copy: it lacks part of the ${log} that its server had.`,
+    remedy: ({ member }) => say`Put the newer directory back, or type ${recover(member)} once there is a primary.`,
+    note: "It may lack commits that it had acknowledged, so it is not elected. A replica catches up by itself if the primary has what it lacks. The last primary is shown as SHUNNED.",
+  }),
+  "manually-failed": state({
+    detail: ({ member }) => `An operator has failed ${member}.`,
+    remedy: recovery,
+    note: "Nothing automatic brings it back.",
+  }),
+  "manually-shunned": state({
+    detail: ({ member }) => `An operator has shunned ${member}: no client is sent to it.`,
+    remedy: recovery,
+    note: "It keeps replicating. `datasource db2 welcome` ends the shun too.",
+  }),
+  "failed-over-to": state(
+    {
+      detail: ({ member, successor, hasDiverged }) =>
+        `${member} has failed, and ${successor} took over.${hasDiverged ? ` ${member} has writes that ${successor} does not have.` : ""}`,
+      remedy: (facts) => (facts.hasDiverged ? rebuild(facts) : recovery(facts)),
+      note: "Clients can write. Find out why it failed before you recover it.",
+    },
+    { member: "db1", successor: "db2" },
+  ),
+  "failsafe-shun": state(
+    {
+      detail: ({ member }) => leaseExpired(member),
+      remedy: recovery,
+      note: "It reached neither the coordinator nor enough other members. Nothing is lost. In AUTOMATIC and MANUAL it is opened again as soon as it reports. Check the network.",
+    },
+    { member: "db1", recovery: "impossible" },
+  ),
+};
+
+const RECOVERY_CAUSES: Readonly<Record<string, string>> = {
+  "no-active-primary": "there was no primary to follow",
+  "manager-stopped": "its agent was not reporting",
+  "server-does-not-start": "its server does not start",
+  "rebuild-refused": "it needs a rebuild, which was not possible",
+  "rebuild-failed": "the rebuild of its server failed",
+  "does-not-stream": "it does not replicate from the primary",
+  "identity-forked": "two agents report as this member",
+  "not-in-time": "it timed out",
+  "provision-failed": "the copy could not be made, and its data directory is as it was",
+};
+
+export function recoveryCause(code: string): string {
+  return RECOVERY_CAUSES[code] ?? code;
+}
+
+const replica = rowsWith({ member: "db2" });
+
+/** Problems of members that are still ONLINE or are being brought back, and of connectors. */
+export const MEMBER_PROBLEMS = {
+  "agent-silent": replica({
+    detail: ({ member }) => `The agent of ${member} is not reporting.`,
+    remedy: () => START_AGENT,
+    note: "The member is FAILED after `silent_ms`.",
+  }),
+  "dataserver-stopped": replica({
+    detail: ({ member }) => `The server of ${member} is stopped.`,
+    remedy: ({ member }) => say`Start it, or type ${recover(member)}.`,
+    note: "In MAINTENANCE the member stays ONLINE meanwhile.",
+  }),
+  "no-answer": replica({
+    detail: ({ member }) => `The server of ${member} does not answer its agent.`,
+    remedy: () => "Check its host and the server's error log.",
+    note: "The replica may not be able to take over.",
+  }),
+  provisioning: rowsWith({
+    member: "db2",
+    source: "db3",
+    progress: "31.4 of 80.2 GB, about 14 min left" as string | null,
+    /** `later`: `cancel` would end another operation now. `never`: the agent is too old. */
+    cancel: "now" as "now" | "later" | "never",
+  })({
+    detail: ({ member, source, progress }) =>
+      `The data of ${member} is being rebuilt as a copy of ${source}${progress === null ? "" : `: ${progress}`}.`,
+    remedy: ({ cancel }) =>
+      cancel === "never"
+        ? ""
+        : say`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} ends that.`,
+    note: "Until then one replica is missing.",
+  }),
+  "recovery-failed": rowsWith({
+    member: "db1",
+    cause: "rebuild-refused",
+    /** The code and the words with which its agent has refused. */
+    agentCode: "rebuild-not-allowed" as string | null,
+    said: "",
+    rebuildSetting: MEMBER.rebuildSetting,
+  })({
+    detail: ({ member, cause, said }) =>
+      `The last recovery of ${member} failed: ${recoveryCause(cause)}${said === "" ? "" : ` (${said})`}.`,
+    remedy: ({ member, cause, agentCode, rebuildSetting }) => {
+      if (agentCode === "rebuild-not-allowed")
+        return say`Set ${rebuildSetting} in /etc/interrex/agent.toml on ${member}, type \`systemctl restart interrex-agent\` there, then ${recover(member)}.`;
+      if (cause === "server-does-not-start") return "Its server's error log says why.";
+      return cause === "rebuild-failed" ? "The log of its agent says why." : "";
+    },
+    note: "The member stays out.",
+  }),
+  "connector-offline": rowsWith({ host: "app1" })({
+    detail: ({ host }) => `An operator has taken the connector of ${host} offline: it lets no new client in.`,
+    remedy: ({ host }) => say`Type ${rex(`router ${host} online`)}.`,
+    note: "Clients of that host are refused.",
+  }),
+  "router-missing": rowsWith({ host: "app1" })({
+    detail: ({ host }) =>
+      `The router ${host} has not reported since this coordinator started. Its clients would not follow a failover or switch.`,
+    remedy: ({ host }) =>
+      say`Start its agent, with this coordinator's address in its agent.toml. If the host is gone, type ${rex(`router remove ${host}`)}.`,
+    note: "After the coordinator was moved, a router that was forgotten works until the primary changes.",
+  }),
+};
+
+const REFUSED = {
+  /** Null for a router. */
+  member: "db2" as string | null,
+  host: "db2",
+  engine: "PostgreSQL",
+  /** How to set up the right engine, if the agent is configured for another. */
+  setup: null as string | null,
+};
+const refused = rowsWith(REFUSED);
+
+const otherwise = (code: string, note: string) =>
+  refused({
+    detail: ({ host }) => `The agent of ${host} is refused (${code}).`,
+    remedy: () => "Its log says why.",
+    note,
+  });
+
+export const REFUSALS = {
+  "second-agent": refused({
+    detail: ({ host }) => `Two agents report as ${host}. The coordinator listens to one of them and refuses the other.`,
+    remedy: ({ host }) =>
+      `If ${host} was only just restarted, wait some seconds. Otherwise a copy of the machine is running: shut it down.`,
+    note: "One of them is still accepted.",
+  }),
+  "forked-identity": refused({
+    detail: ({ host }) => TWO_AGENTS(host),
+    remedy: ({ host }) => endFork(host),
+    note: "A copy of the machine runs.",
+  }),
+  "wrong-incarnation": refused({
+    detail: ({ host }) =>
+      `The state directory of the agent on ${host} was lost or replaced, so the coordinator refuses this agent.`,
+    remedy: ({ host }) =>
+      say`If that is so, type ${rex(`datasource ${host} recover --force`)}. If a copy of the machine is running, shut it down.`,
+    note: "The agent has lost its record of epochs and leases, so the coordinator does not trust it.",
+  }),
+  "wrong-system": refused({
+    detail: ({ host, engine, setup }) =>
+      setup === null
+        ? `${engine} on ${host} is not a copy of this dataservice's servers, so its agent is refused.`
+        : `The agent of ${host} is not configured for ${engine}, which this dataservice has, so it is refused.`,
+    remedy: ({ host, setup }) =>
+      setup === null
+        ? say`Correct data_directory in /etc/interrex/agent.toml there. Only if \`pg_upgrade\` has made that server, type ${rex(`datasource ${host} upgraded`)}.`
+        : say`Type \`rex agent remove --apply\` there, then ${setup}. If it is still refused then: ${recover(host)}.`,
+    note: "`data_directory` names another cluster, or one that `initdb` or `pg_upgrade` has made. To replace it, empty the directory and type `datasource db2 provision`. An agent that was set up for another engine has this code too.",
+  }),
+  "coordinator-superseded": refused({
+    detail: ({ host }) =>
+      `The agent of ${host} obeys a newer coordinator that has another secret, so it is refused here.`,
+    remedy: () => say`If that coordinator is gone, check the clock of this one, and type ${rex("takeover")}.`,
+    note: "Two coordinators were created for one dataservice.",
+  }),
+  "unsupported-protocol": otherwise(
+    "unsupported-protocol",
+    "The agent is newer than the coordinator. Upgrade the coordinator first, then the agents.",
+  ),
+  "unknown-member": otherwise(
+    "unknown-member",
+    "A member's `agent.toml` has no `[server]`, or that of a router has one. Correct the file, and restart the agent.",
+  ),
+};

@@ -1,0 +1,261 @@
+/** Problems that keep clients from writing: there is no primary, it is being replaced, or its commits hang. */
+import { listed, rex, rowsWith, say, type Row } from "./declare.ts";
+
+const FAILOVER = rex("failover");
+const FORCED = rex("failover --force");
+const TYPE_FAILOVER = () => say`Type ${FAILOVER}.`;
+
+export function recover(member: string) {
+  return rex(`datasource ${member} recover`);
+}
+
+export function leaseExpired(member: string): string {
+  return `${member} stopped writing: its lease expired before it reached the coordinator.`;
+}
+
+/** Why the last primary lost its role, by the cause of the failover. */
+const FALLS: Readonly<Record<string, (name: string) => string>> = {
+  "server-died": (name) => `${name} has stopped`,
+  "agent-silent": (name) => `${name} has stopped reporting`,
+  "commit-stalled": (name) => `Commits on ${name} were hanging`,
+  "not-accepting": (name) => `${name} answered no new connection`,
+  "log-lost": (name) => `The data directory of ${name} is an older copy`,
+  "identity-forked": (name) => `Two agents report as ${name}`,
+  "promotion-failed": (name) => `${name} could not be opened`,
+  "promotion-timed-out": (name) => `${name} could not be opened`,
+};
+
+export function fallOf({ deposed, cause }: { deposed: string; cause: string }): string {
+  return FALLS[cause]?.(deposed) ?? `${deposed} is no longer the primary`;
+}
+
+function mayHoldMore(names: readonly string[]): string {
+  return `${listed(names)} may have acknowledged writes that no other member has, and cannot be reached`;
+}
+
+const OUTAGE = {
+  dataservice: "alpha",
+  deposed: "db1",
+  cause: "server-died",
+  policy: "manual",
+  /** The member that an operator has chosen as the next primary. */
+  welcomed: null as string | null,
+  /** In MAINTENANCE a stopped primary is still ONLINE. */
+  isOnline: false as boolean,
+  /** The members that are waited for. */
+  awaited: ["db3"] as readonly string[],
+  /** `db2 (its server is down)`, for each member. */
+  obstacles: ["db2 (its server is down)"] as readonly string[],
+  bootWaitMs: 120_000,
+  lossLimit: 1_048_576,
+  lossUnit: "bytes",
+};
+type Outage = typeof OUTAGE;
+
+/** An operator's choice of the next primary replaces what the row says. */
+function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example">>): Row<Outage> {
+  const chosen = (name: string) =>
+    `An operator has chosen ${name} as the next primary (\`datasource ${name} welcome --force\`).`;
+  return rowsWith(OUTAGE)({
+    detail: (facts) =>
+      `Nobody can write: ${facts.dataservice} has no primary. ${facts.welcomed === null ? detail(facts) : chosen(facts.welcomed)}`,
+    remedy: (facts) =>
+      facts.welcomed === null
+        ? remedy(facts)
+        : say`In AUTOMATIC it becomes the primary without further commands. In MANUAL and MAINTENANCE, type ${rex("recover")}.`,
+    note,
+  });
+}
+
+const NOT_THE_TARGET = outage({
+  detail: () => "The member that was named cannot take over.",
+  remedy: TYPE_FAILOVER,
+  note: "Without a name, `failover` chooses the member with the most data.",
+});
+
+/** By the code with which the failover was aborted. */
+export const OUTAGES = {
+  "no-candidate": outage({
+    detail: ({ obstacles }) => `Nobody can take over: ${obstacles.join(", ") || "nobody is left"}.`,
+    remedy: ({ deposed }) =>
+      say`${rex("why")} shows the remedy for each. To open ${deposed} again, type ${recover(deposed)}. To make another member the primary with what it holds, type \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`,
+    note: "Bringing back the last primary loses nothing. In AUTOMATIC any member that can replace it ends the outage too. Use force only if all others are gone for good.",
+  }),
+  "members-awaited": outage({
+    detail: ({ awaited, bootWaitMs }) =>
+      `All members were down at once, and ${listed(awaited)} may hold writes that nobody else has: waiting for ${bootWaitMs / 1_000} s at most.`,
+    remedy: ({ awaited }) => say`Start ${listed(awaited)}. To continue without, type ${FAILOVER}.`,
+    note: "After a power failure, the first member that is back may lack the last commits. The wait is `boot_wait_ms`.",
+  }),
+  "not-automatic": outage({
+    detail: (facts) => `${fallOf(facts)}, and in ${facts.policy.toUpperCase()} nobody takes over by itself.`,
+    remedy: ({ deposed, isOnline }) =>
+      isOnline
+        ? say`Type ${rex(`datasource ${deposed} fail`)}, then ${FAILOVER}; to have ${deposed} back, start its server.`
+        : say`Type ${FAILOVER}; to have ${deposed} back, ${recover(deposed)}.`,
+    note: "The outage lasts until you decide.",
+  }),
+  "operators-word": outage({
+    detail: ({ deposed }) => `An operator has taken ${deposed} out.`,
+    remedy: ({ deposed }) => say`Type ${FAILOVER}; to open ${deposed} again, ${recover(deposed)}.`,
+    note: "The outage lasts until you decide.",
+  }),
+  "promotion-failed": outage({
+    detail: () => "The promotion of the chosen member failed: its server's error log says why.",
+    remedy: TYPE_FAILOVER,
+    note: "Read that log first.",
+  }),
+  "candidates-diverged": outage({
+    detail: () =>
+      "The members have diverged: whichever becomes the primary, writes that only another one has are lost.",
+    remedy: () =>
+      say`${rex("events --all")} shows each member's position. For the member whose writes you give up, type \`datasource MEMBER shun\`, then ${FAILOVER}.`,
+    note: "Each of two candidates has transactions that the other lacks.",
+  }),
+  "loss-exceeds-limit": outage({
+    detail: ({ lossLimit, lossUnit, deposed }) =>
+      `The best replica lacks more than ${lossLimit} ${lossUnit} (max_loss_${lossUnit}) of what ${deposed} wrote, so there was no automatic failover.`,
+    remedy: ({ deposed }) =>
+      say`To lose nothing, bring ${deposed} back: ${recover(deposed)}. To accept the loss, type ${FAILOVER}.`,
+    note: "`failover` gives up acknowledged writes.",
+  }),
+  "failover-budget-spent": outage({
+    detail: () => "Its primaries have failed too often.",
+    remedy: () => say`Find out why they fail. ${FAILOVER} works at once.`,
+    note: "Stored by a coordinator of version 0.1.0. Newer ones only delay such failovers.",
+  }),
+  "target-not-eligible": NOT_THE_TARGET,
+  "target-behind": NOT_THE_TARGET,
+  "upstream-writable": outage({
+    detail: ({ deposed }) => `The server of ${deposed} was seen to accept writes, although its lease has expired.`,
+    remedy: ({ deposed }) =>
+      say`If its agent polls a copy of this coordinator, give all agents one address, and type \`takeover\` there. Otherwise switch off the host of ${deposed}, or stop its server and check that no process of it is left. Then type ${FORCED}.`,
+    note: "A promotion now could cause a **split brain**.",
+  }),
+  "read-quorum-missing": outage({
+    detail: ({ awaited }) =>
+      awaited.length === 0
+        ? "The members that may hold the last acknowledged writes are back."
+        : `${mayHoldMore(awaited)}.`,
+    remedy: ({ awaited, policy }) => {
+      if (awaited.length === 0) return policy === "automatic" ? "" : TYPE_FAILOVER();
+      return say`Start ${listed(awaited)}. To continue without, and lose what only they hold, type ${FORCED}.`;
+    },
+    note: "With synchronous durability, a commit may exist on that member alone.",
+  }),
+  "coordinator-restored": outage({
+    detail: () => "The coordinator was restored, and does not know who held the newest data.",
+    remedy: ({ deposed }) =>
+      say`Compare \`progress\` in \`ls\`, then type \`failover to MEMBER\` with the member that has the highest. If that is ${deposed}, type ${recover(deposed)} instead.`,
+    note: "The wrong choice loses writes.",
+  }),
+};
+
+const PRIMARY = {
+  member: "db1",
+  policy: "automatic",
+  isReporting: false as boolean,
+  hasTwoAgents: false as boolean,
+  /** A lease of MAINTENANCE does not expire. */
+  leaseExpires: true as boolean,
+};
+export type Primary = typeof PRIMARY;
+
+const LOSING = {
+  detail: ({ member, policy, isReporting, hasTwoAgents, leaseExpires }: Primary) => {
+    const then =
+      policy === "automatic" ? " If another member can take over, it does so once the lease has expired." : "";
+    if (hasTwoAgents) return `Two agents report as the primary, ${member}.${then}`;
+    if (isReporting) return `${member} is losing its role as the primary: its server is being fenced.`;
+    const never = " Its lease is still that of MAINTENANCE and does not expire, so there is no automatic failover.";
+    return `The agent of the primary, ${member}, is not reporting.${leaseExpires ? then : never}`;
+  },
+  remedy: ({ isReporting, hasTwoAgents }: Primary) =>
+    isReporting || hasTwoAgents ? "" : say`If its host is dead for certain, type ${FORCED}.`,
+};
+
+const ELECTION = {
+  deposed: "db1",
+  cause: "server-died",
+  waitsFor: "nothing" as "nothing" | "reopening" | "promises" | "budget" | "members",
+  awaited: [] as readonly string[],
+  heldBackMs: 0,
+};
+export type Election = typeof ELECTION;
+
+const STALL = { member: "db1", policy: "automatic", stallMs: 10_000, logDirectory: "pg_wal" };
+
+function afterStall({ member, policy, stallMs }: typeof STALL) {
+  return policy === "automatic"
+    ? `If it stays so for ${stallMs / 1_000} s, another member takes over.`
+    : say`To give it up, type ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`;
+}
+
+const SYNC = {
+  /** How many acknowledgements each commit waits for, and how many were asked for. */
+  k: 1,
+  wanted: 1,
+  members: ["db2", "db3"] as readonly string[],
+  streaming: [] as readonly string[],
+  missing: ["db2", "db3"] as readonly string[],
+};
+
+export const PRIMARY_PROBLEMS = {
+  "primary-opening": rowsWith({ member: "db2" })({
+    detail: ({ member }) => `${member} is being opened as the primary.`,
+    note: "Clients wait for a second or two.",
+  }),
+  "primary-silent": rowsWith(PRIMARY)({
+    ...LOSING,
+    note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE nobody does.",
+  }),
+  "primary-ending": rowsWith(PRIMARY)({ ...LOSING, note: "Clients wait." }, { isReporting: true }),
+  "failover-under-way": rowsWith(ELECTION)({
+    detail: (facts) => {
+      const { deposed, waitsFor, awaited, heldBackMs } = facts;
+      if (waitsFor === "reopening") return `${leaseExpired(deposed)} It is being opened again.`;
+      const more = {
+        nothing: ".",
+        promises: `: while ${deposed} did not reach the coordinator, other members promised it not to take over. The failover continues when these promises expire.`,
+        budget: `. Primaries have failed too often, so this failover is delayed by ${heldBackMs / 1_000} s.`,
+        members: `: ${mayHoldMore(awaited)}.`,
+      };
+      return `${fallOf(facts)}, and its successor is being chosen${more[waitsFor]}`;
+    },
+    remedy: ({ waitsFor, awaited }) => {
+      if (waitsFor === "budget")
+        return say`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
+      if (waitsFor !== "members") return "";
+      return say`Start ${listed(awaited)}. If that is impossible, wait until the failover has timed out, and type ${FORCED}.`;
+    },
+    note: "Clients wait. The message says if the failover waits for a member, or is delayed.",
+  }),
+  "commits-wait": rowsWith(SYNC)({
+    detail: ({ k, members, streaming }) =>
+      `Each commit waits for ${k} of ${listed(members)}, and ${streaming.length === 0 ? "none of them" : `only ${listed(streaming)}`} is seen to replicate.`,
+    remedy: ({ missing }) =>
+      say`Bring ${listed(missing)} back. To let writers continue unprotected, type ${rex("set durability async")}.`,
+    note: "**Writers hang.** Nothing is lost.",
+  }),
+  "sync-degraded": rowsWith(SYNC)(
+    {
+      detail: ({ k, wanted }) =>
+        k === 0
+          ? "No replica acknowledges commits: a failover may lose the newest."
+          : `Only ${k} instead of ${wanted} replicas acknowledge each commit.`,
+      remedy: ({ missing }) => (missing.length === 0 ? "" : `Bring ${listed(missing)} back.`),
+      note: "Writers continue with less protection than you asked for.",
+    },
+    { k: 0 },
+  ),
+  "not-accepting": rowsWith(STALL)({
+    detail: ({ member }) => `The server of ${member} answers no new connection. Open sessions may still work.`,
+    remedy: (facts) => say`Check whether its main process is stopped by a signal or a debugger. ${afterStall(facts)}`,
+    note: "**New clients hang.** `kill -CONT` continues a stopped process. The timeout is `stall_ms`.",
+  }),
+  "commit-stalled": rowsWith(STALL)({
+    detail: ({ member }) => `Commits on ${member} hang: its disk may no longer respond.`,
+    remedy: (facts) => say`Check the disk that holds ${facts.logDirectory}. ${afterStall(facts)}`,
+    note: "**Writers hang.** The timeout is `stall_ms`.",
+  }),
+};

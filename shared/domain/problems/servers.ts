@@ -1,0 +1,204 @@
+/** Problems that an agent reports about its server. The conditions of `agent/engine/conditions.ts` bring their own words. */
+import { NOT_LOWER_ON_STANDBYS } from "../engines.ts";
+import { listed, rex, rowsWith, say } from "./declare.ts";
+
+const SERVER = {
+  member: "db2",
+  isPrimary: false as boolean,
+  engine: "PostgreSQL",
+  log: "WAL",
+  /** `Trouble.detail`, `.names` and `.remedy`, as the agent has sent them. */
+  said: "...",
+  names: [] as readonly string[],
+  advice: "",
+};
+export type ServerFacts = typeof SERVER;
+const server = rowsWith(SERVER);
+const MARIADB = { engine: "MariaDB", log: "binary log" };
+
+const hasWal = ({ log }: ServerFacts): boolean => log === "WAL";
+
+function freeSpace(facts: ServerFacts): string {
+  return hasWal(facts)
+    ? "Free space there. Never delete files in pg_wal."
+    : "Free space there: `PURGE BINARY LOGS TO 'FILE'` removes the binary logs before FILE. Keep those that a replica or a backup still needs. Never delete these files yourself.";
+}
+
+/** For a problem that only the agent can word. */
+export const AS_REPORTED = {
+  detail: ({ member, said }: ServerFacts) => `${member}: ${said}`,
+  remedy: ({ advice }: ServerFacts) => advice,
+};
+
+export const SERVER_PROBLEMS = {
+  "disk-full": server({
+    detail: ({ member, said }) => `A disk of ${member} is full: ${said}`,
+    remedy: freeSpace,
+    note: "PostgreSQL stops when it cannot write WAL, and writes on MariaDB hang. An agent that cannot write its state obeys no command. An unused replication slot may be holding WAL back.",
+  }),
+  "disk-low": server({
+    detail: ({ member, said }) => `A disk of ${member} is nearly full: ${said}`,
+    remedy: freeSpace,
+    note: "Less than 5 % and 2 GiB are free.",
+  }),
+  "certificate-ends": server({
+    detail: ({ member, said }) =>
+      `The server certificate of ${member} expires: ${said}. Then clients and replicas that verify it are refused.`,
+    remedy: ({ member }) => `Renew it, and run \`select pg_reload_conf()\` on ${member}.`,
+    note: "That may show only after the next failover.",
+  }),
+  "server-stopping": server({
+    detail: ({ member, said }) => `The server of ${member} is being stopped: ${said}. New connections wait.`,
+    note: "Next time `switch` first, or type `restart --rolling`.",
+  }),
+  "no-connection-free": server({
+    detail: ({ member, said, engine }) => `${engine} on ${member} has no free connection: ${said}`,
+    remedy: () => "Terminate sessions that nobody needs, or raise max_connections with its next restart.",
+    note: "New clients are refused.",
+  }),
+  "login-refused": server({
+    detail: ({ member, said }) => `The server of ${member} refuses its agent's login: ${said}`,
+    remedy: (facts) =>
+      hasWal(facts)
+        ? "Add a line that admits this role to the file that is named, then run `SELECT pg_reload_conf()` there. Clients are served meanwhile."
+        : "If that account has a password, write it to the account's group in the agent's password_file. Clients are served meanwhile.",
+    note: "The agent sees too little of the server to keep it in order.",
+  }),
+  "question-refused": server({
+    detail: ({ member, said }) => `The server of ${member} refuses its agent's queries: ${said}`,
+    remedy: (facts) =>
+      hasWal(facts)
+        ? "The agent's role must be a superuser. Clients are served meanwhile."
+        : "`rex agent --check` on its host names the privileges that the agent's account lacks. Clients are served meanwhile.",
+    note: "The agent sees too little of the server to keep it in order.",
+  }),
+  "not-streaming": server({
+    detail: ({ member, said, log }) => `${member} does not receive the ${log}: ${said}`,
+    remedy: () => "Its server's error log says more.",
+    note: "Its data grows old. A failover to it could lose writes.",
+  }),
+  /** `names`: the settings that are lower than the primary's. */
+  "replay-paused": server({
+    detail: ({ member, said, log }) => `${member} receives the ${log} and does not apply it: ${said}`,
+    remedy: (facts) => {
+      const { member, names } = facts;
+      if (!hasWal(facts)) return `Unless a backup is running there, run \`START REPLICA SQL_THREAD\` on ${member}.`;
+      return names.length > 0
+        ? `Give ${member} at least the primary's values, and restart its server.`
+        : `Run \`select pg_wal_replay_resume()\` on ${member}.`;
+    },
+    note: "It cannot be promoted, and its data grows old. The message says if a setting is lower than the primary's. On MariaDB and MySQL the SQL thread is stopped.",
+  }),
+  /** `names`: the settings. Their values are not reported, so it is not known whether one is raised. */
+  "restart-pending": server({
+    detail: ({ member, said }) => `Settings of ${member} wait for a restart of its server: ${said}`,
+    remedy: ({ isPrimary, names }) => {
+      const required = isPrimary ? names.filter((name) => NOT_LOWER_ON_STANDBYS.includes(name)) : [];
+      const first = `If you raise ${listed(required)}, do so on every replica first: one with less than its primary stops replaying WAL. `;
+      return say`${required.length === 0 ? "" : first}Type ${rex("restart --rolling --pending")}: no client is refused meanwhile.`;
+    },
+    note: "Until then it runs with the old values.",
+  }),
+  "promise-missing": server({
+    detail: ({ member, said }) => `${member} had to stop writing: ${said}.`,
+    remedy: () =>
+      "Start the agents of the members that are named. While the coordinator is unreachable, the primary may write only if every member that could replace it answers.",
+    note: "Clients cannot write. Start the coordinator too.",
+  }),
+  /** `names`: the standbys in that setting. */
+  "own-standby-names": server({
+    detail: ({ member, said }) =>
+      `Commits on ${member} hang whenever it is the primary: its synchronous_standby_names is ${said}, and no member has such a name`,
+    remedy: () =>
+      say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()\` there. For synchronous commits type ${rex("set durability sync 1")} instead.`,
+    note: "Writers hang, now or after the next failover.",
+  }),
+  "slot-let-go": server({
+    detail: ({ member, said }) =>
+      `${member} has dropped the replication slot of a member that is away or far behind: ${said}`,
+    remedy: () => say`Once it is back, ${rex("recover")} lets it follow again, by a rebuild if need be.`,
+    note: "That member must probably be rebuilt.",
+  }),
+  "slot-refused": server({
+    detail: ({ member, said }) => `${member} cannot create a replication slot for another member: ${said}`,
+    remedy: ({ member }) => `Raise max_replication_slots on ${member}; replication continues without meanwhile.`,
+    note: "If that member is away for long, it must be rebuilt.",
+  }),
+  /** `names`: the slot. */
+  "slot-holds-log": server(
+    {
+      detail: ({ member, said }) => `An unused replication slot is filling the disk of ${member}: ${said}`,
+      remedy: ({ names: [slot] }) => `Run \`SELECT pg_drop_replication_slot('${slot}')\` there.`,
+      note: "Check first that no backup tool or subscriber needs the slot.",
+    },
+    { names: ["backup"] },
+  ),
+  "restore-command-hangs": server(
+    {
+      ...AS_REPORTED,
+      note: "It follows no new primary, and is FAILED after a failover. Make the archive answer, and give `restore_command` a timeout.",
+    },
+    { said: "it waits for its WAL archive ..." },
+  ),
+  "start-refused": server(
+    {
+      ...AS_REPORTED,
+      note: "It stays down, and its files are as you left them. Finish the point-in-time restore, or say whose `backup_label` it is: the message tells how.",
+    },
+    { said: "its server is not started: ..." },
+  ),
+  "replay-failed": server(
+    {
+      detail: ({ member, said }) => `${member} has stopped applying its relay log at an error: ${said}`,
+      remedy: ({ member }) =>
+        say`If its data differs from the primary's, ${rex(`datasource ${member} provision`)} replaces it by a copy.`,
+      note: "MariaDB and MySQL. It cannot be promoted, and its data grows old.",
+    },
+    MARIADB,
+  ),
+  "named-connection": server(
+    {
+      ...AS_REPORTED,
+      note: "MariaDB and MySQL. While one runs, the replica cannot be elected, and would not follow a new primary. Remove them with the statements that are shown, then `datasource db2 recover`.",
+    },
+    { said: "it has named replication connections ..." },
+  ),
+  "log-incomplete": server({
+    detail: ({ member, said }) => `${member} does not log all that it replicates, and so cannot take over: ${said}`,
+    remedy: ({ member }) =>
+      `Write \`log_bin = binlog\` and \`log_slave_updates = 1\` to the option file of ${member}, and restart its server.`,
+    note: "MariaDB and MySQL. No dataservice is bootstrapped with it.",
+  }),
+  "log-stopped": server({
+    detail: ({ member, said }) =>
+      `${member} has stopped writing its binary log, and nobody else receives what it writes: ${said}`,
+    remedy: ({ member }) =>
+      `Do not fail over. Fix the cause that its error log names, and restart the server in MAINTENANCE, by hand. Then \`datasource MEMBER provision\` for each replica of ${member}: it lacks what was written meanwhile.`,
+    note: "MariaDB. A failover loses what it has written since, and `switch` is refused. With synchronous durability writes wait.",
+  }),
+  "several-domains": server({
+    detail: ({ member, said }) => `${member} cannot be compared with other members, and so not take over: ${said}`,
+    remedy: () =>
+      "Let all sessions write in one domain (gtid_domain_id). Once the binary logs with the other are purged, `FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N)` on every member removes it.",
+    note: "MariaDB. There is no failover.",
+  }),
+  "server-id-reset": server({
+    detail: ({ member, said }) => `What ${member} writes is taken for a divergence: ${said}`,
+    remedy: () => say`${rex("switch")} to another member, which then writes under a new server_id.`,
+    note: "MariaDB. Somebody has restarted or changed the server by hand. Replicas fail as diverged.",
+  }),
+  "events-disabled": server({
+    detail: ({ member, said }) => `${member} does not run events that were created on another server: ${said}`,
+    remedy: () =>
+      "For each that is to run: `ALTER DEFINER = ACCOUNT EVENT NAME ENABLE`, with its present definer, or it gets your privileges. `DISABLE` the others.",
+    note: "MariaDB leaves them disabled after a failover.",
+  }),
+  "no-service-table": server({
+    detail: ({ member, said }) => `${member} does not say which dataservice it belongs to: ${said}`,
+    remedy: ({ member }) =>
+      `Create that table on the primary: \`rex agent --check\` on ${member} prints the statements.`,
+    note: "MariaDB and MySQL. The dataservice cannot be bootstrapped. On MariaDB, `rex agent setup --apply` on the primary's host creates the table.",
+  }),
+};
+
+export type ServerProblemCode = keyof typeof SERVER_PROBLEMS;
