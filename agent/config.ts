@@ -2,124 +2,13 @@
 import { readFileSync, statSync } from "node:fs";
 import { dirname, isAbsolute, join, resolve } from "node:path";
 import { closest, distance } from "fastest-levenshtein";
-import { parse as parseToml, TomlError } from "smol-toml";
-import * as z from "zod";
+import { TomlError } from "smol-toml";
+import type * as z from "zod";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
-import { zName } from "#shared/protocol/wire.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { Fault } from "./engine/engine.ts";
-
-const zPort = z.int().min(1, "must be a port, 1 to 65535").max(65_535, "must be a port, 1 to 65535");
-/** 0 lets the system choose. */
-const zOpenPort = z.int().min(0).max(65_535);
-const zText = z.string().min(1, "must not be empty");
-
-const zServer = z.strictObject({
-  engine: z.enum(["postgres", "mariadb", "mysql"]).default("postgres"),
-  /** Needed for MySQL, whose engine is unfinished. */
-  experimental: z.boolean().optional(),
-  data_directory: zText,
-  bin_directory: zText,
-  socket_directory: zText,
-  host: zText.default("127.0.0.1"),
-  port: zPort,
-  /** By default `postgres`, or `root` on MariaDB and MySQL. */
-  user: zText.optional(),
-  /** PostgreSQL only, like the next keys that say so. */
-  database: zText.default("postgres"),
-  replication_user: zText.optional(),
-  password_file: zText.optional(),
-  /** The account that the server runs as; needed when the agent runs as root. */
-  run_as: zText.optional(),
-  log_file: zText,
-  /** `postgresql.conf`, if it lies outside the data directory; by default the one that the server was started with. */
-  config_file: zText.optional(),
-  /** Whether this server keeps the log that other members still need, by a replication slot for each. */
-  member_slots: z.enum(["on", "off"]).default("on"),
-  /** What happens to other consumers' replication slots when this server is no longer the primary. */
-  foreign_slots: z.enum(["keep", "drop"]).default("keep"),
-  /** What an operator's `recover` may do with this server when its log has diverged. */
-  rebuild: z.enum(["refuse", "rewind", "clone"]).default("refuse"),
-  /** Copies the primary to $INTERREX_TARGET_DIRECTORY; by default `pg_basebackup` does. */
-  clone_command: zText.optional(),
-  /** Where the log that a rebuild removes is kept; by default `diverged` in the state directory. */
-  keep_directory: zText.optional(),
-  probe_timeout_ms: z.int().min(50).max(60_000).default(500),
-  /** The lease firewall: used where possible, never, or required for opening a server. */
-  kernel_door: z.enum(["auto", "off", "require"]).default("auto"),
-});
-
-const zConnector = z
-  .strictObject({
-    host: zText.default("127.0.0.1"),
-    port: zOpenPort,
-    /** The port for readers; without it there is no listener for them. */
-    read_only_port: zOpenPort.optional(),
-    /**
-     * Whether readers go to the primary when no replica can serve them; otherwise they wait. New readers go to a
-     * replica as soon as there is one again. A session on the primary stays there until its connection ends: let a pool
-     * renew its connections. Without TLS such sessions start read-only; with TLS they can write.
-     */
-    read_only_fallback: z.boolean().default(false),
-    hold_timeout_ms: z.int().min(0).max(600_000).default(15_000),
-    /** How many threads may carry the sessions while there is much traffic; with 0 the agent's own does. */
-    carrier_threads: z.int().min(0).max(16).default(2),
-    /** Whether each connection begins with a PROXY header of version 2, as load balancers send it. Others are refused. */
-    accept_proxy: z.boolean().default(false),
-    /**
-     * Whether the connector sends such a header to the server, so that it sees the client's address. A number names the port of the
-     * servers' hosts that expects it, as that of a pooler.
-     */
-    send_proxy: z
-      .union([z.boolean(), z.int().min(1).max(65_535)], {
-        error: "is neither true nor a port: give the port of the servers' hosts that expects the PROXY protocol",
-      })
-      .default(false),
-    /** What clients speak: `mysql` for MariaDB and MySQL. By default that of this host's server. */
-    protocol: z.enum(["postgres", "mysql"]).optional(),
-  })
-  .refine(({ port, read_only_port }) => port === 0 || port !== read_only_port, {
-    path: ["read_only_port"],
-    error: "is the port of the writers already: choose another",
-  })
-  .refine(({ read_only_port, read_only_fallback }) => !read_only_fallback || read_only_port !== undefined, {
-    path: ["read_only_fallback"],
-    error: "is about the port for readers, and there is none: add read_only_port",
-  });
-
-const zPeer = z.strictObject({
-  /** Where the other agents reach this one; by default the server's host. */
-  host: zText.optional(),
-  port: z.int().min(0).max(65_535).default(0),
-});
-
-/** Where this agent answers load balancers and Prometheus; without it, nowhere. */
-const zMonitoring = z.strictObject({ host: zText.default("127.0.0.1"), port: zOpenPort });
-
-const zConfig = z.strictObject({
-  // Names are typed in any case.
-  dataservice: z.string().toLowerCase().pipe(zName),
-  host: z.string().toLowerCase().pipe(zName),
-  coordinator: z.url({ protocol: /^https?$/, error: "must be an http or https address" }),
-  token: zText.optional(),
-  token_file: zText.optional(),
-  state_directory: zText,
-  fence_ms: z.int().min(100).max(60_000).default(1_500),
-  poll_timeout_ms: z.int().min(50).max(10_000).default(500),
-  log_level: z.enum(["debug", "info", "warn", "error"]).default("info"),
-  server: zServer.optional(),
-  connector: zConnector.optional(),
-  peer: zPeer.optional(),
-  monitoring: zMonitoring.optional(),
-});
-
-const TABLES: Record<string, z.ZodObject | undefined> = {
-  server: zServer,
-  connector: zConnector,
-  peer: zPeer,
-  monitoring: zMonitoring,
-};
+import { parseToml, TABLES, zConfig, type zConnector, type zServer } from "./config-keys.ts";
 
 export type ServerConfig = z.infer<typeof zServer> & {
   user: string;

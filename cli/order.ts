@@ -4,11 +4,11 @@ import type { Call, OptionSpec } from "./commands/command.ts";
 import { followOperation } from "./follow.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
+import { commandRow } from "#shared/domain/commands.ts";
 
 /** A command, with the words that the confirmation question shows. */
 export interface Order {
   words: string;
-  isExpert: boolean;
   command: CommandRequest;
   /** The code with which the operation is to end, if it is not to succeed. */
   wanted?: string;
@@ -24,9 +24,9 @@ export const FORCE: OptionSpec = {
  * Carries out an order to its end, and prints its transcript as it grows (with --json only the operation at its end).
  * Throws a Failure if the coordinator refuses it, or if it fails. Forced commands are expert-level.
  */
-export async function carryOut(session: Session, { words, isExpert, command, wanted }: Order): Promise<void> {
+export async function carryOut(session: Session, { words, command, wanted }: Order): Promise<void> {
   const isForced = session.state.isForced || ("force" in command && command.force === true);
-  if (isExpert || isForced) await confirmExpert(session, words);
+  if (commandRow(command.command)?.isExpert || isForced) await confirmExpert(session, words);
   await followOperation(session, await clientOf(session).command(serviceOf(session), command), wanted);
 }
 

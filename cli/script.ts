@@ -1,16 +1,18 @@
 /** Scripts: commands on lines of their own, or separated by semicolons. */
 
-/** The commands of a script, each as a list of words, without empty ones and comments (`#` to the end of the line). */
-export function parseScript(text: string): string[][] {
-  return text
-    .split("\n")
-    .map((line) => line.replace(/(^|\s)#.*$/, ""))
-    .flatMap((line) => line.split(";"))
-    .map(splitWords)
-    .filter((words) => words.length > 0);
-}
+/** A quote begins a word or follows `=`, so that the one in `o'brien` is a letter. */
+const QUOTED = /(?<![^\s;=])(?:"([^"\n]*)"|'([^'\n]*)')/g;
+const TOKEN = new RegExp(String.raw`(?<![^\s;])#.*|[;\n]|(?:${QUOTED.source}|[^\s;])+`, "g");
 
-/** The words of one line. */
-export function splitWords(line: string): string[] {
-  return line.trim().split(/\s+/).filter(Boolean);
+/**
+ * The commands of a script, each as a list of words, without empty ones and comments (`#` to the end of the line). Quotes
+ * keep spaces, `;` and `#` in a word.
+ */
+export function parseScript(text: string): string[][] {
+  const commands: string[][] = [[]];
+  for (const [token] of text.matchAll(TOKEN)) {
+    if (token === ";" || token === "\n") commands.push([]);
+    else if (!token.startsWith("#")) commands.at(-1)?.push(token.replaceAll(QUOTED, "$1$2"));
+  }
+  return commands.filter((words) => words.length > 0);
 }

@@ -6,6 +6,7 @@ import { parse } from "smol-toml";
 import { isName, NAME_RULE } from "#shared/domain/names.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { failure } from "./failure.ts";
+import { parseDuration } from "#shared/domain/values.ts";
 
 /** The flags that every command takes. */
 export interface Flags {
@@ -88,11 +89,9 @@ function administrators(secrets: string): string {
 /** A duration in milliseconds from a flag in seconds. */
 export function parseSeconds(flag: string, text: string | undefined, fallbackS: number): number {
   if (text === undefined) return fallbackS * 1_000;
-  const value = Number(text);
-  if (text.trim() === "" || !Number.isFinite(value) || value <= 0 || value > 86_400) {
-    throw failure("usage", `${flag} is '${text}'`, "give seconds, more than 0 and at most 86400");
-  }
-  return value * 1_000;
+  const ms = parseDuration(text, 1_000) ?? 0;
+  if (ms > 0 && ms <= 86_400_000) return ms;
+  throw failure("usage", `${flag} is '${text}'`, "give seconds, more than 0 and at most 86400, or a time such as 2min");
 }
 
 /** The dataservice that a token names, so that its owner need not name it again. */

@@ -87,10 +87,9 @@ export class Coordinator {
       members,
       primary: members[0]?.name ?? "",
       routers: [],
-      settings,
+      settings: { ...settings, autoRejoin },
       durability,
       syncPolicy: { ...syncPolicy, k: Math.min(syncPolicy.k, members.length - 1) },
-      autoRejoin,
       wallMs: this.clock.read(),
       isRestored,
     });

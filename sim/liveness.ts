@@ -135,7 +135,8 @@ function isOfThisLine(durable: DurableState, host: Host): boolean {
 function mustRejoin(durable: DurableState, host: Host, primary: Host): boolean {
   const { name, server, disk } = host;
   const { lost = null, isForked = false, isStray = false } = durable.identities[name] ?? {};
-  if (!durable.autoRejoin || lost !== null || isForked || isStray || !isOfThisLine(durable, host)) return false;
+  if (!durable.settings.autoRejoin || lost !== null || isForked || isStray || !isOfThisLine(durable, host))
+    return false;
   const { isDamaged, wroteOutsideReign } = disk.written;
   const isSucceeded = durable.members[name]?.reason.kind === "failed-over-to" && !isDamaged && !wroteOutsideReign;
   return isSucceeded && server.isPrefixOf(primary.server) && server.log.end >= primary.server.log.start;

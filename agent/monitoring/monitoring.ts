@@ -9,6 +9,7 @@ import type { PollOutcome } from "../coordinator/client.ts";
 import { answerCheck, CHECKS } from "./checks.ts";
 import { type MeasuredHost, METRICS } from "./metrics.ts";
 import { jsonResponse, listen, type MonitoringServer, refusal, type Response } from "./server.ts";
+import { VALUE_TYPES } from "#shared/domain/values.ts";
 
 export interface MonitoringOptions {
   host: string;
@@ -110,8 +111,6 @@ export class Monitoring {
   }
 }
 
-const SIZES: Record<string, number> = { "": 1, b: 1, kb: 1_024, mb: 1_024 ** 2, gb: 1_024 ** 3, tb: 1_024 ** 4 };
-
 /** What a lag must be, for whoever wrote something else. */
 export const LAG_FORMS: Record<LogUnit, string> = {
   bytes: "size: write it as 10MB, or in bytes",
@@ -120,7 +119,5 @@ export const LAG_FORMS: Record<LogUnit, string> = {
 
 /** In the unit; null when the text is no such lag. */
 export function parseLag(text: string, unit: LogUnit): number | null {
-  const [, digits = "", size = ""] = /^\s*(\d{1,15}(?:\.\d{1,6})?)\s*([a-z]*)\s*$/i.exec(text) ?? [];
-  const factor = unit === "bytes" ? SIZES[size.toLowerCase()] : size === "" ? 1 : undefined;
-  return digits === "" || factor === undefined ? null : Math.floor(Number(digits) * factor);
+  return VALUE_TYPES[unit === "bytes" ? "size" : "count"].parse(text);
 }

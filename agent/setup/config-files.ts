@@ -1,7 +1,7 @@
 /** Reads the agent's configuration and token on this host, and plans how they must change. */
 import { existsSync } from "node:fs";
+import type * as z from "zod";
 import { resolve } from "node:path";
-import { parse as parseToml } from "smol-toml";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { SERVER_PATHS } from "../config.ts";
 import { beforeFile } from "./before.ts";
@@ -10,13 +10,14 @@ import { differences, renderConfig, valuesOf, type ConfigValues, type Table } fr
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer, SetupEngine, SetupWords } from "./server.ts";
 import { softwareOf } from "./software.ts";
+import { parseToml, TABLES, zConfig } from "../config-keys.ts";
 
 export function readConfigured(host: Host): ConfigValues | null {
   const path = agentFile(host);
   const text = textOf(path);
   if (text === null) return null;
   try {
-    const { top, tables } = valuesOf(parseToml(text));
+    const { top, tables } = valuesOf(normalized(parseToml(text), zConfig));
     const { server } = tables;
     return {
       top: { ...top, ...placed(host, top, ["state_directory"]) },
@@ -27,6 +28,16 @@ export function readConfigured(host: Host): ConfigValues | null {
       `${path} is there and cannot be understood (${String(error).split("\n")[0]}): mend it, or move it away`,
     ]);
   }
+}
+
+/** Spells valid values as setup does. Times keep their units. */
+function normalized(table: Record<string, unknown>, schema: z.ZodObject): Record<string, unknown> {
+  const entries = Object.entries(table).map(([key, value]) => {
+    if (typeof value === "object") return [key, TABLES[key] ? normalized(value as Table, TABLES[key]) : value];
+    const read = key.endsWith("_ms") ? undefined : (schema.shape[key] as z.ZodType | undefined)?.safeParse(value).data;
+    return [key, read ?? value];
+  });
+  return Object.fromEntries(entries) as Table;
 }
 
 /** Those of `keys` that are there. The agent reads paths relative to its file, and setup writes that anew elsewhere. */

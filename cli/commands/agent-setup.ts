@@ -1,7 +1,7 @@
 /** Parses `rex agent setup` and `rex agent remove`. */
 import { failure, usageFailure } from "../failure.ts";
 import type { Call, OptionSpec } from "./command.ts";
-import { optionText, parseCount, parseName } from "./operands.ts";
+import { optionText, parseValue, parseName } from "./operands.ts";
 
 export const SETUP_DETAILS = [
   "",
@@ -97,7 +97,7 @@ function nameOf(flags: string): string {
 }
 
 function parsePort(text: string, flag: string): number {
-  const port = parseCount(text, flag);
+  const port = parseValue("count", text, flag);
   if (port < 1 || port > 65_535) throw failure("usage", `${flag} is '${text}'`, "give a port, 1 to 65535");
   return port;
 }

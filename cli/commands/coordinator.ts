@@ -19,7 +19,7 @@ export const RESTORED: CommandSpec = {
   run: async (call, session) => {
     expectNoOperands(call, RESTORED);
     const command = { command: "coordinator-restored", ...forceOf(call, session) } as const;
-    await carryOut(session, { words: "restored", isExpert: true, command });
+    await carryOut(session, { words: "restored", command });
     if (session.json) return;
     session.screen.write("all members must report first, and then the policy is MANUAL: `ls` shows how far that is\n");
   },
@@ -41,7 +41,7 @@ export const TAKEOVER: CommandSpec = {
   run: async (call, session) => {
     expectNoOperands(call, TAKEOVER);
     const command = { command: "coordinator-takeover", ...forceOf(call, session) } as const;
-    await carryOut(session, { words: "takeover", isExpert: true, command });
+    await carryOut(session, { words: "takeover", command });
     if (!session.json) session.screen.write("this coordinator takes over: `ls` names the members that it waits for\n");
   },
 };

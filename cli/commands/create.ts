@@ -88,7 +88,7 @@ function durabilityOf(call: Call, replicas: number): Pick<CreateRequest, "durabi
       `give a whole number, 1 to ${replicas}: that many replicas there are`,
     );
   }
-  const onLoss = given ?? "block";
+  const onLoss = given?.toLowerCase() ?? "block";
   if (onLoss !== "block" && onLoss !== "degrade") {
     throw failure("usage", `--loss is '${onLoss}'`, "give block or degrade");
   }

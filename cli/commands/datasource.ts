@@ -1,3 +1,4 @@
+import { type CommandRow, type DatasourceCommand, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { carryOut, FORCE, forceOf } from "../order.ts";
 import { fetchStatus, untilStatus } from "../status.ts";
@@ -5,50 +6,27 @@ import { withProgress } from "../progress.ts";
 import { plain } from "../render/text.ts";
 import { writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec, type OptionSpec } from "./command.ts";
-import { parseCount, parseName } from "./operands.ts";
+import { parseName } from "./operands.ts";
 import { notCarried } from "./unsupported.ts";
+import { parseDuration } from "#shared/domain/values.ts";
 
-/** The actions on a datasource, and whether each is expert-level and can be forced. */
-const ACTIONS = {
-  fail: { isExpert: true, isForceable: false },
-  shun: { isExpert: false, isForceable: true },
-  welcome: { isExpert: true, isForceable: true },
-  online: { isExpert: false, isForceable: false },
-  offline: { isExpert: false, isForceable: true },
-  recover: { isExpert: false, isForceable: true },
-  provision: { isExpert: false, isForceable: true },
-  restart: { isExpert: false, isForceable: false },
-  upgraded: { isExpert: true, isForceable: false },
-} as const;
-
-type Action = keyof typeof ACTIONS;
+const ROWS = Object.entries<CommandRow>(OPERATOR_COMMANDS).filter(([name]) => name.startsWith("datasource-"));
+const ACTIONS = new Map(ROWS.map(([name, row]) => [name.slice("datasource-".length), row]));
 
 /** What can be typed after a member. */
-const WORDS: readonly string[] = [...Object.keys(ACTIONS), "drain", "connections"];
+const WORDS: readonly string[] = [...ACTIONS.keys(), "drain", "connections"];
 const LONG: OptionSpec = { flags: "-l, --long", summary: "`connections`: by connector" };
 
 /** Changes the state of one datasource. */
 export const DATASOURCE: CommandSpec = {
   ...ORDINARY,
   name: "datasource",
-  operands: `MEMBER {${Object.keys(ACTIONS).join("|")} | drain [SECONDS] | connections} [from MEMBER]`,
+  operands: `MEMBER {${[...ACTIONS.keys()].join("|")} | drain [SECONDS] | connections} [from MEMBER]`,
   summary: "change the state of one datasource, build its data anew, or restart its server",
   details: [
-    "fail     marks it FAILED; the primary's failure starts a failover in AUTOMATIC. Expert-level",
-    "shun     keeps it out until you say otherwise; replication goes on",
-    "drain    shuns a replica, and lets open sessions end by themselves, for SECONDS at most",
-    "welcome  ends a shun without any repair: it is then OFFLINE. Expert-level",
-    "         With force, where no primary is left, it becomes the primary with what it holds",
-    "online   takes it in again after `offline`",
-    "offline  takes it out for now; in AUTOMATIC it comes back by itself",
-    "recover  brings a FAILED or SHUNNED one back as a replica, a former primary too",
-    "         With force also one whose agent has lost its state file: it is readmitted",
-    "provision  builds its data directory anew as a copy of the least busy replica, or of the member after `from`.",
-    "         The old one stays beside it. With force also if synchronous commits would wait meanwhile",
-    "restart  restarts the server of a replica, for settings or a minor version",
-    "upgraded  accepts the cluster that pg_upgrade has made of the last primary's, and opens it. Expert-level",
+    ...[...ACTIONS].map(([name, { summary, isExpert }]) => `${name}  ${summary}${isExpert ? ". Expert-level" : ""}`),
+    "drain  shuns a replica, and lets open sessions end by themselves, for SECONDS at most",
     "connections  counts the sessions through connectors; with -l for each connector",
-    "With force the living primary can be shunned or taken offline: it is fenced, and nothing takes over.",
   ],
   example: "datasource db1 recover",
   options: [FORCE, LONG],
@@ -62,26 +40,27 @@ export const DATASOURCE: CommandSpec = {
     if (word === "connections" && rest.length === 0)
       return showConnections(session, parseName(typed, "the member"), call.options["long"] === true);
     if (word === "drain" && rest.length <= 1) return drain(session, parseName(typed, "the member"), rest[0]);
-    const { member, action, from } = parseAction(call);
+    const { member, action, row, from } = parseAction(call);
     const words = `datasource ${member} ${action}${from === undefined ? "" : ` from ${from}`}`;
-    const { isExpert, isForceable } = ACTIONS[action];
+    const isForceable = row.takes.includes("force");
     if (call.options["force"] === true && !isForceable)
       throw failure("usage", `there is nothing to force in '${words}'`, "leave --force out");
     const force = isForceable ? forceOf(call, session) : {};
     const source = from === undefined ? {} : { from };
     await carryOut(session, {
       words,
-      isExpert,
-      command: { command: `datasource-${action}`, member, ...source, ...force },
+      command: { command: `datasource-${action}` as DatasourceCommand, member, ...source, ...force },
     });
   },
 };
 
 /** Shuns a replica without ending its sessions, and waits for their end. */
 async function drain(session: Session, member: string, seconds: string | undefined): Promise<void> {
-  const drainMs = seconds === undefined ? null : parseCount(seconds, "the number of seconds") * 1_000;
+  const drainMs = seconds === undefined ? null : parseDuration(seconds, 1_000);
+  if (seconds !== undefined && drainMs === null)
+    throw failure("usage", `the time is '${seconds}'`, "give seconds, or a time such as 2min");
   const words = `datasource ${member} drain`;
-  await carryOut(session, { words, isExpert: false, command: { command: "datasource-shun", member, drainMs } });
+  await carryOut(session, { words, command: { command: "datasource-shun", member, drainMs } });
   const isDrained = await untilStatus(session, {
     what: "the last sessions",
     isSo: ({ datasources }) => datasources.every((each) => each.member !== member || each.connections.active === 0),
@@ -113,22 +92,19 @@ async function showConnections(session: Session, member: string, isLong: boolean
   session.screen.write(`${active}\n${lines.join("")}`);
 }
 
-function parseAction({ operands }: Call): { member: string; action: Action; from?: string } {
+function parseAction({ operands }: Call): { member: string; action: string; row: CommandRow; from?: string } {
   const [member, action, ...extra] = operands;
   if (member === undefined || action === undefined)
     throw usageFailure("datasource wants a member and what to do with it", usageOf(DATASOURCE));
-  if (!isAction(action)) {
+  const row = ACTIONS.get(action);
+  if (!row) {
     const misunderstood = `'${action}' is not understood after 'datasource ${member}'`;
     throw notCarried(`datasource ${action}`) ?? usageFailure(misunderstood, usageOf(DATASOURCE));
   }
   const [word, source, ...more] = extra;
-  if (action === "provision" && word === "from" && source !== undefined && more.length === 0)
-    return { member: parseName(member, "the member"), action, from: parseName(source, "the member to copy") };
+  if (row.takes.includes("from") && word === "from" && source !== undefined && more.length === 0)
+    return { member: parseName(member, "the member"), action, row, from: parseName(source, "the member to copy") };
   if (extra.length > 0)
     throw usageFailure(`'${extra[0]}' is not understood after 'datasource ${member} ${action}'`, usageOf(DATASOURCE));
-  return { member: parseName(member, "the member"), action };
-}
-
-function isAction(word: string): word is Action {
-  return Object.hasOwn(ACTIONS, word);
+  return { member: parseName(member, "the member"), action, row };
 }

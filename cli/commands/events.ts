@@ -5,7 +5,7 @@ import { withProgress } from "../progress.ts";
 import { renderEvent } from "../render/events.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, type CommandSpec } from "./command.ts";
-import { expectNoOperands, optionText, parseCount } from "./operands.ts";
+import { expectNoOperands, optionText, parseValue } from "./operands.ts";
 
 /** Shows the event log. */
 export const EVENTS: CommandSpec = {
@@ -22,7 +22,7 @@ export const EVENTS: CommandSpec = {
   ],
   run: async (call, session) => {
     expectNoOperands(call, EVENTS);
-    const after = parseCount(optionText(call, "after") ?? "0", "--after");
+    const after = parseValue("count", optionText(call, "after") ?? "0", "--after");
     const reached = await printAll(session, after);
     if (call.options["follow"]) await follow(session, reached);
   },

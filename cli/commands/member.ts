@@ -5,7 +5,7 @@ import { renderConfiguration, renderHostAdded } from "../render/lists.ts";
 import { FORCE, forceOf } from "../order.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
-import { optionText, parseCount, parseName } from "./operands.ts";
+import { optionText, parseValue, parseName, parsePairs } from "./operands.ts";
 
 const MOST_PRIORITY = 1_000;
 const SETTABLE = ["priority", "never-primary"] as const;
@@ -51,25 +51,25 @@ export const MEMBER: CommandSpec = {
       return add(session, call, parseName(name, "the member"));
     if (deed === "remove" && name !== undefined && more.length === 0)
       return remove(session, parseName(name, "the member"), forceOf(call, session).force === true);
-    if (deed === "set" && name !== undefined && more.length === 2) {
-      return change(session, parseName(name, "the member"), parseChange(more));
+    const [pair, ...others] = parsePairs(more) ?? [];
+    if (deed === "set" && name !== undefined && pair && others.length === 0) {
+      return change(session, parseName(name, "the member"), parseChange(pair));
     }
     throw usageFailure(`'${["member", ...call.operands].join(" ")}' is not understood`, usageOf(MEMBER));
   },
 };
 
-function parseChange([setting = "", value = ""]: string[]): MemberChange {
+function parseChange([name, value]: [string, string]): MemberChange {
+  const setting = name.toLowerCase().replace("_", "-");
   if (setting === "priority") return { priority: parsePriority(value) };
   if (setting !== "never-primary") {
     throw failure("usage", `'${setting}' is nothing that can be set of a member`, `give one of ${SETTABLE.join(", ")}`);
   }
-  const word = value.toLowerCase();
-  if (word !== "on" && word !== "off") throw failure("usage", `never-primary is '${value}'`, "give on or off");
-  return { neverPrimary: word === "on" };
+  return { neverPrimary: parseValue("boolean", value, "never-primary") };
 }
 
 function parsePriority(text: string): number {
-  const priority = parseCount(text, "the priority");
+  const priority = parseValue("count", text, "the priority");
   if (priority > MOST_PRIORITY) throw failure("usage", `the priority is '${text}'`, `give 0 to ${MOST_PRIORITY}`);
   return priority;
 }

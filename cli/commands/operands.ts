@@ -1,5 +1,7 @@
 /** Parses operands and option values. Each function throws a Failure that shows what is expected. */
+import { distance } from "fastest-levenshtein";
 import { isName, NAME_RULE } from "#shared/domain/names.ts";
+import { isUnit, VALUE_TYPES, type ValueOf, type ValueType } from "#shared/domain/values.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { usageOf, type Call, type CommandSpec } from "./command.ts";
 
@@ -22,10 +24,25 @@ export function parseId(text: string, what: string): string {
   return text;
 }
 
-/** A whole number of 0 or more. */
-export function parseCount(text: string, what: string): number {
-  if (!/^[0-9]{1,15}$/.test(text)) throw failure("usage", `${what} is '${text}'`, "give a whole number, 0 or more");
-  return Number(text);
+/** `what` says in an error which value is wrong. */
+export function parseValue<T extends ValueType>(type: T, text: string, what: string): ValueOf<T> {
+  const value = VALUE_TYPES[type].parse(text);
+  if (value === null) throw failure("usage", `${what} is '${text}'`, `give ${VALUE_TYPES[type].form}`);
+  return value as ValueOf<T>;
+}
+
+/** Names and their values, from `a 1`, `a=1` or `a = 1`. A unit can be a word of its own. Null if a value is missing. */
+export function parsePairs(words: readonly string[]): [name: string, value: string][] | null {
+  const rest = [...words];
+  const pairs: [string, string][] = [];
+  for (let word = rest.shift(); word !== undefined; word = rest.shift()) {
+    const [, name = word, attached] = /^([^=]*)=(.*)$/s.exec(word) ?? [];
+    let value = attached || rest.shift();
+    if (attached === undefined && value?.startsWith("=")) value = value.slice(1) || rest.shift();
+    if (value === undefined) return null;
+    pairs.push([name, isUnit(rest[0] ?? "") ? `${value} ${rest.shift()}` : value]);
+  }
+  return pairs;
 }
 
 /** The option's value; undefined if it was not given. */
@@ -42,22 +59,8 @@ export function parseNames(text: string | undefined, what: string): string[] {
 /** The word of `known` with the fewest letters different from `word`; null if that is more than a third of them. */
 export function nearest(word: string, known: readonly string[]): string | null {
   const ranked = known
-    .map((candidate) => ({ candidate, distance: editDistance(word, candidate) }))
+    .map((candidate) => ({ candidate, distance: distance(word, candidate) }))
     .toSorted((a, b) => a.distance - b.distance);
   const [best] = ranked;
   return best && best.distance <= Math.max(1, Math.ceil(word.length / 3)) ? best.candidate : null;
-}
-
-/** How many letters must be inserted, deleted or replaced to turn `a` into `b`. */
-function editDistance(a: string, b: string): number {
-  let above = Array.from({ length: b.length + 1 }, (_, column) => column);
-  for (const [row, letter] of a.split("").entries()) {
-    const current = [row + 1];
-    for (const [column, other] of b.split("").entries()) {
-      const replaced = (above[column] ?? 0) + (letter === other ? 0 : 1);
-      current.push(Math.min(replaced, (above[column + 1] ?? 0) + 1, (current[column] ?? 0) + 1));
-    }
-    above = current;
-  }
-  return above.at(-1) ?? 0;
 }

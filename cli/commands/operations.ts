@@ -3,7 +3,7 @@ import { withProgress } from "../progress.ts";
 import { renderOperation, renderOperationWhole } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
-import { parseCount } from "./operands.ts";
+import { parseValue } from "./operands.ts";
 
 /** Lists the operations, or shows one with its transcript. */
 export const OPERATIONS: CommandSpec = {
@@ -24,7 +24,7 @@ export const OPERATIONS: CommandSpec = {
       if (session.json) return writeJson(session, { operations: all });
       return session.screen.write(all.map((operation) => `${renderOperation(operation)}\n`).join(""));
     }
-    const op = parseCount(wanted, "the operation");
+    const op = parseValue("count", wanted, "the operation");
     const one = await withProgress(session, "asking the coordinator", client.operation(serviceOf(session), op));
     if (session.json) return writeJson(session, one);
     session.screen.write(renderOperationWhole(one));

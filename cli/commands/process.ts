@@ -4,7 +4,7 @@ import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import { deedOf, parseRemove, parseSetup, SETUP_DETAILS, SETUP_OPTIONS, type Deed } from "./agent-setup.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
-import { expectNoOperands, optionText, parseCount } from "./operands.ts";
+import { expectNoOperands, optionText, parseValue } from "./operands.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
 const SETUP_MODULE = "../../agent/setup/main.ts";
@@ -120,7 +120,7 @@ export const COORDINATOR: CommandSpec = {
 
 function typedAddress(call: Call): Partial<Address> {
   const [port, host] = [optionText(call, "port"), optionText(call, "host")];
-  const number = port === undefined ? undefined : parseCount(port, "--port");
+  const number = port === undefined ? undefined : parseValue("count", port, "--port");
   if (number !== undefined && number > 65_535) throw failure("usage", `--port is '${number}'`, "give 0 to 65535");
   return { ...(number !== undefined && { port: number }), ...(host !== undefined && { host }) };
 }

@@ -19,7 +19,7 @@ export const SWITCH: CommandSpec = {
   next: nextTarget,
   run: async (call, session) => {
     const to = parseTarget(call, SWITCH);
-    await carryOut(session, { words: "switch", isExpert: false, command: { command: "switch", ...to } });
+    await carryOut(session, { words: "switch", command: { command: "switch", ...to } });
   },
 };
 
@@ -41,7 +41,7 @@ export const FAILOVER: CommandSpec = {
   run: async (call, session) => {
     const to = parseTarget(call, FAILOVER);
     const command = { command: "failover", ...to, ...forceOf(call, session) } as const;
-    await carryOut(session, { words: "failover", isExpert: true, command });
+    await carryOut(session, { words: "failover", command });
   },
 };
 
@@ -73,7 +73,7 @@ export const RECOVER: CommandSpec = {
   example: "recover",
   run: async (call, session) => {
     expectNoOperands(call, RECOVER);
-    await carryOut(session, { words: "recover", isExpert: false, command: { command: "recover" } });
+    await carryOut(session, { words: "recover", command: { command: "recover" } });
   },
 };
 
@@ -98,7 +98,7 @@ export const RESTART: CommandSpec = {
       throw usageFailure("say which: `datasource MEMBER restart` restarts one server", usageOf(RESTART));
     }
     const command = { command: "restart", onlyPending: call.options["pending"] === true } as const;
-    await carryOut(session, { words: "restart --rolling", isExpert: false, command });
+    await carryOut(session, { words: "restart --rolling", command });
   },
 };
 
@@ -115,6 +115,6 @@ export const CANCEL: CommandSpec = {
   run: async (call, session) => {
     expectNoOperands(call, CANCEL);
     const command = { command: "cancel" } as const;
-    await carryOut(session, { words: "cancel", isExpert: false, command, wanted: "cancelled" });
+    await carryOut(session, { words: "cancel", command, wanted: "cancelled" });
   },
 };

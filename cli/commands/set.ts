@@ -1,17 +1,20 @@
 import type { SettingsChange } from "#shared/protocol/api.ts";
-import { keyOf, TYPED_NAMES, typedName, withTypedNames } from "../changeable.ts";
+import { SETTING_KEYS, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
+import { parseBoolean, type Value } from "#shared/domain/values.ts";
 import { Failure, failure, usageFailure } from "../failure.ts";
 import type { CommandRequest } from "../client.ts";
 import { carryOut } from "../order.ts";
 import { withProgress } from "../progress.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
-import { nearest, parseCount } from "./operands.ts";
+import { nearest, parseValue, parsePairs } from "./operands.ts";
+import { withTypedNames } from "../render/settings.ts";
 
 const POLICIES = ["automatic", "manual", "maintenance"] as const;
 const TRUTHS = ["true", "false"] as const;
 const DURABILITIES = ["async", "sync"] as const;
 const LOSSES = ["block", "degrade"] as const;
+const TYPED_NAMES = SETTING_KEYS.map(typedName);
 /** What can be set and is no setting of the dataservice. */
 const OTHERS: ReadonlySet<string> = new Set(["policy", "durability", "force"]);
 
@@ -29,6 +32,7 @@ export const SET: CommandSpec = {
     "async        no commit waits for a replica: a failover can lose the newest ones",
     "Durability is changed step by step while clients go on; it is promised when the transcript says so, not before.",
     "NAME VALUE   a setting: `settings` shows which there are, and what each is for. Several are changed together",
+    "Values can have units (5s, 2min, 10MB); yes and on mean true; NAME=VALUE works too.",
     "Force overrides guards, as long as this session lasts: `help failover` and `help datasource` tell which.",
     "Every command that changes something is expert-level meanwhile.",
   ],
@@ -37,18 +41,21 @@ export const SET: CommandSpec = {
     if (what === undefined) return ["policy", "durability", "force", ...TYPED_NAMES];
     if (what === "durability" && value === "sync" && !rest.some((word) => isOneOf(LOSSES, word))) return LOSSES;
     if (value !== undefined) return [];
-    const isTruth = what === "force" || keyOf(what) === "autoRejoin";
-    return what === "policy" ? POLICIES : what === "durability" ? DURABILITIES : isTruth ? TRUTHS : [];
+    if (what === "policy" || what === "durability") return what === "policy" ? POLICIES : DURABILITIES;
+    const key = keyOf(what);
+    return what === "force" || (key && SETTINGS[key].type === "boolean")
+      ? TRUTHS
+      : ((key && SETTINGS[key].choices) ?? []);
   },
   run: async (call, session) => {
     const setting = parseSetting(call);
     if (setting.what === "force") return setForce(session, setting.value);
     if (setting.what === "settings") return changeSettings(session, setting.value);
     if (setting.what === "durability") {
-      return carryOut(session, { words: "set durability", isExpert: false, command: setting.value });
+      return carryOut(session, { words: "set durability", command: setting.value });
     }
     const policy = setting.value;
-    await carryOut(session, { words: "set policy", isExpert: false, command: { command: "set-policy", policy } });
+    await carryOut(session, { words: "set policy", command: { command: "set-policy", policy } });
     if (!session.json) session.screen.write(`policy mode is now ${policy.toUpperCase()}\n`);
   },
 };
@@ -62,40 +69,31 @@ type Setting =
   | { what: "force"; value: boolean };
 
 function parseSetting({ operands }: Call): Setting {
-  const [what, ...given] = operands;
-  const words = given.map((word) => word.toLowerCase());
-  const [word, ...extra] = words;
+  const [what = "", ...words] = operands.flatMap((word) => word.toLowerCase().split("=")).filter(Boolean);
+  const word = words.length === 1 ? words[0] : undefined;
   const policy = POLICIES.find((each) => each === word);
-  if (extra.length === 0 && what === "policy" && policy) return { what, value: policy };
-  if (extra.length === 0 && what === "force" && isOneOf(TRUTHS, word)) return { what, value: word === "true" };
+  if (what === "policy" && policy) return { what, value: policy };
+  const isForced = what === "force" ? parseBoolean(word ?? "") : null;
+  if (isForced !== null) return { what: "force", value: isForced };
   const durability = what === "durability" ? parseDurability(words) : null;
   if (durability !== null) return { what: "durability", value: durability };
-  const change = parseChange(operands);
-  if (change !== null) return { what: "settings", value: change };
-  throw usageFailure(`'${["set", ...operands].join(" ")}' is not understood`, usageOf(SET));
+  const pairs = OTHERS.has(what) ? null : parsePairs(operands);
+  if (!pairs?.length) throw usageFailure(`'${["set", ...operands].join(" ")}' is not understood`, usageOf(SET));
+  return { what: "settings", value: Object.fromEntries(pairs.map(([name, text]) => settingOf(name, text))) };
 }
 
-/** Names of settings, each with its value; null for anything else. */
-function parseChange(operands: readonly string[]): SettingsChange | null {
-  const names = operands.filter((_, index) => index % 2 === 0);
-  if (operands.length === 0 || operands.length % 2 === 1 || OTHERS.has(names[0]?.toLowerCase() ?? "")) return null;
-  const keys = names.map(keyOrThrow);
-  return Object.fromEntries(keys.map((key, index) => [key, parseValue(key, operands[2 * index + 1] ?? "")]));
+/** The setting that was typed: `auto_rejoin`, `autoRejoin` or `AUTO-REJOIN`; null if there is none. */
+function keyOf(name: string): keyof Settings | null {
+  return SETTING_KEYS.find((key) => key.toLowerCase() === name.toLowerCase().replaceAll(/[_-]/g, "")) ?? null;
 }
 
-function keyOrThrow(name: string): keyof SettingsChange {
-  const key = keyOf(name);
-  if (key !== null) return key;
+function settingOf(name: string, text: string): [keyof Settings, Value] {
+  // `ttl 5s` is clear. `ttl 5` is not.
+  const key = keyOf(name) ?? (/\d ?[a-z]+$/i.test(text) ? (keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`)) : null);
+  if (key !== null) return [key, parseValue(SETTINGS[key].type, text, typedName(key))];
   const meant = nearest(name.toLowerCase(), TYPED_NAMES) ?? nearest(`${name.toLowerCase()}_ms`, TYPED_NAMES);
   const suggestion = meant === null ? "" : `did you mean '${meant}'? `;
   throw failure("usage", `there is no setting '${name}'`, `${suggestion}\`settings\` shows them all`);
-}
-
-function parseValue(key: keyof SettingsChange, given: string): number | boolean {
-  const text = given.toLowerCase();
-  if (key !== "autoRejoin") return parseCount(text, typedName(key));
-  if (!isOneOf(TRUTHS, text)) throw failure("usage", `${typedName(key)} is '${text}'`, "give true or false");
-  return text === "true";
 }
 
 async function changeSettings(session: Session, change: SettingsChange): Promise<void> {
@@ -103,7 +101,7 @@ async function changeSettings(session: Session, change: SettingsChange): Promise
   const asked = clientOf(session).changeSettings(serviceOf(session), change);
   const settings = await withProgress(session, `setting ${keys.map(typedName).join(", ")}`, typed(asked));
   if (session.json) writeJson(session, settings);
-  else session.screen.write(keys.map((key) => `${typedName(key)} is now ${settings[key]}\n`).join(""));
+  else session.screen.write(keys.map((key) => `${typedName(key)} is now ${String(settings[key])}\n`).join(""));
 }
 
 /** The coordinator names settings as its API does. */

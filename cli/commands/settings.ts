@@ -10,7 +10,7 @@ export const SETTINGS: CommandSpec = {
   name: "settings",
   summary: "show the dataservice's settings; `set NAME VALUE` changes one",
   details: [
-    "Times are in milliseconds.",
+    "Times are shown in milliseconds, and sizes in bytes. `set` also takes units: 5s, 2min, 10MB.",
     "Policy and durability are no settings: `ls` shows them, `set policy` and `set durability` change them.",
   ],
   example: "settings",

@@ -4,7 +4,7 @@ import { withProgress } from "../progress.ts";
 import { renderDelivery, renderWebhook } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
-import { optionText, parseCount, parseId } from "./operands.ts";
+import { optionText, parseValue, parseId } from "./operands.ts";
 
 const TEMPLATES = ["standard", "slack", "pagerduty"] as const satisfies WebhookTemplate[];
 const DEEDS = ["create", "ls", "deliveries", "retry", "enable", "delete"];
@@ -35,7 +35,11 @@ export const WEBHOOK: CommandSpec = {
     const [deed, word, n, ...extra] = call.operands;
     if (deed === "ls" && word === undefined) return list(session);
     if (deed === "retry" && word !== undefined && extra.length === 0)
-      return retry(session, parseId(word, "the webhook"), n === undefined ? null : parseCount(n, "the delivery"));
+      return retry(
+        session,
+        parseId(word, "the webhook"),
+        n === undefined ? null : parseValue("count", n, "the delivery"),
+      );
     const deeds = { deliveries, enable, delete: remove };
     if (word !== undefined && n === undefined) {
       if (deed === "create") return create(session, parseSpec(call, word));

@@ -1,5 +1,6 @@
 /** Renders help from the command table. */
 import { usageOf, type CommandSpec, type OptionSpec } from "../commands/command.ts";
+import { wrap } from "./text.ts";
 
 /** Each command on a line. The command line's help also says how to call the console. */
 export function renderHelp(commands: readonly CommandSpec[], place: "command-line" | "session"): string {
@@ -34,13 +35,30 @@ export function renderCommandHelp(spec: CommandSpec): string {
     ...aliases,
     "",
     `${spec.summary.charAt(0).toUpperCase()}${spec.summary.slice(1)}.`,
-    ...spec.details,
+    ...renderDetails(spec.details),
     ...expert,
     ...(spec.example === "" ? [] : ["", "Example:", `  ${spec.example}`]),
     ...(spec.options.length === 0 ? [] : ["", ...columns(spec.options.map(({ flags, summary }) => [flags, summary]))]),
     "",
   ].join("\n");
 }
+
+/** A line with two spaces after its first words is a term and its meaning. */
+export function termIn(line: string): [term: string, meaning: string] | null {
+  const [, term, meaning] = /^(\S.{0,22}?) {2,}(.*)$/.exec(line) ?? [];
+  return term === undefined || meaning === undefined ? null : [term, meaning];
+}
+
+function renderDetails(details: readonly string[]): string[] {
+  const indent = Math.max(0, ...details.map((line) => termIn(line)?.[0].length ?? 0)) + 2;
+  return details.flatMap((line) => {
+    const [term, meaning] = termIn(line) ?? [];
+    if (term === undefined || meaning === undefined) return [line];
+    return wrap(meaning, WIDTH - indent).map((part, index) => (index === 0 ? term : "").padEnd(indent) + part);
+  });
+}
+
+const WIDTH = 120;
 
 /** Long operands are left out of the list, to keep it readable. The help on the command shows them. */
 function briefly({ name, operands }: CommandSpec): string {
@@ -60,7 +78,7 @@ export const COMMON_OPTIONS: readonly OptionSpec[] = [
   { flags: "--token-file <file>", summary: "a file that holds the token" },
   { flags: "--service <name>", summary: "the dataservice; without it the one that the token names" },
   { flags: "--config <file>", summary: "settings: url, token, token_file, service (default ~/.config/rex.toml)" },
-  { flags: "--timeout <seconds>", summary: "how long one request may take (default 10)" },
+  { flags: "--timeout <seconds>", summary: "how long one request may take (default 10; also 500ms, 2min)" },
   { flags: "--wait <seconds>", summary: "how long an operation is followed (default 120)" },
   { flags: "--json", summary: "answers for machines: one document, or one line an event" },
   { flags: "--yes", summary: "carry out expert-level commands without asking" },

@@ -1,7 +1,6 @@
 /** The settings in force, each with its meaning. */
-import { findConflicts } from "#shared/domain/settings.ts";
+import { findConflicts, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
 import type { SettingsInForce } from "#shared/protocol/api.ts";
-import { meaningOf, typedName, withTypedNames } from "../changeable.ts";
 import { plain } from "./text.ts";
 
 export function renderSettings(settings: SettingsInForce): string {
@@ -9,7 +8,7 @@ export function renderSettings(settings: SettingsInForce): string {
     name: plain(typedName(key)),
     value: String(value),
     // A newer coordinator may have settings that this console does not know.
-    meaning: meaningOf(key) ?? "",
+    meaning: Object.hasOwn(SETTINGS, key) ? SETTINGS[key as keyof Settings].meaning : "",
   }));
   const width = (texts: string[]): number => Math.max(...texts.map((text) => text.length));
   const [names, values] = [width(rows.map(({ name }) => name)), width(rows.map(({ value }) => value))];
@@ -24,4 +23,11 @@ export function renderConflicts(settings: SettingsInForce): string {
   return findConflicts(settings)
     .map(({ key, value, remedy }) => `WARNING: ${typedName(key)} is ${value}: ${withTypedNames(remedy)}\n`)
     .join("");
+}
+
+/** A text of the coordinator, with each setting named as it is typed. */
+export function withTypedNames(text: string): string {
+  return text.replaceAll(/\b[a-z]+(?:[A-Z][a-z]+)+\b/g, (word) =>
+    Object.hasOwn(SETTINGS, word) ? typedName(word) : word,
+  );
 }

@@ -1,104 +1,177 @@
-/** The settings of a dataservice: durations in milliseconds, sizes in bytes. */
+/**
+ * The settings of a dataservice. From a row come its type and default, the API's schemas, the console's help and
+ * completion, and docs/reference/settings.md. Durations are in milliseconds, sizes in bytes.
+ */
 import { amountOf, type EngineName, type LogAmount, unitOf } from "./position.ts";
+import type { ValueOf, ValueType } from "./values.ts";
 
-export interface Settings {
-  /** How long a granted lease runs. */
-  ttlMs: number;
-  /** How long an agent may take to make its server unable to write. */
-  fenceMs: number;
-  /** Allowance for clock drift and scheduling, added to every wait for the end of a lease. */
-  marginMs: number;
-  pollMs: number;
-  pollInOperationMs: number;
-  pollTimeoutMs: number;
-  /** A replica whose agent is silent for this long is FAILED(MANAGER STOPPED). */
-  silentMs: number;
-  /** How long a commit or a new connection of the primary's agent may go unanswered before another member takes over, if one can. */
-  stallMs: number;
-  /** After all members were away at once: how long to wait for those that are not back and may hold more log. */
-  bootWaitMs: number;
-  /** With synchronous durability: how long a primary's agent may be silent before the replicas stop acknowledging. */
-  suspicionMs: number;
-  /** How long a failover waits for the positions of the candidates. */
-  collectMs: number;
-  /** How long a successor may take to fetch log that only the dead primary's disk holds, besides applying it; 0: never. */
-  salvageMs: number;
-  /** How long a primary that gave up its lease by itself is waited for before another member takes over. */
-  failsafeReturnMs: number;
-  /** The longest time for a whole failover. */
-  failoverMs: number;
-  /** The longest promotion, from the command to a writable server. */
-  promoteMs: number;
-  /** How long sessions inside a transaction may go on after a switch has blocked new ones. */
-  drainMs: number;
-  /** How long a switch waits for its target to nearly catch up, while writes continue. */
-  catchUpMs: number;
-  /** How long a switch waits for its target to hold everything, while nothing can be written. */
-  flushMs: number;
-  /** The longest time for a whole switch, up to the point of no return. */
-  switchMs: number;
-  /** How long one member's recovery may take, a rebuild included. */
-  recoverMs: number;
-  /** Connectors send no readers to a replica whose newest applied change is older than this. */
-  maxLatencyMs: number;
-  /** How many bytes a successor may lack of the last known position of the primary. */
-  maxLossBytes: number;
-  /** The same for engines whose log is counted in transactions. */
-  maxLossTransactions: number;
-  /** How many automatic failovers are allowed in `budgetWindowMs`. */
-  budget: number;
-  budgetWindowMs: number;
+export type SettingRow = { [T in ValueType]: { type: T; default: ValueOf<T> } }[ValueType] & {
+  meaning: string;
+  /** The limits of a number. Below `min` there is no real margin, no time for a fence, or no failover at all. */
+  min?: number;
+  max?: number;
+  /** The values of a string, or of a list's items; any if left out. */
+  choices?: readonly string[];
+  /** Whether it can be changed during an operation, because no lease, fence or step is timed by it. */
+  anyTime?: true;
+};
+
+const ROWS = {
+  autoRejoin: {
+    type: "boolean",
+    default: false,
+    anyTime: true,
+    meaning: "whether failed members are recovered by themselves in AUTOMATIC",
+  },
+  ttlMs: {
+    type: "duration",
+    default: 5_000,
+    min: 1_000,
+    meaning: "how long a lease runs: the right of a primary to write",
+  },
+  fenceMs: {
+    type: "duration",
+    default: 1_500,
+    min: 100,
+    meaning: "how long an agent may take to stop its server from writing",
+  },
+  marginMs: {
+    type: "duration",
+    default: 500,
+    min: 50,
+    meaning: "clock drift and scheduling, added to every wait for a lease to expire",
+  },
+  pollMs: { type: "duration", default: 1_000, meaning: "how often an agent polls the coordinator at rest" },
+  pollInOperationMs: { type: "duration", default: 20, min: 10, meaning: "how often it polls during an operation" },
+  pollTimeoutMs: {
+    type: "duration",
+    default: 500,
+    min: 50,
+    meaning:
+      "how long a poll may take, to check that a lease outlasts a lost one; the agents' own timeout is in agent.toml",
+  },
+  silentMs: {
+    type: "duration",
+    default: 10_000,
+    min: 1_000,
+    anyTime: true,
+    meaning: "how long an agent may be silent before its member is FAILED",
+  },
+  stallMs: {
+    type: "duration",
+    default: 10_000,
+    min: 1_000,
+    anyTime: true,
+    meaning: "how long commits or new connections of the primary may hang before another member takes over",
+  },
+  bootWaitMs: {
+    type: "duration",
+    default: 120_000,
+    anyTime: true,
+    meaning: "after all members were down at once: how long a failover waits for those that may have newer writes",
+  },
+  suspicionMs: {
+    type: "duration",
+    default: 2_000,
+    min: 500,
+    meaning:
+      "with synchronous durability: replicas stop acknowledging to a primary whose agent is silent for this long",
+  },
+  collectMs: {
+    type: "duration",
+    default: 300,
+    min: 50,
+    meaning: "how long a failover waits for other candidates when one is ready",
+  },
+  salvageMs: {
+    type: "duration",
+    default: 2_000,
+    meaning:
+      "how long a successor may fetch what only the dead primary's disk holds, besides applying it; 0: it does not",
+  },
+  failsafeReturnMs: {
+    type: "duration",
+    default: 2_000,
+    meaning: "how long a failover waits for a primary whose lease has expired to come back",
+  },
+  failoverMs: { type: "duration", default: 30_000, min: 1_000, meaning: "the timeout of a whole failover" },
+  promoteMs: {
+    type: "duration",
+    default: 10_000,
+    min: 1_000,
+    meaning: "the timeout of a promotion, once what was received is applied",
+  },
+  drainMs: { type: "duration", default: 5_000, meaning: "in a switch: how long open transactions may continue" },
+  catchUpMs: {
+    type: "duration",
+    default: 30_000,
+    min: 100,
+    meaning: "in a switch: how long the target may take to nearly catch up, while clients write",
+  },
+  flushMs: {
+    type: "duration",
+    default: 5_000,
+    min: 100,
+    meaning: "in a switch: how long the target may take to receive the rest, while nobody can write",
+  },
+  switchMs: {
+    type: "duration",
+    default: 60_000,
+    min: 1_000,
+    meaning: "the timeout of a whole switch, up to the stop of the old primary",
+  },
+  recoverMs: {
+    type: "duration",
+    default: 3_600_000,
+    min: 1_000,
+    meaning: "the timeout of each step of a member's recovery, a rebuild included",
+  },
+  maxLatencyMs: {
+    type: "duration",
+    default: 900_000,
+    min: 100,
+    anyTime: true,
+    meaning: "a replica with older data serves no readers",
+  },
+  maxLossBytes: {
+    type: "size",
+    default: 1_048_576,
+    anyTime: true,
+    meaning: "how much of a PostgreSQL primary's WAL an automatic successor may lack",
+  },
+  maxLossTransactions: {
+    type: "count",
+    default: 1_000,
+    anyTime: true,
+    meaning: "how many transactions of a MariaDB or MySQL primary it may lack",
+  },
+  budget: {
+    type: "count",
+    default: 3,
+    min: 1,
+    max: 1_000_000,
+    anyTime: true,
+    meaning: "after so many failovers within budget_window_ms the next ones are delayed",
+  },
+  budgetWindowMs: {
+    type: "duration",
+    default: 600_000,
+    min: 1_000,
+    anyTime: true,
+    meaning: "the window of the budget",
+  },
+} satisfies Record<string, SettingRow>;
+
+export type Settings = { [Key in keyof typeof ROWS]: ValueOf<(typeof ROWS)[Key]["type"]> };
+
+export const SETTINGS: Readonly<Record<keyof Settings, SettingRow>> = ROWS;
+export const SETTING_KEYS = Object.keys(ROWS) as (keyof Settings)[];
+export const DEFAULT_SETTINGS = Object.fromEntries(SETTING_KEYS.map((key) => [key, ROWS[key].default])) as Settings;
+
+/** The name as it is typed: `auto_rejoin` for `autoRejoin`. */
+export function typedName(key: string): string {
+  return key.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 }
-
-export const DEFAULT_SETTINGS: Settings = {
-  ttlMs: 5_000,
-  fenceMs: 1_500,
-  marginMs: 500,
-  pollMs: 1_000,
-  pollInOperationMs: 20,
-  pollTimeoutMs: 500,
-  silentMs: 10_000,
-  stallMs: 10_000,
-  bootWaitMs: 120_000,
-  suspicionMs: 2_000,
-  collectMs: 300,
-  salvageMs: 2_000,
-  failsafeReturnMs: 2_000,
-  failoverMs: 30_000,
-  promoteMs: 10_000,
-  drainMs: 5_000,
-  catchUpMs: 30_000,
-  flushMs: 5_000,
-  switchMs: 60_000,
-  recoverMs: 3_600_000,
-  maxLatencyMs: 900_000,
-  maxLossBytes: 1_048_576,
-  maxLossTransactions: 1_000,
-  budget: 3,
-  budgetWindowMs: 600_000,
-};
-
-/** The smallest accepted values. Below these there is no real margin, no time for a fence, or no failover at all. */
-const LEAST: Partial<Settings> = {
-  ttlMs: 1_000,
-  fenceMs: 100,
-  marginMs: 50,
-  pollInOperationMs: 10,
-  pollTimeoutMs: 50,
-  silentMs: 1_000,
-  stallMs: 1_000,
-  suspicionMs: 500,
-  collectMs: 50,
-  failoverMs: 1_000,
-  promoteMs: 1_000,
-  catchUpMs: 100,
-  flushMs: 100,
-  switchMs: 1_000,
-  recoverMs: 1_000,
-  maxLatencyMs: 100,
-  budget: 1,
-  budgetWindowMs: 1_000,
-};
 
 /** An invalid setting: its name, its value, and what to use instead. */
 export interface SettingProblem {
@@ -113,12 +186,12 @@ export interface SettingProblem {
  */
 export function checkSettings(settings: Settings): SettingProblem[] {
   const problems: SettingProblem[] = [];
-  for (const [key, value] of Object.entries(settings) as [keyof Settings, number][]) {
+  for (const key of SETTING_KEYS) {
+    const [value, { min = 0 }] = [settings[key], SETTINGS[key]];
+    if (typeof value !== "number") continue;
     if (!Number.isSafeInteger(value) || value < 0)
       problems.push({ key, value, remedy: "use a whole number, 0 or more" });
-  }
-  for (const [key, least] of Object.entries(LEAST) as [keyof Settings, number][]) {
-    if (settings[key] < least) problems.push({ key, value: settings[key], remedy: `use at least ${least}` });
+    else if (value < min) problems.push({ key, value, remedy: `use at least ${min}` });
   }
   if (settings.pollMs < settings.pollInOperationMs) {
     problems.push({ key: "pollMs", value: settings.pollMs, remedy: "use at least pollInOperationMs" });
@@ -151,7 +224,7 @@ export function checkSettings(settings: Settings): SettingProblem[] {
 export function findConflicts(settings: Settings): SettingProblem[] {
   const { pollMs, pollTimeoutMs, collectMs } = settings;
   const twoPollsMs = 2 * (pollMs + pollTimeoutMs);
-  const least: [keyof Settings, number, string][] = [
+  const least: [Extract<keyof Settings, `${string}Ms`>, number, string][] = [
     ["ttlMs", 3_000, "lease firewalls count whole seconds, and would close the port of a healthy primary"],
     ["silentMs", twoPollsMs, "two polls and their timeouts must fit, or members fail between two polls"],
     [

@@ -1,47 +1,38 @@
 /** The HTTP API's bodies: what operators, consoles and scripts exchange with the coordinator. */
 import * as z from "zod";
-import type { Settings } from "../domain/settings.ts";
+import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domain/settings.ts";
 import { zEndpoint, zName, zPosition } from "./wire.ts";
+import { type CommandName, OPERATOR_COMMANDS } from "../domain/commands.ts";
 
-const zMs = z.int().min(0).max(86_400_000);
+const MAX_MS = 86_400_000;
 
-/** Every setting. All are optional; missing ones take their defaults. */
-export const zSettings = z.strictObject({
-  ttlMs: zMs.optional(),
-  fenceMs: zMs.optional(),
-  marginMs: zMs.optional(),
-  pollMs: zMs.optional(),
-  pollInOperationMs: zMs.optional(),
-  pollTimeoutMs: zMs.optional(),
-  silentMs: zMs.optional(),
-  stallMs: zMs.optional(),
-  bootWaitMs: zMs.optional(),
-  suspicionMs: zMs.optional(),
-  collectMs: zMs.optional(),
-  salvageMs: zMs.optional(),
-  failsafeReturnMs: zMs.optional(),
-  failoverMs: zMs.optional(),
-  promoteMs: zMs.optional(),
-  drainMs: zMs.optional(),
-  catchUpMs: zMs.optional(),
-  flushMs: zMs.optional(),
-  switchMs: zMs.optional(),
-  recoverMs: zMs.optional(),
-  maxLatencyMs: zMs.optional(),
-  maxLossBytes: z.int().min(0).optional(),
-  maxLossTransactions: z.int().min(0).optional(),
-  budget: z.int().min(0).max(1_000_000).optional(),
-  budgetWindowMs: zMs.optional(),
-} satisfies Record<keyof Settings, z.ZodType>);
-
-/** Whether AUTOMATIC recovers a failed replica or former primary without an operator. */
-const zAutoRejoin = z.boolean();
-
-/** `PATCH /v1/dataservices/{s}/settings`: what is left out stays as it is. */
-export const zSettingsChange = z.strictObject({ autoRejoin: zAutoRejoin.optional(), ...zSettings.shape });
+/** `min` is left to `checkSettings`, whose refusal names the remedy. */
+export function schemaOf({ type, max, choices, meaning }: SettingRow): z.ZodType {
+  const text = choices ? z.enum(choices) : z.string().max(1_000);
+  const number = z
+    .int()
+    .min(0)
+    .max(max ?? (type === "duration" ? MAX_MS : Number.MAX_SAFE_INTEGER));
+  const schemas = {
+    duration: number,
+    size: number,
+    count: number,
+    boolean: z.boolean(),
+    string: text,
+    list: z.array(text).max(100),
+  };
+  return schemas[type].describe(meaning);
+}
 
 /** `GET /v1/dataservices/{s}/settings`: all settings in force. */
-export const zSettingsInForce = z.strictObject({ autoRejoin: zAutoRejoin, ...zSettings.required().shape });
+export const zSettingsInForce = z.strictObject(
+  Object.fromEntries(SETTING_KEYS.map((key) => [key, schemaOf(SETTINGS[key])])) as {
+    [Key in keyof Settings]: z.ZodType<Settings[Key], Settings[Key]>;
+  },
+);
+
+/** `PATCH /v1/dataservices/{s}/settings`: what is left out stays as it is. At a creation it takes its default. */
+export const zSettingsChange = zSettingsInForce.partial();
 
 export const zMemberSpec = z.strictObject({
   name: zName,
@@ -71,11 +62,11 @@ export const zCreate = z.strictObject({
   sync: zSync.optional(),
   /** The members were founded before, and the coordinator's storage is lost. All members must report first. */
   restored: z.boolean().default(false),
-  /** Off by default. */
-  autoRejoin: zAutoRejoin.default(false),
+  /** The same as `settings.autoRejoin`. */
+  autoRejoin: z.boolean().default(false),
   /** On Cloudflare: the region where the coordinator runs. It never moves. The region of the caller if left out. */
   location: zLocation.optional(),
-  settings: zSettings.default({}),
+  settings: zSettingsChange.default({}),
 });
 
 /** The answer to a creation. The agents' tokens are shown only here. */
@@ -265,64 +256,46 @@ export const zStatus = z.strictObject({
 });
 
 const zPolicy = z.enum(["automatic", "manual", "maintenance"]);
-/** Overrides a guard, which is named beside each command. */
-const zForce = z.boolean().default(false);
-
 /**
  * `PUT /v1/dataservices/{s}/durability`: the same as the command `set-durability`. The operation ends when the
  * primary's whole server was seen to use the new setting. `sync` is left out with `async`.
  */
 export const zDurabilityChange = z.strictObject({ durability: zDurability, sync: zSync.optional() });
 
+/** The fields that commands can take. */
+const zFields = zDurabilityChange.extend({
+  member: zName,
+  to: zName.optional(),
+  from: zName.optional(),
+  force: z.boolean().default(false),
+  policy: zPolicy,
+  drainMs: z
+    .int()
+    .min(0)
+    .max(MAX_MS)
+    .nullable()
+    .optional()
+    .describe("how long open sessions may continue; null: without a limit"),
+  onlyPending: z.boolean().default(false).describe("only servers with settings that wait for a restart"),
+});
+
+type CommandsOf<Fields> = {
+  [Name in CommandName]: { command: Name } & Pick<
+    Fields,
+    (typeof OPERATOR_COMMANDS)[Name]["takes"][number] & keyof Fields
+  >;
+}[CommandName];
+
+const zCommands = Object.entries(OPERATOR_COMMANDS).map(([name, { takes, summary }]) => {
+  const fields = Object.fromEntries(takes.map((field) => [field, zFields.shape[field]]));
+  return z.strictObject({ command: z.literal(name), ...fields }).describe(summary);
+});
+
 /** `POST /v1/dataservices/{s}/commands` */
-export const zOperatorCommand = z.discriminatedUnion("command", [
-  z.strictObject({ command: z.literal("switch"), to: zName.optional() }),
-  /** With `force` the operator asserts that a silent primary is dead. */
-  z.strictObject({ command: z.literal("failover"), to: zName.optional(), force: zForce }),
-  z.strictObject({ command: z.literal("recover") }),
-  /** The coordinator's storage was restored to the past. With `force` it waits for no further member to report. */
-  z.strictObject({ command: z.literal("coordinator-restored"), force: zForce }),
-  /** This coordinator is to decide in place of its copies. With force: no other one runs. */
-  z.strictObject({ command: z.literal("coordinator-takeover"), force: zForce }),
-  z.strictObject({ command: z.literal("set-policy"), policy: zPolicy }),
-  zDurabilityChange.extend({ command: z.literal("set-durability") }),
-  z.strictObject({ command: z.literal("datasource-fail"), member: zName }),
-  /** With `force` also the living primary, which is then fenced. No other member takes over. */
-  /** With `drainMs`, new readers are led elsewhere, and open sessions may go on for so long; null: without an end. */
-  z.strictObject({
-    command: z.literal("datasource-shun"),
-    member: zName,
-    force: zForce,
-    drainMs: zMs.nullable().optional(),
-  }),
-  /** With `force`, if there is no primary, the member becomes the next one. */
-  z.strictObject({ command: z.literal("datasource-welcome"), member: zName, force: zForce }),
-  z.strictObject({ command: z.literal("datasource-online"), member: zName }),
-  z.strictObject({ command: z.literal("datasource-offline"), member: zName, force: zForce }),
-  /** With `force` an agent that has lost its state file is accepted as this member's again. */
-  z.strictObject({ command: z.literal("datasource-recover"), member: zName, force: zForce }),
-  /**
-   * Builds the member's data directory anew as a copy of `from`, or of the least busy replica. With `force` also if
-   * synchronous commits would wait, and for an agent that has lost its state file.
-   */
-  z.strictObject({
-    command: z.literal("datasource-provision"),
-    member: zName,
-    from: zName.optional(),
-    force: zForce,
-  }),
-  /** Restarts the server of a replica. */
-  z.strictObject({ command: z.literal("datasource-restart"), member: zName }),
-  /** Accepts the cluster that `pg_upgrade` has made of the last primary's, and opens it. */
-  z.strictObject({ command: z.literal("datasource-upgraded"), member: zName }),
-  /**
-   * Restarts the servers of all replicas, one after the other, and the primary's by a switch; with `onlyPending` those
-   * with settings that wait for a restart.
-   */
-  z.strictObject({ command: z.literal("restart"), onlyPending: z.boolean().default(false) }),
-  /** Ends the operation under way, which fails with the code `cancelled`. The answer is that operation. */
-  z.strictObject({ command: z.literal("cancel") }),
-]);
+export const zOperatorCommand = z.discriminatedUnion(
+  "command",
+  zCommands as [(typeof zCommands)[number]],
+) as unknown as z.ZodType<CommandsOf<z.output<typeof zFields>>, CommandsOf<z.input<typeof zFields>>>;
 
 /** `PUT /v1/dataservices/{s}/policy`: the same as the command `set-policy`. */
 export const zPolicyChange = z.strictObject({ policy: zPolicy });
@@ -372,8 +345,8 @@ const zLabel = z
   .string()
   // Some keyboards and file systems write an umlaut as two code points.
   .normalize("NFC")
-  .regex(/^[\p{L}\p{N}](?:[\p{L}\p{M}\p{N} ._@'’-]{0,62}[\p{L}\p{M}\p{N}])?$/u, {
-    error: "must be 1 to 64 letters, digits and . _ @ ' - or spaces between them",
+  .regex(/^[\p{L}\p{N}](?:[\p{L}\p{M}\p{N} ._@+'’-]{0,62}[\p{L}\p{M}\p{N}])?$/u, {
+    error: "must be 1 to 64 letters, digits and . _ @ + ' - or spaces between them",
   });
 
 /** `POST /v1/dataservices/{s}/tokens` */

@@ -189,7 +189,7 @@ describe("of a member", () => {
 
   test("it is told that it comes back by itself, where that is so", () => {
     const cluster = healthy();
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     setReason(cluster, "db3", "shunned", { kind: "failed-over-to", to: "db1" });
     expect(first(cluster).remedy).toMatch(/^It is brought back by itself/);
     setReason(cluster, "db3", "shunned", { kind: "manually-shunned" });

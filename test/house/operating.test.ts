@@ -3,14 +3,14 @@ import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { typedName, DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ConfigError, readConfig } from "../../agent/config.ts";
-import { TYPED_NAMES, typedName } from "../../cli/changeable.ts";
+import { TYPED_NAMES } from "../../cli/changeable.ts";
 import { COMMANDS } from "../../cli/commands/table.ts";
 import { Failure } from "../../cli/failure.ts";
 import { reasonText } from "../../cli/render/reason.ts";
 import { resolveSettings } from "../../cli/settings.ts";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { EVENT_KINDS } from "../../worker/object/events.ts";
 
 const ROOT = new URL("../../", import.meta.url).pathname;

@@ -12,7 +12,6 @@ import { NO_CHECKS, recordCheck, requestChecks, scheduleCheck } from "#shared/co
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import { type Measures, measuresOf } from "#shared/core/cluster/measures.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { settingsInForce } from "#shared/core/cluster/settings.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import type { CheckReport } from "#shared/domain/host-check.ts";
@@ -264,7 +263,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   settings(caller: Caller): Answer<SettingsInForce> {
     const found = this.#find(caller, "read");
-    return found.ok ? { ok: true, value: settingsInForce(found.value.state.durable) } : found;
+    return found.ok ? { ok: true, value: found.value.state.durable.settings } : found;
   }
 
   /** Changes some settings, and returns all of them. */
@@ -275,7 +274,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (refused) return refused;
     const by = this.#rights.nameOf(caller);
     const done = found.value.step({ kind: "settings", change, by });
-    return done.ok ? { ok: true, value: settingsInForce(done.value.state.durable) } : done;
+    return done.ok ? { ok: true, value: done.value.state.durable.settings } : done;
   }
 
   hosts(caller: Caller): Answer<Hosts> {

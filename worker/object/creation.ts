@@ -8,7 +8,7 @@ import {
   type SettingProblem,
 } from "#shared/domain/settings.ts";
 import type { Create, Created, SettingsChange } from "#shared/protocol/api.ts";
-import { type InForce, settingsAfter, settingsInForce } from "#shared/core/cluster/settings.ts";
+import { settingsAfter } from "#shared/core/cluster/settings.ts";
 import { refuse, type Refused } from "../answer.ts";
 
 /**
@@ -59,8 +59,7 @@ function syncOf({ sync }: Create): typeof DEFAULT_SYNC_POLICY {
 }
 
 export function settingsOf(create: Create): Settings {
-  const given = Object.entries(create.settings).filter(([, value]) => value !== undefined);
-  return { ...DEFAULT_SETTINGS, ...Object.fromEntries(given) };
+  return settingsAfter({ ...DEFAULT_SETTINGS, autoRejoin: create.autoRejoin }, create.settings);
 }
 
 /** Spec: ID-12 */
@@ -73,7 +72,6 @@ export function firstState(create: Create, wallMs: number): DurableState {
     settings: settingsOf(create),
     durability: create.durability,
     syncPolicy: syncOf(create),
-    autoRejoin: create.autoRejoin,
     wallMs,
     isRestored: create.restored,
   });
@@ -81,9 +79,9 @@ export function firstState(create: Create, wallMs: number): DurableState {
 
 /** Why the settings would contradict each other after this change; null if they would not. Spec: SETTING-1 */
 export function refuseSettingsChange(durable: DurableState, change: SettingsChange): Refused | null {
-  const before = new Set(problemsOf(settingsInForce(durable)).map(({ key }) => key));
+  const before = new Set(problemsOf(durable.settings).map(({ key }) => key));
   const isNew = ({ key }: SettingProblem): boolean => Object.hasOwn(change, key) || !before.has(key);
-  const problem = problemsOf(settingsAfter(durable, change)).find(isNew);
+  const problem = problemsOf(settingsAfter(durable.settings, change)).find(isNew);
   if (!problem) return null;
   const { key, value, remedy } = problem;
   if (Object.hasOwn(change, key)) return refuse("invalid-settings", `${key}: ${value} cannot stand: ${remedy}`);
@@ -91,7 +89,6 @@ export function refuseSettingsChange(durable: DurableState, change: SettingsChan
   return refuse("invalid-settings", `${changed}: then ${key}, which is ${value}, cannot stand. For ${key} ${remedy}`);
 }
 
-function problemsOf(inForce: InForce): SettingProblem[] {
-  const { autoRejoin: _, ...settings } = inForce;
+function problemsOf(settings: Settings): SettingProblem[] {
   return [...checkSettings(settings), ...findConflicts(settings)];
 }

@@ -12,38 +12,20 @@ import { transcriptOf } from "#shared/protocol/transcript.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import { refuse, type Refused } from "../answer.ts";
 import type { Store } from "./store.ts";
+import { commandRow } from "#shared/domain/commands.ts";
 
 export function requestOf(command: OperatorCommand): OperatorRequest {
-  switch (command.command) {
-    case "failover":
-    case "switch":
-      return { kind: command.command, to: command.to ?? null };
-    case "recover":
-    case "coordinator-restored":
-      return { kind: command.command };
-    case "coordinator-takeover":
-      return { kind: command.command, random: Math.random() };
-    case "set-policy":
-      return { kind: "set-policy", policy: command.policy };
-    case "set-durability":
-      return { kind: "set-durability", sync: syncOf(command) };
-    case "datasource-shun":
-      return { kind: command.command, member: command.member, drainMs: command.drainMs };
-    case "datasource-fail":
-    case "datasource-welcome":
-    case "datasource-online":
-    case "datasource-offline":
-    case "datasource-recover":
-    case "datasource-restart":
-    case "datasource-upgraded":
-      return { kind: command.command, member: command.member };
-    case "datasource-provision":
-      return { kind: command.command, member: command.member, from: command.from ?? null };
-    case "restart":
-      return { kind: "restart", onlyPending: command.onlyPending };
-    case "cancel":
-      return { kind: "cancel" };
-  }
+  const { command: kind, force: _, ...fields } = { force: false, ...command };
+  if (command.command === "set-durability") return { kind: command.command, sync: syncOf(command) };
+  if (kind === "coordinator-takeover") return { kind, random: Math.random() };
+  // The machine has null for a member that the coordinator is to choose.
+  const takes = commandRow(kind)?.takes ?? [];
+  return {
+    kind,
+    ...(takes.includes("to") && { to: null }),
+    ...(takes.includes("from") && { from: null }),
+    ...fields,
+  } as OperatorRequest;
 }
 
 /** How many replicas must acknowledge a commit; null for asynchronous durability. */
@@ -70,20 +52,11 @@ export function operationStatus(
   const { kind: command } = record;
   return {
     ...record,
-    kind: publishedKind(command),
+    kind: (commandRow(command)?.listedAs ?? command) as OperationStatus["kind"],
     command,
     ...(state.durable.operation?.op === record.op && copyOf(state)),
     transcript: transcriptOf(store.transcript(record.op), { ...names, operation: command }),
   };
-}
-
-/** Programs of the first release know no other kinds than these. */
-function publishedKind(kind: OperationRecord["kind"]): OperationStatus["kind"] {
-  if (kind === "datasource-provision" || kind === "datasource-restart" || kind === "datasource-upgraded") {
-    return "datasource-recover";
-  }
-  if (kind === "coordinator-takeover") return "coordinator-restored";
-  return kind === "restart" || kind === "cancel" ? "recover" : kind;
 }
 
 /** How many operations are searched, the newest first. Older failures no longer matter. */

@@ -16,15 +16,16 @@ import {
 import { NO_FAILOVERS } from "#shared/core/cluster/failover-times.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { settingsAfter } from "#shared/core/cluster/settings.ts";
 
 /** The state as it is stored: reigns have rows of their own. */
 export type StoredState = Omit<DurableState, "reigns">;
 
-export function upgraded(stored: StoredState): StoredState {
+/** Formats 1 and 2 kept `autoRejoin` beside the settings. */
+export function upgraded({ autoRejoin = false, ...stored }: StoredState & { autoRejoin?: boolean }): StoredState {
   return {
     ...stored,
-    settings: { ...DEFAULT_SETTINGS, ...stored.settings },
-    autoRejoin: stored.autoRejoin ?? false,
+    settings: settingsAfter({ ...DEFAULT_SETTINGS, autoRejoin }, stored.settings),
     members: mapped(stored.members, (member) => ({ ...NEW_IN_MEMBER, ...member })),
     identities: mapped(stored.identities, (identity): Identity => ({ ...NEW_IDENTITY, ...identity })),
     phase: upgradedPhase(stored.phase),

@@ -5,10 +5,11 @@
  * Names are not resolved here. The platform must ensure that a public name leads to no private address: Cloudflare has
  * no such network, and workerd limits what its outbound service may reach.
  */
+import { parseBoolean } from "#shared/domain/values.ts";
 
 /** Whether webhooks may use plain HTTP and private addresses. */
 export function allowsInsecureWebhooks(env: { ALLOW_INSECURE_WEBHOOKS?: string }): boolean {
-  return env.ALLOW_INSECURE_WEBHOOKS === "true";
+  return parseBoolean(env.ALLOW_INSECURE_WEBHOOKS ?? "") === true;
 }
 
 /**

@@ -6,15 +6,15 @@
  * - Agents poll at a longer interval only when the lease is as long as that requires (reply/poll-interval.ts).
  * Spec: SETTING-2, SETTING-3
  */
-import type { Settings } from "../../domain/settings.ts";
+import { type Settings, SETTINGS } from "../../domain/settings.ts";
 import { emit, type StepContext } from "./context.ts";
 import { isReignChanging } from "./datasources.ts";
 import { giveWay } from "./operations/rejoin.ts";
 import { type Answer, restoring, underWay } from "./responses.ts";
-import type { DurableState } from "./state.ts";
 import { isRestoring } from "./voucher.ts";
+import type { Value } from "../../domain/values.ts";
 
-export type SettingsChange = { [K in keyof InForce]?: InForce[K] | undefined };
+export type SettingsChange = { [K in keyof Settings]?: Settings[K] | undefined };
 
 /** `by` names who asked. The change has been validated before. */
 export interface SettingsEvent {
@@ -29,47 +29,27 @@ export interface SettingsEvent {
 export interface SettingChanged {
   kind: "setting-changed";
   setting: string;
-  from: number | boolean;
-  to: number | boolean;
+  from: Value;
+  to: Value;
   by: string;
 }
 
-/** All settings in force. */
-export type InForce = Settings & { autoRejoin: boolean };
-
-export function settingsInForce({ settings, autoRejoin }: Pick<DurableState, "settings" | "autoRejoin">): InForce {
-  return { ...settings, autoRejoin };
+/** What the change leaves out stays. */
+export function settingsAfter(settings: Settings, change: SettingsChange): Settings {
+  return { ...settings, ...Object.fromEntries(Object.entries(change).filter(([, value]) => value !== undefined)) };
 }
-
-/** The settings after a change. What the change leaves out stays. */
-export function settingsAfter(durable: Pick<DurableState, "settings" | "autoRejoin">, change: SettingsChange): InForce {
-  const given = Object.entries(change).filter(([, value]) => value !== undefined);
-  return { ...settingsInForce(durable), ...Object.fromEntries(given) };
-}
-
-/** No lease, fence or operation under way is timed by these. */
-const CHANGED_AT_ANY_TIME: ReadonlySet<keyof InForce> = new Set([
-  "autoRejoin",
-  "stallMs",
-  "bootWaitMs",
-  "maxLatencyMs",
-  "maxLossBytes",
-  "maxLossTransactions",
-  "budget",
-  "budgetWindowMs",
-  "silentMs",
-]);
 
 /** Makes the change, or refuses it. Spec: SETTING-4 */
 export function changeSettings(work: StepContext, { change, by }: Pick<SettingsEvent, "change" | "by">): Answer {
-  const before = settingsInForce(work.durable);
-  const after = settingsAfter(work.durable, change);
-  const changed = (Object.keys(change) as (keyof InForce)[]).filter((setting) => after[setting] !== before[setting]);
+  const before = work.durable.settings;
+  const after = settingsAfter(before, change);
+  const changed = (Object.keys(change) as (keyof Settings)[]).filter(
+    (setting) => JSON.stringify(after[setting]) !== JSON.stringify(before[setting]),
+  );
   if (changed.length === 0) return { kind: "none" };
-  const refusal = changed.every((setting) => CHANGED_AT_ANY_TIME.has(setting)) ? null : refuseNow(work);
+  const refusal = changed.every((setting) => SETTINGS[setting].anyTime) ? null : refuseNow(work);
   if (refusal) return refusal;
-  const { autoRejoin, ...settings } = after;
-  work.durable = { ...work.durable, settings, autoRejoin };
+  work.durable = { ...work.durable, settings: after };
   if (after.pollMs < before.pollMs) rememberSlowPolls(work, before.pollMs);
   for (const setting of changed) {
     emit(work, { kind: "setting-changed", setting, from: before[setting], to: after[setting], by });

@@ -17,6 +17,7 @@ import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events
 import type { HostsEvent } from "./hosts.ts";
 import { type FailoverTimes, NO_FAILOVERS } from "./failover-times.ts";
 import type { SettingsEvent } from "./settings.ts";
+import type { DatasourceCommand } from "../../domain/commands.ts";
 
 /** The proofs that can end a reign. */
 export type EndProof = Exclude<ProofKind, "founded">;
@@ -276,8 +277,6 @@ export interface DurableState {
   durability: Durability;
   durabilityChange: DurabilityChange | null;
   settings: Settings;
-  /** Whether AUTOMATIC recovers former primaries and failed replicas without an operator. */
-  autoRejoin: boolean;
   policy: Policy;
   policyVersion: number;
   /** The highest epoch that was started; never reused. */
@@ -537,15 +536,7 @@ export type OperatorRequest =
   /** Ends the operation under way, if it can still be undone. */
   | { kind: "cancel" };
 
-export type DatasourceRequest =
-  | "datasource-fail"
-  | "datasource-shun"
-  | "datasource-welcome"
-  | "datasource-online"
-  | "datasource-offline"
-  | "datasource-recover"
-  | "datasource-restart"
-  | "datasource-upgraded";
+export type DatasourceRequest = Exclude<DatasourceCommand, "datasource-provision">;
 
 /** What is noted of an agent whose polls are refused. */
 export interface RefusedAgent {
@@ -622,7 +613,6 @@ export interface Founding {
   settings: Settings;
   durability: Durability;
   syncPolicy: SyncPolicy;
-  autoRejoin?: boolean;
   wallMs: number;
   /** Its members were founded by a coordinator whose storage is lost: they report first. */
   isRestored?: boolean;
@@ -662,7 +652,6 @@ export function bootstrapState(founding: Founding): DurableState {
     durability: founding.durability,
     durabilityChange: null,
     settings: founding.settings,
-    autoRejoin: founding.autoRejoin ?? false,
     policy: "automatic",
     policyVersion: 1,
     epoch: 0,

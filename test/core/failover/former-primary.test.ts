@@ -71,7 +71,7 @@ test("a MariaDB server that somebody wrote on while it was no primary is one aga
 describe("where members rejoin by themselves", () => {
   test("one that crashed is recovered, without an operator and one at a time", () => {
     const cluster = runningCluster();
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     const told = listen(cluster);
     killServer(cluster, "db1");
     live(cluster, 50);
@@ -88,14 +88,14 @@ describe("where members rejoin by themselves", () => {
     say(cluster, "db1", { server: { position: null, isWhole: false } });
     live(cluster, 50);
     const told = listen(cluster);
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     live(cluster, 1_000);
     expect(reasonsOf(told, "command-issued")).toMatchObject([{ member: "db1", command: "start" }]);
   });
 
   test("an operator's request goes before a recovery that nobody asked for", () => {
     const cluster = runningCluster();
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     killServer(cluster, "db1");
     const never = { obey: (host: string, { kind }: Command) => (host === "db1" && kind === "follow" ? {} : undefined) };
     live(cluster, 2_000, never);
@@ -107,7 +107,7 @@ describe("where members rejoin by themselves", () => {
 
   test("nobody is recovered any more once an operator is at work in MAINTENANCE", () => {
     const cluster = runningCluster();
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     killServer(cluster, "db1");
     live(cluster, 1_000, { obey: (host) => (host === "db1" ? {} : undefined) });
     expect(cluster.state.durable.plan).toMatchObject({ kind: "recover", member: "db1" });
@@ -117,7 +117,7 @@ describe("where members rejoin by themselves", () => {
 
   test("one that holds writes of its own is left to a person", () => {
     const cluster = runningCluster();
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     killServer(cluster, "db1");
     live(cluster, 50);
     const { position } = serverOf(cluster, "db1");
@@ -130,15 +130,15 @@ describe("where members rejoin by themselves", () => {
 
   test("one that an operator keeps out stays out, and so does everybody outside AUTOMATIC", () => {
     const cluster = runningCluster();
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     live(cluster, 30_000);
     expect(cluster.state.durable.members["db3"]).toMatchObject({ reason: { kind: "manually-shunned" } });
-    setDurable(cluster, { autoRejoin: false });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: false } });
     killServer(cluster, "db1");
     live(cluster, 1_000);
     ask(cluster, { kind: "set-policy", policy: "manual" });
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     live(cluster, 30_000);
     expect(cluster.state.durable.members["db1"]).toMatchObject({ state: "shunned" });
   });

@@ -119,7 +119,7 @@ describe("a coordinator restored to the past", () => {
     poll(now, "db3", { server: { position: end } });
 
     const cluster = restored(now, copy);
-    setDurable(cluster, { autoRejoin: true });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     everybodyReports(cluster);
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ opened: true, fork: { lsn: end.lsn } });
     ask(cluster, { kind: "set-policy", policy: "automatic" });

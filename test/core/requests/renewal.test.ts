@@ -187,7 +187,7 @@ describe("a provision", () => {
 
 /** db4 needs log that db1 has removed, so it is recovered by itself, and its agent copies db1. */
 function copying(cluster = healthy()): Cluster {
-  setDurable(cluster, { autoRejoin: true });
+  setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
   const { health } = serverOf(cluster, "db1");
   say(cluster, "db4", { server: { receiver: { state: "none" } } });
   say(cluster, "db1", { server: { position: position("0/5000000"), health: { ...health, logStart: "0/4000000" } } });

@@ -30,7 +30,8 @@ const MAY_REJOIN: ReadonlySet<StateReason["kind"]> = new Set([
 /** Starts the recovery of one member if nothing else is under way. Spec: STATE-4 */
 export function considerRejoin(work: StepContext): void {
   endPostponements(work);
-  const { autoRejoin, policy, phase, operation, members } = work.durable;
+  const { policy, phase, operation, members } = work.durable;
+  const { autoRejoin } = work.durable.settings;
   if (!autoRejoin || policy !== "automatic" || operation !== null) return;
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected) return;
   const next = Object.values(members).find((record) => record.name !== phase.primary && mayRejoin(work, record));

@@ -52,11 +52,11 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
 }
 
 function recoveryOf(state: ClusterState, record: MemberRecord): MemberFacts["recovery"] {
-  const { autoRejoin, policy } = state.durable;
+  const { settings, policy } = state.durable;
   if (livingPrimary(state) === null || hasDuplicateAgent(state, record.name)) return "impossible";
   if (!isHeard(state, record.name)) return "needs-agent";
   // What an operator has excluded, or a recovery has left OFFLINE, does not come back by itself.
-  const isAutomatic = autoRejoin && policy === "automatic" && !isSetByOperator(record.reason);
+  const isAutomatic = settings.autoRejoin && policy === "automatic" && !isSetByOperator(record.reason);
   return isAutomatic && record.state !== "offline" ? "automatic" : "manual";
 }
 

@@ -1,0 +1,196 @@
+/** The keys of `agent.toml`. From these schemas come their types and defaults, and docs/reference/agent-toml.md. */
+import { parse, TomlError } from "smol-toml";
+import * as z from "zod";
+import { ENGINES } from "#shared/domain/engines.ts";
+import type { EngineName } from "#shared/domain/position.ts";
+import { isUnit, parseBoolean, VALUE_TYPES } from "#shared/domain/values.ts";
+import { zName } from "#shared/protocol/wire.ts";
+
+/** Also takes `5s`, `on` and `True` without the quotes that TOML requires. Throws a TomlError. */
+export function parseToml(file: string): Record<string, unknown> {
+  const text = file.replace(/^\uFEFF/, "");
+  try {
+    return parse(text);
+  } catch (error) {
+    if (!(error instanceof TomlError)) throw error;
+    const bare = /^([\w. \t]+=[ \t]*)([\d.]+ ?)?([a-z]+)(?=[ \t]*(?:#|\r?$))/gim;
+    return parse(
+      text.replaceAll(bare, (line, key: string, number: string | undefined, word: string) =>
+        (number ? isUnit(word) : parseBoolean(word) !== null) ? `${key}"${number ?? ""}${word}"` : line,
+      ),
+    );
+  }
+}
+
+/** Takes a text for the value that it spells. */
+function typed<S extends z.ZodType>(type: "duration" | "count" | "boolean", schema: S) {
+  return z.preprocess(
+    (value) => (typeof value === "string" ? (VALUE_TYPES[type].parse(value) ?? value) : value),
+    schema,
+  );
+}
+
+function duration(min: number, max: number) {
+  const error = `must be ${min} to ${max}: ${VALUE_TYPES.duration.form}`;
+  return typed("duration", z.int(error).min(min, error).max(max, error));
+}
+
+/** In any case. Where `on` and `off` are choices, every boolean stands for them. */
+function choice<const T extends string>(...choices: T[]) {
+  return z.preprocess((value) => {
+    if (typeof value !== "string" && typeof value !== "boolean") return value;
+    const truth = parseBoolean(String(value));
+    return truth === null ? String(value).toLowerCase() : truth ? "on" : "off";
+  }, z.enum(choices));
+}
+
+const zBoolean = typed("boolean", z.boolean("must be true or false"));
+const zPort = typed("count", z.int().min(1, "must be a port, 1 to 65535").max(65_535, "must be a port, 1 to 65535"));
+/** 0 lets the system choose. */
+const zOpenPort = typed("count", z.int().min(0).max(65_535));
+const zText = z.string().min(1, "must not be empty");
+const zListenHost = zText.default("127.0.0.1").describe("the address that it listens on");
+
+export const zServer = z.strictObject({
+  engine: choice(...(Object.keys(ENGINES) as EngineName[]))
+    .default("postgres")
+    .describe("`postgres`, `mariadb` or `mysql`"),
+  experimental: zBoolean.optional().describe('`true` is needed for `engine = "mysql"`'),
+  data_directory: zText.describe("its data"),
+  bin_directory: zText.describe("the directory of the server's program: `postgres`, `mariadbd` or `mysqld`"),
+  socket_directory: zText.describe("the directory of its Unix socket, through which the agent connects"),
+  host: zText.default("127.0.0.1").describe("the address at which clients, replicas and the other hosts reach it"),
+  port: zPort.describe("its port"),
+  user: zText
+    .optional()
+    .describe(
+      "the superuser that the agent logs in as: by default `postgres`, or `root` on MariaDB and MySQL. `peer` authentication will do",
+    ),
+  database: zText.default("postgres").describe("PostgreSQL: the database that the agent connects to"),
+  replication_user: zText.optional().describe("the role that replicas log in as; by default `user`"),
+  password_file: zText
+    .optional()
+    .describe(
+      "the passwords of both roles. For PostgreSQL in libpq's format, by default `~/.pgpass` of the server's account",
+    ),
+  run_as: zText
+    .optional()
+    .describe("the account that the server runs as; by default the agent's. Required when the agent runs as root"),
+  log_file: zText.describe("the server's error log, once the agent has started it"),
+  config_file: zText
+    .optional()
+    .describe("`postgresql.conf`, if it is outside the data directory; by default the one of the last start"),
+  member_slots: choice("on", "off")
+    .default("on")
+    .describe("PostgreSQL: whether a replication slot for each other member keeps the WAL that it needs"),
+  foreign_slots: choice("keep", "drop")
+    .default("keep")
+    .describe(
+      "PostgreSQL: whether to `keep` or `drop` the slots of backup tools and subscribers when this server is no longer the primary",
+    ),
+  rebuild: choice("refuse", "rewind", "clone")
+    .default("refuse")
+    .describe(
+      "what `recover` may do if this server cannot follow the primary: `refuse`, `rewind` (PostgreSQL only) or `clone`",
+    ),
+  clone_command: zText
+    .optional()
+    .describe("a command of your own that copies another server; on PostgreSQL by default `pg_basebackup`"),
+  keep_directory: zText
+    .optional()
+    .describe(
+      "where a rebuild saves the WAL or binary log that it gives up; by default `diverged` in the state directory",
+    ),
+  probe_timeout_ms: duration(50, 60_000).default(500).describe("how long the agent waits for an answer of its server"),
+  kernel_door: choice("auto", "off", "require")
+    .default("auto")
+    .describe(
+      "the lease firewall: `auto` uses it where possible, `off` never, and `require` opens no server without it",
+    ),
+});
+
+export const zConnector = z
+  .strictObject({
+    host: zListenHost,
+    port: zOpenPort.describe("for writers: always leads to the primary"),
+    read_only_port: zOpenPort.optional().describe("for readers: leads to replicas"),
+    read_only_fallback: zBoolean
+      .default(false)
+      .describe("whether readers go to the primary while no replica serves them; otherwise they wait"),
+    hold_timeout_ms: duration(0, 600_000)
+      .default(15_000)
+      .describe("how long a client waits for a server before it is refused"),
+    carrier_threads: typed("count", z.int().min(0).max(16))
+      .default(2)
+      .describe(
+        "how many threads may carry sessions while there is much traffic, up to 16; with 0 the agent's own thread does",
+      ),
+    accept_proxy: zBoolean
+      .default(false)
+      .describe("whether each connection must begin with a PROXY header of version 2, as load balancers send it"),
+    send_proxy: z
+      .union([zPort, zBoolean], {
+        error: "is neither true nor a port: give the port of the servers' hosts that expects the PROXY protocol",
+      })
+      .default(false)
+      .describe(
+        "whether the connector sends such a header to the server: `true`, or the port of the servers' hosts that expects it",
+      ),
+    protocol: choice("postgres", "mysql")
+      .optional()
+      .describe(
+        "what its clients speak: `postgres`, or `mysql` for MariaDB and MySQL. By default that of `engine`, else `postgres`",
+      ),
+  })
+  .refine(({ port, read_only_port }) => port === 0 || port !== read_only_port, {
+    path: ["read_only_port"],
+    error: "is the port of the writers already: choose another",
+  })
+  .refine(({ read_only_port, read_only_fallback }) => !read_only_fallback || read_only_port !== undefined, {
+    path: ["read_only_fallback"],
+    error: "is about the port for readers, and there is none: add read_only_port",
+  });
+
+const zPeer = z.strictObject({
+  host: zText.optional().describe("the address that it listens on; by default that of `[server]`"),
+  port: zOpenPort
+    .default(0)
+    .describe("the port, open between the members' hosts. 0: any free one. `rex agent setup` writes 7432"),
+});
+
+const zMonitoring = z.strictObject({ host: zListenHost, port: zOpenPort.describe("the port, open to them alone") });
+
+const zTypedName = z.string().toLowerCase().pipe(zName);
+
+export const zConfig = z.strictObject({
+  dataservice: zTypedName.describe("the dataservice that this host belongs to"),
+  host: zTypedName.describe("this host's name in it"),
+  coordinator: z
+    .url({ protocol: /^https?$/, error: "must be an http or https address" })
+    .describe("the coordinator's address, https or http"),
+  token: zText.optional().describe("this host's token. Then `agent.toml` must have mode 600"),
+  token_file: zText.optional().describe("a file with the token, mode 600. Give this or `token`"),
+  state_directory: zText.describe(
+    "where the agent keeps its state. Never copy it to another host, and leave it out of backups",
+  ),
+  fence_ms: duration(100, 60_000)
+    .default(1_500)
+    .describe("how long this agent may take to stop its server from writing"),
+  poll_timeout_ms: duration(50, 10_000)
+    .default(500)
+    .describe("how long it waits for the coordinator's answer. A new connection has twice as long"),
+  log_level: choice("debug", "info", "warn", "error").default("info").describe("`debug`, `info`, `warn` or `error`"),
+  server: zServer.optional().describe("The database server of this host. Left out on a router."),
+  connector: zConnector.optional().describe("The ports through which applications reach the primary and the replicas."),
+  peer: zPeer.optional().describe("Where the other agents reach this one."),
+  monitoring: zMonitoring
+    .optional()
+    .describe("Where the agent answers load balancers and Prometheus. Without this table it does not."),
+});
+
+export const TABLES: Record<string, z.ZodObject | undefined> = {
+  server: zServer,
+  connector: zConnector,
+  peer: zPeer,
+  monitoring: zMonitoring,
+};

@@ -1,0 +1,67 @@
+/** Values as people type them, in the console, in flags and in configuration files. Each parser returns null for anything else. */
+
+/** As in PostgreSQL, a kB has 1024 bytes. */
+const BYTES = {
+  b: 1,
+  kb: 2 ** 10,
+  mb: 2 ** 20,
+  gb: 2 ** 30,
+  tb: 2 ** 40,
+  kib: 2 ** 10,
+  mib: 2 ** 20,
+  gib: 2 ** 30,
+  tib: 2 ** 40,
+};
+const MILLISECONDS = { ms: 1, s: 1_000, sec: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
+const TRUTHS = { true: true, yes: true, on: true, "1": true, false: false, no: false, off: false, "0": false };
+
+function lookUp<T>(table: Readonly<Record<string, T>>, word: string): T | null {
+  const key = word.trim().toLowerCase();
+  return Object.hasOwn(table, key) ? (table[key] ?? null) : null;
+}
+
+function parseAmount(text: string, units: Readonly<Record<string, number>>, bare: number): number | null {
+  const [, digits, unit = ""] =
+    /^(\d{1,15}(?:\.\d{1,6})?|\.\d{1,6}) ?([a-z]*)$/i.exec(text.trim().replaceAll("_", "")) ?? [];
+  const factor = unit === "" ? bare : lookUp(units, unit);
+  if (digits === undefined || factor === null) return null;
+  const amount = Number(digits) * factor;
+  // Rounding would turn a forgotten unit, as in `0.5`, into 0 or 1.
+  if (factor === 1 && !Number.isInteger(amount)) return null;
+  return Number.isSafeInteger(Math.round(amount)) ? Math.round(amount) : null;
+}
+
+/** In milliseconds. `bareMs`: the unit of a number without one. */
+export function parseDuration(text: string, bareMs = 1): number | null {
+  return parseAmount(text, MILLISECONDS, bareMs);
+}
+
+export function parseSize(text: string): number | null {
+  return parseAmount(text, BYTES, 1);
+}
+
+export function parseBoolean(text: string): boolean | null {
+  return lookUp(TRUTHS, text);
+}
+
+/** Whether a word is the unit of the number before it, as in `5 s`. */
+export function isUnit(word: string): boolean {
+  return lookUp({ ...BYTES, ...MILLISECONDS }, word) !== null;
+}
+
+/** The types that a setting can have. `form` says what is expected. */
+export const VALUE_TYPES = {
+  duration: { parse: parseDuration, form: "milliseconds, or a time such as 5s or 2min" },
+  size: { parse: parseSize, form: "bytes, or a size such as 10MB" },
+  count: { parse: (text: string) => parseAmount(text, {}, 1), form: "a whole number, 0 or more" },
+  boolean: { parse: parseBoolean, form: "true or false" },
+  string: { parse: (text: string): string | null => text, form: "a text" },
+  list: {
+    parse: (text: string): string[] | null => text.split(",").flatMap((item) => item.trim() || []),
+    form: "words separated by commas",
+  },
+};
+
+export type ValueType = keyof typeof VALUE_TYPES;
+export type ValueOf<T extends ValueType> = NonNullable<ReturnType<(typeof VALUE_TYPES)[T]["parse"]>>;
+export type Value = ValueOf<ValueType>;
