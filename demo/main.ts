@@ -138,7 +138,7 @@ async function play(stage: Stage, script: string | null, json: boolean): Promise
   const playground = new Playground({ cluster, clients, reader });
   const console = consoleFor(cluster, json);
   if (script !== null) return runDemoScript(playground, console, script, new AbortController().signal);
-  process.stdout.write(banner(cluster));
+  process.stdout.write(banner(cluster, await cluster.createToken("operator", "demo")));
   await runDemoPrompt(playground, console);
   return 0;
 }
@@ -152,7 +152,7 @@ function consoleFor(cluster: RealCluster, json: boolean): Console {
   };
 }
 
-function banner(cluster: RealCluster): string {
+function banner(cluster: RealCluster, token: string): string {
   const servers = cluster.servers.map(
     ({ member, port }) =>
       `  ${member}          127.0.0.1:${port}  ${cluster.database.title} and its agent: curl 127.0.0.1:${cluster.host(member).plan.monitoringPort}/primary`,
@@ -165,6 +165,10 @@ function banner(cluster: RealCluster): string {
     ...servers,
     `  app1         127.0.0.1:${cluster.connectorPort}  the connector: ${cluster.database.console(cluster.connectorPort)}`,
     `               127.0.0.1:${cluster.readOnlyPort}  its port for readers`,
+    "",
+    `Open ${cluster.coordinator.url} in a browser, and sign in with this token. It also lets \`rex\` in from another terminal:`,
+    "",
+    `  export REX_URL=${cluster.coordinator.url} REX_TOKEN=${token}`,
     "",
     "Two applications write through the connector: one opens a connection for every write, each 10 ms; the other keeps",
     "one open. A third one reads. Now try:",

@@ -9,6 +9,7 @@ const CLOCK = new Intl.DateTimeFormat(undefined, {
   second: "2-digit",
   hourCycle: "h23",
 });
+const ZONE = new Intl.DateTimeFormat(undefined, { timeZoneName: "short" });
 const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
 
 /** `183 ms`, `2.4 s`, `3 min`, `5 h`, `2 days`. */
@@ -29,29 +30,32 @@ export function bytes(count: number): string {
   return `${value.toFixed(unit === 0 || value >= 10 ? 0 : 1)} ${units[unit]}`;
 }
 
-/** `06:08:47`, in the visitor's time; with the day when it is not today. */
-export function clock(wallMs: number): string {
+/** `06:08:47 UTC`, in the visitor's time; with the day when it is not today. */
+export function clock(wallMs: number, fraction = ""): string {
   const isToday = new Date(wallMs).toDateString() === new Date().toDateString();
-  return isToday ? CLOCK.format(wallMs) : `${DAY.format(wallMs)}, ${CLOCK.format(wallMs)}`;
+  const zone = ZONE.formatToParts(wallMs).find(({ type }) => type === "timeZoneName")?.value ?? "";
+  return `${isToday ? "" : `${DAY.format(wallMs)}, `}${CLOCK.format(wallMs)}${fraction} ${zone}`;
 }
 
 /** The same with milliseconds. */
 export function exactClock(wallMs: number): string {
-  return `${clock(wallMs)}.${String(Math.trunc(wallMs % 1_000)).padStart(3, "0")}`;
+  return clock(wallMs, `.${String(Math.trunc(wallMs % 1_000)).padStart(3, "0")}`);
 }
 
 export function figuresOf(datasource: DatasourceStatus, status: Status): [string, string][] {
-  const { member, role, latencyMs, position, connections, dataserver, manager, sinceWallMs } = datasource;
+  const { member, role, latencyMs, position, connections, dataserver, manager, sinceWallMs, endpoint } = datasource;
   const { lease, wallMs = Date.now() } = status;
   const figures: [string, string][] = [
     ["Sessions", `${connections.active} open`],
-    ["Unchanged for", duration(Math.max(0, wallMs - sinceWallMs))],
+    ["In this state for", duration(Math.max(0, wallMs - sinceWallMs))],
     [
       ENGINES[dataserver.engine as EngineName]?.title,
       dataserver.state === "online" ? dataserver.version : SERVER_WORDS[dataserver.state],
     ],
-    ["Log position", position ? placeOf(position) : "unknown"],
+    ["Position", position ? placeOf(position) : "unknown"],
   ];
+  if (endpoint)
+    figures.push(["Address", `${endpoint.host.includes(":") ? `[${endpoint.host}]` : endpoint.host}:${endpoint.port}`]);
   if (manager.state === "stopped") figures.unshift(["Agent", "not heard"]);
   if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : duration(latencyMs)]);
   if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);

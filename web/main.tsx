@@ -4,6 +4,7 @@ import { forgetAccess, keepAccess, keptAccess, mayCommand, type Access } from ".
 import { createApi, messageOf, Refused, type Api } from "./api.ts";
 import { Dataservice } from "./views/dataservice.tsx";
 import { SignIn } from "./views/sign-in.tsx";
+import { Overview } from "./views/overview.tsx";
 
 function Page() {
   const [access, setAccess] = useState<Access | null>(keptAccess());
@@ -24,21 +25,21 @@ function Page() {
 
 function Signed({ access, signOut }: { access: Access; signOut: (reason: string | null) => void }) {
   const api = useMemo(() => createApi(access.token), [access.token]);
-  const [service, setService] = useState<string | null>(access.dataservice);
-  const choose = (name: string): void => {
-    history.replaceState(null, "", `#${name}`);
-    setService(name);
-  };
+  const { names, trouble } = useDataservices(access.dataservice === null ? api : null, signOut);
+  const [chosen, setChosen] = useState(location.hash.slice(1));
+  useEffect(() => {
+    const follow = (): void => setChosen(location.hash.slice(1));
+    addEventListener("hashchange", follow);
+    return () => removeEventListener("hashchange", follow);
+  }, []);
+  const service = access.dataservice ?? names?.find((name) => name === chosen) ?? null;
   return (
     <>
       <header class="top">
         <div>
           <h1>Interrex</h1>
-          {access.dataservice === null ? (
-            <Dataservices api={api} service={service} choose={choose} signOut={signOut} />
-          ) : (
-            <b>{access.dataservice}</b>
-          )}
+          {access.dataservice === null && service !== null ? <a href="#">All dataservices</a> : null}
+          <b>{service}</b>
           <span class="soft kind">{access.kind}</span>
           <button type="button" class="quiet" onClick={() => signOut(null)}>
             Sign out
@@ -46,7 +47,14 @@ function Signed({ access, signOut }: { access: Access; signOut: (reason: string 
         </div>
       </header>
       <main>
-        {service === null ? null : (
+        {trouble === null ? null : <p role="status">{trouble}</p>}
+        {names?.length === 0 ? (
+          <p>
+            There is no dataservice yet: <code>rex create</code> makes one.
+          </p>
+        ) : service === null ? (
+          names && <Overview api={api} names={names} />
+        ) : (
           <Dataservice key={service} api={api} service={service} mayCommand={mayCommand(access)} signOut={signOut} />
         )}
       </main>
@@ -56,26 +64,21 @@ function Signed({ access, signOut }: { access: Access; signOut: (reason: string 
 
 const ASK_AGAIN_MS = 2_000;
 
-interface DataservicesProps {
-  api: Api;
-  service: string | null;
-  choose: (name: string) => void;
-  signOut: (reason: string) => void;
-}
-
-/** The choice among all dataservices, for the administrator. */
-function Dataservices({ api, service, choose, signOut }: DataservicesProps) {
+/** The names of all dataservices. `api` is null for a visitor who has only one. */
+function useDataservices(
+  api: Api | null,
+  signOut: (reason: string) => void,
+): { names: string[] | null; trouble: string | null } {
   const [names, setNames] = useState<string[] | null>(null);
   const [trouble, setTrouble] = useState<string | null>(null);
   useEffect(() => {
+    if (api === null) return undefined;
     let timer: ReturnType<typeof setTimeout> | undefined;
     const load = async (): Promise<void> => {
       try {
         const found = (await api.dataservices()).dataservices.map(({ name }) => name);
         setTrouble(null);
         setNames(found);
-        const first = found.find((name) => name === location.hash.slice(1)) ?? found[0];
-        if (first !== undefined) choose(first);
       } catch (error) {
         if (error instanceof Refused && !error.isPassing) return signOut(error.message);
         setTrouble(messageOf(error));
@@ -85,22 +88,7 @@ function Dataservices({ api, service, choose, signOut }: DataservicesProps) {
     void load();
     return () => clearTimeout(timer);
   }, [api]);
-  if (trouble !== null) return <span role="status">{trouble}</span>;
-  if (names?.length === 0)
-    return (
-      <span>
-        There is no dataservice yet: <code>rex create</code> makes one.
-      </span>
-    );
-  return (
-    <select aria-label="Dataservice" onChange={(event: Event) => choose((event.target as HTMLSelectElement).value)}>
-      {(names ?? []).map((name) => (
-        <option key={name} value={name} selected={name === service}>
-          {name}
-        </option>
-      ))}
-    </select>
-  );
+  return { names, trouble };
 }
 
 const root = document.getElementById("page");

@@ -1,11 +1,14 @@
 import type { EventLine } from "#shared/protocol/api.ts";
 import { followEvents } from "#shared/protocol/follow-events.ts";
+import { passes, TOPICS } from "#shared/protocol/event-filter.ts";
+import { parseDuration } from "#shared/domain/values.ts";
 import { eventLogOf } from "../event-stream.ts";
 import { withProgress } from "../progress.ts";
-import { renderEvent } from "../render/events.ts";
+import { renderEvent, renderSentence } from "../render/events.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { ORDINARY, type CommandSpec } from "./command.ts";
-import { expectNoOperands, optionText, parseValue } from "./operands.ts";
+import { ORDINARY, type CommandSpec, type Call } from "./command.ts";
+import { expectNoOperands, optionText, parseValue, parseNames } from "./operands.ts";
+import { failure } from "../failure.ts";
 
 /** Shows the event log. */
 export const EVENTS: CommandSpec = {
@@ -13,46 +16,91 @@ export const EVENTS: CommandSpec = {
   name: "events",
   summary: "show what happened and why, oldest first",
   details: [
-    "One line an event: number, time, kind, then the particulars as key=value in order. With --json: one event a line.",
+    "On a terminal each event is a sentence, and the steps of the protocol are left out.",
+    "In a pipe or file all events are printed: number, time, kind, then key=value. With --json: one event a line.",
+    "A TIME is an age such as 15min, or a time such as '2026-12-27 03:00', which is in UTC unless it names an offset.",
   ],
-  example: "events --after 120 --follow",
+  example: "events --since 2h --member db1 --kind failover",
   options: [
+    { flags: "--since <time>", summary: "only events from then on" },
+    { flags: "--until <time>", summary: "only events up to then" },
+    { flags: "--member <names>", summary: "only events about these hosts, between commas" },
+    { flags: "--kind <kinds>", summary: `only these kinds, their first words, or topics: ${TOPICS.join(", ")}` },
+    { flags: "--by <person>", summary: "only what was done with the token of this label or id, or by admin" },
+    { flags: "--all", summary: "with sentences: also the steps of the protocol" },
+    { flags: "--format <word>", summary: "text for sentences, or raw for key=value, wherever the output goes" },
     { flags: "--after <n>", summary: "only the events after number n (default 0)" },
-    { flags: "--follow", summary: "go on with new events as they happen, until Ctrl-C" },
+    { flags: "--follow", summary: "continue with new events as they happen, until Ctrl-C" },
   ],
   run: async (call, session) => {
     expectNoOperands(call, EVENTS);
     const after = parseValue("count", optionText(call, "after") ?? "0", "--after");
-    const reached = await printAll(session, after);
-    if (call.options["follow"]) await follow(session, reached);
+    const print = printerFor(call, session);
+    const { reached, count } = await printAll(session, after, print);
+    if (call.options["follow"]) await follow(session, reached, print);
+    else if (count === 0 && session.screen.isTerminal && !session.json) session.screen.note("No event matches.\n");
   },
 };
 
-/** Prints all events after `from`, page by page. Returns the number of the last one printed. */
-async function printAll(session: Session, from: number): Promise<number> {
-  let reached = from;
+/** Prints those that were asked for, and returns how many. */
+type Printer = (events: readonly EventLine[]) => number;
+
+function printerFor(call: Call, session: Session): Printer {
+  const format = optionText(call, "format")?.toLowerCase() ?? (session.screen.isTerminal ? "text" : "raw");
+  if (format !== "text" && format !== "raw") throw failure("usage", `--format is '${format}'`, "give text or raw");
+  const isText = format === "text" && !session.json;
+  const kinds = parseValue("list", optionText(call, "kind")?.toLowerCase() ?? "", "--kind");
+  // Whoever names a kind wants it, internal or not.
+  const isNamed = kinds.some((kind) => !TOPICS.some((topic) => topic === kind));
+  const filter = {
+    sinceWallMs: parseTime(optionText(call, "since"), "--since"),
+    untilWallMs: parseTime(optionText(call, "until"), "--until"),
+    members: parseNames(optionText(call, "member"), "a name in --member"),
+    kinds,
+    by: optionText(call, "by"),
+    withoutInternal: isText && !isNamed && call.options["all"] !== true,
+  };
+  return (events) => {
+    const wanted = events.filter((event) => passes(event, filter));
+    for (const event of wanted) {
+      if (session.json) writeJson(session, event);
+      else session.screen.write(`${isText ? renderSentence(event) : renderEvent(event)}\n`);
+    }
+    return wanted.length;
+  };
+}
+
+const TIME = /^(?:(\d{4}-\d\d-\d\d)[T ]?)?(\d\d:\d\d(?::\d\d(?:\.\d+)?)?)? ?(?:Z|UTC|([+-]\d\d):?(\d\d)?)?$/i;
+
+/** A time without a date is today's. */
+function parseTime(text: string | undefined, flag: string): number | undefined {
+  if (text === undefined) return undefined;
+  const ageMs = /[a-z]/i.test(text) ? parseDuration(text.replace(/ ago$/i, "")) : null;
+  if (ageMs !== null) return Date.now() - ageMs;
+  const [, date, time, hours = "+00", minutes = "00"] = TIME.exec(text.trim()) ?? [];
+  const wallMs = Date.parse(`${date ?? new Date().toISOString().slice(0, 10)}T${time ?? "00:00"}${hours}:${minutes}`);
+  if ((date ?? time) !== undefined && !Number.isNaN(wallMs)) return wallMs;
+  throw failure("usage", `${flag} is '${text}'`, "give an age such as 15min, or a time such as '2026-12-27 03:00'");
+}
+
+/** Reads all events after `from`, page by page. `reached` is the number of the last one. */
+async function printAll(session: Session, from: number, print: Printer): Promise<{ reached: number; count: number }> {
+  let [reached, count] = [from, 0];
   for (;;) {
     const page = clientOf(session).events(serviceOf(session), reached);
     const { events, last } = await withProgress(session, "asking the coordinator", page);
-    print(session, events);
+    count += print(events);
     reached = events.at(-1)?.id ?? reached;
     // No event has the number that was asked for yet: what comes next is wanted all the same.
-    if (events.length === 0 || reached >= last) return Math.min(reached, last);
+    if (events.length === 0 || reached >= last) return { reached: Math.min(reached, last), count };
   }
 }
 
 /** A coordinator that is away for a while has its events afterwards. */
-async function follow(session: Session, from: number): Promise<void> {
+async function follow(session: Session, from: number, print: Printer): Promise<void> {
   try {
-    for await (const events of followEvents(eventLogOf(session), from)) print(session, events);
+    for await (const events of followEvents(eventLogOf(session), from)) print(events);
   } catch (error) {
     if (!session.signal.aborted) throw error;
-  }
-}
-
-function print(session: Session, events: readonly EventLine[]): void {
-  for (const event of events) {
-    if (session.json) writeJson(session, event);
-    else session.screen.write(`${renderEvent(event)}\n`);
   }
 }

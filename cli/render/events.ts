@@ -7,6 +7,11 @@ export function renderEvent(event: EventLine): string {
   return [String(event.id), logTime(event.wallMs), plain(event.kind), ...particularsOf(event)].join(" ");
 }
 
+/** `2025-01-27 13:51:23.042 UTC  db1 is FAILED: its server has stopped.` An older coordinator sends no sentence. */
+export function renderSentence(event: EventLine): string {
+  return event.text === undefined ? renderEvent(event) : `${logTime(event.wallMs)}  ${plain(event.text)}`;
+}
+
 /** The particulars of an event, as `key=value`. */
 export function particularsOf({ data }: EventLine): string[] {
   return sortedEntries(data).map(([key, value]) => `${plain(key)}=${renderValue(value)}`);

@@ -309,6 +309,10 @@ export const zEvent = z.strictObject({
   wallMs: z.number(),
   kind: z.string(),
   data: z.record(z.string(), z.unknown()),
+  /** The event as a sentence, its topic, and whether it is a mere step of the protocol. All since version 0.3. */
+  text: z.string().optional(),
+  topic: z.string().optional(),
+  isInternal: z.boolean().optional(),
 });
 /**
  * The `cursor` that gives the next page of a list; null on the last one. Missing from an older coordinator.

@@ -18,9 +18,19 @@ export interface Fault {
 
 /** The text with the fault in it. Throws when the text to be replaced is not there exactly once. */
 export function plant(text: string, { id, file, search, replace }: Fault): string {
-  const found = text.split(search).length - 1;
+  const pattern = text.includes(search) ? search : inAnyLayout(search);
+  const found = text.split(pattern).length - 1;
   if (found !== 1)
     throw new Error(`fault '${id}': its text is found ${found} times in ${file}: search for another text`);
   if (search === replace) throw new Error(`fault '${id}' changes nothing`);
-  return text.replace(search, () => replace);
+  return text.replace(pattern, () => replace);
+}
+
+/** The formatter moves line breaks, and adds or removes a comma before a closing bracket. */
+function inAnyLayout(code: string): RegExp {
+  const tokens = code.replaceAll(/,(?=\s*[)\]}])/g, "").match(/\w+|\S/g) ?? [];
+  const parts = tokens.map((token, index) =>
+    /^\w/.test(token) ? token : `${index > 0 && ")]}".includes(token) ? ",?\\s*" : ""}\\${token}`,
+  );
+  return new RegExp(parts.join("\\s*"));
 }

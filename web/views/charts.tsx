@@ -104,7 +104,7 @@ function Chart({ title, lines, seconds, marks, format }: ChartProps) {
             return (
               <li key={name}>
                 <span class={`swatch line-${colour}`} aria-hidden="true" /> {name}{" "}
-                <b>{value === null ? "no value" : format(value)}</b>
+                <b>{value === null ? "no data" : format(value)}</b>
               </li>
             );
           })}

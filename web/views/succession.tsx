@@ -43,7 +43,7 @@ function summaryOf({ kind, from, to, state, withoutPrimaryMs, isAtMost, beganWal
   }
   return (
     <>
-      At {at}, <b>{to}</b> followed <b>{from}</b>. <span class="bar impossible" aria-hidden="true" /> Nobody could write
+      At {at}, <b>{to}</b> replaced <b>{from}</b>. <span class="bar impossible" aria-hidden="true" /> Nobody could write
       for {isAtMost ? "up to " : ""}
       <b>{duration(withoutPrimaryMs)}</b>.
     </>

@@ -66,7 +66,8 @@ import { changeHosts, hostsOf, hostViewOf, signedNumber, signedReply } from "./h
 import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
 import type { Deletion } from "./registry.ts";
 import { Samples } from "./samples.ts";
-import { Store, type StoredEvent } from "./store.ts";
+import { Store } from "./store.ts";
+import { type StoredEvent } from "./events.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */

@@ -1,6 +1,7 @@
 /** One live stream of the event log: server-sent events for one client. */
 import type { EventLine } from "#shared/protocol/api.ts";
-import type { Store, StoredEvent } from "./store.ts";
+import type { Store } from "./store.ts";
+import { eventLine } from "./events.ts";
 
 /** Something is sent at least this often, so that both sides notice a broken connection. */
 const HEARTBEAT_MS = 15_000;
@@ -155,9 +156,4 @@ export class EventStreams {
   end(): void {
     for (const stream of this.#open) stream.end();
   }
-}
-
-export function eventLine({ id, wallMs, event }: StoredEvent): EventLine {
-  const { kind, ...data } = event;
-  return { id, wallMs, kind, data };
 }

@@ -1,124 +1,254 @@
-/** The kinds of events in the event log: those of the cluster's state machine, and those that happen around it. */
+/** Every kind of event in the event log: its topic, whether only developers need it, and its sentence. */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
+import { ineligibleText } from "#shared/core/cluster/failover/candidates.ts";
+import type { LogAmount } from "#shared/domain/position.ts";
+import { listed } from "#shared/domain/problems/declare.ts";
+import { recoveryCause } from "#shared/domain/problems/members.ts";
+import { fallOf } from "#shared/domain/problems/primary.ts";
+import { typedName } from "#shared/domain/settings.ts";
+import type { EventLine } from "#shared/protocol/api.ts";
+import { personOf, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
-import type { WebhookEvent } from "../webhooks/news.ts";
+import { type WebhookEvent, WHY } from "../webhooks/news.ts";
 
 export type LoggedEvent = LogEvent | { kind: "dataservice-created"; by: string } | TokenEvent | WebhookEvent;
 
-/** The kinds that a webhook can ask for. This is a record so that the compiler finds a missing one. */
-const KINDS: Record<LoggedEvent["kind"], true> = {
-  "coordinator-started": true,
-  "coordinator-taking-over": true,
-  "coordinator-took-over": true,
-  "coordinator-superseded": true,
-  "coordinator-behind-members": true,
-  "coordinator-restated": true,
-  "member-strayed": true,
-  "agent-readmitted": true,
-  "agent-started": true,
-  "identity-forked": true,
-  "identity-settled": true,
-  "log-lost": true,
-  "log-regained": true,
-  "founding-blocked": true,
-  founded: true,
-  "epoch-minted": true,
-  "primary-opened": true,
-  "failover-held-back": true,
-  "members-awaited": true,
-  "promise-missing": true,
-  "login-refused": true,
-  "reign-ended": true,
-  "datasource-changed": true,
-  "failover-started": true,
-  "primary-fencing": true,
-  "positions-collecting": true,
-  "candidate-position": true,
-  "candidate-passed-over": true,
-  "candidate-chosen": true,
-  "possible-loss": true,
-  "sync-set-told": true,
-  "sync-set-taken": true,
-  "sync-sets-covered": true,
-  "sync-degraded": true,
-  "condition-restored": true,
-  "durability-broken": true,
-  "durability-regained": true,
-  "commits-unprotected": true,
-  "durability-unobserved": true,
-  "durability-changing": true,
-  "durability-changed": true,
-  "durability-unchanged": true,
-  "durability-awaited": true,
-  "primary-suspected": true,
-  "suspicion-over": true,
-  "read-quorum-awaited": true,
-  "read-quorum-overridden": true,
-  "tail-fetching": true,
-  "tail-salvaged": true,
-  "tail-lost": true,
-  "failover-completed": true,
-  "failover-aborted": true,
-  "command-issued": true,
-  "command-result": true,
-  "unexpectedly-writable": true,
-  "operator-command": true,
-  "lease-without-end": true,
-  "promises-outstanding": true,
-  "electorate-empty": true,
-  "policy-changed": true,
-  "setting-changed": true,
-  "member-added": true,
-  "member-changed": true,
-  "member-removed": true,
-  "router-added": true,
-  "router-removed": true,
-  "connector-ordered": true,
-  "datasource-set": true,
-  "operation-locked": true,
-  "operation-unlocked": true,
-  "savepoint-created": true,
-  "connectors-holding": true,
-  "sessions-purging": true,
-  "sessions-purged": true,
-  "transactions-flushing": true,
-  "prior-primary-returning": true,
-  "prior-primary-not-back": true,
-  "switch-completed": true,
-  "switch-rolled-back": true,
-  "switch-undone": true,
-  "replicator-frozen": true,
-  "catching-up": true,
-  "most-advanced": true,
-  "replicator-awaited": true,
-  "replicator-degraded": true,
-  "upstream-asked": true,
-  "service-recovering": true,
-  "recovery-found": true,
-  "recovery-started": true,
-  "recovery-verifying": true,
-  "recovery-verified": true,
-  "recovery-rebuilding": true,
-  "recovery-rebuilt": true,
-  "recovery-using": true,
-  "role-changed": true,
-  "recovery-completed": true,
-  "recovery-failed": true,
-  "service-recovered": true,
-  "no-active-primary": true,
-  "provision-started": true,
-  "server-restarting": true,
-  "restart-left-out": true,
-  "operation-cancelled": true,
-  "system-accepted": true,
-  "dataservice-created": true,
-  "token-created": true,
-  "token-revoked": true,
-  "webhook-created": true,
-  "webhook-deleted": true,
-  "webhook-disabled": true,
-  "webhook-enabled": true,
-  forbidden: true,
+export interface StoredEvent {
+  id: number;
+  wallMs: number;
+  event: LoggedEvent;
+}
+
+type Kind = LoggedEvent["kind"];
+type Row<E> = [topic: Topic, sentence: (event: E) => string, internal?: typeof INTERNAL];
+
+/** A step of the protocol, which the console and the page show only when asked. */
+const INTERNAL = "internal";
+
+const amount = ({ bytes, unit }: LogAmount): string => `${bytes} ${unit ?? "bytes"}`;
+const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`;
+const words = (code: string): string => code.replaceAll("-", " ");
+const who = ({ by }: { by: string }): string => personOf(by);
+
+/** The command as it is typed in the console, without its values. */
+function typed({ command, member, force }: Extract<LogEvent, { kind: "operator-command" }>): string {
+  const [first, second] = command.split("-");
+  const target = member === null ? "" : ` to ${member}`;
+  const line =
+    first === "datasource"
+      ? `datasource ${member} ${second}`
+      : `${words(command).replace("coordinator ", "")}${target}`;
+  return `\`${line}${force ? " --force" : ""}\``;
+}
+
+const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
+  "coordinator-started": ["coordinator", () => "The coordinator started.", INTERNAL],
+  "coordinator-taking-over": ["coordinator", () => "The coordinator is taking over, and waits for the members."],
+  "coordinator-took-over": ["coordinator", () => "The coordinator has taken over."],
+  "coordinator-superseded": ["coordinator", (e) => `${e.host} obeys a newer coordinator. This one stops deciding.`],
+  "coordinator-behind-members": ["coordinator", (e) => `The coordinator's storage is older than what ${e.host} knows.`],
+  "coordinator-restated": [
+    "coordinator",
+    (e) => `The coordinator rebuilt its state from the members. The primary is ${e.primary ?? "unknown"}.`,
+  ],
+  "founding-blocked": ["coordinator", (e) => `The bootstrap is blocked: ${words(e.why)} (${listed(e.members)}).`],
+  founded: ["coordinator", (e) => `The dataservice was bootstrapped with ${e.primary} as the primary.`],
+  "operation-locked": ["coordinator", (e) => `Operation ${e.op} locked the dataservice.`, INTERNAL],
+  "operation-unlocked": ["coordinator", (e) => `Operation ${e.op} unlocked the dataservice.`, INTERNAL],
+  "savepoint-created": ["coordinator", (e) => `The ${e.operation} began as operation ${e.op}.`, INTERNAL],
+  "command-issued": ["coordinator", (e) => `${e.member} was sent the command ${e.command}.`, INTERNAL],
+  "command-result": [
+    "coordinator",
+    (e) => `${e.member} answered ${e.id}: ${[e.outcome, e.code, e.detail].filter(Boolean).join(", ")}.`,
+    INTERNAL,
+  ],
+
+  "epoch-minted": ["primary", (e) => `Epoch ${e.epoch} began for ${e.member}, by the proof '${e.proof}'.`, INTERNAL],
+  "primary-opened": ["primary", (e) => `${e.member} accepts writes as the primary.`],
+  "reign-ended": [
+    "primary",
+    (e) => `${e.member} can no longer commit in epoch ${e.epoch} (${e.proof}, ${e.cause}).`,
+    INTERNAL,
+  ],
+  "promise-missing": ["primary", (e) => `${e.member} had to stop writing: ${e.detail}.`],
+  "failover-started": ["primary", (e) => `${fallOf(e)}. A successor is being chosen.`],
+  "primary-fencing": ["primary", (e) => `${e.member} is being fenced (${words(e.cause)}).`],
+  "positions-collecting": ["primary", (e) => `The candidates are ${listed(e.candidates)}.`, INTERNAL],
+  "candidate-position": ["primary", (e) => `${e.member} is at ${e.lsn} on timeline ${e.timeline}.`, INTERNAL],
+  "candidate-passed-over": ["primary", (e) => `${e.member} cannot take over: ${ineligibleText(e.why)}.`],
+  "candidate-chosen": ["primary", (e) => `${e.member} was chosen as the next primary.`],
+  "most-advanced": ["primary", (e) => `${e.member} is the most advanced replica.`, INTERNAL],
+  "possible-loss": [
+    "primary",
+    (e) => `${e.member} lacks ${amount(e)} of what the last primary wrote: writes may be lost.`,
+  ],
+  "primary-suspected": ["primary", (e) => `${e.member} is silent, so replicas stop acknowledging its commits.`],
+  "suspicion-over": ["primary", (e) => `${e.member} reports again, and stays the primary.`],
+  "read-quorum-awaited": [
+    "primary",
+    (e) => `The failover waits for ${listed(e.missing)}, which may have acknowledged commits.`,
+  ],
+  "read-quorum-overridden": [
+    "primary",
+    (e) => `${e.member} is promoted by force, without asking ${listed(e.missing)}.`,
+  ],
+  "tail-fetching": ["primary", (e) => `${e.member} fetches the last ${amount(e)} from ${e.from}.`, INTERNAL],
+  "tail-salvaged": ["primary", (e) => `${e.member} fetched the last ${amount(e)} from ${e.from}.`],
+  "tail-lost": [
+    "primary",
+    (e) => `${e.member} could not fetch the last ${amount(e)} from ${e.from} (${words(e.code)}).`,
+  ],
+  "failover-held-back": [
+    "primary",
+    (e) => `Primaries have failed too often: the failover is delayed by ${seconds(e.forMs)}.`,
+  ],
+  "members-awaited": [
+    "primary",
+    (e) => `All members were down. The failover waits up to ${seconds(e.forMs)} for ${listed(e.members)}.`,
+  ],
+  "failover-completed": [
+    "primary",
+    (e) =>
+      e.member === e.deposed
+        ? `${e.member} is the primary again.`
+        : `${e.member} replaced ${e.deposed} as the primary.`,
+  ],
+  "failover-aborted": ["primary", (e) => `Nobody took over from ${e.deposed} (${e.code}). Clients cannot write.`],
+  "unexpectedly-writable": ["primary", (e) => `${e.member} accepts writes without a lease.`],
+  "lease-without-end": ["primary", (e) => `${e.member} is silent, and its lease does not expire.`],
+  "promises-outstanding": [
+    "primary",
+    (e) => `The failover waits until the promises of ${listed(e.members)} have expired.`,
+  ],
+  "electorate-empty": ["primary", (e) => `No other member can replace ${e.member}.`],
+  "upstream-asked": ["primary", (e) => `${e.member} checked the old primary: ${words(e.answer)}.`, INTERNAL],
+  "connectors-holding": ["primary", () => "Connectors hold new clients.", INTERNAL],
+  "sessions-purging": ["primary", (e) => `The sessions on ${e.member} are being terminated.`, INTERNAL],
+  "sessions-purged": ["primary", (e) => `${e.count} sessions on ${e.member} were terminated.`, INTERNAL],
+  "transactions-flushing": ["primary", (e) => `The last transactions are being flushed (${e.member}).`, INTERNAL],
+  "prior-primary-returning": ["primary", (e) => `${e.member} is being restarted as a replica.`, INTERNAL],
+  "prior-primary-not-back": ["primary", (e) => `${e.member} did not come back as a replica.`],
+  "switch-completed": ["primary", (e) => `The switch to ${e.member} is complete.`],
+  "switch-rolled-back": ["primary", (e) => `The switch failed (${words(e.code)}), and is being rolled back.`],
+  "switch-undone": [
+    "primary",
+    (e) => `The switch was rolled back. ${e.serving ?? "No member"} was seen to serve clients.`,
+  ],
+
+  "datasource-changed": [
+    "members",
+    (e) => `${e.member} is ${e.to.toUpperCase()}${e.reason.kind === "none" ? "" : `: ${WHY[e.reason.kind]}`}.`,
+  ],
+  "datasource-set": ["members", (e) => `${e.member} was set ${e.to.toUpperCase()}.`, INTERNAL],
+  "member-strayed": ["members", (e) => `${e.member} has data of an epoch that the restored coordinator does not know.`],
+  "agent-readmitted": ["members", (e) => `The agent of ${e.host} was accepted without its state.`],
+  "agent-started": ["members", (e) => `The agent of ${e.host} started.`],
+  "identity-forked": ["members", (e) => `Two agents report as ${e.host}. Both are refused.`],
+  "identity-settled": ["members", (e) => `One agent is accepted as ${e.host} again.`],
+  "log-lost": [
+    "members",
+    (e) => `The data of ${e.member} is an older copy: it ends at ${e.has.lsn}, and had reached ${e.had.lsn}.`,
+  ],
+  "log-regained": ["members", (e) => `${e.member} has caught up with what it had lost.`],
+  "login-refused": ["members", (e) => e.detail],
+  "replicator-frozen": ["members", (e) => `${e.member} stopped receiving.`, INTERNAL],
+  "catching-up": ["members", (e) => `${e.member} catches up with ${e.upstream}.`, INTERNAL],
+  "replicator-awaited": ["members", (e) => `Waiting for the replication of ${e.member}.`, INTERNAL],
+  "replicator-degraded": ["members", (e) => `The replication of ${e.member} is degraded.`, INTERNAL],
+  "service-recovering": ["members", () => "All failed members are being recovered.", INTERNAL],
+  "service-recovered": ["members", (e) => `${e.count} members were recovered.`, INTERNAL],
+  "no-active-primary": ["members", () => "There is no primary to recover members from."],
+  "recovery-found": ["members", (e) => `${e.member} needs a recovery.`, INTERNAL],
+  "recovery-started": ["members", (e) => `${e.member} is being recovered.`],
+  "recovery-verifying": ["members", (e) => `The server of ${e.member} is being checked.`, INTERNAL],
+  "recovery-verified": ["members", (e) => `The server of ${e.member} answers.`, INTERNAL],
+  "recovery-rebuilding": [
+    "members",
+    (e) => `${e.member} is being rebuilt. ${amount(e)} that only it has are saved first.`,
+  ],
+  "recovery-rebuilt": ["members", (e) => `${e.member} was rebuilt by ${e.how}.`],
+  "recovery-using": ["members", (e) => `${e.member} is to follow ${e.primary}.`, INTERNAL],
+  "role-changed": ["members", (e) => `${e.member} changed from ${e.from} to ${e.to}.`, INTERNAL],
+  "recovery-completed": ["members", (e) => `${e.member} was recovered.`],
+  "recovery-failed": [
+    "members",
+    (e) => `The recovery of ${e.member} failed: ${recoveryCause(e.code)}${e.detail ? ` (${e.detail})` : ""}.`,
+  ],
+  "provision-started": ["members", (e) => `${e.member} is being provisioned from ${e.source}.`],
+  "server-restarting": ["members", (e) => `The server of ${e.member} is being restarted.`],
+  "restart-left-out": ["members", (e) => `${e.member} is not restarted, because it is ${e.state.toUpperCase()}.`],
+  "system-accepted": ["members", (e) => `The upgraded cluster of ${e.member} was accepted.`],
+
+  "sync-set-told": ["durability", (e) => `${e.member} was told to wait for ${e.k} of ${listed(e.members)}.`, INTERNAL],
+  "sync-set-taken": ["durability", (e) => `${e.member} uses sync set ${e.version}.`, INTERNAL],
+  "sync-sets-covered": ["durability", (e) => `Sync set ${e.version} replaced the earlier ones.`, INTERNAL],
+  "sync-degraded": [
+    "durability",
+    (e) =>
+      `Only ${e.available} of ${e.k} replicas can acknowledge commits.${e.onLoss === "block" ? " Commits wait." : ""}`,
+  ],
+  "condition-restored": [
+    "durability",
+    (e) => `The agent of ${e.member} corrected its server after ${seconds(e.gapMs)} at most: ${e.detail}.`,
+  ],
+  "durability-broken": ["durability", (e) => `Commits on ${e.member} do not wait as promised: ${e.detail}.`],
+  "durability-regained": ["durability", (e) => `Commits on ${e.member} wait for replicas again.`],
+  "commits-unprotected": [
+    "durability",
+    (e) => `${e.member} may lack commits that ${e.deposed} acknowledged without waiting for a replica.`,
+  ],
+  "durability-unobserved": [
+    "durability",
+    (e) =>
+      `${e.deposed} did not answer its agent for ${seconds(e.forMs)}, so it is unknown whether its commits waited.`,
+  ],
+  "durability-changing": ["durability", (e) => `Durability is being changed from ${e.from} to ${e.to}.`],
+  "durability-changed": ["durability", (e) => `Durability is now ${e.to}.`],
+  "durability-unchanged": ["durability", (e) => `Durability was not changed: ${words(e.code)}.`],
+  "durability-awaited": [
+    "durability",
+    (e) => `Durability is ${e.to}, but not yet in effect everywhere: ${words(e.code)}.`,
+  ],
+
+  "operator-command": ["operators", (e) => `${who(e)} gave the command ${typed(e)}.`],
+  "operation-cancelled": ["operators", (e) => `${who(e)} cancelled operation ${e.op}.`],
+  "policy-changed": ["operators", (e) => `The policy changed from ${e.from.toUpperCase()} to ${e.to.toUpperCase()}.`],
+  "setting-changed": [
+    "operators",
+    (e) => `${who(e)} changed ${typedName(e.setting)} from ${String(e.from)} to ${String(e.to)}.`,
+  ],
+  "member-added": ["operators", (e) => `${who(e)} added the member ${e.member}.`],
+  "member-changed": [
+    "operators",
+    (e) => `${who(e)} set ${e.member} to priority ${e.priority}, never-primary ${e.neverPrimary ? "on" : "off"}.`,
+  ],
+  "member-removed": ["operators", (e) => `${who(e)} removed the member ${e.member}.`],
+  "router-added": ["operators", (e) => `${who(e)} added the router ${e.host}.`],
+  "router-removed": ["operators", (e) => `${who(e)} removed the router ${e.host}.`],
+  "connector-ordered": ["operators", (e) => `${who(e)} gave the command \`router ${e.host} ${e.order}\`.`],
+  "dataservice-created": ["operators", (e) => `${who(e)} created the dataservice.`],
+  "token-created": [
+    "operators",
+    (e) => `${who(e)} created the ${e.tokenKind} token of ${e.label ?? e.host ?? e.token}.`,
+  ],
+  "token-revoked": [
+    "operators",
+    (e) => `${who(e)} revoked the ${e.tokenKind} token of ${e.label ?? e.host ?? e.token}.`,
+  ],
+  forbidden: ["operators", (e) => `The ${e.tokenKind} token ${e.token} was refused: it lacks the right '${e.right}'.`],
+  "webhook-created": ["operators", (e) => `${who(e)} created a webhook to ${e.origin}.`],
+  "webhook-deleted": ["operators", (e) => `${who(e)} deleted the webhook to ${e.origin}.`],
+  "webhook-enabled": ["operators", (e) => `${who(e)} enabled the webhook to ${e.origin}.`],
+  "webhook-disabled": ["operators", (e) => `The webhook to ${e.origin} was disabled: ${e.why}.`],
 };
 
-export const EVENT_KINDS: readonly string[] = Object.keys(KINDS);
+/** The kinds that a webhook can ask for. */
+export const EVENT_KINDS: readonly string[] = Object.keys(EVENTS);
+
+/** An event as the API shows it. One of a kind that only an earlier version knew has no sentence. */
+export function eventLine({ id, wallMs, event }: StoredEvent): EventLine {
+  const { kind, ...data } = event;
+  if (!Object.hasOwn(EVENTS, kind)) return { id, wallMs, kind, data };
+  const [topic, sentence, internal] = EVENTS[kind] as Row<LoggedEvent>;
+  return { id, wallMs, kind, data, text: sentence(event), topic, isInternal: internal !== undefined };
+}

@@ -8,7 +8,7 @@ import type { Reign } from "#shared/domain/reign.ts";
 import { TokenTable } from "../auth/token-table.ts";
 import { Outbox } from "../webhooks/outbox.ts";
 import { WebhookTable } from "../webhooks/webhook-table.ts";
-import type { LoggedEvent } from "./events.ts";
+import type { LoggedEvent, StoredEvent } from "./events.ts";
 import { upgraded, upgradedLease, type StoredState } from "./upgrade.ts";
 
 /** How many events are kept. Older ones are deleted in batches. */
@@ -36,12 +36,6 @@ export class StaleInstance extends Error {
     );
     this.name = "StaleInstance";
   }
-}
-
-export interface StoredEvent {
-  id: number;
-  wallMs: number;
-  event: LoggedEvent;
 }
 
 export class Store {

@@ -98,7 +98,7 @@ function noteText(event: KnownEvent, dataservice: string): string | null {
   return note?.(event, dataservice) ?? null;
 }
 
-const WHY: Record<StateReason["kind"], string> = {
+export const WHY: Record<StateReason["kind"], string> = {
   none: "no reason is known",
   "dataserver-stopped": "its server has stopped",
   "manager-stopped": "its agent is silent",

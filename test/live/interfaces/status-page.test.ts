@@ -30,7 +30,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     await visitor.untilHeadline(/Clients can write to db[23]/);
     const last = page.getByRole("region", { name: "The last failover" });
     await last.getByText("The failover is complete").waitFor();
-    expect(await last.innerText()).toMatch(/followed db1\.\s+Nobody could write for [\d.]+ m?s/);
+    expect(await last.innerText()).toMatch(/replaced db1\.\s+Nobody could write for [\d.]+ m?s/);
 
     // What is wrong comes with the command that ends it.
     await visitor.order("Recover db1", page.getByRole("region", { name: "What is wrong" }));
@@ -41,13 +41,36 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(await cluster.status()).toMatchObject({ primary: "db1", epoch: 3 });
     const events = page.getByRole("region", { name: "Events" });
     await events.getByLabel("Topic").selectOption("What operators did");
-    await events.getByText("command=switch").first().waitFor();
-    expect(await events.innerText()).toMatch(/operator-command.*\n?.*anna.*command=switch/);
+    await events.getByLabel("Person").selectOption("anna");
+    await events.getByText("anna gave the command switch to db1.").waitFor();
+    expect(await events.innerText()).not.toMatch(/admin created|command=switch/);
+    await events.getByLabel("Internal events and details").check();
+    await events.getByText("command=switch").waitFor();
+    expect(await events.locator("time").first().innerText()).toMatch(/\d\d:\d\d:\d\d\.\d{3} \w/);
+    expect(await page.getByRole("article", { name: "db1" }).innerText()).toContain(
+      `127.0.0.1:${cluster.servers[0]?.port}`,
+    );
 
     expect(visitor.troubles).toEqual([]);
     const { origin } = new URL(cluster.coordinator.url);
     expect(visitor.requests.filter((url) => !url.startsWith(origin) && !url.startsWith("data:"))).toEqual([]);
     expect(visitor.requests.filter((url) => url.includes("rex_"))).toEqual([]);
+  });
+
+  test("shows the administrator all dataservices with their health", async ({ cluster }) => {
+    await cluster.client.create({ name: "beta", members: [{ name: "b1" }], primary: "b1" });
+    const visitor = await Visitor.open(browser, cluster.coordinator.url);
+    const { page } = visitor;
+    await visitor.signIn(cluster.coordinator.adminToken);
+    const overview = page.getByRole("region", { name: "Dataservices" });
+    await overview.getByText("3 of 3 members online").waitFor();
+    await overview.getByText("beta has not started yet").waitFor();
+    expect(await overview.getByRole("link").allInnerTexts()).toEqual(["beta", "alpha"]);
+    await overview.getByRole("link", { name: "alpha" }).click();
+    await visitor.untilHeadline("Clients can write to db1");
+    await page.getByRole("link", { name: "All dataservices" }).click();
+    await overview.waitFor();
+    expect(visitor.troubles).toEqual([]);
   });
 
   test("works by the keyboard alone, on a phone's width", async ({ cluster }) => {
@@ -75,6 +98,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     await visitor.page.getByText(/does not know that token/).waitFor();
     await visitor.signIn(await cluster.createToken("viewer"));
     await visitor.untilHeadline("Clients can write to");
+    await visitor.page.getByLabel("Internal events and details").check();
     await visitor.page.getByRole("button", { name: "Show more" }).waitFor();
     const buttons = await visitor.page.getByRole("button").allInnerTexts();
     expect(buttons).toEqual(["Sign out", "Show more"]);

@@ -6,6 +6,7 @@ import { refuseInput } from "../invalid-input.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
+import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 
 const commandDataservice = createRoute({
   operationId: "commandDataservice",
@@ -73,7 +74,7 @@ export function serveCommands(app: OpenAPIHono<App>): void {
 /** The refusal of a command that does not exist; null if the body is wrong for another reason. */
 function unknownCommand(input: unknown): Refusal | null {
   const command = typeof input === "object" && input !== null && "command" in input ? input.command : undefined;
-  const known = zOperatorCommand.options.map((option) => option.shape.command.value as string);
+  const known = Object.keys(OPERATOR_COMMANDS);
   if (typeof command !== "string" || known.includes(command)) return null;
   const detail = `command: '${command.slice(0, 40)}' is not supported: use one of ${known.join(", ")}`;
   return new Refusal("not-supported", detail);

@@ -1,7 +1,7 @@
 /** What happened in a dataservice: its operations and its events. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { zEvents, zOperation, zOperations, zSamples } from "#shared/protocol/api.ts";
-import { eventLine } from "../../object/event-stream.ts";
+import { eventLine } from "../../object/events.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { valueOf } from "../problems.ts";
