@@ -53,11 +53,11 @@ import { undoExchange } from "./engine/exchange.ts";
 const ENDING = ["SIGTERM", "SIGINT"] as const;
 const DIAL_TIMEOUT_MS = 1_000;
 const READ_ONLY_NEXT_MS = 1_000;
-/** A guardian starts in a fraction of a second. Without one the agent goes on, and logs that. */
-const GUARDIAN_PATIENCE_MS = 2_000;
+/** A guardian starts in a fraction of a second. Without one the agent continues, and logs that. */
+const GUARDIAN_TIMEOUT_MS = 2_000;
 /** Closing usually takes no time. */
-const CLOSE_PATIENCE_MS = 500;
-const FLUSH_PATIENCE_MS = 500;
+const CLOSE_TIMEOUT_MS = 500;
+const FLUSH_TIMEOUT_MS = 500;
 
 type Waiting = Pick<PortOptions, "mayWait" | "ending"> & { log: Logger };
 
@@ -80,7 +80,7 @@ async function runAgent(config: AgentConfig, configPath: string): Promise<number
   const stream = new LogStream(stderrOut(), (lines) => log.warn({ lines }, "nobody read the log: lines were dropped"));
   const log: Logger = pino({ level: config.log_level, base: { host: config.host } }, stream);
   const status = await runLogged(config, configPath, log);
-  await stream.flush(FLUSH_PATIENCE_MS);
+  await stream.flush(FLUSH_TIMEOUT_MS);
   return status;
 }
 
@@ -209,7 +209,7 @@ async function serve(parts: {
   let shell: AgentShell | null = null;
   const pollSoon = () => shell?.pollSoon();
   const ending = new AbortController();
-  // Before the founding nobody depends on this agent, and its operator should see the error at once.
+  // Before the bootstrap nobody depends on this agent, and its operator should see the error at once.
   const waiting = { mayWait: config.server !== undefined && first.state.durable.founded, ending: ending.signal, log };
   const connector = await startConnector(config, waiting, { pollSoon, lookup });
   const peers = await openPeerChannel(config, waiting, {
@@ -288,7 +288,7 @@ async function serve(parts: {
   names.close();
   // The lease runs on for the next start, so an open connection delays the end no longer than this.
   const closing = Promise.all([peers.channel?.close(), connector?.close(), engine?.close(), file.flush()]);
-  await Promise.race([closing, pause(CLOSE_PATIENCE_MS)]);
+  await Promise.race([closing, pause(CLOSE_TIMEOUT_MS)]);
   log.info({ status }, "agent ended");
   return status;
 }
@@ -296,7 +296,7 @@ async function serve(parts: {
 /** Spec: NET-4 */
 function nameService(log: Logger): NameService {
   const onTrouble = (name: string, address: string, why: string) =>
-    log.warn({ name, address, why }, "the name service does not answer: going on with the last address of this name");
+    log.warn({ name, address, why }, "the name service does not answer: continuing with the last address of this name");
   return new NameService({ ask: askSystem, nowMs: () => performance.now(), onTrouble });
 }
 
@@ -349,7 +349,7 @@ async function meetGuardian(
   const { state_directory: stateDirectory, fence_ms: fenceMs } = config;
   const { data_directory: dataDirectory } = config.server;
   const guardian = new GuardianLink({ stateDirectory, dataDirectory, fenceMs, onLook, log });
-  if (!isUrgent && !(await guardian.met(GUARDIAN_PATIENCE_MS))) log.error("no guardian yet: going on without");
+  if (!isUrgent && !(await guardian.met(GUARDIAN_TIMEOUT_MS))) log.error("no guardian yet: continuing without");
   return guardian;
 }
 

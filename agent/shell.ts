@@ -95,7 +95,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     // A coordinator that takes over, or that the primary has left, knows of no lease. Spec: DOOR-6
     if (!reply.routes.some(({ service }) => service === "read-write")) void routes.askPeers();
     then(reply);
-    // Before the founding a server belongs to its owner.
+    // Before the bootstrap a server belongs to its owner.
     if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);
   };
   engine?.onHint(() => shell.observe());
@@ -116,7 +116,7 @@ function isKept({ keep, onKeepFailure }: HostPorts, durable: MemberState["durabl
   }
 }
 
-/** Only AUTOMATIC restarts a replica by itself. Before the founding a server belongs to its owner. */
+/** Only AUTOMATIC restarts a replica by itself. Before the bootstrap a server belongs to its owner. */
 function mayRestart({ durable, phase }: MemberState): boolean {
   return durable.founded && durable.policy === "automatic" && phase.kind === "closed";
 }

@@ -5,7 +5,7 @@
  *
  *     node bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE] [--chart FILE.svg]
  *
- * `--record` keeps each run in a file, and goes on from what is in it.
+ * `--record` keeps each run in a file, and continues from what is in it.
  * Needs Debian's packages postgresql-15, patroni, etcd-server and postgresql-15-repmgr.
  */
 import { randomInt } from "node:crypto";
@@ -37,7 +37,7 @@ type Scenario = (typeof SCENARIOS)[number];
 const SCENARIO_TITLES: Readonly<Record<Scenario, string>> = {
   "server-killed": "the primary's server is killed",
   "host-crashed": "its whole host crashes",
-  "host-frozen": "its whole host stands still",
+  "host-frozen": "its whole host hangs",
   switchover: "planned switchover",
 };
 
@@ -58,7 +58,7 @@ const BARE_SCENARIOS = new Set<Scenario>(["server-killed", "switchover"]);
 const WARM_UP_MS = { least: 2_000, most: 4_000 };
 const RECOVERY_MS = 180_000;
 const AFTER_MS = 3_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 /** A search for processes holds the client up, so it waits until the fast failovers are over. */
 const FIND_AGAIN_MS = 1_000;
 
@@ -94,7 +94,7 @@ async function measure(stage: Stage, name: string, scenario: Scenario): Promise<
     await pause(randomInt(WARM_UP_MS.least, WARM_UP_MS.most));
     const beganMs = await strike(scenario, system, primary);
     const struckMs = performance.now();
-    await until("the next acknowledged write", { deadlineMs: RECOVERY_MS, everyMs: LOOK_EVERY_MS }, () =>
+    await until("the next acknowledged write", { deadlineMs: RECOVERY_MS, everyMs: POLL_EVERY_MS }, () =>
       (writer.acks.at(-1)?.sentAtMs ?? 0) > struckMs ? { found: true } : { missing: "none yet" },
     );
     await pause(AFTER_MS);
@@ -130,7 +130,7 @@ async function strike(scenario: Scenario, system: System, primary: string): Prom
   const victims = () => processesOf(system, primary, { serverOnly: scenario === "server-killed" });
   // To find them takes several milliseconds, which would count in the short outage after a kill.
   const found = victims();
-  await pause(LOOK_EVERY_MS);
+  await pause(POLL_EVERY_MS);
   const beganMs = performance.now();
   if (scenario === "switchover") await system.switchOver(primary, MEMBERS.find((member) => member !== primary) ?? "");
   else if (scenario === "host-frozen") await freezeAll(`freezing ${primary}`, victims);
@@ -142,7 +142,7 @@ async function strike(scenario: Scenario, system: System, primary: string): Prom
 async function killAll(found: readonly number[], findAgain: () => number[]): Promise<void> {
   for (const pid of found) signal(pid, "SIGKILL");
   await pause(FIND_AGAIN_MS);
-  await until("the end of all processes", { deadlineMs: RECOVERY_MS, everyMs: LOOK_EVERY_MS }, () => {
+  await until("the end of all processes", { deadlineMs: RECOVERY_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = findAgain();
     for (const pid of pids) signal(pid, "SIGKILL");
     return pids.length === 0 ? { found: undefined } : { missing: pids.join() };

@@ -73,7 +73,7 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "forked-identity": "end one of the two agents, then `set force true` and `datasource MEMBER recover`",
   "wrong-system": "correct data_directory in the agent's configuration, or put a copy of the primary there",
   "wrong-incarnation": "`set force true`, `datasource MEMBER recover` readmits an agent that has lost its state file",
-  "not-founded": "start the agent of every member: founding waits until each has reported; `rex ls` says for what",
+  "not-founded": "start the agent of every member: the bootstrap waits until each has reported; `rex ls` says for what",
   "primary-is-healthy":
     "a primary that serves is moved with `rex switch`; to fail it over: `rex datasource PRIMARY fail`",
   "primary-is-live": "move the primary to another member first: `rex switch`",
@@ -107,9 +107,10 @@ export function operationRemedy(code: string, op: number): string {
 /** A code does not say whether a primary serves now. The transcript of a failed switch does. */
 const OPERATION_REMEDIES: Record<string, string> = {
   "no-candidate": REMEDIES["no-candidate"],
-  "promotion-failed": "see its server's log, and `rex ls`: another member may have taken over; if not, `rex failover`",
+  "promotion-failed":
+    "see its server's error log, and `rex ls`: another member may have taken over; if not, `rex failover`",
   "candidates-diverged":
-    "the members' logs have diverged: for the member whose writes you give up, type `rex datasource MEMBER shun`, then `rex failover`",
+    "the members have diverged: for the member whose writes you give up, type `rex datasource MEMBER shun`, then `rex failover`",
   "loss-exceeds-limit": "bring back a more advanced member, or accept the loss: `rex failover`",
   "failover-budget-spent": "find out why the primary keeps failing; `rex failover` works regardless of the budget",
   "target-not-eligible": "see `rex events` for why, or leave out the target",
@@ -117,13 +118,13 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "upstream-writable":
     "the old primary's server still accepts writes: stop it or switch its host off, then `rex failover --force`",
   "read-quorum-missing":
-    "bring back the members it names: one of them may hold the last acknowledged writes; to go on without them, `set force true` and `failover`",
+    "bring back the members it names: one of them may hold the last acknowledged writes; to continue without them, `set force true` and `failover`",
   "not-automatic": "the policy leaves it to you: `rex failover`, or `rex set policy automatic`",
   "coordinator-restored": "its storage was restored: see `rex ls`, then `rex set policy automatic`",
   "operators-word": "an operator took the primary out: `rex datasource MEMBER online`, or `rex failover`",
   "operator-went-first": "it is begun again by itself; `rex datasource MEMBER recover` does it now",
   "members-awaited":
-    "all members were away at once, and the failover waits for those that may have newer writes; to go on without them, `rex failover`",
+    "all members were away at once, and the failover waits for those that may have newer writes; to continue without them, `rex failover`",
   "catch-up-timed-out": "switch again when less is written",
   "target-lost": "see `rex ls` for the target, or name another",
   "primary-lost": "see `rex ls`: its failure is handled as the policy says",
@@ -141,10 +142,10 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "no-active-primary": REMEDIES["no-active-primary"],
   "manager-stopped": "start the member's agent, then recover it again",
   "identity-forked": "end one of the two agents, then `set force true` and `datasource MEMBER recover`",
-  "server-does-not-start": "the log of the member's server says why",
+  "server-does-not-start": "the member's error log says why",
   "rebuild-refused": "`rex ls` says why, and whether the configuration of the member's agent can allow it",
   "rebuild-failed": "its data directory is unusable now: `datasource MEMBER provision` copies another member",
-  "does-not-stream": "the log of the member's server says why; what it lacks may be gone from the primary",
+  "does-not-stream": "the member's error log says why; what it lacks may be gone from the primary",
   "some-not-recovered": "the lines above say which, and why; `rex datasource MEMBER recover` tries one again",
   "provision-failed": "its data directory is as it was; the lines above say why. `from MEMBER` copies another member",
   cancelled: "an operator has cancelled it",

@@ -1,4 +1,4 @@
-/** Follows an operation to its end. The operation runs in the coordinator, and goes on if this console ends. */
+/** Follows an operation to its end. The operation runs in the coordinator, and continues if this console ends. */
 import { setTimeout as delay } from "node:timers/promises";
 import { copyText } from "#shared/domain/copy-progress.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
@@ -10,7 +10,7 @@ import { clientOf, serviceOf, writeJson, type Session } from "./session.ts";
 /** How long a request waits for the operation's end, and so how often new lines are shown. More requests would slow a switch down. */
 const WAIT_MS = 250;
 /** For a coordinator that does not wait, or cannot be reached. */
-const LEAST_INTERVAL_MS = 100;
+const MIN_INTERVAL_MS = 100;
 
 /**
  * Follows `accepted` to its end, and prints its transcript as it grows (with --json only the operation at its end).
@@ -62,7 +62,7 @@ async function untilEnded(
       seen = Math.max(seen, current.transcript.length);
       if (current.state !== "running") return current;
       if (performance.now() >= deadlineMs) throw stillRunning(session, current);
-      await pause(session, current, Math.max(0, askedMs + LEAST_INTERVAL_MS - performance.now()));
+      await pause(session, current, Math.max(0, askedMs + MIN_INTERVAL_MS - performance.now()));
       askedMs = performance.now();
       current = await ask(session, current);
     }
@@ -96,12 +96,12 @@ async function pause(session: Session, current: OperationStatus, forMs: number):
 }
 
 function interrupted(operation: OperationStatus): Failure {
-  return failure("interrupted", `${nameOf(operation)} goes on without this console`, howToSee(operation));
+  return failure("interrupted", `${nameOf(operation)} continues without this console`, howToSee(operation));
 }
 
 function stillRunning(session: Session, operation: OperationStatus): Failure {
   const waitedS = session.settings().followMs / 1_000;
-  const detail = `${nameOf(operation)} has not ended within ${waitedS} s; it goes on`;
+  const detail = `${nameOf(operation)} has not ended within ${waitedS} s; it continues`;
   return failure("operation-still-running", detail, howToSee(operation));
 }
 

@@ -1,4 +1,4 @@
-/** Reading a response that goes on. It runs in browsers, too: the status page reads its events with it. */
+/** Reading a response that continues. It runs in browsers, too: the status page reads its events with it. */
 
 export interface StreamDeadlines {
   /** How long the response may take to begin. */

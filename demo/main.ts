@@ -26,7 +26,7 @@ type OptionsOf<K extends DemoOptions["kind"]> = Extract<DemoOptions, { kind: K }
 /** Writes before the prompt appears: a fault needs some to interrupt, and to compare its pause with. */
 const FIRST_WRITES = 100;
 const FIRST_WRITES_MS = 30_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 
 const DATABASES = { postgres: POSTGRES, mariadb: MARIADB, mysql: MYSQL };
 
@@ -128,7 +128,7 @@ async function play(stage: Stage, script: string | null, json: boolean): Promise
   const { connectorPort, readOnlyPort, database } = cluster;
   const clients = new WritingClients({ connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS, database });
   await clients.start();
-  await until("the clients' first writes", { deadlineMs: FIRST_WRITES_MS, everyMs: LOOK_EVERY_MS }, () =>
+  await until("the clients' first writes", { deadlineMs: FIRST_WRITES_MS, everyMs: POLL_EVERY_MS }, () =>
     clients.ackCount >= FIRST_WRITES
       ? { found: true }
       : { missing: `${clients.ackCount} of ${FIRST_WRITES} are acknowledged` },
@@ -177,7 +177,7 @@ function banner(cluster: RealCluster, token: string): string {
     "  host db1 kill            SIGKILL the primary's server; then `clients` and `ls` again",
     "  datasource db1 recover   have the former primary back, as a replica",
     "  switch to db1            and make it primary again: nobody is refused",
-    "  host db1 freeze          the whole host stands still; `host db1 thaw` lets it go on",
+    "  host db1 freeze          the whole host hangs; `host db1 thaw` lets it continue",
     "  host db2 crash           the whole host is gone; `host db2 start` brings it back",
     "  events, help             what happened, and all there is",
     "",

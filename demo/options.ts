@@ -28,7 +28,7 @@ export class OptionsError extends Error {}
 export const USAGE = `Usage: npm run demo [-- OPTIONS]
 
 A whole dataservice on this machine: a coordinator, three database servers with their agents, a connector, and two
-applications that write through it. Everything lies in one temporary directory and is gone when the demo ends.
+applications that write through it. Everything is in one temporary directory and is gone when the demo ends.
 
   (no options)          a console to play at
   --engine mariadb      MariaDB instead of PostgreSQL

@@ -15,7 +15,7 @@ type Action = (typeof ACTIONS)[number];
 const GOALS = ["primary", "online"] as const;
 
 const NOTICED_MS = 10_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 
 export class Playground {
   readonly cluster: RealCluster;
@@ -45,7 +45,7 @@ export class Playground {
       details: [
         "kill: SIGKILL to every process of its database server.",
         "crash: the same to its agent, its guardian and its server, as if the host had lost power.",
-        "freeze, thaw: everything on it stands still, as a paused virtual machine does, and goes on again.",
+        "freeze, thaw: everything on it hangs, as a paused virtual machine does, and continues again.",
         "start: brings back what is down; the server comes up read-only.",
       ],
       next: (before) => (before.length === 0 ? [...this.cluster.hosts.keys()] : before.length === 1 ? ACTIONS : []),
@@ -72,14 +72,14 @@ export class Playground {
   async #strike(name: string, action: Action): Promise<string> {
     const host = this.cluster.host(name);
     if (action === "thaw") return thaw(host);
-    if (host.isFrozen) throw failure("usage", `${name} stands still`, `\`host ${name} thaw\` lets it go on`);
+    if (host.isFrozen) throw failure("usage", `${name} hangs`, `\`host ${name} thaw\` lets it continue`);
     if (action === "start") return startOrFail(host);
     if (action === "kill" && !host.plan.server) {
       throw failure("usage", `${name} carries no database server`, `\`host ${name} crash\` takes its agent down`);
     }
     const before = await this.cluster.status();
     if (before.primary === name) [this.#struckEpoch, this.#struckAtMs] = [before.epoch, performance.now()];
-    if (action === "freeze") return `${await host.freeze()} processes of ${name} stand still`;
+    if (action === "freeze") return `${await host.freeze()} processes of ${name} hang`;
     return this.#end(host, action);
   }
 
@@ -99,7 +99,7 @@ export class Playground {
 
   /** A running agent reports this at once. After that, `ls` and `wait` show the real state. */
   async #untilNoticed(name: string): Promise<void> {
-    await until(`the coordinator hears of ${name}`, { deadlineMs: NOTICED_MS, everyMs: LOOK_EVERY_MS }, async () => {
+    await until(`the coordinator hears of ${name}`, { deadlineMs: NOTICED_MS, everyMs: POLL_EVERY_MS }, async () => {
       const status = await this.cluster.status();
       const datasource = status.datasources.find(({ member }) => member === name);
       const isNews = datasource?.state !== "online" || datasource.dataserver.state !== "online";
@@ -192,9 +192,9 @@ export class Playground {
 }
 
 function thaw(host: RealHost): string {
-  if (!host.isFrozen) return `${host.name} does not stand still`;
+  if (!host.isFrozen) return `${host.name} does not hang`;
   host.thaw();
-  return `${host.name} goes on`;
+  return `${host.name} continues`;
 }
 
 async function startOrFail(host: RealHost): Promise<string> {

@@ -82,7 +82,7 @@ export function namedPostgres(environment: NodeJS.ProcessEnv = process.env): Ins
   return { binDirectory, version, major };
 }
 
-/** Where `mariadbd` lies. Throws a BinariesError that names the remedy if there is none. */
+/** Where `mariadbd` is located. Throws a BinariesError that names the remedy if there is none. */
 export function mariadbDirectory(environment: NodeJS.ProcessEnv = process.env): string {
   const install = "sudo apt-get install mariadb-server-core mariadb-backup";
   return directoryOf("mariadbd", { variable: MARIADB_VARIABLE, usual: "/usr/sbin", install }, environment);

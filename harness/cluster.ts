@@ -26,7 +26,7 @@ export const HOLD_TIMEOUT_MS = 15_000;
 const BUDGET = 1_000;
 const CREATE_MS = 30_000;
 const ONLINE_MS = 120_000;
-const LOOK_EVERY_MS = 50;
+const POLL_EVERY_MS = 50;
 const NOTE_EVERY_MS = 1_000;
 /** A command may wait for a whole switch or recovery. */
 const REX_MS = 180_000;
@@ -94,7 +94,7 @@ export class RealCluster {
   }
 
   /**
-   * Copies the pristine members into `directory`, and starts everything. The dataservice is being founded when this
+   * Copies the pristine members into `directory`, and starts everything. The dataservice is being bootstrapped when this
    * returns.
    */
   static async start(
@@ -267,7 +267,7 @@ export class RealCluster {
   }
 
   #untilStatus<T>(what: string, deadlineMs: number, judge: (status: Status) => Look<T>): Promise<T> {
-    return until(what, { deadlineMs, everyMs: LOOK_EVERY_MS }, async () => {
+    return until(what, { deadlineMs, everyMs: POLL_EVERY_MS }, async () => {
       const seen = await this.status()
         .then(judge)
         .catch((error: Error) => ({ missing: error.message }));
@@ -312,7 +312,7 @@ async function createDataservice(
 }
 
 function missingOf(status: Status, except: readonly string[]): string[] {
-  if (!status.founded) return ["it is not founded yet"];
+  if (!status.founded) return ["it is not bootstrapped yet"];
   if (status.primary === null) return ["there is no primary"];
   const members = status.datasources
     .filter(({ member }) => !except.includes(member))

@@ -10,7 +10,7 @@ import { REX } from "./rex.ts";
 import { until } from "./until.ts";
 
 const START_DEADLINE_MS = 30_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 const HEALTH_MS = 1_000;
 /** Its data is removed with it, so a longer grace would save nothing. */
 const END_GRACE_MS = 1_000;
@@ -32,7 +32,7 @@ export class RealCoordinator {
     this.adminToken = adminToken;
   }
 
-  /** Starts a coordinator whose state lies in `directory`. Throws with the end of its log when it does not answer. */
+  /** Starts a coordinator whose state is in `directory`. Throws with the end of its log when it does not answer. */
   static async start(directory: string): Promise<RealCoordinator> {
     mkdirSync(directory, { recursive: true, mode: 0o700 });
     const [port = 0] = await fixedPorts(1);
@@ -84,7 +84,7 @@ export class RealCoordinator {
       logFile: join(directory, "coordinator.log"),
     });
     this.#child = child;
-    await until("the coordinator answers", { deadlineMs: START_DEADLINE_MS, everyMs: LOOK_EVERY_MS }, async () => {
+    await until("the coordinator answers", { deadlineMs: START_DEADLINE_MS, everyMs: POLL_EVERY_MS }, async () => {
       if (!child.isRunning)
         throw new Error(`the coordinator ended while it started (${await child.ended}):\n${child.logTail()}`);
       return (await isHealthy(this.url)) ? { found: true } : { missing: `no answer at ${this.url}/healthz` };

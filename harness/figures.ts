@@ -41,7 +41,7 @@ export function outageMs(acks: readonly Ack[], oldServer: number, struckAtMs = I
   return last ? first.ackedAtMs - last.ackedAtMs : null;
 }
 
-/** The longest time without an acknowledgement from `sinceMs` to `untilMs`, for a client that goes on writing. */
+/** The longest time without an acknowledgement from `sinceMs` to `untilMs`, for a client that continues writing. */
 export function longestGapMs(acks: readonly Ack[], { sinceMs, untilMs }: { sinceMs: number; untilMs: number }): number {
   const times = acks.map(({ ackedAtMs }) => ackedAtMs).filter((time) => time >= sinceMs && time <= untilMs);
   const moments = [...times, untilMs].toSorted((a, b) => a - b);

@@ -1,14 +1,14 @@
-/** Freezes processes and lets them go on. To others this looks like a paused virtual machine. */
+/** Freezes processes and lets them continue. To others this looks like a paused virtual machine. */
 import { randomInt } from "node:crypto";
 import { processState, signal } from "../agent/os/processes.ts";
 import { until } from "./until.ts";
 
 const FREEZE_MS = 5_000;
-const LOOK_EVERY_MS = 1;
+const POLL_EVERY_MS = 1;
 
-/** SIGSTOP to all that `find` finds, until all stand still: a process may start between two looks. Returns them. */
+/** SIGSTOP to all that `find` finds, until all hang: a process may start between two looks. Returns them. */
 export function freezeAll(what: string, find: () => number[]): Promise<number[]> {
-  return until(what, { deadlineMs: FREEZE_MS, everyMs: LOOK_EVERY_MS }, () => {
+  return until(what, { deadlineMs: FREEZE_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = find();
     const moving = pids.filter((pid) => processState(pid) !== "T");
     for (const pid of moving) signal(pid, "SIGSTOP");

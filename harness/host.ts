@@ -14,9 +14,9 @@ import { guardianIn, joinSharedMemory } from "./tempdir.ts";
 
 const END_GRACE_MS = 3_000;
 const KILL_DEADLINE_MS = 20_000;
-const KILL_LOOK_MS = 2;
+const KILL_POLL_MS = 2;
 const SERVER_START_MS = 30_000;
-const SERVER_LOOK_MS = 20;
+const SERVER_POLL_MS = 20;
 
 export class RealHost {
   readonly name: string;
@@ -109,7 +109,7 @@ export class RealHost {
     this.noteSharedMemory();
     const killed = new Set<number>();
     // The postmaster may have forked once more between the look and its death.
-    await until(`killing the server of ${this.name}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: KILL_LOOK_MS }, () => {
+    await until(`killing the server of ${this.name}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: KILL_POLL_MS }, () => {
       const pids = this.servers;
       for (const pid of pids) {
         signal(pid, "SIGKILL");
@@ -130,7 +130,7 @@ export class RealHost {
     return killed;
   }
 
-  /** SIGKILL to the agent alone: its guardian and its server go on. */
+  /** SIGKILL to the agent alone: its guardian and its server continue. */
   killAgent(): void {
     this.#agent?.kill();
   }
@@ -147,7 +147,7 @@ export class RealHost {
     this.killGuardian();
   }
 
-  /** SIGSTOP to everything on the host, as if its machine had been paused. Returns how many processes stand still. */
+  /** SIGSTOP to everything on the host, as if its machine had been paused. Returns how many processes hang. */
   async freeze(): Promise<number> {
     this.noteSharedMemory();
     this.#isFrozen = true;
@@ -169,14 +169,14 @@ export class RealHost {
     const wasRunning = this.isAgentRunning;
     if (wasRunning) await this.#agent?.end(END_GRACE_MS);
     await this.startAgent();
-    const done = `the agent of ${this.name} was ${wasRunning ? "started anew" : "started"}`;
+    const done = `the agent of ${this.name} was ${wasRunning ? "started again" : "started"}`;
     if (!this.plan.server) return done;
     await this.#untilServerStarted();
     return `${done}, and has started the server, read-only`;
   }
 
   async #untilServerStarted(): Promise<void> {
-    await until(`the server of ${this.name}`, { deadlineMs: SERVER_START_MS, everyMs: SERVER_LOOK_MS }, async () => {
+    await until(`the server of ${this.name}`, { deadlineMs: SERVER_START_MS, everyMs: SERVER_POLL_MS }, async () => {
       const failure = await this.agentFailure();
       if (failure !== null) throw new Error(failure);
       return this.servers.length > 0 ? { found: true } : { missing: "its agent has not started it" };

@@ -10,7 +10,7 @@ import { serverProcesses, signal } from "../agent/os/processes.ts";
 import { serverIdOf } from "../agent/engine/binlog/replication/server-id.ts";
 import { ServerConnection } from "../agent/engine/binlog/connection/connection.ts";
 import { SERVICE_TABLE_SQL } from "../agent/engine/mariadb/check.ts";
-import { type MariadbOptions, socketPathOf } from "../agent/engine/binlog/options.ts";
+import { type BinlogOptions, socketPathOf } from "../agent/engine/binlog/options.ts";
 import { makeMembers } from "./members.ts";
 import { mariadbDirectory } from "./binaries.ts";
 import type { Database, SqlSession } from "./database.ts";
@@ -23,7 +23,7 @@ import type { Engine } from "../agent/engine/engine.ts";
 const run = promisify(execFile);
 const INSTALL_MS = 60_000;
 const START_MS = 30_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 
 export { mariadbDirectory };
 
@@ -76,7 +76,7 @@ function optionFile({ host, dataDirectory }: RealMember, { binDirectory }: Clust
   return `${settings.join("\n")}\n`;
 }
 
-/** A server that was unpacked outside /usr must be told where its messages and plugins lie. */
+/** A server that was unpacked outside /usr must be told where its messages and plugins are. */
 function elsewhere(binDirectory: string): string[] {
   return binDirectory === "/usr/sbin" ? [] : [`basedir=${dirname(binDirectory)}`];
 }
@@ -184,7 +184,7 @@ export async function launchMariadb(
   child.once("error", ({ message }) => (failure = message));
   child.once("exit", (code, by) => (failure = by ?? `exit status ${code}`));
   child.unref();
-  await until(`the server of ${member.name}`, { deadlineMs: START_MS, everyMs: LOOK_EVERY_MS }, async () => {
+  await until(`the server of ${member.name}`, { deadlineMs: START_MS, everyMs: POLL_EVERY_MS }, async () => {
     if (failure !== null) throw new Error(`the server of ${member.name} does not start: ${failure}`);
     const connection = new ServerConnection({
       at: { socketPath: socketPathOf(member) },
@@ -205,7 +205,7 @@ export async function launchMariadb(
 /** A fast stop lets the server write all it has to; an immediate one kills it. */
 export async function stopMariadb({ name, dataDirectory }: RealMember, mode: StopMode): Promise<void> {
   for (const pid of serverProcesses(dataDirectory)) signal(pid, mode === "immediate" ? "SIGKILL" : "SIGTERM");
-  await until(`the end of the server of ${name}`, { deadlineMs: START_MS, everyMs: LOOK_EVERY_MS }, () => {
+  await until(`the end of the server of ${name}`, { deadlineMs: START_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = serverProcesses(dataDirectory);
     return pids.length === 0 ? { found: true } : { missing: `process ${pids.join()} is still there` };
   });
@@ -260,7 +260,7 @@ export function engineOptionsOf(
   member: RealMember,
   { binDirectory, account }: ServerSoftware,
   cloneCommand: string,
-): MariadbOptions {
+): BinlogOptions {
   return {
     dataDirectory: member.dataDirectory,
     binDirectory,

@@ -1,4 +1,4 @@
-/** Where the members of a real cluster lie. All have the data of the first. */
+/** Where the members of a real cluster are. All have the data of the first. */
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";

@@ -80,18 +80,18 @@ export function provide(engine: EngineName): string | null {
   const missing = whatIsMissing(find);
   if (missing === null) return null;
   const inCache = sources.filter(({ name }) => cached(name) !== null);
-  const reasons: string[] = [];
+  const events: string[] = [];
   for (const { fetch, use } of inCache.length > 0 || process.env[FETCH_VARIABLE] === "no" ? inCache : sources) {
     try {
       use(fetch());
       if (whatIsMissing(find) === null) return null;
-      reasons.push("what the package manager has cannot be used");
+      events.push("what the package manager has cannot be used");
     } catch (error) {
       if (!(error instanceof NotFetched)) throw error;
-      reasons.push(error.message);
+      events.push(error.message);
     }
   }
-  return reasons.length === 0 ? missing : `${missing}. It was not fetched: ${[...new Set(reasons)].join("; ")}`;
+  return events.length === 0 ? missing : `${missing}. It was not fetched: ${[...new Set(events)].join("; ")}`;
 }
 
 /** The lines of those that cannot be had. */

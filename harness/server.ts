@@ -13,7 +13,7 @@ import type { Engine } from "../agent/engine/engine.ts";
 
 const START_MS = 30_000;
 const STOP_MS = 30_000;
-const LOOK_EVERY_MS = 10;
+const POLL_EVERY_MS = 10;
 /** A test looks once where an agent would look again, so on a busy machine its look must not run out. */
 export const PROBE_TIMEOUT_MS = 20_000;
 /** How many lines of a server's log an error quotes. */
@@ -53,7 +53,7 @@ export function engineOf(
   });
 }
 
-/** Starts servers read-only, as an agent would. Until a dataservice is founded, its agents start no server. */
+/** Starts servers read-only, as an agent would. Until a dataservice is bootstrapped, its agents start no server. */
 export async function startReadOnly(
   members: readonly RealMember[],
   software: ServerSoftware & { database?: Pick<Database, "engineOf"> },
@@ -69,7 +69,7 @@ export async function startReadOnly(
   );
 }
 
-/** Starts a server, read-only if `standby.signal` lies in its directory, else writable. Waits until it answers. */
+/** Starts a server, read-only if `standby.signal` is in its directory, else writable. Waits until it answers. */
 export async function launchServer(member: RealMember, software: ServerSoftware): Promise<void> {
   const { binDirectory, account } = software;
   await untilReaped(member);
@@ -84,21 +84,21 @@ export async function launchServer(member: RealMember, software: ServerSoftware)
   child.once("error", ({ message }) => (failure = message));
   child.once("exit", (code, signal) => (failure = signal ?? `exit status ${code}`));
   child.unref();
-  await until(`the server of ${member.name}`, { deadlineMs: START_MS, everyMs: LOOK_EVERY_MS }, () => {
+  await until(`the server of ${member.name}`, { deadlineMs: START_MS, everyMs: POLL_EVERY_MS }, () => {
     if (failure !== null)
-      throw new Error(`the server of ${member.name} does not start (${failure}): ${lastWords(member.logFile)}`);
+      throw new Error(`the server of ${member.name} does not start (${failure}): ${lastOutput(member.logFile)}`);
     const status = livingPostmaster(member.dataDirectory)?.status;
     return status === "ready" ? { found: true } : { missing: `its lock file says '${status ?? ""}'` };
   });
 }
 
-function lastWords(path: string): string {
+function lastOutput(path: string): string {
   return readFileSync(path, "utf8").trimEnd().split("\n").slice(-LAST_WORDS).join(" | ");
 }
 
 /** A server takes its predecessor for alive until that one's parent, which may be this process, has reaped it. */
 function untilReaped({ name, dataDirectory }: RealMember): Promise<true> {
-  return until(`the end of the server of ${name}`, { deadlineMs: STOP_MS, everyMs: LOOK_EVERY_MS }, () => {
+  return until(`the end of the server of ${name}`, { deadlineMs: STOP_MS, everyMs: POLL_EVERY_MS }, () => {
     const lock = readLockFile(dataDirectory);
     return lock === null || processState(lock.pid) !== "Z" ? { found: true } : { missing: `${lock.pid} is not reaped` };
   });
@@ -108,7 +108,7 @@ function untilReaped({ name, dataDirectory }: RealMember): Promise<true> {
 export async function stopServer({ name, dataDirectory }: RealMember, mode: StopMode): Promise<void> {
   const postmaster = livingPostmaster(dataDirectory);
   if (postmaster) process.kill(postmaster.pid, STOP_SIGNALS[mode]);
-  await until(`the end of the server of ${name}`, { deadlineMs: STOP_MS, everyMs: LOOK_EVERY_MS }, () => {
+  await until(`the end of the server of ${name}`, { deadlineMs: STOP_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = serverProcesses(dataDirectory);
     return pids.length === 0 ? { found: true } : { missing: `processes ${pids.join(", ")} are still there` };
   });

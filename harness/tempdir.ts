@@ -25,7 +25,7 @@ import { until } from "./until.ts";
 
 const NAME = /^interrex-demo-(\d+)-(\d+)-[A-Za-z0-9]+$/;
 const KILL_DEADLINE_MS = 20_000;
-const LOOK_EVERY_MS = 10;
+const POLL_EVERY_MS = 10;
 
 /** Makes the directory of this process. Every account may pass through it, and only its own may list it. */
 export function makeTempdir(): string {
@@ -54,7 +54,7 @@ export async function clearDirectory(directory: string, known: SharedMemory): Pr
   const states = stateDirectoriesIn(directory);
   const inhabitants = (): number[] => [...new Set([...processesIn(directory), ...states.flatMap(guardiansOf)])];
   const memories = [known, ...dataDirectoriesIn(directory).map((data) => sharedMemoryOf(data))];
-  await until(`ending what works in ${directory}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: LOOK_EVERY_MS }, () => {
+  await until(`ending what works in ${directory}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = inhabitants();
     for (const pid of pids) signal(pid, "SIGKILL");
     return pids.length === 0 ? { found: true } : { missing: `processes ${pids.join(", ")} are still there` };
@@ -82,7 +82,7 @@ export function joinSharedMemory(a: SharedMemory, b: SharedMemory): SharedMemory
   return { files: [...new Set([...a.files, ...b.files])], segments: [...new Set([...a.segments, ...b.segments])] };
 }
 
-/** The living processes whose working directory lies in `directory`; zombies and this process do not count. */
+/** The living processes whose working directory is in `directory`; zombies and this process do not count. */
 export function processesIn(directory: string): number[] {
   return readdirSync("/proc")
     .map(Number)

@@ -52,7 +52,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The coordinator does not answer{{ with $labels.dataservice }} for {{ . }}{{ end }}"
-          description: The primary goes on, and nobody replaces it if it fails. Prometheus' list of targets has the error.
+          description: The primary continues, and nobody replaces it if it fails. Prometheus' list of targets has the error.
 
       - alert: InterrexMemberOut
         expr: interrex_member_state{state=~"failed|shunned"} == 1

@@ -19,7 +19,9 @@ function nodeForSources() {
     return { node: join(fromConda(FETCHED), "bin", "node"), flags: [] };
   } catch (error) {
     if (!(error instanceof NotFetched)) throw error;
-    process.stderr.write(`Node 24 was not fetched (${error.message}): going on with Node ${process.versions.node}.\n`);
+    process.stderr.write(
+      `Node 24 was not fetched (${error.message}): continuing with Node ${process.versions.node}.\n`,
+    );
     return { node: process.execPath, flags: ["--import", "tsx"] };
   }
 }

@@ -153,8 +153,8 @@ export class Agent {
     const { state } = original;
     if (!state) return;
     this.#seqBefore = original.#seq;
-    this.#ports.world.note(this.#host.name, "goes on as a copy");
-    this.#live({ state, fsync: false, effects: [{ kind: "poll", concernsOthers: false }], reasons: [] });
+    this.#ports.world.note(this.#host.name, "continues as a copy");
+    this.#live({ state, fsync: false, effects: [{ kind: "poll", concernsOthers: false }], events: [] });
   }
 
   #live(first: MemberStep): void {
@@ -206,9 +206,9 @@ export class Agent {
     };
   }
 
-  #note(what: string, { reasons }: MemberStep): void {
-    if (reasons.length === 0) return;
-    const words = reasons.map((reason) => JSON.stringify(reason)).join(" ");
+  #note(what: string, { events }: MemberStep): void {
+    if (events.length === 0) return;
+    const words = events.map((reason) => JSON.stringify(reason)).join(" ");
     this.#ports.world.note(this.#host.name, `${what}: ${words}`);
   }
 
@@ -296,14 +296,14 @@ export class Agent {
     let isOver = false;
     const settle = (reply: Reply | null): void => {
       isOver = true;
-      callOff();
+      cancel();
       then(reply);
     };
     const hear = (reply: Reply | null): void => {
       if (!isOver) settle(reply);
       else if (reply && scenario.hasLateReplies) this.#hearLate(reply, poll.clocks);
     };
-    const callOff = this.#after(scenario.settings.pollTimeoutMs, () => settle(null));
+    const cancel = this.#after(scenario.settings.pollTimeoutMs, () => settle(null));
     this.#seq = poll.seq;
     checkers.polled(this.#host, poll);
     network.send(name, "coordinator", () =>

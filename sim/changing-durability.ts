@@ -91,7 +91,7 @@ export const CHANGING_DURABILITY = {
       "operator-recover",
     ],
   },
-  // Hosts stand still for longer than any lease allows. Promised commits must survive all the same.
+  // Hosts hang for longer than any lease allows. Promised commits must survive all the same.
   "durability-while-hosts-stand-still": {
     ...CHANGING,
     durability: "async",

@@ -47,8 +47,8 @@ interface Bound {
 }
 
 /** Whether an operator has chosen a primary by force, whatever it lacks. */
-function isChosenByForce({ phase }: DurableState, { reasons }: ClusterStep): boolean {
-  if (reasons.some((reason) => reason.kind === "operator-command" && reason.force)) return true;
+function isChosenByForce({ phase }: DurableState, { events }: ClusterStep): boolean {
+  if (events.some((reason) => reason.kind === "operator-command" && reason.force)) return true;
   return (phase.kind === "collecting" && phase.isForced) || (phase.kind === "vacant" && phase.welcomed !== null);
 }
 
@@ -223,7 +223,7 @@ export class Checkers {
     const isFirstFence = host.disk.synced.attempted === 0 && host.agent?.state?.phase.kind === "fencing";
     if (host.isManaged && !isFirstFence) this.#judgeWriter(host);
     this.#judgeAfterTheDark(host);
-    // A primary that stood still meanwhile continues in its old epoch, where it cannot complete any write.
+    // A primary that hung meanwhile continues in its old epoch, where it cannot complete any write.
     if (host.disk.synced.attempted >= this.#lastAcknowledged.epoch) this.#judgeHoldings(host);
   }
 
@@ -312,7 +312,7 @@ export class Checkers {
   /** G3: a member obeys no outdated command, and stores a command's numbers before it obeys. Spec: ID-5, ID-6 */
   memberStepped(host: Host, result: MemberStep): void {
     const bound = this.#boundOf(host.name);
-    for (const reason of result.reasons) {
+    for (const reason of result.events) {
       if (reason.kind === "fencing") this.#judgeStay(`${host.name} is fenced: ${reason.cause}`);
       if (reason.kind !== "command-taken") continue;
       const command = this.#commands.get(reason.id);
@@ -354,9 +354,9 @@ export class Checkers {
     }
     // Until a restored coordinator has heard which durability was promised last, its own record does not count.
     if (after.restoration?.kind !== "reporting") this.#promised = after.durability;
-    if (result.reasons.some(({ kind }) => kind === "read-quorum-overridden")) this.#kept = [];
+    if (result.events.some(({ kind }) => kind === "read-quorum-overridden")) this.#kept = [];
     // The loss that an operator accepts with a member was reported in bytes.
-    if (isChosenByForce(before, result) && result.reasons.some(({ kind }) => kind === "possible-loss")) {
+    if (isChosenByForce(before, result) && result.events.some(({ kind }) => kind === "possible-loss")) {
       this.#kept = [];
       this.#beforeTheDark = null;
     }
@@ -365,8 +365,8 @@ export class Checkers {
       const forked = Object.entries(after.identities).flatMap(([name, { isForked }]) => (isForked ? [name] : []));
       this.#forkedAtMint.set(after.epoch, new Set(forked));
     }
-    for (const reason of result.reasons) this.#judgeSuccession(before, reason);
-    for (const reason of result.reasons) this.#judgePolicy(before, after, reason);
+    for (const reason of result.events) this.#judgeSuccession(before, reason);
+    for (const reason of result.events) this.#judgePolicy(before, after, reason);
   }
 
   /**

@@ -1,6 +1,6 @@
 /**
  * Clocks that are wrong in every way that the guarantees allow: each runs at a rate of its own, wall time can be set at
- * any moment, and monotonic time stands still while the machine sleeps.
+ * any moment, and monotonic time does not advance while the machine sleeps.
  */
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { Random } from "./random.ts";
@@ -83,7 +83,7 @@ export class HostClock {
     this.#boots = other.#boots;
   }
 
-  /** Boots the kernel again, with a new boot id. Clocks that count from the boot start anew. */
+  /** Boots the kernel again, with a new boot id. Clocks that count from the boot start again. */
   reboot(): void {
     this.#boots += 1;
     this.bootId = `boot-${this.#boots}`;

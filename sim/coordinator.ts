@@ -1,6 +1,6 @@
 /**
  * Runs the coordinator's shell on a simulated platform. It can crash between step, store and answer, and
- * an incarnation that was replaced can go on without knowing it.
+ * an incarnation that was replaced can continue without knowing it.
  *
  * A replaced incarnation may still give answers that need no write. An answer with authority needs one, which fails:
  * the answer is withheld, and the incarnation ends. Spec: SWITCH-8
@@ -180,7 +180,7 @@ export class Coordinator {
     return random.pick([...this.#copies, this.stored]);
   }
 
-  /** Starts a new incarnation, while the old one goes on without knowing it. */
+  /** Starts a new incarnation, while the old one continues without knowing it. */
   evict(): void {
     if (!this.#current) return;
     this.#zombies = [this.#current];
@@ -260,7 +260,7 @@ export class Coordinator {
     const { machines, checkers, world, name } = this.#ports;
     try {
       const step = machines.cluster.step(state, event);
-      const events = step.reasons.map((reason) => JSON.stringify(reason));
+      const events = step.events.map((reason) => JSON.stringify(reason));
       if (event.kind === "placed") world.note(name, [`incarnation ${this.stored.generation}`, ...events].join(" "));
       else if (events.length > 0) world.note(isCurrent ? name : "zombie", `${event.kind}: ${events.join(" ")}`);
       return step;

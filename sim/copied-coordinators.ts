@@ -6,7 +6,7 @@ import { FAIR_WEATHER } from "./network.ts";
 import type { Random } from "./random.ts";
 import type { FaultKind, Scenario } from "./scenario.ts";
 
-const MOST_RIVALS = 2;
+const MAX_RIVALS = 2;
 
 /** The copies of a coordinator, and which of them each host's configuration names. */
 export class Rivals {
@@ -47,7 +47,7 @@ export class Rivals {
 /** Starts the present state, or a backup, on another host. Some hosts get its address, one after the other. */
 export function copyCoordinator(ports: FaultPorts): void {
   const { world, random, coordinator, hosts } = ports;
-  if (coordinator.rivals.all.length >= MOST_RIVALS) return;
+  if (coordinator.rivals.all.length >= MAX_RIVALS) return;
   const stored = random.chance(0.6) ? coordinator.stored : coordinator.anyCopy(random);
   const goesAlong = random.chance(0.5);
   coordinator.copy(stored, { isClone: false, goesAlong });

@@ -24,7 +24,7 @@ const NEEDS_CONNECTION: ReadonlySet<Task["kind"]> = new Set([
   "sync",
 ]);
 const COPIES: ReadonlySet<Task["kind"]> = new Set(["rebuild", "provision", "fetch-tail"]);
-/** Tasks that work while the server's disk stands still. */
+/** Tasks that work while the server's disk hangs. */
 const NEEDS_NO_DISK: ReadonlySet<Task["kind"]> = new Set(["fence", "settle", "start", "ask-upstream"]);
 
 export type Outcome = { ok: true; value?: string } | { ok: false; code: string; detail: string };
@@ -103,7 +103,7 @@ export class Engine {
     this.#beginOnceAble(running, this.#ports.world.nowMs + task.deadlineMs);
   }
 
-  /** While the disk stands still, a task that needs it does not come to its first step. */
+  /** While the disk hangs, a task that needs it does not come to its first step. */
   #beginOnceAble(running: RunningTask, deadlineMs: number): void {
     const { world } = this.#ports;
     if (!this.#waitsForDisk(running)) return this.#work(running, deadlineMs - world.nowMs);

@@ -143,7 +143,7 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       }
       return coordinator.restore(coordinator.anyCopy(random));
     case "coordinator-disk-lost":
-      // If nothing was founded yet, creating the dataservice again is no restore.
+      // If nothing was bootstrapped yet, creating the dataservice again is no restore.
       return coordinator.stored.durable.epoch > 0 ? coordinator.restore(null) : undefined;
     case "coordinator-copied":
       return copyCoordinator(ports);

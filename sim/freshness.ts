@@ -12,7 +12,7 @@ import type { Coordinator } from "./coordinator.ts";
 import type { Host } from "./host.ts";
 import type { World } from "./world.ts";
 
-const LOOK_EVERY_MS = 1_000;
+const POLL_EVERY_MS = 1_000;
 /**
  * Allows for polls of the primary and of the replica that each come 3 s late, a late timer, and clocks that are as wrong as the
  * guarantees allow.
@@ -44,7 +44,7 @@ export class Freshness {
 
   watch(): void {
     this.#look();
-    this.#ports.world.after(LOOK_EVERY_MS, () => this.watch());
+    this.#ports.world.after(POLL_EVERY_MS, () => this.watch());
   }
 
   #look(): void {

@@ -9,7 +9,7 @@ import type { Random } from "./random.ts";
 import type { Server } from "./server.ts";
 
 /** How long a guardian waits for a living agent to fence. With its own kill it stays within the fence bound. */
-const GUARDIAN_PATIENCE_MS = 900;
+const GUARDIAN_TIMEOUT_MS = 900;
 const GUARDIAN_KILL_MS = 450;
 /** What must be left of a lease when an unguarded agent runs again: time for an observation and a late timer. */
 const SPARE_MS = 700;
@@ -47,12 +47,12 @@ export class Host {
     this.disk = new Disk(freshDurable({ dataservice: "alpha", host: server.name }, `incarnation-of-${server.name}`));
   }
 
-  /** Whether the agent stands still: paused, or asleep with its machine. */
+  /** Whether the agent hangs: paused, or asleep with its machine. */
   get isHalted(): boolean {
     return this.isPaused || this.isAsleep;
   }
 
-  /** Whether Interrex manages the server. Until the founding its owner alone decides whether it is writable. */
+  /** Whether Interrex manages the server. Until the bootstrap its owner alone decides whether it is writable. */
   get isManaged(): boolean {
     return this.disk.written.founded;
   }
@@ -222,7 +222,7 @@ export class Host {
       if (this.disk.written.lease !== lease) return;
       if (this.#leaseLeftMs() > 0) return this.guard();
       if (!this.#isOverdue()) return;
-      const patienceMs = this.agent?.isAlive && !this.isPaused ? GUARDIAN_PATIENCE_MS : 0;
+      const patienceMs = this.agent?.isAlive && !this.isPaused ? GUARDIAN_TIMEOUT_MS : 0;
       const killMs = this.#ports.random.between(1, GUARDIAN_KILL_MS);
       this.#ports.world.after(patienceMs + killMs, () => {
         if (!this.#isOverdue()) return;

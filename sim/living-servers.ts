@@ -35,14 +35,14 @@ export const LIVING_SERVERS = {
     settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, silentMs: 4_000 },
     faults: ["log-removed", "log-removed", "server-crash", "server-partition", "machine-reboot", "operator-recover"],
   },
-  // Disks stand still, for a moment or for longer than `stallMs`.
+  // Disks hang, for a moment or for longer than `stallMs`.
   "standing-disks": {
     ...CALM,
     settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000 },
     faultEveryMs: 4_000,
     faults: ["disk-stuck", "disk-stuck", "disk-stuck", "agent-partition", "operator-recover"],
   },
-  // Sessions and streams go on, and no new connection is answered.
+  // Sessions and streams continue, and no new connection is answered.
   "stopped-postmasters": {
     ...CALM,
     settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000 },

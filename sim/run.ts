@@ -20,7 +20,7 @@ import { World } from "./world.ts";
 const HEALING_MS = 180_000;
 /** How long it must stay at rest until that counts. */
 const RESTING_MS = 2_500;
-const LOOK_EVERY_MS = 250;
+const POLL_EVERY_MS = 250;
 
 export interface Outcome {
   seed: number;
@@ -166,7 +166,7 @@ function calm({ world, network, coordinator, hosts, copies, scenario }: Stage): 
     // After a common loss of power each host boots at its own time.
     if (!scenario.faults.includes("power-loss")) host.powerOn();
     host.startAgent();
-    // Before the founding only the owner starts a server.
+    // Before the bootstrap only the owner starts a server.
     if (!host.isManaged && host.server.life === null) host.server.start(100);
   }
 }
@@ -242,7 +242,7 @@ function heal(stage: Stage): Rest {
   let restingSinceMs: number | null = null;
   let rest: Rest = { kind: "unsettled", why: "not looked at yet" };
   while (world.nowMs < endMs && checkers.violation === null) {
-    world.runUntil(world.nowMs + LOOK_EVERY_MS, () => checkers.violation !== null);
+    world.runUntil(world.nowMs + POLL_EVERY_MS, () => checkers.violation !== null);
     readmitForgetful(stage);
     settleDuplicates(stage);
     // An operator first waits whether it heals by itself.

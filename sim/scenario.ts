@@ -72,7 +72,7 @@ export const RIVAL_FAULTS = [
 export const DATA_FAULTS = ["data-restored"] as const;
 
 /**
- * An operator builds members anew, restarts servers and cancels that. They have worlds of their own
+ * An operator builds members again, restarts servers and cancels that. They have worlds of their own
  * (`provisions-and-restarts`), and one seed in eight has them beside its other faults.
  */
 export const RENEWAL_FAULTS = ["operator-provision", "operator-restart", "operator-cancel"] as const;
@@ -122,7 +122,7 @@ export interface Scenario {
   coordinatorCrashP: number;
   /** Whether a guardian fences if the agent cannot. Without one, no fault stops an agent near the end of its lease. */
   hasGuardian: boolean;
-  /** Whether hosts may stand still for longer than every time limit. Sync sets must be safe without time limits. */
+  /** Whether hosts may hang for longer than every time limit. Sync sets must be safe without time limits. */
   isUntimely: boolean;
   /** Whether a primary that gets no answer from the coordinator also polls through its peers. */
   hasTunnel: boolean;
@@ -258,7 +258,7 @@ function busyOperators(random: Random): Partial<Scenario> {
 }
 
 /**
- * Faults that only read quorums survive: quick successive failovers, and hosts that stand still for long. Spec: SYNC-6
+ * Faults that only read quorums survive: quick successive failovers, and hosts that hang for long. Spec: SYNC-6
  */
 function quorumHunt(random: Random): Partial<Scenario> {
   const chaosFromMs = 3_000;

@@ -7,7 +7,7 @@
  * killed server. MariaDB differs: it counts transactions, does not sync what it receives, and lets an administrator
  * write on a replica.
  */
-import type { Endpoint, ServerHealth, Trouble } from "#shared/domain/messages.ts";
+import type { Endpoint, ServerHealth, ProblemReport } from "#shared/domain/messages.ts";
 import type { EngineName, Position } from "#shared/domain/position.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
 import * as logs from "./log.ts";
@@ -93,7 +93,7 @@ export class Server {
   /** Its data directory holds no data. */
   isEmpty = false;
   /** Why the server refuses its own agent's connections. All other clients are served. */
-  refusal: Trouble | null = null;
+  refusal: ProblemReport | null = null;
   /** Where the last orderly stop's shutdown checkpoint begins. Null after any other end, and while the server runs. */
   shutdownLsn: number | null = null;
   /** Stored in the data directory. */
@@ -118,9 +118,9 @@ export class Server {
   /** Since when the server has completed nothing, because its disk or the whole server hangs. */
   #stuckSinceMs: number | null = null;
   #isDiskStuck = false;
-  /** Since when the postmaster alone stands still: sessions and streams go on, and no new one begins. */
+  /** Since when the postmaster alone hangs: sessions and streams continue, and no new one begins. */
   #closedSinceMs: number | null = null;
-  /** Killed while the disk stands still. Processes that wait for the disk end only when it continues. */
+  /** Killed while the disk hangs. Processes that wait for the disk end only when it continues. */
   #isDying = false;
   #heldReplay: HeldReplay | null = null;
   #lastView: ServerView | null = null;
@@ -205,7 +205,7 @@ export class Server {
     return this.#heldReplay ? Math.min(this.#heldReplay.from, this.log.end) : this.log.end;
   }
 
-  /** Whether it takes long to apply what it has received, and goes on with it. */
+  /** Whether it takes long to apply what it has received, and continues with it. */
   get isApplying(): boolean {
     return this.#heldReplay?.isPaused === false && this.applied < this.log.end;
   }
@@ -223,7 +223,7 @@ export class Server {
     return true;
   }
 
-  /** The operator goes on with the cluster from before a `pg_upgrade`. */
+  /** The operator continues with the cluster from before a `pg_upgrade`. */
   goBackTo(before: Log): void {
     if (before.systemId === this.log.systemId) return;
     this.kill();
@@ -302,7 +302,7 @@ export class Server {
     };
   }
 
-  #troubles(): Trouble[] {
+  #troubles(): ProblemReport[] {
     const paused = this.#heldReplay?.isPaused ? [{ code: "replay-paused", detail: "" }] : [];
     const isPrimary = this.process.kind === "running" && !this.process.inRecovery;
     return [...(this.refusal ? [this.refusal] : []), ...paused, ...(isPrimary ? this.syncResets.troubles : [])];
@@ -361,7 +361,7 @@ export class Server {
     this.#lastView = null;
   }
 
-  /** Becomes a copy of another machine's disk. With `isRunning` its memory is copied too, and the server goes on. */
+  /** Becomes a copy of another machine's disk. With `isRunning` its memory is copied too, and the server continues. */
   becomeImageOf(original: Server, isRunning: boolean): void {
     this.log = original.log;
     this.syncNames = original.syncNames;
@@ -398,7 +398,7 @@ export class Server {
   }
 
   /**
-   * Ends every process of the server at once, and the streams that it fed. While the disk stands still, some processes
+   * Ends every process of the server at once, and the streams that it fed. While the disk hangs, some processes
    * wait for it, and end when it continues.
    */
   kill(): void {
@@ -518,7 +518,7 @@ export class Server {
     this.#changed();
   }
 
-  /** The postmaster alone stands still, or continues. */
+  /** The postmaster alone hangs, or continues. */
   setClosed(isClosed: boolean): void {
     if (this.process.kind !== "running") return;
     this.#closedSinceMs = isClosed ? (this.#closedSinceMs ?? this.#ports.world.nowMs) : null;
@@ -528,7 +528,7 @@ export class Server {
     return this.#isAnswering && this.#closedSinceMs === null;
   }
 
-  /** The disk stands still, or continues. Everything that needs it waits, and a killed server ends only afterwards. */
+  /** The disk hangs, or continues. Everything that needs it waits, and a killed server ends only afterwards. */
   setDiskStuck(isStuck: boolean): void {
     if (this.#isDiskStuck === isStuck) return;
     this.#isDiskStuck = isStuck;
@@ -546,14 +546,14 @@ export class Server {
     this.#stuckSinceMs = isStuck ? (this.#stuckSinceMs ?? this.#ports.world.nowMs) : null;
   }
 
-  /** Stops the replay of a replica that goes on receiving; null starts it again. */
+  /** Stops the replay of a replica that continues receiving; null starts it again. */
   holdReplay(how: { isPaused: boolean } | null): void {
     const isReplica = this.process.kind === "running" && this.process.inRecovery;
     this.#heldReplay = how && isReplica ? { ...how, from: this.applied, sinceMs: this.#ports.world.nowMs } : null;
   }
 
   /** Makes the server refuse its agent's connections for this reason; null admits them again. */
-  refuseAgent(refusal: Trouble | null): void {
+  refuseAgent(refusal: ProblemReport | null): void {
     if (this.process.kind !== "running" && refusal !== null) return;
     this.refusal = refusal;
     this.#changed();
@@ -625,7 +625,7 @@ export class Server {
     if (this.stream !== stream || this.isHung || this.isAsleep || this.#isDiskStuck) return;
     stream.heardAtMs = this.#ports.world.nowMs;
     if (sent.end <= this.log.end) return;
-    // The log that it needs next was removed while it stood still.
+    // The log that it needs next was removed while it hung.
     if (this.log.end < sent.start) return this.#lose(stream);
     this.log = sent;
     this.#confirm(stream);

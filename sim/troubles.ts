@@ -1,10 +1,10 @@
-/** Problems of servers that stay alive: a disk that stands still, a refused agent, a well-meant change by hand. */
-import type { Trouble } from "#shared/domain/messages.ts";
+/** Problems of servers that stay alive: a disk that hangs, a refused agent, a well-meant change by hand. */
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 
 /** Why a server that serves its clients refuses its own agent. */
-const REFUSALS: readonly Trouble[] = [
+const REFUSALS: readonly ProblemReport[] = [
   { code: "login-refused", detail: 'FATAL: Peer authentication failed for user "postgres"' },
   { code: "no-connection-free", detail: "FATAL: sorry, too many clients already" },
 ];
@@ -21,7 +21,7 @@ export function holdReplay({ world, random }: FaultPorts, { server }: Host, forM
   world.after(forMs, () => server.holdReplay(null));
 }
 
-/** The disk with the log stands still. Sometimes the agent's state is on it too, and the agent also stands still. */
+/** The disk with the log does not advance. Sometimes the agent's state is on it too, and the agent also hangs. */
 export function stickDisk({ world, random }: FaultPorts, host: Host, forMs: number): void {
   host.server.setDiskStuck(true);
   world.after(forMs, () => host.server.setDiskStuck(false));
@@ -74,7 +74,7 @@ export function resetSync(ports: FaultPorts, forMs: number): void {
   }
 }
 
-/** A package upgrade stops the server in good order and starts it again, while its agent goes on. */
+/** A package upgrade stops the server in good order and starts it again, while its agent continues. */
 export function restartServer({ world, random }: FaultPorts, host: Host): void {
   if (!host.isManaged) return;
   host.server.stopInOrder();

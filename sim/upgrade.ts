@@ -4,7 +4,7 @@ import type { Host } from "./host.ts";
 import { SYSTEM_ID } from "./log.ts";
 
 const TRY_EVERY_MS = 500;
-/** Then the operator gives up, and goes on with the old cluster. */
+/** Then the operator gives up, and continues with the old cluster. */
 const TRIES = 40;
 
 export function upgrade(ports: FaultPorts): void {

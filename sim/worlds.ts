@@ -69,7 +69,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ],
     faultEveryMs: 2_000,
   },
-  // Members are built anew and restarted, while servers, agents, networks and the coordinator fail.
+  // Members are rebuilt and restarted, while servers, agents, networks and the coordinator fail.
   "provisions-and-restarts": {
     ...QUIET,
     faults: [

@@ -56,7 +56,7 @@ export function figuresOf(datasource: DatasourceStatus, status: Status): [string
   ];
   if (endpoint)
     figures.push(["Address", `${endpoint.host.includes(":") ? `[${endpoint.host}]` : endpoint.host}:${endpoint.port}`]);
-  if (manager.state === "stopped") figures.unshift(["Agent", "not heard"]);
+  if (manager.state === "stopped") figures.unshift(["Agent", "not reporting"]);
   if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : duration(latencyMs)]);
   if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);
   return figures;
@@ -77,7 +77,7 @@ function leaseText({ leftMs }: NonNullable<Status["lease"]>): string {
 /** Causes that `reason` replaces with older ones. */
 const NEWER: Record<string, string> = {
   "not-replicating": "gets nothing from the primary",
-  "log-removed": "its next log is gone from the primary",
+  "log-removed": "the primary has deleted the changes that it needs",
 };
 
 /** Null if there is no reason. */
@@ -89,7 +89,7 @@ export function reasonOf({ reason, cause = "" }: DatasourceStatus): string | nul
     case "dataserver-stopped":
       return "its server is stopped";
     case "manager-stopped":
-      return "its agent is not heard";
+      return "its agent is not reporting";
     case "manually-failed":
       return "an operator has failed it";
     case "manually-shunned":

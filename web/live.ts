@@ -15,7 +15,7 @@ const SAMPLES_KEPT_MS = 3_600_000;
 /** In less time the positions that agents report say little of how fast the log grows. */
 const SAMPLE_EVERY_MS = 5_000;
 
-export interface Picture {
+export interface Snapshot {
   status: Status | null;
   /** When the status was received; null before the first one. */
   heardWallMs: number | null;
@@ -29,7 +29,7 @@ export interface Picture {
   samples: Sample[];
 }
 
-export const EMPTY: Picture = {
+export const EMPTY: Snapshot = {
   status: null,
   heardWallMs: null,
   trouble: null,
@@ -41,10 +41,10 @@ export const EMPTY: Picture = {
 export class Live {
   readonly #api: Api;
   readonly #service: string;
-  readonly #changed: (picture: Picture) => void;
+  readonly #changed: (snapshot: Snapshot) => void;
   /** Called when the token is valid no longer. */
   readonly #refused: (reason: string) => void;
-  #picture: Picture = EMPTY;
+  #snapshot: Snapshot = EMPTY;
   /** Ends everything that is under way; null while nobody looks. */
   #session: AbortController | null = null;
   #timer: ReturnType<typeof setTimeout> | undefined;
@@ -53,7 +53,7 @@ export class Live {
 
   constructor(
     { api, service }: { api: Api; service: string },
-    on: { changed: (picture: Picture) => void; refused: (reason: string) => void },
+    on: { changed: (snapshot: Snapshot) => void; refused: (reason: string) => void },
   ) {
     this.#api = api;
     this.#service = service;
@@ -78,12 +78,12 @@ export class Live {
 
   /** Fetches events from before those that are shown. */
   async loadOlder(): Promise<void> {
-    const oldest = this.#picture.events[0]?.id ?? 1;
+    const oldest = this.#snapshot.events[0]?.id ?? 1;
     const after = Math.max(0, oldest - 1 - EVENTS_PAGE);
     try {
       const page = await this.#api.events(this.#service, after, EVENTS_PAGE);
       const older = page.events.filter(({ id }) => id < oldest);
-      this.#show({ events: [...older, ...this.#picture.events], hasOlder: older.length > 0 && after > 0 });
+      this.#show({ events: [...older, ...this.#snapshot.events], hasOlder: older.length > 0 && after > 0 });
     } catch (error) {
       this.#fail(error);
     }
@@ -108,13 +108,13 @@ export class Live {
       this.#isAsking = false;
     }
     if (!this.#session) return;
-    const { status, trouble } = this.#picture;
+    const { status, trouble } = this.#snapshot;
     const isBusy = trouble !== null || status === null || status.primary === null || isMoving(status);
     this.#timer = setTimeout(() => void this.#askStatus(), this.#mustAskAgain ? 0 : isBusy ? BUSY_MS : CALM_MS);
   }
 
   #samplesWith(sample: Sample): Sample[] {
-    const { samples } = this.#picture;
+    const { samples } = this.#snapshot;
     const sinceMs = sample.wallMs - (samples.at(-1)?.wallMs ?? -Infinity);
     if (Math.abs(sinceMs) < SAMPLE_EVERY_MS) return samples;
     // The coordinator's clock was set back: what was measured before has later times.
@@ -126,7 +126,7 @@ export class Live {
     try {
       const { samples } = await this.#api.samples(this.#service);
       const last = samples.at(-1)?.wallMs ?? 0;
-      this.#show({ samples: lately([...samples, ...this.#picture.samples.filter(({ wallMs }) => wallMs > last)]) });
+      this.#show({ samples: lately([...samples, ...this.#snapshot.samples.filter(({ wallMs }) => wallMs > last)]) });
     } catch {
       // The charts begin now, then. What is wrong is said when the status cannot be had.
     }
@@ -136,7 +136,7 @@ export class Live {
     try {
       for await (const events of followEvents(this.#api.eventLog(this.#service, signal), await this.#firstEvent())) {
         if (signal.aborted) return;
-        const known = this.#picture.events;
+        const known = this.#snapshot.events;
         // Smaller numbers than before are of a new log.
         const isNewLog = (events[0]?.id ?? Infinity) <= (known.at(-1)?.id ?? 0);
         this.#show({ events: isNewLog ? events : [...known, ...events] });
@@ -145,14 +145,14 @@ export class Live {
     } catch (error) {
       if (signal.aborted) return;
       this.#fail(error);
-      // The log goes on by itself once it is followed: this was the question where to begin.
+      // The log continues by itself once it is followed: this was the question where to begin.
       setTimeout(() => void (signal.aborted || this.#follow(signal)), CALM_MS);
     }
   }
 
   /** The number after which the events are wanted. */
   async #firstEvent(): Promise<number> {
-    const seen = this.#picture.events.at(-1)?.id;
+    const seen = this.#snapshot.events.at(-1)?.id;
     if (seen !== undefined) return seen;
     const { last } = await this.#api.events(this.#service, Number.MAX_SAFE_INTEGER, 1);
     const first = Math.max(0, last - EVENTS_PAGE);
@@ -167,9 +167,9 @@ export class Live {
     } else this.#show({ trouble: messageOf(error) });
   }
 
-  #show(change: Partial<Picture>): void {
-    this.#picture = { ...this.#picture, ...change };
-    this.#changed(this.#picture);
+  #show(change: Partial<Snapshot>): void {
+    this.#snapshot = { ...this.#snapshot, ...change };
+    this.#changed(this.#snapshot);
   }
 }
 

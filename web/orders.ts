@@ -104,7 +104,7 @@ function recovering(primary: string | null): string[] {
   return [
     primary === null
       ? "The last primary is opened again."
-      : `They replicate from ${primary}, and clients go on meanwhile.`,
+      : `They replicate from ${primary}, and clients continue meanwhile.`,
     "A server that holds writes which the primary lacks is rebuilt, if its host allows that. Those writes are saved in a directory first.",
   ];
 }
@@ -131,7 +131,7 @@ function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary
         label: `Shun ${member}`,
         effects: [
           `${member} stays out until somebody says otherwise: it serves no clients of connectors, and cannot become the primary.`,
-          "Its server goes on replicating. One member fewer can take over if the primary fails.",
+          "Its server continues replicating. One member fewer can take over if the primary fails.",
         ],
       };
     case "welcome":

@@ -141,7 +141,7 @@ const CAUSES: Record<string, string> = {
   "operator-asserted": "an operator vouches that it is dead",
   "promotion-failed": "its promotion failed",
   "promotion-timed-out": "its promotion took too long",
-  "commit-stalled": "its disk stands still",
+  "commit-stalled": "its disk hangs",
   "not-accepting": "it answers no new connection",
   "log-lost": "its data is an older copy",
   "identity-forked": "two agents speak for it",
@@ -165,7 +165,7 @@ function textOf({ kind, data }: EventLine): string | null {
     case "savepoint-created":
       return "New connections wait";
     case "catching-up":
-      return `${member} catches up while clients go on`;
+      return `${member} catches up while clients continue`;
     case "sessions-purging":
       return `Sessions on ${member} are ended`;
     case "transactions-flushing":
@@ -187,11 +187,11 @@ function textOf({ kind, data }: EventLine): string | null {
     case "positions-collecting":
       return `Replicas are compared: ${listed(data["candidates"])}`;
     case "tail-fetching":
-      return `${member} fetches the end of the log from ${word(data["from"])}`;
+      return `${member} fetches the last changes from ${word(data["from"])}`;
     case "tail-salvaged":
-      return `${member} has the end of the log: ${amount(data)}`;
+      return `${member} has the last changes: ${amount(data)}`;
     case "tail-lost":
-      return `${member} goes on without ${amount(data)} of the log`;
+      return `${member} continues without the last ${amount(data)}`;
     case "candidate-chosen":
       return `${member} is chosen`;
     case "epoch-minted":

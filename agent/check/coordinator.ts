@@ -36,7 +36,7 @@ export async function checkCertificate(url: URL): Promise<EngineCheck[]> {
   }
 }
 
-const PATIENCE_MS = 3_000;
+const TIMEOUT_MS = 3_000;
 
 export interface CoordinatorAnswer {
   checks: EngineCheck[];
@@ -84,7 +84,7 @@ async function ask(url: URL, headers: Record<string, string> = {}): Promise<Answ
   const response = await fetch(url, {
     headers: { ...headers, "user-agent": USER_AGENT.agent },
     redirect: "manual",
-    signal: AbortSignal.timeout(PATIENCE_MS),
+    signal: AbortSignal.timeout(TIMEOUT_MS),
   });
   const oursMs = (sentMs + Date.now()) / 2;
   const theirsMs = Date.parse(response.headers.get("date") ?? "");
@@ -101,7 +101,7 @@ function reasonOf(error: unknown): { found: string; remedy: string } {
   // `fetch` wraps the system's error.
   const inner = (error as Error | null)?.cause ?? error;
   const { means, remedy } = UNREACHABLE[causeOf(inner)];
-  const what = causeOf(inner) === "timeout" ? `no whole answer came within ${PATIENCE_MS / 1_000} s` : means;
+  const what = causeOf(inner) === "timeout" ? `no whole answer came within ${TIMEOUT_MS / 1_000} s` : means;
   return { found: `${what} (${detailOf(inner)})`, remedy };
 }
 

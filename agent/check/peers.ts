@@ -10,7 +10,7 @@ import { warning, well } from "../engine/check-result.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
 import { checkClock } from "./clock.ts";
 
-const PATIENCE_MS = 2_000;
+const TIMEOUT_MS = 2_000;
 
 /** Never rejects. */
 export async function checkPeers(view: HostView | null): Promise<EngineCheck[]> {
@@ -27,7 +27,7 @@ async function checkPeer(member: string, { host, port }: Endpoint): Promise<Engi
     const response = await fetch(`http://${address}/`, {
       headers: { "user-agent": USER_AGENT.agent },
       redirect: "manual",
-      signal: AbortSignal.timeout(PATIENCE_MS),
+      signal: AbortSignal.timeout(TIMEOUT_MS),
     });
     const oursMs = (sentMs + Date.now()) / 2;
     await response.body?.cancel();
@@ -36,7 +36,7 @@ async function checkPeer(member: string, { host, port }: Endpoint): Promise<Engi
   } catch (error) {
     const inner = (error as Error | null)?.cause ?? error;
     const { means } = UNREACHABLE[causeOf(inner)];
-    const what = causeOf(inner) === "timeout" ? `no answer within ${PATIENCE_MS / 1_000} s` : means;
+    const what = causeOf(inner) === "timeout" ? `no answer within ${TIMEOUT_MS / 1_000} s` : means;
     return [
       warning(
         name,

@@ -16,7 +16,7 @@ import { proxyHeader } from "./proxy-protocol.ts";
 import { readOnlyStartup } from "./read-only-startup.ts";
 import type { WireProtocol } from "./protocol/wire-protocol.ts";
 import type { Refusal } from "./refusal.ts";
-import type { Course, RouteChange } from "./route-rules.ts";
+import type { Destination, RouteChange } from "./route-rules.ts";
 
 /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
 export type SendProxy = boolean | number;
@@ -32,19 +32,19 @@ export interface ConnectionContext {
   /** The carrier to which a new session may be lent; null without one. */
   nextCarrier: () => Carrier | null;
   /** Where to dial now, without the members in `tried`; null when there is nothing to dial. */
-  nextCourse: (tried: ReadonlySet<MemberName>) => Course | null;
+  nextDestination: (tried: ReadonlySet<MemberName>) => Destination | null;
   /** The servers where a session of this port may be open now. */
-  reachable: () => Course[];
+  reachable: () => Destination[];
   /** Whether bytes may pass on this course at this moment. */
-  covers: (course: Course) => boolean;
+  covers: (destination: Destination) => boolean;
   /** For how long from now on `covers` is true at least, unless a route arrives. */
-  coveredForMs: (course: Course) => number;
-  isSuperseded: (course: Course) => boolean;
+  coveredForMs: (destination: Destination) => number;
+  isSuperseded: (destination: Destination) => boolean;
   refusal: () => Refusal;
   /** A server could not be reached, or ended a session that its client had not ended. */
   failed: (member: MemberName, why: string) => void;
   /** No server runs on this course. */
-  foundDown: (course: Course) => void;
+  foundDown: (destination: Destination) => void;
   /** A server ended a session in good order that had just begun: it has refused the login, or was killed at that moment. */
   endedEarly: () => void;
   openingBegan: (member: MemberName) => void;
@@ -69,10 +69,10 @@ type Phase =
   /** `retry` is null while there is no server to dial: then only the next route starts an attempt. */
   | { kind: "held"; retry: NodeJS.Timeout | null }
   /** The first `sent` early bytes have gone to the server, changed by `edit`. */
-  | { kind: "opening"; course: Course; attempt: Attempt; sent: number; edit: Edit; sinceMs: number }
-  | { kind: "session"; course: Course; server: Socket; up: Flow; down: Flow; sinceMs: number }
+  | { kind: "opening"; destination: Destination; attempt: Attempt; sent: number; edit: Edit; sinceMs: number }
+  | { kind: "session"; destination: Destination; server: Socket; up: Flow; down: Flow; sinceMs: number }
   /** For each server that has not dealt with the request yet, what ends the wait for it. */
-  | { kind: "cancelling"; waits: Map<Course, () => void> }
+  | { kind: "cancelling"; waits: Map<Destination, () => void> }
   | { kind: "refusing" }
   | { kind: "closed" };
 
@@ -120,9 +120,9 @@ export class Connection {
   }
 
   /** The server that is being opened or in use; null without one. */
-  get course(): Course | null {
+  get destination(): Destination | null {
     const phase = this.#phase;
-    return phase.kind === "opening" || phase.kind === "session" ? phase.course : null;
+    return phase.kind === "opening" || phase.kind === "session" ? phase.destination : null;
   }
 
   /** A new route has arrived, or its proof runs longer. Spec: DOOR-3 */
@@ -133,11 +133,11 @@ export class Connection {
         if (change === "changed" || phase.retry === null) this.#dial();
         return;
       case "opening":
-        if (this.#context.isSuperseded(phase.course)) this.#dial();
+        if (this.#context.isSuperseded(phase.destination)) this.#dial();
         else this.#feed();
         return;
       case "session":
-        if (this.#context.isSuperseded(phase.course)) {
+        if (this.#context.isSuperseded(phase.destination)) {
           this.destroy();
           return;
         }
@@ -145,7 +145,7 @@ export class Connection {
         phase.down.advance();
         return;
       case "cancelling":
-        for (const [course, end] of phase.waits) if (this.#context.isSuperseded(course)) end();
+        for (const [destination, end] of phase.waits) if (this.#context.isSuperseded(destination)) end();
         return;
       case "refusing":
       case "closed":
@@ -173,30 +173,30 @@ export class Connection {
     if (this.#cancel()) return;
     this.#leavePhase();
     this.#tried.clear();
-    const course = this.#context.nextCourse(this.#tried);
-    if (course) {
-      this.#open(course);
+    const destination = this.#context.nextDestination(this.#tried);
+    if (destination) {
+      this.#open(destination);
       return;
     }
     this.#phase = { kind: "held", retry: null };
     if (this.#isHoldOver) this.#refuse();
   }
 
-  #open(course: Course): void {
-    const attempt = this.#attempt(course, {
+  #open(destination: Destination): void {
+    const attempt = this.#attempt(destination, {
       onConnected: () => this.#feed(),
       onAnswer: () => this.#feed(),
       onFailed: (why, isDown) => {
-        if (isDown) this.#context.foundDown(course);
-        this.#attemptFailed(course.target.member, why);
+        if (isDown) this.#context.foundDown(destination);
+        this.#attemptFailed(destination.target.member, why);
       },
     });
-    const edit = course.isFallback ? readOnlyStartup() : asItIs;
-    this.#phase = { kind: "opening", course, attempt, sent: 0, edit, sinceMs: this.#context.now() };
-    this.#context.openingBegan(course.target.member);
+    const edit = destination.isFallback ? readOnlyStartup() : asItIs;
+    this.#phase = { kind: "opening", destination, attempt, sent: 0, edit, sinceMs: this.#context.now() };
+    this.#context.openingBegan(destination.target.member);
   }
 
-  #attempt({ target }: Course, events: Pick<AttemptOptions, "onConnected" | "onAnswer" | "onFailed">): Attempt {
+  #attempt({ target }: Destination, events: Pick<AttemptOptions, "onConnected" | "onAnswer" | "onFailed">): Attempt {
     const { sendProxy, dialTimeoutMs, lookup, protocol } = this.#context;
     return new Attempt({
       target: typeof sendProxy === "number" ? { ...target, port: sendProxy } : target,
@@ -219,18 +219,18 @@ export class Connection {
     if (courses.length === 0) return false;
     this.#leavePhase();
     this.#stopReadingEarly();
-    const waits = new Map<Course, () => void>();
+    const waits = new Map<Destination, () => void>();
     this.#phase = { kind: "cancelling", waits };
-    for (const course of courses) {
+    for (const destination of courses) {
       // A server closes the connection when it has cancelled. Drivers wait for that, so that the request cannot hit their next statement.
       const end = (): void => {
         attempt.abandon();
-        waits.delete(course);
+        waits.delete(destination);
         if (waits.size === 0) this.#client.destroySoon();
       };
-      const ask = (): void => (this.#context.covers(course) ? attempt.write(this.#early) : end());
-      const attempt = this.#attempt(course, { onConnected: ask, onAnswer: end, onFailed: end });
-      waits.set(course, end);
+      const ask = (): void => (this.#context.covers(destination) ? attempt.write(this.#early) : end());
+      const attempt = this.#attempt(destination, { onConnected: ask, onAnswer: end, onFailed: end });
+      waits.set(destination, end);
     }
     return true;
   }
@@ -241,7 +241,7 @@ export class Connection {
     this.#context.openingEnded(member);
     this.#context.failed(member, why);
     this.#tried.add(member);
-    const next = this.#isHoldOver ? null : this.#context.nextCourse(this.#tried);
+    const next = this.#isHoldOver ? null : this.#context.nextDestination(this.#tried);
     if (next) {
       this.#open(next);
       return;
@@ -255,7 +255,7 @@ export class Connection {
   #feed(): void {
     if (this.#cancel()) return;
     const phase = this.#phase;
-    if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.course)) return;
+    if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;
     const resendable = this.#context.protocol.resendable(this.#early);
     if (phase.attempt.hasAnswered || resendable === "never") {
       this.#beginSession(phase);
@@ -267,28 +267,28 @@ export class Connection {
   }
 
   /** Spec: DOOR-2 */
-  #beginSession({ course, attempt, sent, edit, sinceMs: dialledMs }: Extract<Phase, { kind: "opening" }>): void {
+  #beginSession({ destination, attempt, sent, edit, sinceMs: dialledMs }: Extract<Phase, { kind: "opening" }>): void {
     clearTimeout(this.#holdTimer);
     this.#stopReadingEarly();
     const client = this.#client;
     const { server, answer } = attempt.handOver();
     server.on("error", ignoreError);
-    const mayForward = (): boolean => this.#context.covers(course);
+    const mayForward = (): boolean => this.#context.covers(destination);
     const first = edit(this.#early.subarray(sent));
     const { nextCarrier, coveredForMs } = this.#context;
     const carrier = nextCarrier();
-    const rules = { mayForward, lending: carrier && { carrier, provedForMs: () => coveredForMs(course) } };
+    const rules = { mayForward, lending: carrier && { carrier, provedForMs: () => coveredForMs(destination) } };
     const up = new Flow({ source: client, destination: server, first, ...(edit !== asItIs && { edit }), ...rules });
     const down = new Flow({ source: server, destination: client, first: answer, ...rules });
     this.#early = Buffer.alloc(0);
     const sinceMs = this.#context.now();
-    const session = { kind: "session", course, server, up, down, sinceMs } as const;
+    const session = { kind: "session", destination, server, up, down, sinceMs } as const;
     this.#phase = session;
     client.once("end", () => server.setKeepAlive(true, KEEP_ALIVE_SOON_MS));
     server.once("end", () => this.#serverEnded(session));
     server.once("close", (hadError) => this.#serverClosed(session, hadError));
-    this.#context.openingEnded(course.target.member);
-    this.#context.sessionBegan(course.target.member);
+    this.#context.openingEnded(destination.target.member);
+    this.#context.sessionBegan(destination.target.member);
     this.#context.turnEnded(sinceMs - dialledMs);
     up.advance();
     down.advance();
@@ -300,20 +300,21 @@ export class Connection {
    * notices at once: older sessions, and whoever connects next.
    */
   #serverEnded(session: Extract<Phase, { kind: "session" }>): void {
-    if (!this.#isUnasked(session)) return;
+    if (!this.#isWithoutSql(session)) return;
     if (this.#context.now() - session.sinceMs < LOGIN_MS) this.#context.endedEarly();
-    else this.#context.failed(session.course.target.member, "closed by the server");
+    else this.#context.failed(session.destination.target.member, "closed by the server");
   }
 
   /** If the server ends a session after it has sent data, and the client did not end it, the server may have failed. */
-  #isUnasked({ down }: Extract<Phase, { kind: "session" }>): boolean {
+  #isWithoutSql({ down }: Extract<Phase, { kind: "session" }>): boolean {
     return !this.#client.readableEnded && !this.#client.destroyed && down.hasForwarded;
   }
 
   #serverClosed(session: Extract<Phase, { kind: "session" }>, hadError: boolean): void {
     // What a client still sends to a server that has closed is answered with a reset, which says nothing new.
     const wasReset = hadError && !session.server.readableEnded;
-    if (wasReset && this.#isUnasked(session)) this.#context.failed(session.course.target.member, "reset by the server");
+    if (wasReset && this.#isWithoutSql(session))
+      this.#context.failed(session.destination.target.member, "reset by the server");
     if (hadError || !session.server.readableEnded) this.#client.destroy();
     this.#closeIfDone();
   }
@@ -330,7 +331,7 @@ export class Connection {
     if (phase.kind === "closed" || !this.#client.closed) return;
     if (phase.kind === "session") {
       if (!phase.server.closed) return;
-      this.#context.sessionEnded(phase.course.target.member);
+      this.#context.sessionEnded(phase.destination.target.member);
     }
     this.#leavePhase();
     this.#phase = { kind: "closed" };
@@ -367,7 +368,8 @@ export class Connection {
     const phase = this.#phase;
     if (phase.kind === "cancelling") for (const end of phase.waits.values()) end();
     if (phase.kind === "held") this.#refuse();
-    if (phase.kind === "opening" && !(phase.attempt.isConnected && this.#context.covers(phase.course))) this.#refuse();
+    if (phase.kind === "opening" && !(phase.attempt.isConnected && this.#context.covers(phase.destination)))
+      this.#refuse();
   };
 
   #refuse(): void {
@@ -385,7 +387,7 @@ export class Connection {
     if (this.#phase.kind === "cancelling") for (const end of this.#phase.waits.values()) end();
     if (this.#phase.kind !== "opening") return;
     this.#phase.attempt.abandon();
-    this.#context.openingEnded(this.#phase.course.target.member);
+    this.#context.openingEnded(this.#phase.destination.target.member);
     this.#context.turnEnded(null);
   }
 }

@@ -3,7 +3,7 @@
  *
  * They forward bytes, and read only a client's first packets. Bytes pass only under a proof that the primary still
  * reigns, or that a replica is fit to be read from. So a second writer gets no traffic through a connector, even after
- * this process or its whole machine stood still. A client that finds no server waits without an error, up to a limit.
+ * this process or its whole machine hung. A client that finds no server waits without an error, up to a limit.
  */
 import type { LookupFunction } from "node:net";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
@@ -134,14 +134,14 @@ export class Connector {
     }
   }
 
-  /** Carries out what operators have ordered. The sessions on a replica that is drained go on. Spec: ROUTER-1, ROUTER-2 */
+  /** Carries out what operators have ordered. The sessions on a replica that is drained continue. Spec: ROUTER-1, ROUTER-2 */
   obey({ order, draining }: ConnectorOrders): void {
     this.setEnabled(order === "online");
     if (order === "offline") for (const listener of this.#listeners()) listener.endSessions();
     this.#readOnly?.drain(new Set(draining));
   }
 
-  /** Offline, the connector refuses new and waiting clients at once; open sessions go on under their proof. */
+  /** Offline, the connector refuses new and waiting clients at once; open sessions continue under their proof. */
   setEnabled(isEnabled: boolean): void {
     if (this.#isEnabled === isEnabled) return;
     this.#isEnabled = isEnabled;

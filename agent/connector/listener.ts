@@ -14,7 +14,7 @@ import { LetInPace, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { receiveProxyHeader } from "./proxy-protocol.ts";
 import type { Refusal } from "./refusal.ts";
-import { type Course, coveredForMs, type RouteChange, type RouteRules } from "./route-rules.ts";
+import { type Destination, coveredForMs, type RouteChange, type RouteRules } from "./route-rules.ts";
 import { SpacedSignal } from "./spaced-signal.ts";
 
 export interface ListenerOptions<State, AnyRoute extends Route> {
@@ -175,13 +175,13 @@ export class Listener<State, AnyRoute extends Route> {
     return change;
   }
 
-  /** Offline, the listener refuses new and waiting clients at once; open sessions go on under their proof. */
+  /** Offline, the listener refuses new and waiting clients at once; open sessions continue under their proof. */
   setEnabled(isEnabled: boolean): void {
     this.#isEnabled = isEnabled;
     if (!isEnabled) for (const connection of this.#connections) connection.stopWaiting();
   }
 
-  /** Sends no new sessions to these members. Open ones go on. */
+  /** Sends no new sessions to these members. Open ones continue. */
   drain(members: ReadonlySet<MemberName>): void {
     const isSame = members.size === this.#drained.size && [...members].every((member) => this.#drained.has(member));
     if (isSame) return;
@@ -262,7 +262,7 @@ export class Listener<State, AnyRoute extends Route> {
     }
   }
 
-  #courses(): Course[] {
+  #courses(): Destination[] {
     if (!this.#isEnabled) return [];
     const courses = this.#options.rules.dialable(this.#route, this.#options.now());
     return courses.filter(({ target, isFallback }) => isFallback || !this.#drained.has(target.member));
@@ -279,18 +279,18 @@ export class Listener<State, AnyRoute extends Route> {
       holdTimeoutMs,
       dialTimeoutMs,
       lookup,
-      nextCourse: (tried) => {
+      nextDestination: (tried) => {
         const untried = this.#courses().filter(({ target }) => !tried.has(target.member));
         return this.#spread.take(untried, now());
       },
       reachable: () => rules.reachable(this.#route, now()),
-      covers: (course) => rules.covers(this.#route, course, now()),
-      coveredForMs: (course) => coveredForMs(rules, this.#route, course, now()),
-      isSuperseded: (course) => rules.isSuperseded(this.#route, course),
+      covers: (destination) => rules.covers(this.#route, destination, now()),
+      coveredForMs: (destination) => coveredForMs(rules, this.#route, destination, now()),
+      isSuperseded: (destination) => rules.isSuperseded(this.#route, destination),
       refusal: () => (this.#isEnabled ? refusals.unavailable : refusals.offline),
       failed: (member, why) => this.#failed(member, why),
-      foundDown: (course) => {
-        this.#route = rules.foundDown?.(this.#route, course, now()) ?? this.#route;
+      foundDown: (destination) => {
+        this.#route = rules.foundDown?.(this.#route, destination, now()) ?? this.#route;
       },
       endedEarly: () => {
         if (this.#isListening) this.#earlyEnds.raise();
@@ -380,7 +380,7 @@ export class Listener<State, AnyRoute extends Route> {
   #cutUnproved(endMs: number): void {
     const { rules } = this.#options;
     const unproved = [...this.#connections].filter(
-      ({ course }) => course !== null && !rules.covers(this.#route, course, endMs),
+      ({ destination }) => destination !== null && !rules.covers(this.#route, destination, endMs),
     );
     if (unproved.length === 0) return;
     this.#warn({ route: this.#route }, "no proof came: the sessions that waited for it are cut");

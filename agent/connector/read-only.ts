@@ -8,7 +8,7 @@
 import type { Route, Upstream } from "#shared/domain/messages.ts";
 import type { Epoch } from "#shared/domain/reign.ts";
 import { READ_WRITE, type RouteState } from "./route-proof.ts";
-import { type Course, type RouteRules, type ReadOnlyRoute, type RouteChange, sameTarget } from "./route-rules.ts";
+import { type Destination, type RouteRules, type ReadOnlyRoute, type RouteChange, sameTarget } from "./route-rules.ts";
 
 export interface ReadOnlyState {
   /** The highest epoch that a list has named. */
@@ -42,7 +42,7 @@ function isNamed({ targets }: ReadOnlyState, target: Upstream): boolean {
   return targets.some((named) => sameTarget(named, target));
 }
 
-function listed({ epoch, targets, validUntilMs }: ReadOnlyState, nowMs: number): Course[] {
+function listed({ epoch, targets, validUntilMs }: ReadOnlyState, nowMs: number): Destination[] {
   return nowMs < validUntilMs ? targets.map((target) => ({ epoch, target })) : [];
 }
 
@@ -92,13 +92,17 @@ export const READ_ONLY_OR_PRIMARY: RouteRules<FallbackState, Route> = {
     ...READ_ONLY.reachable(replicas, nowMs),
     ...READ_WRITE.reachable(primary, nowMs).map(asFallback),
   ],
-  covers: ({ replicas, primary }, course, nowMs) =>
-    course.isFallback ? READ_WRITE.covers(primary, course, nowMs) : READ_ONLY.covers(replicas, course, nowMs),
-  isSuperseded: ({ replicas, primary }, course) =>
-    course.isFallback ? READ_WRITE.isSuperseded(primary, course) : READ_ONLY.isSuperseded(replicas, course),
+  covers: ({ replicas, primary }, destination, nowMs) =>
+    destination.isFallback
+      ? READ_WRITE.covers(primary, destination, nowMs)
+      : READ_ONLY.covers(replicas, destination, nowMs),
+  isSuperseded: ({ replicas, primary }, destination) =>
+    destination.isFallback
+      ? READ_WRITE.isSuperseded(primary, destination)
+      : READ_ONLY.isSuperseded(replicas, destination),
   proofEndsMs: ({ replicas, primary }) => [...READ_ONLY.proofEndsMs(replicas), ...READ_WRITE.proofEndsMs(primary)],
 };
 
-function asFallback({ epoch, target }: Course): Course {
+function asFallback({ epoch, target }: Destination): Destination {
   return { epoch, target, isFallback: true };
 }

@@ -6,9 +6,9 @@
  * new connections may go, the newest route counts.
  */
 import type { Epoch } from "#shared/domain/reign.ts";
-import { type Course, type ReadWriteRoute, type RouteChange, type RouteRules, sameTarget } from "./route-rules.ts";
+import { type Destination, type ReadWriteRoute, type RouteChange, type RouteRules, sameTarget } from "./route-rules.ts";
 
-export interface RouteProof extends Course {
+export interface RouteProof extends Destination {
   /** The first instant, in ms of the connector's clock, at which the proof no longer holds. */
   validUntilMs: number;
 }
@@ -43,7 +43,7 @@ export function acceptRoute(
   const ignored = { state, change: "ignored" } as const;
   if (route.epoch < state.epoch) return ignored;
   if (!Number.isFinite(sentMs) || !Number.isFinite(route.validMs)) return ignored;
-  if (route.epoch > state.epoch) return { state: newCourse(route, sentMs), change: "changed" };
+  if (route.epoch > state.epoch) return { state: newDestination(route, sentMs), change: "changed" };
   const isNewest = sentMs >= state.sentMs;
   if (state.proof && route.target && sameTarget(state.proof.target, route.target)) {
     const proof = prolonged(state.proof, sentMs + route.validMs);
@@ -52,7 +52,7 @@ export function acceptRoute(
       : { state: { ...state, proof }, change: "renewed" };
   }
   if (!isNewest) return ignored;
-  if (route.target) return { state: newCourse(route, sentMs), change: "changed" };
+  if (route.target) return { state: newDestination(route, sentMs), change: "changed" };
   return decided({ ...state, sentMs }, false);
 }
 
@@ -74,13 +74,13 @@ function isInDoubt({ heardMs = Infinity, downMs = -Infinity }: RouteState): bool
 }
 
 /** Whether bytes may pass on `course` at `nowMs`. Spec: DOOR-1 */
-export function covers(state: RouteState, course: Course, nowMs: number): boolean {
+export function covers(state: RouteState, destination: Destination, nowMs: number): boolean {
   const proof = state.proof;
   return (
     proof !== null &&
-    proof.epoch === course.epoch &&
+    proof.epoch === destination.epoch &&
     nowMs < proof.validUntilMs &&
-    sameTarget(proof.target, course.target)
+    sameTarget(proof.target, destination.target)
   );
 }
 
@@ -88,9 +88,9 @@ export function covers(state: RouteState, course: Course, nowMs: number): boolea
  * Whether `course` is over for good: a later epoch has begun, or the primary of the same epoch has another address.
  * Spec: DOOR-3
  */
-export function isSuperseded(state: RouteState, course: Course): boolean {
-  if (state.epoch > course.epoch) return true;
-  return state.proof !== null && !sameTarget(state.proof.target, course.target);
+export function isSuperseded(state: RouteState, destination: Destination): boolean {
+  if (state.epoch > destination.epoch) return true;
+  return state.proof !== null && !sameTarget(state.proof.target, destination.target);
 }
 
 /** The proof under which a new connection may be dialled at `nowMs`; null when it has to wait. */
@@ -103,7 +103,7 @@ export function dialable(state: RouteState, nowMs: number): RouteProof | null {
 export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   unheard: NO_ROUTE,
   accept: acceptDated,
-  foundDown: (state, course, nowMs) => (isSuperseded(state, course) ? state : { ...state, downMs: nowMs }),
+  foundDown: (state, destination, nowMs) => (isSuperseded(state, destination) ? state : { ...state, downMs: nowMs }),
   dialable: (state, nowMs) => {
     const proof = dialable(state, nowMs);
     return proof ? [proof] : [];
@@ -114,7 +114,7 @@ export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   proofEndsMs: ({ proof }) => (proof ? [proof.validUntilMs] : []),
 };
 
-function newCourse(route: ReadWriteRoute, sentMs: number): RouteState {
+function newDestination(route: ReadWriteRoute, sentMs: number): RouteState {
   const { epoch, target, validMs } = route;
   const proof = target && { epoch, target, validUntilMs: sentMs + validMs };
   return { epoch, sentMs, proof, accepting: target !== null && !route.hold };

@@ -6,7 +6,7 @@ export type ReadWriteRoute = Extract<Route, { service: "read-write" }>;
 export type ReadOnlyRoute = Extract<Route, { service: "read-only" }>;
 
 /** What a session is bound to for its whole life: one server at one address, chosen in one epoch. */
-export interface Course {
+export interface Destination {
   epoch: Epoch;
   target: Upstream;
   /** Set for a reader's course to the primary: it comes after every replica, and its proof is the writers'. */
@@ -23,15 +23,15 @@ export interface RouteRules<State, AnyRoute extends Route> {
   /** Takes a route that answers a request sent at `sentMs`. */
   accept: (state: State, route: AnyRoute, sentMs: number) => { state: State; change: RouteChange };
   /** Takes note that no server was running on `course` at `nowMs`; absent where that changes nothing. */
-  foundDown?: (state: State, course: Course, nowMs: number) => State;
+  foundDown?: (state: State, destination: Destination, nowMs: number) => State;
   /** Where a new connection may be dialled at `nowMs`; none when it has to wait. */
-  dialable: (state: State, nowMs: number) => Course[];
+  dialable: (state: State, nowMs: number) => Destination[];
   /** Where sessions may be open at `nowMs`, also while new connections have to wait. */
-  reachable: (state: State, nowMs: number) => Course[];
+  reachable: (state: State, nowMs: number) => Destination[];
   /** Whether bytes may pass on `course` at `nowMs`. */
-  covers: (state: State, course: Course, nowMs: number) => boolean;
+  covers: (state: State, destination: Destination, nowMs: number) => boolean;
   /** Whether `course` is over for good. */
-  isSuperseded: (state: State, course: Course) => boolean;
+  isSuperseded: (state: State, destination: Destination) => boolean;
   /** For each proof the first instant at which it no longer holds; empty while no server is named. */
   proofEndsMs: (state: State) => number[];
 }
@@ -40,10 +40,10 @@ export interface RouteRules<State, AnyRoute extends Route> {
 export function coveredForMs<State>(
   rules: Pick<RouteRules<State, Route>, "covers" | "proofEndsMs">,
   state: State,
-  course: Course,
+  destination: Destination,
   nowMs: number,
 ): number {
-  if (!rules.covers(state, course, nowMs)) return 0;
+  if (!rules.covers(state, destination, nowMs)) return 0;
   return Math.min(...rules.proofEndsMs(state).filter((endMs) => endMs > nowMs)) - nowMs;
 }
 

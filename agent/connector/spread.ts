@@ -4,7 +4,7 @@
  * connections and would attract every new client. The primary comes after every replica.
  */
 import type { MemberName } from "#shared/domain/names.ts";
-import type { Course } from "./route-rules.ts";
+import type { Destination } from "./route-rules.ts";
 
 interface Load {
   /** Connections that are being opened or are open. */
@@ -24,7 +24,7 @@ export class Spread {
   #turn = 0;
 
   /** The course for the next connection at `nowMs`; null when there is nothing to choose from. Spec: READ-1 */
-  take(courses: Course[], nowMs: number): Course | null {
+  take(courses: Destination[], nowMs: number): Destination | null {
     const chosen = courses.toSorted((a, b) => this.#order(a, b, nowMs))[0];
     if (!chosen) return null;
     this.#turn += 1;
@@ -49,7 +49,7 @@ export class Spread {
   }
 
   /** Negative when `a` comes first. */
-  #order(a: Course, b: Course, nowMs: number): number {
+  #order(a: Destination, b: Destination, nowMs: number): number {
     const [left, right] = [this.#load(a.target.member), this.#load(b.target.member)];
     const hasFailed = (load: Load): number => (nowMs - load.failedMs < LATELY_MS ? 1 : 0);
     return (

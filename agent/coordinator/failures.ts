@@ -32,7 +32,7 @@ export const UNREACHABLE = {
   },
   "hung-up": {
     means: "the connection was cut before a whole answer had come",
-    remedy: "look at the coordinator's log and at proxies between, and whether `coordinator` should say https",
+    remedy: "check the coordinator's log and proxies between, and whether `coordinator` should say https",
   },
   certificate: {
     means: "its certificate is not to be trusted, or is another host's",
@@ -56,7 +56,7 @@ export const UNREACHABLE = {
   },
   status: {
     means: "something answered with an error that is not the coordinator's own",
-    remedy: "look at the proxy or platform in front of it",
+    remedy: "check the proxy or platform in front of it",
   },
   "not-a-reply": {
     means: "the answer is no reply of this protocol",
@@ -158,7 +158,7 @@ function codeOf(error: unknown): string {
   return typeof code === "string" ? code : "";
 }
 
-/** An outage ends with the first reply. Trouble after that is logged again. Spec: NET-1 */
+/** An outage ends with the first reply. ProblemReport after that is logged again. Spec: NET-1 */
 export function tellOutcomes(log: Pick<Logger, "info" | "warn" | "error">): (outcome: PollOutcome) => void {
   const logged = new Set<string>();
   let isAnswered = false;

@@ -34,7 +34,7 @@ export interface NameServiceOptions {
 /** After an answer or a failure, no new question is asked for this long. */
 const FRESH_MS = 1_000;
 /** How long a new answer is waited for when there is an earlier one, counted from the question. */
-const PATIENCE_MS = 100;
+const TIMEOUT_MS = 100;
 /** Longer than a resolver takes to skip one or two servers that are down. */
 const LONGEST_MS = 15_000;
 /** The exit status of getent for a name that it does not know, or cannot resolve. */
@@ -73,7 +73,7 @@ export class NameService {
     if (addresses.length > 0 && nowMs - known.settledMs < FRESH_MS) return addresses;
     const asking = (known.asking ??= this.#askFor(name, known));
     if (addresses.length === 0) return asking;
-    const leftMs = known.askedMs + PATIENCE_MS - nowMs;
+    const leftMs = known.askedMs + TIMEOUT_MS - nowMs;
     return leftMs > 0 ? Promise.race([asking, pause(leftMs, addresses, { ref: false })]) : addresses;
   }
 

@@ -5,9 +5,9 @@
  */
 import {
   type Guarantee,
-  MOST_TROUBLES,
+  MAX_TROUBLES,
   type Repair,
-  type Trouble,
+  type ProblemReport,
   type Endpoint,
   type SyncSet,
 } from "#shared/domain/messages.ts";
@@ -39,7 +39,7 @@ export interface Condition<Facts, Means> {
   /** Null if it holds, or does not concern a server with these orders. */
   judge(facts: Facts, orders: Orders): Deviation | null;
   /**
-   * Only for what is the agent's own, which is not judged before the founding. Resolves when the condition is in force
+   * Only for what is the agent's own, which is not judged before the bootstrap. Resolves when the condition is in force
    * again; after a rejection it is tried again. No task is running when it is called, but one may come at its first
    * `await`: so it joins the engine's queue of tasks before that.
    */
@@ -187,7 +187,7 @@ export class Conditions<Look, Survey, Means> {
     const seq = (this.#repairs.at(-1)?.seq ?? 0) + 1;
     const gapMs = Math.ceil(performance.now() - breach.heldMs);
     const repair = { seq, code, detail: cut(breach.found), breaks: breach.breaks, gapMs };
-    this.#repairs = [...this.#repairs, repair].slice(-MOST_TROUBLES.repairs);
+    this.#repairs = [...this.#repairs, repair].slice(-MAX_TROUBLES.repairs);
   }
 
   /** Notes what was found, and begins the restoration where one is allowed and due. */
@@ -218,7 +218,7 @@ export class Conditions<Look, Survey, Means> {
   #reportedIn(observation: Observation): Observation {
     if (this.#breaches.size === 0 && this.#repairs.length === 0) return observation;
     const found = [...this.#breaches].map(([code, breach]) => troubleOfBreach(code, breach));
-    const troubles = [...found, ...observation.health.troubles].slice(0, MOST_TROUBLES.count);
+    const troubles = [...found, ...observation.health.troubles].slice(0, MAX_TROUBLES.count);
     const repairs = this.#repairs.length > 0 && { repairs: this.#repairs };
     return { ...observation, health: { ...observation.health, troubles, ...repairs } };
   }
@@ -251,13 +251,13 @@ function isSame(one: Orders, other: Orders | null): boolean {
   return one === other || JSON.stringify(one) === JSON.stringify(other);
 }
 
-function troubleOfBreach(code: string, { found, remedy, breaks, failure }: Breach): Trouble {
+function troubleOfBreach(code: string, { found, remedy, breaks, failure }: Breach): ProblemReport {
   const detail = failure === null ? found : `${found}; the agent could not restore it (${failure.words})`;
   return { code, detail: cut(detail), remedy: cut(remedy), breaks };
 }
 
 function cut(text: string): string {
-  return text.slice(0, MOST_TROUBLES.detail);
+  return text.slice(0, MAX_TROUBLES.detail);
 }
 
 export interface Orders {

@@ -10,8 +10,8 @@ import {
   type LogNeed,
   type LogPoint,
   type SyncSet,
-  MOST_TROUBLES,
-  type Trouble,
+  MAX_TROUBLES,
+  type ProblemReport,
 } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
 import type { OrdersNow } from "./conditions.ts";
@@ -124,7 +124,7 @@ export interface Engine {
   /** Takes over a server that runs as primary, and makes its next start read-only. No session notices. */
   adopt(deadlineMs: number): Promise<EngineOutcome>;
   /**
-   * Opens a read-only server, whose log goes on under the timeline number `timeline` or a higher one; ok when it
+   * Opens a read-only server, whose log continues under the timeline number `timeline` or a higher one; ok when it
    * accepts writes and would start read-only again. `mayOpen` is asked last of all. If it refuses, the server stays
    * closed.
    */
@@ -142,16 +142,16 @@ export interface Engine {
    */
   fence(limits: { fastMs: number; killMs: number; deadlineMs: number }): Promise<EngineOutcome>;
   /**
-   * Waits until no old process of the server can write any more, and leaves a server alone that was started anew: ok
+   * Waits until no old process of the server can write any more, and leaves a server alone that was started again: ok
    * when no process is left, or only those of a postmaster that is in recovery. Orphans of a dead postmaster are
    * killed.
    */
   awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome>;
-  /** Writes a checkpoint while clients go on, so that a clean stop soon after is short. */
+  /** Writes a checkpoint while clients continue, so that a clean stop soon after is short. */
   prepareStop(deadlineMs: number): Promise<EngineOutcome>;
   /**
    * Blocks client sessions for a switch: new and idle ones are terminated at once, those in a transaction when it ends
-   * or after `drainMs`; replication goes on. ok when no client session is left; the value comes from
+   * or after `drainMs`; replication continues. ok when no client session is left; the value comes from
    * `blockResultValue`. The block lasts until `unblockSessions`, the server's end, or `deadlineMs`. It never outlives
    * this process. If it fails with `sessions-left`, new sessions are let in again.
    */
@@ -172,7 +172,7 @@ export interface Engine {
    */
   rebuild(upstream: Endpoint, fork: LogPoint, deadlineMs: number, copying?: Copying): Promise<EngineOutcome>;
   /**
-   * Builds the data directory anew as a copy of `upstream`, a primary or a replica, whatever the directory holds. Its
+   * Rebuilds the data directory as a copy of `upstream`, a primary or a replica, whatever the directory holds. Its
    * old content stays beside it, and this host's configuration is kept. Leaves the server stopped, and read-only at its
    * next start. `deadlineMs` begins again whenever more was copied. Fails with `clone-failed` or `called-off` (nothing
    * was changed), or `clone-stuck`.
@@ -200,20 +200,20 @@ export interface Engine {
   takeTail(until: LogPoint, fetch: (range: TailRange) => Promise<Buffer>, deadlineMs: number): Promise<EngineOutcome>;
   /** Looks at the server and its configuration without changing anything. `among`: the other members, if known. */
   check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]>;
-  /** Closes connections, watches and timers. The server goes on. */
+  /** Closes connections, watches and timers. The server continues. */
   close(): Promise<void>;
 }
 
 /** Cuts `detail` to its limit, because a poll with a longer one would be refused as a whole. */
-export function troubleOf(code: ServerProblemCode, detail: string, names?: readonly string[]): Trouble {
+export function problemReport(code: ServerProblemCode, detail: string, names?: readonly string[]): ProblemReport {
   const facts = names && {
-    names: names.slice(0, MOST_TROUBLES.names).map((name) => name.slice(0, MOST_TROUBLES.name)),
+    names: names.slice(0, MAX_TROUBLES.names).map((name) => name.slice(0, MAX_TROUBLES.name)),
   };
-  return { code, detail: detail.slice(0, MOST_TROUBLES.detail), ...facts };
+  return { code, detail: detail.slice(0, MAX_TROUBLES.detail), ...facts };
 }
 
 /** A delayed replica turns to another upstream only after its delay. */
-export const AWAITS_ITS_DELAY = troubleOf(
+export const AWAITS_ITS_DELAY = problemReport(
   "not-streaming",
   "it is a delayed replica, and first applies what it has received",
 );

@@ -24,7 +24,7 @@ export function undoExchange(data: string): string | null {
 
 export const STUCK = "clone-stuck";
 
-/** Fails with `clone-stuck` if the way back fails, too: what lies in the data directory's place must not be trusted. */
+/** Fails with `clone-stuck` if the way back fails, too: what is in the data directory's place must not be trusted. */
 export async function orStuck(
   { data, old }: { data: string; old: string },
   goBack: () => Promise<void>,

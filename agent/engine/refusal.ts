@@ -17,6 +17,6 @@ export async function assertOk(pending: Promise<EngineOutcome>): Promise<void> {
 }
 
 /** Throws once the task has been cancelled: after a fence, what it does must not outlive the server. */
-export function mustNotBeFenced({ signal }: { signal: AbortSignal }): void {
+export function assertNotCancelled({ signal }: { signal: AbortSignal }): void {
   if (signal.aborted) throw new Refusal("called-off", "cancelled by a fence or a newer command");
 }

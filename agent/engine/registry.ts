@@ -2,7 +2,7 @@
 import type { Logger } from "pino";
 import { ConfigError, type ServerConfig } from "../config.ts";
 import type { Engine } from "./engine.ts";
-import type { MariadbOptions } from "./binlog/options.ts";
+import type { BinlogOptions } from "./binlog/options.ts";
 import { accountNamed, type RunAs } from "../os/account.ts";
 import { CLONE_COMMAND } from "./postgres/rebuild/clone-command.ts";
 import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
@@ -17,15 +17,15 @@ const binlogEngines = () => import("./binlog-engines.ts");
 
 const FACTORIES: Readonly<Record<EngineName, Factory>> = {
   postgres: async (...config) => postgresEngine(optionsOf(...config)),
-  mariadb: async (...config) => (await binlogEngines()).mariadbEngine(mariadbOptionsOf(...config)),
-  mysql: async (...config) => (await binlogEngines()).mysqlEngine(mariadbOptionsOf(...config)),
+  mariadb: async (...config) => (await binlogEngines()).mariadbEngine(binlogOptionsOf(...config)),
+  mysql: async (...config) => (await binlogEngines()).mysqlEngine(binlogOptionsOf(...config)),
 };
 
 /** `host`: the name of this member on its upstream. */
 export const makeEngine: Factory = (server, host, log) => FACTORIES[server.engine](server, host, log);
 
 /** Throws as `optionsOf` does. */
-export function mariadbOptionsOf(server: ServerConfig, host: string, log: Logger): MariadbOptions {
+export function binlogOptionsOf(server: ServerConfig, host: string, log: Logger): BinlogOptions {
   const { rebuild, clone_command: command, keep_directory: keepDirectory } = server;
   return {
     ...commonOptionsOf(server, host, log),
@@ -47,7 +47,7 @@ export function optionsOf(server: ServerConfig, host: string, log: Logger): Post
   };
 }
 
-function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<MariadbOptions, "rebuild"> {
+function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<BinlogOptions, "rebuild"> {
   mustSeeProcesses(server.data_directory);
   return {
     ...placeOf(server),

@@ -18,7 +18,7 @@ import {
   type TailRange,
   type Surroundings,
 } from "./engine.ts";
-import { mustNotBeFenced, Refusal } from "./refusal.ts";
+import { assertNotCancelled, Refusal } from "./refusal.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
 const EXIT_TIMEOUT_MS = 10_000;
@@ -186,7 +186,7 @@ export class Supervisor implements Engine, Supervision {
     const outcome = this.#counted(async () => {
       await previous;
       if (task.deadline.isOver) throw new Refusal("busy", "timed out while waiting for the previous task");
-      mustNotBeFenced(task);
+      assertNotCancelled(task);
       return work(task);
     });
     this.#lastTask = outcome;
@@ -234,7 +234,7 @@ export class Supervisor implements Engine, Supervision {
       const mayReplace = async () => {
         const may = await copy.mayReplace();
         if (!may.ok) return may;
-        mustNotBeFenced({ signal });
+        assertNotCancelled({ signal });
         commit();
         return may;
       };

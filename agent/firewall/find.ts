@@ -36,7 +36,7 @@ export async function findFirewall(
   if (why !== null && isRequired)
     throw new ConfigError([`server.kernel_door = "require": ${why.found}: ${why.remedy}`]);
   if (why !== null && server.kernel_door === "auto")
-    log.warn({ why: `${why.found}: ${why.remedy}` }, "no lease firewall: going on without");
+    log.warn({ why: `${why.found}: ${why.remedy}` }, "no lease firewall: continuing without");
   const isAble = why === null && server.kernel_door !== "off";
   if (isAble) firewall.keepReady();
   // Agents of the first release have kept no record.
@@ -61,7 +61,7 @@ export async function checkFirewall(config: AgentConfig, server: ServerConfig): 
   const { why, ports } = await judge(config, server);
   const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
   if (why === null) return { name, ok: true, detail: `${table} closes the server's ${closed} when the lease ends` };
-  const without = "going on without, a failover from a silent host waits for the fence, fence_ms";
+  const without = "continuing without, a failover from a silent host waits for the fence, fence_ms";
   return (server.kernel_door === "auto" ? warning : failing)(name, `none, ${without}: ${why.found}`, why.remedy);
 }
 

@@ -29,7 +29,7 @@ const DEADLINE_MS = 1_000;
 const RETRY_MS = 100;
 /** How long the port stays closed for a dead server's unsent bytes: by then the kernel has given up sending them. */
 const ORPHANS_MS = 180_000;
-const ORPHANS_LOOK_MS = 20;
+const ORPHANS_POLL_MS = 20;
 /** The removal is not urgent, and the successor that is promoted just then needs the processor. */
 const REMOVE_AFTER_MS = 300;
 
@@ -132,7 +132,7 @@ export class LeaseFirewall implements FirewallPort {
     }
   }
 
-  /** Extends the firewall, or makes it anew if it has run out, was removed, or lacks a port. */
+  /** Extends the firewall, or makes it again if it has run out, was removed, or lacks a port. */
   async #openFor(rule: Extract<FirewallRule, { kind: "lease" }>): Promise<EngineOutcome> {
     if (this.#stands?.kind === "lease" && this.#coversAllPorts()) {
       const passage = this.#passageOf(rule);
@@ -194,7 +194,7 @@ export class LeaseFirewall implements FirewallPort {
     if (isOvertaken()) return OVERTAKEN;
     while (!this.#isOpen() && ports.some((port) => orphansOf(port) > 0) && performance.now() < endMs) {
       if (isOvertaken()) return OVERTAKEN;
-      await pause(ORPHANS_LOOK_MS);
+      await pause(ORPHANS_POLL_MS);
     }
     this.#extensions.end();
     const removed = await nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });

@@ -7,7 +7,7 @@ import type { EngineOutcome } from "../engine/engine.ts";
 import { complaintOf, ENVIRONMENT, late, nft, unref } from "./nft.ts";
 
 /** `nft` keeps each line in its history, so it is replaced after so many. One that has failed is not replaced sooner. */
-const MOST_SCRIPTS = 150;
+const MAX_SCRIPTS = 150;
 /** Follows each script. It changes nothing, and its answer of one line says that the script is done. */
 const MARK = "describe meta length\n";
 const MARKED = /^meta expression.*\n/m;
@@ -26,7 +26,7 @@ export class NftSession {
     const child = this.#isReady ? this.#child : null;
     const line = `${script.trim().replaceAll("\n", "; ")}\n`;
     const outcome = await (child ? this.#ask(child, line, deadlineMs) : nft(script, { deadlineMs }));
-    if (this.#scripts % MOST_SCRIPTS === 0) this.#start(deadlineMs);
+    if (this.#scripts % MAX_SCRIPTS === 0) this.#start(deadlineMs);
     this.#scripts += 1;
     return outcome;
   }

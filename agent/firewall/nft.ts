@@ -3,7 +3,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import type { Socket } from "node:net";
 import type { EngineOutcome } from "../engine/engine.ts";
 
-/** `nft` lies in a directory that an unprivileged account's path usually lacks. */
+/** `nft` is in a directory that an unprivileged account's path usually lacks. */
 export const ENVIRONMENT = { PATH: `${process.env["PATH"] ?? ""}:/usr/sbin:/sbin`, LC_ALL: "C" };
 /** The first lines of the error output say enough. */
 const COMPLAINT_CHARACTERS = 400;

@@ -6,11 +6,11 @@
  * - The set's element has a timeout, which the kernel counts on its monotonic clock from the transaction on. It is
  *   exact to a hundredth of a second, whatever happens to agent, guardian and wall clock.
  * - A rule names the lease's end as an instant of the wall clock. So a transaction that was prepared under a lease, by
- *   a process that then stood still past its end, opens nothing. The rule also closes the port of a machine that slept,
- *   whose monotonic clock stood still. nftables takes whole seconds here, and the instant is rounded down: the port may
+ *   a process that then hung past its end, opens nothing. The rule also closes the port of a machine that slept,
+ *   whose monotonic clock did not advance. nftables takes whole seconds here, and the instant is rounded down: the port may
  *   close up to a second early, never late.
  *
- * The rules cover both directions, and loopback. A stopped server that goes on carries out a COMMIT that lies in its
+ * The rules cover both directions, and loopback. A stopped server that continues carries out a COMMIT that is in its
  * socket, and only rules for outgoing packets hold back the acknowledgement. What the server sends through a closed
  * port is answered with a reset to the server itself. If the packet were only dropped, the kernel would send it again
  * after the server is dead and the rules are gone. A reset from outside may pass, because it can only end a session.

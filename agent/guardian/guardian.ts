@@ -23,10 +23,10 @@ import {
 } from "./lines.ts";
 import { listenAsGuardian } from "./socket.ts";
 
-/** How often the clocks are read while a lease runs: a timer's own clock stands still while the machine sleeps. */
-const LOOK_EVERY_MS = 250;
+/** How often the clocks are read while a lease runs: a timer's own clock does not advance while the machine sleeps. */
+const POLL_EVERY_MS = 250;
 /** Grace after the guardian's own start: its agent may know of extensions that are not on disk. */
-const START_PATIENCE_MS = 500;
+const START_TIMEOUT_MS = 500;
 const RETRY_KILL_MS = 20;
 const HOUSEKEEPING_MS = 5_000;
 /** Without an agent and without a server the guardian ends after this long. */
@@ -95,7 +95,7 @@ export class Guardian {
   stumble(error: unknown): void {
     if (String(error) !== this.#lastError) this.#options.log("stumbled", { error: String(error) });
     this.#lastError = String(error);
-    this.#lookIn(LOOK_EVERY_MS);
+    this.#lookIn(POLL_EVERY_MS);
   }
 
   /** Spec: FENCE-5, GUARD-1, GUARD-3 */
@@ -111,7 +111,7 @@ export class Guardian {
         if (verdict.isOver) this.#meetTheEnd();
         else this.#isAtTheEnd = false;
         this.#killedEpoch = null;
-        return this.#lookIn(Math.min(verdict.forMs, LOOK_EVERY_MS));
+        return this.#lookIn(Math.min(verdict.forMs, POLL_EVERY_MS));
       case "kill":
         if (this.#killedEpoch === this.#report.held.attempted) return;
         if (this.#meetTheEnd()) return this.look();
@@ -125,7 +125,7 @@ export class Guardian {
     const { held, isFencing, fenceMs } = this.#report;
     const attendance: Attendance = this.#agent === null ? "gone" : isFencing ? "fencing" : "silent";
     const verdict = judge(held, { attendance, fenceMs }, { bootId: this.#bootId, clocks });
-    const earlyMs = this.#hasMetAgent ? 0 : START_PATIENCE_MS - (performance.now() - this.#startedMs);
+    const earlyMs = this.#hasMetAgent ? 0 : START_TIMEOUT_MS - (performance.now() - this.#startedMs);
     return verdict.kind === "kill" && earlyMs > 0 ? { kind: "wait", forMs: earlyMs, isOver: true } : verdict;
   }
 
@@ -171,7 +171,7 @@ export class Guardian {
   }
 
   #readFiles(): void {
-    const kept = readKept(this.#options.stateDirectory);
+    const kept = readMetadata(this.#options.stateDirectory);
     if (kept) this.#report = { ...this.#report, held: newest(this.#report.held, kept, this.#bootId) };
   }
 
@@ -259,7 +259,7 @@ function identityOf(directory: string): string | null {
 }
 
 /** What the agent has stored; null when it cannot be read: then the last report stands. */
-export function readKept(stateDirectory: string): LeaseView | null {
+export function readMetadata(stateDirectory: string): LeaseView | null {
   const state = readJson(join(stateDirectory, "state.json"));
   if (state === null) return null;
   try {

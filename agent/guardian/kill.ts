@@ -4,7 +4,7 @@ import { postmasterSeen } from "../engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../os/processes.ts";
 import { hurry } from "../os/priority.ts";
 
-const LOOK_EVERY_MS = 2;
+const POLL_EVERY_MS = 2;
 
 /**
  * Kills until two scans in a row find nothing, and returns how many processes were killed. Asks `mayGoOn` before each
@@ -25,7 +25,7 @@ export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Pr
     if (pids.length === 0) continue;
     killThese(pids, postmaster);
     for (const pid of pids) killed.add(pid);
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
   return killed.size;
 }

@@ -13,7 +13,7 @@ import { compileCache } from "../process/compile-cache.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type Line } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
 
-/** The program lies beside this file among the sources, and beside the agent's in a bundle. */
+/** The program is beside this file among the sources, and beside the agent's in a bundle. */
 const PROGRAM = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "guardian.cjs", import.meta.url));
 /** The guardian needs little memory; these limits keep its garbage small. */
 const SMALL = ["--max-old-space-size=16", "--max-semi-space-size=1"];
@@ -22,7 +22,7 @@ const NODE_FLAGS = PROGRAM.endsWith(".ts") ? [...SMALL, "--disable-warning=Exper
 /** The pause before a guardian that does not come up is started again. It doubles each time, up to the longest. */
 const FIRST_RETRY_MS = 50;
 const LONGEST_RETRY_MS = 5_000;
-/** A guardian speaks first, and at once. One that stands still says nothing. */
+/** A guardian speaks first, and at once. One that hangs says nothing. */
 const HELLO_MS = 2_000;
 
 export interface GuardianLinkOptions {
@@ -77,7 +77,7 @@ export class GuardianLink {
     this.#say();
   }
 
-  /** Disconnects from the guardian, which goes on. */
+  /** Disconnects from the guardian, which continues. */
   stop(): void {
     this.#stopped = true;
     if (this.#retryTimer) clearTimeout(this.#retryTimer);

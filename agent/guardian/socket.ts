@@ -1,5 +1,5 @@
 /**
- * The guardian's socket. It lies in the state directory, which only the agent's account may enter. (Under an abstract
+ * The guardian's socket. It is in the state directory, which only the agent's account may enter. (Under an abstract
  * name every account of the host could connect, and prolong the lease.)
  */
 import { closeSync, openSync, unlinkSync } from "node:fs";

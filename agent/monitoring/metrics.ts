@@ -1,4 +1,4 @@
-/** The agent's own metrics. They go on while the coordinator is away. docs/MONITORING.md lists them. */
+/** The agent's own metrics. They continue while the coordinator is away. docs/MONITORING.md lists them. */
 import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
 import { isStandby } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
@@ -23,11 +23,16 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
   ),
   // An engine whose log counts something else has metrics of other names.
   ...LOG_UNITS.flatMap((unit) => [
-    own("gauge", `log_position_${unit}`, "Where the server's log ends, as a number.", ({ state }) => {
-      const { engine, position } = state.live.view;
-      return unitOf(engine) === unit ? [{ value: position && positionNumber(position) }] : [];
-    }),
-    own("gauge", `lag_${unit}`, "How much of the primary's log this replica has not applied.", (view) => {
+    own(
+      "gauge",
+      `log_position_${unit}`,
+      "The server's position in its WAL or binary log, as a number.",
+      ({ state }) => {
+        const { engine, position } = state.live.view;
+        return unitOf(engine) === unit ? [{ value: position && positionNumber(position) }] : [];
+      },
+    ),
+    own("gauge", `lag_${unit}`, "How much of the primary's WAL or binary log this replica has not applied.", (view) => {
       const { engine, report } = view.state.live.view;
       const isAsked = unitOf(engine) === unit && isStandby(report);
       return isAsked ? [{ value: logLag(view.state, view.coordinator.datasource) }] : [];

@@ -30,7 +30,7 @@ export class Monitoring {
   #retry: NodeJS.Timeout | null = null;
   #isClosed = false;
   #datasource: OwnDatasource | null = null;
-  /** When the coordinator answered last, and when a poll ended last, on the clock that goes on in a machine that sleeps. */
+  /** When the coordinator answered last, and when a poll ended last, on the clock that continues in a machine that sleeps. */
   #answeredBootMs: number | null = null;
   #polledBootMs = bootNowMs();
   readonly #polls: MeasuredHost["polls"] = { reply: 0, problem: 0, unreachable: 0 };
@@ -49,7 +49,7 @@ export class Monitoring {
   }
 
   /**
-   * Listens as soon as the port is free. While it is taken, the agent logs that and goes on: if it ended, its server would be taken
+   * Listens as soon as the port is free. While it is taken, the agent logs that and continues: if it ended, its server would be taken
    * out of service.
    */
   async open(shell: ShellView): Promise<void> {

@@ -15,7 +15,7 @@ export const bootNowMs = uptimeClock("/proc/uptime");
 
 /**
  * A clock that reads a file like `/proc/uptime`. While that cannot be read, as in a container whose lxcfs has ended, it
- * goes on without counting sleep. It throws only if it was never read. It never goes back: the coordinator would take
+ * continues without counting sleep. It throws only if it was never read. It never goes back: the coordinator would take
  * that for two agents.
  * Spec: ID-10
  */

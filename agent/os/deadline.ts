@@ -11,7 +11,7 @@ export class Deadline {
     this.#endMs = performance.now() + fromNowMs;
   }
 
-  /** Starts the whole time anew, for a wait that may last as long as there is progress. */
+  /** Starts the whole time again, for a wait that may last as long as there is progress. */
   beginAgain(): void {
     this.#endMs = performance.now() + this.#wholeMs;
   }

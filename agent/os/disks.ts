@@ -1,7 +1,7 @@
 /** Free space on disks, and the progress of a process by what it reads and writes. */
 import { realpathSync, statfsSync, statSync, readFileSync } from "node:fs";
-import type { Trouble } from "#shared/domain/messages.ts";
-import { troubleOf } from "../engine/engine.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
+import { problemReport } from "../engine/engine.ts";
 
 /** With less free space, a disk counts as full. A server that dies of a full disk frees what it was about to use. */
 const FULL_BYTES = 32 * 1_024 * 1_024;
@@ -11,7 +11,7 @@ const LOW_BYTES = 2_048 * MIB;
 const LOW_SHARE = 0.05;
 
 /** Reports which of the disks that hold these directories are full, or soon will be, each by the first on it. */
-export function diskTroubles(directories: readonly (string | undefined)[]): Trouble[] {
+export function diskTroubles(directories: readonly (string | undefined)[]): ProblemReport[] {
   const seen = new Set<number>();
   const disks = directories.flatMap((path) => {
     if (path === undefined) return [];
@@ -34,7 +34,7 @@ export function diskTroubles(directories: readonly (string | undefined)[]): Trou
       .map(({ detail }) => detail)
       .join("; ");
   const [full, low] = [told(true), told(false)];
-  return [...(full ? [troubleOf("disk-full", full)] : []), ...(low ? [troubleOf("disk-low", low)] : [])];
+  return [...(full ? [problemReport("disk-full", full)] : []), ...(low ? [problemReport("disk-low", low)] : [])];
 }
 
 // Whether a process makes progress, by how much it reads and writes. How long a crash recovery or a shutdown takes depends on the data and
@@ -42,7 +42,7 @@ export function diskTroubles(directories: readonly (string | undefined)[]): Trou
 
 /** Less than this can be the messages of a process that only waits. */
 const MIN_BYTES = 65_536;
-const LOOK_EVERY_MS = 100;
+const POLL_EVERY_MS = 100;
 
 export class DiskProgress {
   readonly #pids: () => readonly number[];
@@ -56,7 +56,7 @@ export class DiskProgress {
 
   /** Whether the processes have moved data since this last said so. */
   hasAdvanced(): boolean {
-    if (performance.now() - this.#lookedMs < LOOK_EVERY_MS) return false;
+    if (performance.now() - this.#lookedMs < POLL_EVERY_MS) return false;
     this.#lookedMs = performance.now();
     const bytes = this.#pids().reduce((sum, pid) => sum + bytesMovedBy(pid), 0);
     // The sum falls when a process ends.

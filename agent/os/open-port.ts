@@ -28,7 +28,7 @@ export async function openPort(options: PortOptions): Promise<void> {
   } catch (error) {
     const complaint = complaintOf(error as NodeJS.ErrnoException);
     if (!mayWait) throw new ConfigError([complaint]);
-    log.error({ complaint }, "the agent goes on, and tries again to listen");
+    log.error({ complaint }, "the agent continues, and tries again to listen");
     void openLater(options, complaint);
   }
 }

@@ -76,7 +76,7 @@ function writeOrder(order: number): boolean {
 
 function raise(pid: number, priority: number): void {
   setPriority(pid, priority);
-  // The session of another leader is left as it is, because it goes on when this process has ended.
+  // The session of another leader is left as it is, because it continues when this process has ended.
   if (sessionOf(pid) === pid) raiseSession(pid, priority);
 }
 

@@ -74,7 +74,7 @@ export function serverProcesses(dataDirectory: string): number[] {
     .filter((pid) => Number.isInteger(pid) && pid !== process.pid && isServerProcess(pid, directory));
 }
 
-/** A process of the server, for callers that can go on without one: null also when this is unclear. */
+/** A process of the server, for callers that can continue without one: null also when this is unclear. */
 export function processSeen(dataDirectory: string): number | null {
   try {
     return serverProcesses(dataDirectory)[0] ?? null;

@@ -97,7 +97,7 @@ export function run(program: Run): Promise<ProgramEnd> {
 }
 
 /** How a program ended and the last lines of its output, on one line. */
-export function lastWords({ how, output }: ProgramEnd): string {
+export function lastOutput({ how, output }: ProgramEnd): string {
   const lines = output.split(/[\r\n]+/).map((line) => line.trim());
   const told = lines.filter((line) => line !== "" && !PROGRESS.test(line));
   return [how, ...told.slice(-TOLD_LINES)].join(" | ");

@@ -34,7 +34,7 @@ export function listeningSocketOf(pid: number): string | null {
   }
 }
 
-const PATIENCE_MS = 100;
+const TIMEOUT_MS = 100;
 
 /** False when there is only the socket's file, as a killed server leaves it. A full queue counts as an answer. */
 export function isListening(path: string): Promise<boolean> {
@@ -44,7 +44,7 @@ export function isListening(path: string): Promise<boolean> {
       socket.destroy();
       resolve(answer);
     };
-    socket.setTimeout(PATIENCE_MS, () => tell(true));
+    socket.setTimeout(TIMEOUT_MS, () => tell(true));
     socket.once("connect", () => tell(true));
     socket.once("error", ({ code }: NodeJS.ErrnoException) => tell(code === "EAGAIN"));
   });

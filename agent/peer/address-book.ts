@@ -2,7 +2,7 @@
  * The peers that this agent can reach, on disk. Without this file an agent that restarts while the coordinator is away
  * knows no peers, and a primary without its peers' promises stops when its lease ends.
  *
- * This file decides nothing. Whom a primary must ask is its electorate, which lies in its state file, and a peer's
+ * This file decides nothing. Whom a primary must ask is its electorate, which is in its state file, and a peer's
  * answer counts only with a MAC over the question. So an old address costs one question. A damaged or missing file is
  * ignored, and written again with the next reply.
  */
@@ -13,7 +13,7 @@ import { zEndpoint, zName } from "#shared/protocol/wire.ts";
 import { readIfThere, writeDurably } from "../os/files.ts";
 
 /** Beyond this number, the oldest hosts that no reply names any more are dropped. */
-const MOST_PEERS = 256;
+const MAX_PEERS = 256;
 
 const zPort = z.int().min(1).max(65_535);
 const zBook = z.strictObject({
@@ -23,7 +23,7 @@ const zBook = z.strictObject({
   /** The port on which this agent listened: the others look for it there. */
   port: zPort.nullable(),
   /** Those that the newest reply names come first. */
-  peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(MOST_PEERS),
+  peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(MAX_PEERS),
   /** The member that the newest route for writers named. */
   writers: zName.nullable(),
 });
@@ -56,7 +56,7 @@ export class AddressBook implements AddressBookPort {
       return known;
     } catch (error) {
       const why = (error as NodeJS.ErrnoException).code ?? "damaged or of another format";
-      this.#onTrouble(`${this.#path} cannot be read (${why}): going on without until the coordinator answers`);
+      this.#onTrouble(`${this.#path} cannot be read (${why}): continuing without until the coordinator answers`);
       return null;
     }
   }
@@ -86,5 +86,5 @@ function textOf(known: Acquaintance): string {
 /** The peers that a reply names, and after them all that were known before. */
 export function withNewest(named: readonly Peer[], known: readonly Peer[]): Peer[] {
   const newest = new Set(named.map(({ host }) => host));
-  return [...named, ...known.filter(({ host }) => !newest.has(host))].slice(0, MOST_PEERS);
+  return [...named, ...known.filter(({ host }) => !newest.has(host))].slice(0, MAX_PEERS);
 }

@@ -2,7 +2,7 @@
 import type { Engine } from "../engine/engine.ts";
 
 /**
- * Tries once to make the server unable to write, and settles after that. The server of a member that was never founded
+ * Tries once to make the server unable to write, and settles after that. The server of a member that was never bootstrapped
  * is left alone: its agent only observes.
  * Spec: ID-11
  */

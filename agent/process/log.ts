@@ -1,5 +1,5 @@
 /**
- * Writes the agent's log to stderr, and never makes the agent wait. If the log's reader stands still, lines beyond the
+ * Writes the agent's log to stderr, and never makes the agent wait. If the log's reader hangs, lines beyond the
  * buffer are dropped and counted. If the disk is full, lines are lost. An agent that waited would miss its lease.
  */
 import { fstatSync, writeSync } from "node:fs";
@@ -10,7 +10,7 @@ import type { MemberLogEvent } from "#shared/core/member/state.ts";
 
 const STDERR = 2;
 /** Enough for hours of an agent at rest, or minutes of one in trouble. */
-const MOST_BYTES = 1_048_576;
+const MAX_BYTES = 1_048_576;
 /** pino's number for the level. These lines report a broken invariant, and are never dropped. */
 const FATAL = 60;
 const METADATA = Symbol.for("pino.metadata");
@@ -34,7 +34,7 @@ export class LogStream {
   }
 
   write(line: string): void {
-    if (this.#out.writableLength < MOST_BYTES || this.lastLevel >= FATAL) this.#out.write(line);
+    if (this.#out.writableLength < MAX_BYTES || this.lastLevel >= FATAL) this.#out.write(line);
     else this.#dropped += 1;
   }
 

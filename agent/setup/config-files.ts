@@ -8,7 +8,7 @@ import { beforeFile } from "./before.ts";
 import { SetupError, textOf, unitIs, writeFile, type Change } from "./changes.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
-import type { FoundServer, SetupEngine, SetupWords } from "./server.ts";
+import type { FoundServer, SetupEngine, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { parseToml, TABLES, zConfig } from "../config-keys.ts";
 
@@ -25,7 +25,7 @@ export function readConfigured(host: Host): ConfigValues | null {
     };
   } catch (error) {
     throw new SetupError([
-      `${path} is there and cannot be understood (${String(error).split("\n")[0]}): mend it, or move it away`,
+      `${path} is there and cannot be understood (${String(error).split("\n")[0]}): fix it, or move it away`,
     ]);
   }
 }
@@ -40,7 +40,7 @@ function normalized(table: Record<string, unknown>, schema: z.ZodObject): Record
   return Object.fromEntries(entries) as Table;
 }
 
-/** Those of `keys` that are there. The agent reads paths relative to its file, and setup writes that anew elsewhere. */
+/** Those of `keys` that are there. The agent reads paths relative to its file, and setup writes that again elsewhere. */
 function placed(host: Host, table: Table, keys: readonly string[]): Table {
   const named = keys.filter((key) => typeof table[key] === "string");
   return Object.fromEntries(named.map((key) => [key, resolve(host.configuration, String(table[key]))]));
@@ -54,7 +54,7 @@ export function engineIn(configured: ConfigValues | null): SetupEngine | undefin
   return server && ((server["engine"] ?? "postgres") as SetupEngine);
 }
 
-export function readToken(host: Host, { tokenFile: typed }: SetupWords): string {
+export function readToken(host: Host, { tokenFile: typed }: SetupOptions): string {
   const path = typed ?? tokenFile(host);
   const text = textOf(path);
   if (text === null) {

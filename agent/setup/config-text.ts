@@ -19,7 +19,7 @@ const COMMENTS: Record<string, string> = {
   "server.data_directory": "its data",
   "server.engine": "what it is: postgres or mariadb",
   "server.config_file": "its own configuration file",
-  "server.bin_directory": "where its program lies",
+  "server.bin_directory": "where its program is located",
   "server.socket_directory": "its Unix socket, through which the agent connects",
   "server.host": "where clients, replicas and the other hosts reach it",
   "server.port": "the port that it listens on",
@@ -27,8 +27,8 @@ const COMMENTS: Record<string, string> = {
   "server.replication_user": "as whom replicas log in",
   "server.password_file": "the password for that; nobody else may read the file",
   "server.run_as": "the account that the server runs as",
-  "server.log_file": "the server's log, once the agent has started the server",
-  "server.rebuild": "what `recover` may do when its log has diverged: refuse or clone; on PostgreSQL also rewind",
+  "server.log_file": "the server's error log, once the agent has started the server",
+  "server.rebuild": "what `recover` may do when it has diverged: refuse or clone; on PostgreSQL also rewind",
   "server.clone_command": "copies the primary into an empty directory",
   connector: "Where applications of this host find the primary.",
   "connector.host": "the address that it listens on",
@@ -45,7 +45,7 @@ const COMMENTS: Record<string, string> = {
 
 const HEAD = [
   "# The agent of this host. `rex agent setup` wrote this file, and keeps what you change in it.",
-  "# After a change: systemctl restart interrex-agent. The server and its sessions go on meanwhile.",
+  "# After a change: systemctl restart interrex-agent. The server and its sessions continue meanwhile.",
 ];
 
 export function renderConfig({ top, tables }: ConfigValues): string {

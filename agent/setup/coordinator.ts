@@ -9,7 +9,7 @@ import type { Host } from "./host.ts";
 import type { Plan } from "./setup.ts";
 import { coordinatorUnit, COORDINATOR_STATE, COORDINATOR_UNIT } from "./units.ts";
 
-const LOOK_EVERY_MS = 100;
+const POLL_EVERY_MS = 100;
 const ANSWER_MS = 5_000;
 
 interface Address {
@@ -93,7 +93,7 @@ async function untilAnswers(host: Host, url: string): Promise<void> {
     if (performance.now() >= untilMs) {
       throw new SetupError([`no coordinator answers at ${url}: journalctl --unit ${COORDINATOR_UNIT} says why`]);
     }
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
 }
 

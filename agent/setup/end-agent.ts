@@ -1,4 +1,4 @@
-/** Ends the agent of a state directory and its guardian. The server goes on. */
+/** Ends the agent of a state directory and its guardian. The server continues. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
@@ -9,8 +9,8 @@ import { isAlive, signal, titleOf } from "../os/processes.ts";
 import { agentPid } from "./guards.ts";
 import { SetupError, type Change } from "./changes.ts";
 
-const PATIENCE_MS = 15_000;
-const LOOK_EVERY_MS = 20;
+const TIMEOUT_MS = 15_000;
+const POLL_EVERY_MS = 20;
 
 export function endAgent(stateDirectory: string): Change[] {
   const pid = agentPid(stateDirectory);
@@ -19,7 +19,7 @@ export function endAgent(stateDirectory: string): Change[] {
     // Stopping its unit may have ended it already.
     if (agentPid(stateDirectory) === pid) await end(pid, "the agent");
   };
-  return [{ what: `end the agent (process ${pid}): the server goes on`, details: [], apply }];
+  return [{ what: `end the agent (process ${pid}): the server continues`, details: [], apply }];
 }
 
 /** If no agent comes back, the guardian would end the server when the lease is over. */
@@ -46,10 +46,10 @@ function guardianOf(stateDirectory: string): number | null {
 
 async function end(pid: number, who: string): Promise<void> {
   signal(pid, "SIGTERM");
-  for (let waitedMs = 0; isAlive(pid); waitedMs += LOOK_EVERY_MS) {
-    if (waitedMs >= PATIENCE_MS)
+  for (let waitedMs = 0; isAlive(pid); waitedMs += POLL_EVERY_MS) {
+    if (waitedMs >= TIMEOUT_MS)
       throw new SetupError([`${who} (process ${pid}) does not end: kill -9 ${pid}, then try again`]);
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
 }
 

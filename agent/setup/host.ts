@@ -1,4 +1,4 @@
-/** The host as setup and removal see it: where files lie, and how programs are run. Tests provide their own. */
+/** The host as setup and removal see it: where files are, and how programs are run. Tests provide their own. */
 import { execFile } from "node:child_process";
 import { existsSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";

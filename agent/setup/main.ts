@@ -6,7 +6,7 @@ import { planCoordinator, type CoordinatorWords } from "./coordinator.ts";
 import { thisHost, type Host } from "./host.ts";
 import { planRemoval } from "./remove.ts";
 import { planSetup, type Plan } from "./setup.ts";
-import type { SetupWords } from "./server.ts";
+import type { SetupOptions } from "./server.ts";
 
 interface How {
   apply: boolean;
@@ -14,7 +14,7 @@ interface How {
 }
 
 /** Exit statuses: 0 all that can be done is done, or was shown; 1 something prevents it. */
-export function setupMain(words: SetupWords, how: How, host: Host = ownHost()): Promise<number> {
+export function setupMain(words: SetupOptions, how: How, host: Host = ownHost()): Promise<number> {
   return carryOut(host, how, () => planSetup(host, words));
 }
 
@@ -49,7 +49,7 @@ async function carryOut(host: Host, how: How, look: () => Promise<Plan>): Promis
     if (how.json) host.write(`${JSON.stringify({ ok: false, done, error: lines })}\n`);
     else
       host.complain(
-        `${lines.join("\n")}\n${done.length > 0 ? "What was done stays; type the same again to go on.\n" : ""}`,
+        `${lines.join("\n")}\n${done.length > 0 ? "What was done stays; type the same again to continue.\n" : ""}`,
       );
     return 1;
   }

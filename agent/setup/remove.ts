@@ -1,4 +1,4 @@
-/** `rex agent remove`: the server goes on, and is controlled by its package and its administrators again. */
+/** `rex agent remove`: the server continues, and is controlled by its package and its administrators again. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
@@ -103,7 +103,9 @@ function sentences({ top }: ConfigValues, found: FoundServer | null): string[] {
   if (found === null) return [whose];
   const { server, facts } = found;
   const state =
-    facts.role === "down" ? "is down, and stays so" : `is a ${facts.role}. It goes on, and its sessions notice nothing`;
+    facts.role === "down"
+      ? "is down, and stays so"
+      : `is a ${facts.role}. It continues, and its sessions notice nothing`;
   return [whose, `Its ${softwareOf(server).title} ${server.name} ${state}.`];
 }
 
@@ -125,7 +127,7 @@ function tasksAfter(stateDirectory: string, state: MemberDurable | null, found: 
   }
   if (state?.founded && found) tasks.push(membership(state, found.facts.role === "primary"));
   if (existsSync(stateDirectory)) {
-    const why = `${stateDirectory} stays: the agent's memory, its logs, and the logs that rebuilds gave up. When nobody needs them`;
+    const why = `${stateDirectory} stays: the agent's state, its logs, and what rebuilds have saved. When nobody needs them`;
     tasks.push({ why, lines: [`rm -r ${stateDirectory}`] });
   }
   return tasks;

@@ -103,7 +103,7 @@ export interface Software {
   tasks: (found: FoundServer, table: Table, checks: readonly EngineCheck[]) => Task[];
   /** The settings that Interrex changes, as they are before it does; null if it has changed them already. */
   settingsBefore: (host: Host, dataDirectory: string) => Before["settings"] | null;
-  /** What the dataservice needs in the server before it can be founded. */
+  /** What the dataservice needs in the server before it can be bootstrapped. */
   prepare: (found: FoundServer, checks: readonly EngineCheck[]) => Change[];
   /** How a person starts the server in MAINTENANCE. */
   startCommand: (host: Host, found: FoundServer) => string;
@@ -116,7 +116,7 @@ export interface Software {
 }
 
 /** What an operator typed after `rex agent setup`. */
-export interface SetupWords {
+export interface SetupOptions {
   dataservice?: string | undefined;
   host?: string | undefined;
   coordinator?: string | undefined;

@@ -38,7 +38,7 @@ export async function services(
   };
 }
 
-const LOOK_EVERY_MS = 50;
+const POLL_EVERY_MS = 50;
 /** A file that changed this shortly after the agent's start counts as changed before it. */
 const SAME_MOMENT_MS = 1_000;
 
@@ -58,7 +58,7 @@ async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
   const unit = unitOf(pid);
   if (unit === units.AGENT_UNIT) return;
   if (unit === null)
-    throw new SetupError([`an agent was started by hand: end it first (kill ${pid}), the server goes on`]);
+    throw new SetupError([`an agent was started by hand: end it first (kill ${pid}), the server continues`]);
   throw new SetupError([
     `${unit} already runs an agent on this host, and must be disabled first. The server may stop with that unit, so:`,
     `1. type \`systemctl show -p KillMode ${unit}\`. Unless it prints KillMode=process, type \`systemctl edit ${unit}\` and add the lines [Service] and KillMode=process`,
@@ -76,7 +76,7 @@ function byHand(host: Host, stateDirectory: string, isChanged: boolean): Task[] 
   if (!isChanged) return [];
   return [
     {
-      why: `Restart the agent (process ${pid}), so that it uses the changed file. The server goes on meanwhile`,
+      why: `Restart the agent (process ${pid}), so that it uses the changed file. The server continues meanwhile`,
       lines: [],
     },
   ];
@@ -94,7 +94,7 @@ async function enabled(
     const mustRestart = isActive && isChanged && name === units.AGENT_UNIT;
     if (isEnabled && isActive && !mustRestart) continue;
     changes.push({
-      what: mustRestart ? `restart ${name}: the server and its sessions go on` : `enable and start ${name}`,
+      what: mustRestart ? `restart ${name}: the server and its sessions continue` : `enable and start ${name}`,
       details: [],
       apply: async () => {
         await systemctl(host, "daemon-reload");
@@ -109,9 +109,9 @@ async function enabled(
 
 /** systemd calls a service started before the agent has read its configuration. */
 async function untilUp(host: Host, stateDirectory: string): Promise<void> {
-  for (let waitedMs = 0; waitedMs < host.patienceMs; waitedMs += LOOK_EVERY_MS) {
+  for (let waitedMs = 0; waitedMs < host.patienceMs; waitedMs += POLL_EVERY_MS) {
     if (agentPid(stateDirectory) !== null) return;
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
   if (host.patienceMs > 0) {
     throw new SetupError([`the agent does not come up: journalctl --unit ${units.AGENT_UNIT} says why`]);

@@ -8,7 +8,7 @@ import { chooseServer, findServers, softwareOf } from "./software.ts";
 import { configFiles, engineIn, keepBefore, readConfigured, readToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
-import type { FoundServer, SetupWords } from "./server.ts";
+import type { FoundServer, SetupOptions } from "./server.ts";
 import { services } from "./services.ts";
 import { startOf, takeOverAfterBootstrap } from "./takeover.ts";
 import { unitOf } from "../os/processes.ts";
@@ -30,7 +30,7 @@ export interface Plan {
 }
 
 /** Looks at the host and changes nothing. Throws a SetupError if a person must decide first. Spec: FOUND-9 */
-export async function planSetup(host: Host, words: SetupWords): Promise<Plan> {
+export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> {
   const configured = readConfigured(host);
   const found = await findServer(host, words, configured);
   mustBeSame(host, configured, found);
@@ -62,7 +62,11 @@ export async function planSetup(host: Host, words: SetupWords): Promise<Plan> {
 
 const NO_SERVER = "No database server: this host gets a connector alone.";
 
-async function findServer(host: Host, words: SetupWords, configured: ConfigValues | null): Promise<FoundServer | null> {
+async function findServer(
+  host: Host,
+  words: SetupOptions,
+  configured: ConfigValues | null,
+): Promise<FoundServer | null> {
   const before = configured?.tables["server"]?.["data_directory"];
   const isConnectorOnly = configured !== null && before === undefined && !words.cluster && !words.dataDirectory;
   if (isConnectorOnly) return null;

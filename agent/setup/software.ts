@@ -7,7 +7,7 @@ import { SetupError } from "./changes.ts";
 import { identityOf, type Host } from "./host.ts";
 import { MARIADB } from "../engine/mariadb/setup/software.ts";
 import { POSTGRES } from "../engine/postgres/setup/software.ts";
-import type { LocalServer, SetupEngine, Software, SetupWords } from "./server.ts";
+import type { LocalServer, SetupEngine, Software, SetupOptions } from "./server.ts";
 import { isOwnUnit } from "./unit-files.ts";
 
 const ALL: Record<SetupEngine, Software> = { postgres: POSTGRES, mariadb: MARIADB };
@@ -110,7 +110,7 @@ function programDirectory(pid: number): string {
 export function chooseServer(
   host: Host,
   servers: LocalServer[],
-  words: Pick<SetupWords, "cluster" | "dataDirectory" | "isWithoutServer" | "connectorPort" | "engine">,
+  words: Pick<SetupOptions, "cluster" | "dataDirectory" | "isWithoutServer" | "connectorPort" | "engine">,
   configured: string | null,
 ): LocalServer | null {
   const { cluster, dataDirectory = configured } = words;

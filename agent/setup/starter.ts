@@ -49,7 +49,7 @@ async function maskUnit(host: Host, unit: string, details: string[]): Promise<Ch
 function mustBeMaskable(path: string): void {
   if (lstatSync(path, { throwIfNoEntry: false })?.isFile() !== true) return;
   throw new SetupError([
-    `once the dataservice is founded only the agent may start the server, and systemd cannot mask its unit while ${path} is there`,
+    `once the dataservice is bootstrapped only the agent may start the server, and systemd cannot mask its unit while ${path} is there`,
     "nothing was changed. Move the file to where it still comes before the package's, then type this again:",
     `  mkdir -p ${OWN_UNITS}`,
     `  mv ${path} ${OWN_UNITS}/`,
@@ -86,7 +86,7 @@ export async function giveStartBack(host: Host, starter: Starter, wasEnabled: bo
 async function replaceText(host: Host, path: string, content: string): Promise<void> {
   const { uid, gid, mode } = statSync(path, { throwIfNoEntry: false }) ?? { uid: 0, gid: 0, mode: 0o644 };
   putFile({ path, content, mode: mode & 0o777, owner: { uid, gid } });
-  // With this systemd works out anew which clusters start with the host.
+  // With this systemd works out again which clusters start with the host.
   if (host.hasSystemd) await systemctl(host, "daemon-reload");
 }
 

@@ -13,7 +13,7 @@ import { isEmptyDirectory } from "./unit-files.ts";
 import * as units from "./units.ts";
 
 /**
- * Until the dataservice is founded, the package starts the server, because no agent does so before that. Once it is
+ * Until the dataservice is bootstrapped, the package starts the server, because no agent does so before that. Once it is
  * founded, a unit of Interrex runs this command again.
  * Spec: FOUND-9
  */
@@ -43,7 +43,7 @@ export async function startOf(
   const isDown = found.server.mainProcess === null && !isEmptyDirectory(host, found.server.dataDirectory);
   const tasks = isDown ? [startFirst(starter, dataservice)] : [];
   if (!host.hasSystemd) {
-    const why = `Until ${dataservice} is founded the server is started as before. When \`rex ls\` shows its members, leave the start to the agent`;
+    const why = `Until ${dataservice} is bootstrapped the server is started as before. When \`rex ls\` shows its members, leave the start to the agent`;
     return { changes: [], tasks: [...tasks, { why, lines: ["rex agent setup --apply"] }] };
   }
   const files = [
@@ -52,7 +52,7 @@ export async function startOf(
   ];
   const isActive = (await unitIs(host, "is-active", path)) === "active";
   const wait: Change = {
-    what: `enable ${path}: when ${dataservice} is founded it leaves the server's start to the agent`,
+    what: `enable ${path}: when ${dataservice} is bootstrapped it leaves the server's start to the agent`,
     details: [],
     apply: async () => {
       await systemctl(host, "daemon-reload");
@@ -63,17 +63,17 @@ export async function startOf(
 }
 
 /**
- * The path unit only sees a founding while it waits: not before it is enabled, nor while its service runs this command.
- * `wasFounded`: whether the dataservice was founded when this command looked.
+ * The path unit only sees a bootstrap while it waits: not before it is enabled, nor while its service runs this command.
+ * `wasFounded`: whether the dataservice was bootstrapped when this command looked.
  */
 export async function takeOverAfterBootstrap(host: Host, values: ConfigValues, wasFounded: boolean): Promise<void> {
   if (wasFounded || !host.hasSystemd || textOf(join(host.units, units.TAKEOVER_UNIT)) === null) return;
-  // This also ends a service that is running this command, and starts it anew.
+  // This also ends a service that is running this command, and starts it again.
   if (readState(values)?.founded === true) await systemctl(host, "restart", "--no-block", units.TAKEOVER_UNIT);
 }
 
 function startFirst(starter: Starter, dataservice: string): Task {
-  const why = `The server must run for ${dataservice} to be founded, and no agent starts it before`;
+  const why = `The server must run for ${dataservice} to be bootstrapped, and no agent starts it before`;
   const line = starter.kind === "debian" ? `pg_ctlcluster ${starter.version} ${starter.cluster} start` : null;
   return { why, lines: line !== null ? [line] : starter.kind === "unit" ? [`systemctl start ${starter.unit}`] : [] };
 }

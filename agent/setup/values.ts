@@ -4,14 +4,14 @@ import { SetupError } from "./changes.ts";
 import type { FoundAddress } from "./address.ts";
 import type { ConfigValues, Table, Value } from "./config-text.ts";
 import { tokenFile, type Host } from "./host.ts";
-import type { FoundServer, SetupWords } from "./server.ts";
+import type { FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
 
 /** The port on which the agents talk to each other, unless another one is chosen. */
 const PEER_PORT = 7432;
 
 interface Sources {
-  words: SetupWords;
+  words: SetupOptions;
   /** The values of the existing file; null without one. */
   configured: ConfigValues | null;
   found: FoundServer | null;
@@ -52,7 +52,7 @@ const NEEDED = {
   coordinator: "--coordinator: the coordinator's address, https://...",
 } as const;
 
-function needed(words: SetupWords, kept: Table): Table {
+function needed(words: SetupOptions, kept: Table): Table {
   const keys = Object.keys(NEEDED) as (keyof typeof NEEDED)[];
   const values = keys.map((key) => [key, words[key] ?? kept[key]] as const);
   const missing = values.filter(([, value]) => value === undefined).map(([key]) => `  ${NEEDED[key]}`);
@@ -105,11 +105,14 @@ function keptOf(before: Table | undefined, found: Table): Table {
 }
 
 /** What was typed overrides what the file has. */
-function typed({ address, rebuild }: SetupWords): Table {
+function typed({ address, rebuild }: SetupOptions): Table {
   return { ...(address !== undefined && { host: address }), ...(rebuild !== undefined && { rebuild }) };
 }
 
-function connectorTable({ connectorPort, readOnlyPort, engine }: SetupWords, before: Table | undefined): Table | null {
+function connectorTable(
+  { connectorPort, readOnlyPort, engine }: SetupOptions,
+  before: Table | undefined,
+): Table | null {
   if (connectorPort === undefined && readOnlyPort === undefined) return before ?? null;
   const port = connectorPort ?? before?.["port"];
   if (port === undefined)
@@ -125,7 +128,7 @@ function connectorTable({ connectorPort, readOnlyPort, engine }: SetupWords, bef
 
 /** Load balancers and Prometheus run on other hosts: they reach this one as its clients do. */
 function monitoringTable(
-  { monitoringPort: port }: SetupWords,
+  { monitoringPort: port }: SetupOptions,
   before: Table | undefined,
   host: Value = "127.0.0.1",
 ): Table | null {
@@ -136,7 +139,7 @@ function firstFree(port: number, taken: Set<number>): number {
   return taken.has(port) ? firstFree(port + 1, taken) : port;
 }
 
-/** An agent that cannot listen does not start before its dataservice is founded. A port that it listens on already is its own. */
+/** An agent that cannot listen does not start before its dataservice is bootstrapped. A port that it listens on already is its own. */
 function mustBeFree(
   wanted: Table | null,
   { before, taken, what }: { before: Table | undefined; taken: Set<number>; what: string },

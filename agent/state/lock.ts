@@ -13,7 +13,7 @@ import { closeSync, constants, existsSync, ftruncateSync, openSync, readFileSync
 import { join } from "node:path";
 
 const HELD = 75;
-const PATIENCE_MS = 5_000;
+const TIMEOUT_MS = 5_000;
 /** If an agent that waits for a lock is killed, its `flock` runs on for this long at most. */
 const ROUND_S = 60;
 /** The number of the first file that a program inherits. */
@@ -71,7 +71,7 @@ export function runningAgent(directory: string): string | null {
   const path = lockFile(directory, "agent");
   if (!existsSync(path)) return null;
   const words = ["--shared", "--nonblock", "--conflict-exit-code", String(HELD), path, "true"];
-  const { status } = spawnSync("flock", words, { stdio: "ignore", timeout: PATIENCE_MS });
+  const { status } = spawnSync("flock", words, { stdio: "ignore", timeout: TIMEOUT_MS });
   return status === HELD ? holderOf(directory) : null;
 }
 
@@ -106,7 +106,7 @@ function lock(path: string, flags: number): number | null {
   const { status, error, stderr } = spawnSync(
     "flock",
     ["--exclusive", "--nonblock", "--conflict-exit-code", String(HELD), String(LENT)],
-    { stdio: ["ignore", "ignore", "pipe", file], encoding: "utf8", timeout: PATIENCE_MS },
+    { stdio: ["ignore", "ignore", "pipe", file], encoding: "utf8", timeout: TIMEOUT_MS },
   );
   if (status === 0) return file;
   closeSync(file);

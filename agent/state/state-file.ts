@@ -133,7 +133,7 @@ export class StateFile {
 
   /**
    * Stores `durable`; with `fsync` it is on disk when this returns. Throws a StateFileError when that fails. An
-   * extension of the lease is written in the background: a disk that stands still must not stop the agent.
+   * extension of the lease is written in the background: a disk that hangs must not stop the agent.
    * Spec: ID-5
    */
   write(durable: MemberDurable, fsync: boolean): void {

@@ -10,7 +10,7 @@ import { openSession, withSession } from "../../harness/session.ts";
 import { makeServers, serversOf, startReplicated } from "./replicated.ts";
 import type { Plan, System } from "./system.ts";
 
-const LOOK_EVERY_MS = 1;
+const POLL_EVERY_MS = 1;
 const WAKE_EVERY_MS = 5;
 const CHECKPOINT_MS = 60_000;
 const STARTUP_SQL = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'";
@@ -52,7 +52,7 @@ export async function startBare(plan: Plan): Promise<System> {
 async function promoteAtEnd(pid: number, promote: () => Promise<unknown>, over: AbortSignal): Promise<void> {
   while (isAlive(pid)) {
     if (over.aborted) return;
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
   await promote();
 }

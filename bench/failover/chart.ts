@@ -15,7 +15,7 @@ const VALUE_WIDTH = 60;
 const ROW = 22;
 const HEADING = 34;
 /** The scale is logarithmic: outages differ by factors. */
-const [LEAST_S, MOST_S] = [0.01, 100];
+const [MIN_S, MAX_S] = [0.01, 100];
 
 const STYLE = `
   text { font: 13px system-ui, sans-serif; fill: #1f2328 }
@@ -53,14 +53,14 @@ ${[...lines, ...parts].join("\n")}
 }
 
 function rowOf({ label, seconds, isOwn }: Bar, y: number): string {
-  const [from, to, middle] = [xOf(LEAST_S), xOf(seconds), y + 14];
+  const [from, to, middle] = [xOf(MIN_S), xOf(seconds), y + 14];
   const bar = `<rect class="${isOwn ? "own" : "other"}" x="${from}" y="${y + 3}" width="${Math.max(1, to - from)}" height="${ROW - 7}"/>`;
   const value = `${seconds < 10 ? seconds.toFixed(2) : seconds.toFixed(0)} s`;
   return `<text x="0" y="${middle}">${escaped(label)}</text>${bar}<text x="${to + 6}" y="${middle}">${value}</text>`;
 }
 
 function xOf(seconds: number): number {
-  const share = Math.log(seconds / LEAST_S) / Math.log(MOST_S / LEAST_S);
+  const share = Math.log(seconds / MIN_S) / Math.log(MAX_S / MIN_S);
   const width = WIDTH - LABEL_WIDTH - VALUE_WIDTH;
   return Math.round(LABEL_WIDTH + Math.min(1, Math.max(0, share)) * width);
 }

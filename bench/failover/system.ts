@@ -9,7 +9,7 @@ import { until } from "../../harness/until.ts";
 
 const ANSWER_MS = 2_000;
 const READY_MS = 120_000;
-const LOOK_EVERY_MS = 100;
+const POLL_EVERY_MS = 100;
 const PROGRAM_MS = 120_000;
 
 export interface Server {
@@ -44,7 +44,7 @@ export function processesOf(system: System, member: string, { serverOnly }: { se
 
 /** Waits for one server that accepts writes and has two replicas that stream from it. Returns its member. */
 export function untilReady({ servers }: Pick<System, "servers">): Promise<string> {
-  return until("a primary with two replicas", { deadlineMs: READY_MS, everyMs: LOOK_EVERY_MS }, async () => {
+  return until("a primary with two replicas", { deadlineMs: READY_MS, everyMs: POLL_EVERY_MS }, async () => {
     for (const { member, port } of servers) {
       const streams = await streamsOf(port).catch(() => -1);
       if (streams === servers.length - 1) return { found: member };

@@ -13,7 +13,7 @@ const MEMBERS = ["db1", "db2", "db3"];
 /** An agent's pause after a poll that was not answered. */
 const RETRY_MS = 100;
 const DEADLINE_MS = 60_000;
-const LOOK_EVERY_MS = 5;
+const POLL_EVERY_MS = 5;
 
 /** What all agents of one benchmark share. */
 export interface Line {
@@ -86,7 +86,7 @@ export class LoadedDataservice {
     for (const { member } of this.#agents) if (member !== dead.member) endStream(member);
     // Each agent notices by itself: its server has ended, or its stream.
     for (const agent of this.#agents) agent.hurry.abort();
-    await until(`another primary of ${this.name}`, { deadlineMs: DEADLINE_MS, everyMs: LOOK_EVERY_MS }, () => {
+    await until(`another primary of ${this.name}`, { deadlineMs: DEADLINE_MS, everyMs: POLL_EVERY_MS }, () => {
       const isReplaced = this.#agents.some(({ member }) => member.isOpen() && member.leaseLeftMs() !== null);
       return isReplaced ? { found: true } : { missing: "nobody has a lease" };
     });

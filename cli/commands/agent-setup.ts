@@ -7,7 +7,7 @@ export const SETUP_DETAILS = [
   "",
   "setup   finds this host's database server and shows what its agent needs; with --apply it does that: configuration,",
   "        service units, and the server's start left to the agent. No session notices. It may be typed again at any time.",
-  "remove  shows what is given back, and gives it back with --apply: the server goes on, and is its package's again.",
+  "remove  shows what is given back, and gives it back with --apply: the server continues, and is its package's again.",
   "",
   "The first setup on a host needs --dataservice, --host, --coordinator and --token-file; later ones know them.",
 ];

@@ -27,14 +27,14 @@ export const CREATE: CommandSpec = {
     { flags: "--sync <k>", summary: "so many replicas acknowledge every commit; without it none is waited for" },
     {
       flags: "--loss <word>",
-      summary: "when fewer are left: block (writes wait) or degrade (they go on, unprotected)",
+      summary: "when fewer are left: block (writes wait) or degrade (they continue, unprotected)",
     },
     { flags: "--auto-rejoin", summary: "in AUTOMATIC, recover failed members by themselves: `help settings`" },
     {
       flags: "--location <place>",
       summary: `on Cloudflare, near which place the coordinator runs: ${PLACES.join(", ")}`,
     },
-    { flags: "--restored", summary: "its members were founded before, and their coordinator's storage is lost" },
+    { flags: "--restored", summary: "its members were bootstrapped before, and their coordinator's storage is lost" },
   ],
   run: async (call, session) => {
     const wanted = parseCreate(call);

@@ -22,7 +22,7 @@ export const DATASOURCE: CommandSpec = {
   ...ORDINARY,
   name: "datasource",
   operands: `MEMBER {${[...ACTIONS.keys()].join("|")} | drain [SECONDS] | connections} [from MEMBER]`,
-  summary: "change the state of one datasource, build its data anew, or restart its server",
+  summary: "change the state of one datasource, rebuild its data, or restart its server",
   details: [
     ...[...ACTIONS].map(([name, { summary, isExpert }]) => `${name}  ${summary}${isExpert ? ". Expert-level" : ""}`),
     "drain  shuns a replica, and lets open sessions end by themselves, for SECONDS at most",

@@ -7,7 +7,7 @@ import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { optionText, parseValue, parseName, parsePairs } from "./operands.ts";
 
-const MOST_PRIORITY = 1_000;
+const MAX_PRIORITY = 1_000;
 const SETTABLE = ["priority", "never-primary"] as const;
 
 /** Who belongs to the dataservice, while it runs. */
@@ -70,7 +70,7 @@ function parseChange([name, value]: [string, string]): MemberChange {
 
 function parsePriority(text: string): number {
   const priority = parseValue("count", text, "the priority");
-  if (priority > MOST_PRIORITY) throw failure("usage", `the priority is '${text}'`, `give 0 to ${MOST_PRIORITY}`);
+  if (priority > MAX_PRIORITY) throw failure("usage", `the priority is '${text}'`, `give 0 to ${MAX_PRIORITY}`);
   return priority;
 }
 

@@ -88,7 +88,7 @@ export const COORDINATOR: CommandSpec = {
   details: [
     "",
     "setup   shows the service unit that runs it from now on, under an account of its own; with --apply it is installed",
-    "        and started. Its state lies in /var/lib/interrex-coordinator then.",
+    "        and started. Its state is in /var/lib/interrex-coordinator then.",
   ],
   example: "rex coordinator --data /var/lib/interrex-coordinator --port 8790",
   options: [

@@ -12,8 +12,8 @@ export const SWITCH: CommandSpec = {
   summary: "move the primary to a replica, losing nothing",
   details: [
     "Without a target the most caught-up replica takes over. Clients that connect meanwhile wait and see no error.",
-    "What fails before the new primary is chosen for good is undone: the prior primary goes on.",
-    "The transcript appears as it happens; the operation goes on when this console ends.",
+    "What fails before the new primary is chosen for good is undone: the prior primary continues.",
+    "The transcript appears as it happens; the operation continues when this console ends.",
   ],
   example: "switch to db2",
   next: nextTarget,
@@ -68,7 +68,7 @@ export const RECOVER: CommandSpec = {
   summary: "bring every FAILED or SHUNNED datasource back as a replica",
   details: [
     "Needs a primary that is ONLINE. `datasource MEMBER recover` brings back one.",
-    "A datasource whose log holds what the primary's lacks is rebuilt only where its host allows that.",
+    "A datasource with writes that the primary lacks is rebuilt only where its host allows that.",
   ],
   example: "recover",
   run: async (call, session) => {

@@ -74,7 +74,7 @@ async function obey(session: Session, typed: string, order: ConnectorOrder): Pro
   if (session.json) return writeJson(session, { hosts, order, isDrained: order !== "drain" || isObeyed });
   const state = order === "online" ? "ONLINE" : "OFFLINE";
   const late =
-    order === "drain" ? "OFFLINE, and its last sessions go on" : `to be ${state}, and has not reported that yet`;
+    order === "drain" ? "OFFLINE, and its last sessions continue" : `to be ${state}, and has not reported that yet`;
   session.screen.write(hosts.map((host) => `Router 'connector@${host}' is now ${isObeyed ? state : late}\n`).join(""));
 }
 

@@ -15,7 +15,7 @@ export interface ServeOptions {
 }
 
 /**
- * The text of a workerd configuration, which must lie beside the bundle `worker.js`. The unique keys name the objects'
+ * The text of a workerd configuration, which must be beside the bundle `worker.js`. The unique keys name the objects'
  * folders, and are part of every object's id: they must never change. Secrets come from the environment, so that
  * neither this file nor a command line shows them.
  *

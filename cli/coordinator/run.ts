@@ -6,7 +6,7 @@
  *   DIR/coordinator.json  the process that serves the folder, or did last
  *   DIR/objects/          the dataservices' databases
  *
- * If this process is killed with SIGKILL, workerd goes on serving, because the primary's lease must not depend on a
+ * If this process is killed with SIGKILL, workerd continues serving, because the primary's lease must not depend on a
  * console. The next start on the folder then names the process that holds it; ending that process ends the coordinator.
  */
 import { execFile, type ChildProcess } from "node:child_process";

@@ -69,7 +69,7 @@ export async function serve(
   } catch (error) {
     await stop(child);
     if (error instanceof CannotStart) throw error;
-    throw new CannotStart(`workerd did not listen within ${options.deadlineMs} ms: its own words are above`);
+    throw new CannotStart(`workerd did not listen within ${options.deadlineMs} ms: its output is above`);
   }
 }
 
@@ -103,7 +103,7 @@ async function listeningPort(child: ChildProcess, deadline: AbortSignal): Promis
     throw new CannotStart(
       code === LOCK_HELD
         ? "another coordinator took the lock just now"
-        : `workerd ended at once (exit ${code}): its own words are above`,
+        : `workerd ended at once (exit ${code}): its output is above`,
     );
   });
   const listening = once(control, "line", { signal: deadline }).then(

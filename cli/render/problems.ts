@@ -70,12 +70,12 @@ function linesOf(findings: Readiness["findings"], width: number): string[] {
 
 /** The problems, and what durability promises, unless that is nothing. `width` is the length of a line. */
 export function renderBeside({ founding, durability, problems }: Status, width: number): string {
-  // An older coordinator reports no problems, but does say what the founding waits for.
+  // An older coordinator reports no problems, but does say what the bootstrap waits for.
   const wrong =
     problems === undefined && founding !== null
       ? `Not founded yet: ${plain(founding.detail)}.\n`
       : renderProblems(problems ?? [], width);
-  // Before the founding there is no commit for which anything could be promised.
+  // Before the bootstrap there is no commit for which anything could be promised.
   const promised = founding !== null || isPlain(durability) ? "" : `Durability: ${promiseOf(durability)}.\n`;
   return wrong + (wrong !== "" && promised !== "" ? "\n" : "") + promised;
 }

@@ -1,4 +1,4 @@
-/** Where fetched programs lie. Plain JavaScript: any Node from 20 on runs it. */
+/** Where fetched programs are. Plain JavaScript: any Node from 20 on runs it. */
 import { spawnSync } from "node:child_process";
 import { accessSync, closeSync, constants, existsSync, lstatSync, mkdirSync, openSync } from "node:fs";
 import { realpathSync, rmSync, statSync, writeFileSync } from "node:fs";

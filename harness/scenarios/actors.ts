@@ -49,7 +49,7 @@ const WARM_UP_ACKS = 300;
 const SETTLED_ACKS = 100;
 const WARM_UP_MS = 30_000;
 const NEW_WRITES_MS = 60_000;
-const LOOK_EVERY_MS = 10;
+const POLL_EVERY_MS = 10;
 
 /** Waits until the clients write steadily and all members are ONLINE. */
 export async function untilQuiet({ cluster, clients }: Actors): Promise<Quiet> {
@@ -81,7 +81,7 @@ export async function untilWritesElsewhere({ clients }: Actors, oldServer: numbe
 /** Waits until a good many writes sent after `sinceMs` were acknowledged, by whichever server. */
 export function untilWritesSince({ clients }: Actors, sinceMs: number): Promise<number> {
   return untilAcks(
-    "writes go on",
+    "writes continue",
     { count: SETTLED_ACKS, deadlineMs: NEW_WRITES_MS },
     () => clients.perWrite.acks.filter(({ sentAtMs }) => sentAtMs >= sinceMs).length,
   );
@@ -92,7 +92,7 @@ function untilAcks(
   { count, deadlineMs }: { count: number; deadlineMs: number },
   look: () => number,
 ): Promise<number> {
-  return until(what, { deadlineMs, everyMs: LOOK_EVERY_MS }, () => {
+  return until(what, { deadlineMs, everyMs: POLL_EVERY_MS }, () => {
     const seen = look();
     return seen >= count ? { found: seen } : { missing: `${seen} of ${count} are acknowledged` };
   });

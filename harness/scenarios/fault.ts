@@ -64,7 +64,7 @@ export async function measureFault(
     const thaw = direct && (await thawBeside(direct, host));
     const after = await cluster.untilOnline(() => [quiet.primary]);
     const { figures, events, errors } = await conclude(actors, quiet, began);
-    // Without its agents a server goes on answering.
+    // Without its agents a server continues answering.
     const outageMs = movedOutageMs(actors, quiet.server, scenario === "kill-agents" ? undefined : began.atMs);
     return {
       figures: { outageMs, ...figures, ...thaw?.extras, ...tailIn(events) },
@@ -109,7 +109,7 @@ async function strike(scenario: FaultName, host: RealHost): Promise<void> {
 /** Thaws the host while clients write directly to its server, and counts what that acknowledges to them. */
 async function thawBeside(direct: DirectWriters, host: RealHost): Promise<{ at: Moment; extras: FreezeExtras }> {
   await pause(randomInt(THAW_MIN_MS, THAW_MAX_MS));
-  // What is sent now lies in the server's sockets when it goes on.
+  // What is sent now is in the server's sockets when it continues.
   direct.start();
   const at = now();
   host.thaw();
@@ -120,5 +120,5 @@ async function thawBeside(direct: DirectWriters, host: RealHost): Promise<{ at: 
 }
 
 function thawEntry(thaw: Moment, began: Moment): TimelineEntry {
-  return { afterMs: thaw.atMs - began.atMs, text: "the frozen host goes on" };
+  return { afterMs: thaw.atMs - began.atMs, text: "the frozen host continues" };
 }

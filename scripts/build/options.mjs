@@ -24,14 +24,14 @@ export const FOR_NODE = {
 
 /**
  * The engines of MariaDB and MySQL, with their client library, are a bundle of their own: only agents that need it load it. `path`: where it
- * lies, from the bundle that is being made.
+ * is, from the bundle that is being made.
  */
 export function binlogApart(path) {
   const resolve = ({ kind }) => (kind === "dynamic-import" ? { path, external: true } : null);
   return { name: "binlog", setup: (build) => build.onResolve({ filter: /\/binlog-engines\.ts$/ }, resolve) };
 }
 
-/** Whether the file at `path` is there, and newer than all that lies below `sources`. */
+/** Whether the file at `path` is there, and newer than all that is below `sources`. */
 export async function isNewer(path, sources) {
   const built = await stat(path).catch(() => null);
   return built !== null && built.mtimeMs > Math.max(...(await Promise.all(sources.map(newest))));

@@ -13,7 +13,7 @@ export interface EngineFacts {
   log: string;
   logDirectory: string;
   /** For how many replicas a commit can wait with synchronous durability. */
-  mostToWaitFor: number;
+  maxAcknowledgements: number;
   /** Whether a copy of a replica says exactly what it holds. */
   canCopyReplica: boolean;
   /** What a host's agent.toml must say before a server is rebuilt. */
@@ -28,7 +28,7 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     superuser: "postgres",
     log: "WAL",
     logDirectory: "pg_wal",
-    mostToWaitFor: Infinity,
+    maxAcknowledgements: Infinity,
     canCopyReplica: true,
     rebuildSetting: 'rebuild = "rewind" or "clone"',
   },
@@ -40,7 +40,7 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     superuser: "root",
     log: "binary log",
     logDirectory: "the binary log",
-    mostToWaitFor: 1,
+    maxAcknowledgements: 1,
     canCopyReplica: false,
     rebuildSetting: 'rebuild = "clone" and a clone_command',
   },
@@ -51,7 +51,7 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     superuser: "root",
     log: "binary log",
     logDirectory: "the binary log",
-    mostToWaitFor: 0,
+    maxAcknowledgements: 0,
     canCopyReplica: false,
     rebuildSetting: 'rebuild = "clone"',
   },

@@ -46,7 +46,7 @@ export type Receiver =
   | { state: "none" };
 
 /**
- * The phase of the member's state machine: `observing` is not founded yet; `closed` is read-only or down; `opening`,
+ * The phase of the member's state machine: `observing` is not bootstrapped yet; `closed` is read-only or down; `opening`,
  * `open` and `fencing` belong to an epoch.
  */
 export type MemberPhase = "observing" | "closed" | "opening" | "open" | "fencing";
@@ -87,7 +87,7 @@ export interface ConnectorReport {
 }
 
 /** The longest `value` and `detail` of a command's result in a poll, in characters. */
-export const MOST_TOLD = { value: 200, detail: 2_000 } as const;
+export const MAX_TOLD = { value: 200, detail: 2_000 } as const;
 
 /** A promise that a member has given and that still binds it (Spec: ALONE-4). */
 export interface PromiseReport {
@@ -115,7 +115,7 @@ export interface PromiseRequest {
 }
 
 /** A problem that an agent has found with its server. `problems/servers.ts` has the sentences. */
-export interface Trouble {
+export interface ProblemReport {
   /** A stable code, such as `login-refused` or `replay-paused`. */
   code: string;
   /** What was observed, for people; the server's own message if there is one. */
@@ -147,7 +147,7 @@ export interface Repair {
 
 /** What an agent knows about its server besides state and position. */
 export interface ServerHealth {
-  troubles: Trouble[];
+  troubles: ProblemReport[];
   /** How long a commit of the agent's own has been waiting on this primary; null while none waits. */
   commitWaitMs: number | null;
   /** How long this primary has answered no new connection; absent while it does. Protocol version 3. */
@@ -174,7 +174,7 @@ export function paddingOf(known: Padding | null | undefined): Padding {
 export const NOTHING_SAID: ServerHealth = { troubles: [], commitWaitMs: null, logStart: null, paddingBytes: 0 };
 
 /** How many troubles a poll can report, and the longest `detail` of each, in characters. */
-export const MOST_TROUBLES = { count: 16, detail: 500, repairs: 4, names: 32, name: 100 } as const;
+export const MAX_TROUBLES = { count: 16, detail: 500, repairs: 4, names: 32, name: 100 } as const;
 
 export interface MemberServerReport {
   phase: MemberPhase;
@@ -200,7 +200,7 @@ export interface MemberServerReport {
    */
   lookedAfter: string | null;
   /**
-   * Where the last shutdown checkpoint begins, if the server was stopped in good order: all that its clients wrote lies
+   * Where the last shutdown checkpoint begins, if the server was stopped in good order: all that its clients wrote is
    * before it. Null while the server runs, and after a crash.
    */
   shutdownLsn: Lsn | null;
@@ -209,7 +209,7 @@ export interface MemberServerReport {
    * after a stop in good order, and if the log could not be read.
    */
   tail: LogPoint | null;
-  /** The session block of a switch: `shut` while every client session is terminated. Replication goes on. */
+  /** The session block of a switch: `shut` while every client session is terminated. Replication continues. */
   door: "open" | "shut";
   /** A rebuild of the data directory was begun and not finished: nothing in it can be trusted. */
   isDamaged: boolean;
@@ -307,7 +307,7 @@ export type Command =
    * longer than the lease runs. After that the fence gets harder.
    */
   | ({ kind: "fence"; patienceMs: number } & CommandHead)
-  /** Write a checkpoint while clients go on, so that the stop that follows is short. */
+  /** Write a checkpoint while clients continue, so that the stop that follows is short. */
   | ({ kind: "prepare" } & CommandHead)
   /**
    * Block sessions. New and idle ones are terminated at once, those in a transaction when it ends or after `drainMs`.
@@ -332,7 +332,7 @@ export type Command =
   /** Start a stopped server, read-only. */
   | ({ kind: "start" } & CommandHead)
   /**
-   * Build the data directory anew as a copy of `upstream`, whatever it holds. What it held is kept beside it. Leaves the
+   * Rebuild the data directory as a copy of `upstream`, whatever it holds. What it held is kept beside it. Leaves the
    * server stopped. Until it is done, the value is that of `copyProgressValue` (`shared/domain/copy-progress.ts`).
    */
   | ({ kind: "provision"; upstream: Upstream } & CommandHead)
@@ -362,7 +362,7 @@ export interface LogPoint {
 
 /** Where a connector sends traffic. The proof holds for `validMs`, counted from sending the poll. */
 export type Route =
-  /** While `hold` is set, open sessions go on and new connections wait. */
+  /** While `hold` is set, open sessions continue and new connections wait. */
   | {
       service: "read-write";
       epoch: Epoch;
@@ -405,13 +405,13 @@ export interface OwnDatasource {
   primaryEnd: Lsn | null;
 }
 
-/** `drain`: new clients are refused, and open sessions go on. `offline`: these are ended, too. */
+/** `drain`: new clients are refused, and open sessions continue. `offline`: these are ended, too. */
 export type ConnectorOrder = "online" | "drain" | "offline";
 
 /** What operators have ordered for a host's connector. */
 export interface ConnectorOrders {
   order: ConnectorOrder;
-  /** Replicas that get no new sessions. The list of readers still names them, so that open sessions go on. */
+  /** Replicas that get no new sessions. The list of readers still names them, so that open sessions continue. */
   draining: MemberName[];
 }
 

@@ -102,7 +102,7 @@ export function withoutOwn(position: Position): Position {
 
 /**
  * The furthest position that a log is known to have reached, `position` included. An end at a page boundary is not
- * remembered: it may lie inside a record, and a server forgets an incomplete record at its next start.
+ * remembered: it may be inside a record, and a server forgets an incomplete record at its next start.
  */
 export function furtherPosition(mark: Position | null, position: Position): Position | null {
   if (position.engine === "postgres" && lsnBytes(position.lsn) % SMALLEST_PAGE === 0n) return mark;

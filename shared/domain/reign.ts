@@ -17,7 +17,7 @@ export type ProofKind = "founded" | "released" | "expired" | "revoked" | "assert
 export interface Reign {
   epoch: Epoch;
   member: MemberName;
-  /** The epoch whose log this reign continues; 0 for the founding one. */
+  /** The epoch whose log this reign continues; 0 for the bootstrap one. */
   parent: Epoch;
   /** `restated`: a restored coordinator knows that there was a proof, but not which one. */
   proof: ProofKind | "restated";
@@ -37,7 +37,7 @@ export interface Reign {
   mintedWallMs: number;
 }
 
-/** The epochs from `epoch` back to the founding one, newest first. */
+/** The epochs from `epoch` back to the bootstrap one, newest first. */
 export function ancestry(reigns: readonly Reign[], epoch: Epoch): Reign[] {
   const chain: Reign[] = [];
   let at = epoch;
@@ -130,7 +130,7 @@ export function unseenEpochs(reigns: readonly Reign[], epoch: Epoch): Epoch[] {
 }
 
 /**
- * How far a server's timeline number may lie above all that were given out. Each number in between costs a promotion
+ * How far a server's timeline number may be above all that were given out. Each number in between costs a promotion
  * one file. Promotions by hand do not explain a larger gap: the report is false, and would make every later promotion
  * take far too long.
  */

@@ -6,7 +6,7 @@ export function canBeToken(text: string): boolean {
 }
 
 /** The remedy for text that cannot be a token. The text itself is not quoted. */
-export const TOKEN_REMEDY = "give the token alone, without spaces, line breaks and words around it";
+export const TOKEN_REMEDY = "give the token alone, without spaces, line breaks or other text around it";
 
 /** Removes tokens and webhook secrets from a text. The kind of a token stays visible if the token shows it. */
 export function withoutSecrets(text: string): string {

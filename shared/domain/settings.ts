@@ -204,13 +204,13 @@ export function checkSettings(settings: Settings): SettingProblem[] {
       remedy: `use more than ${Math.max(1_000, Math.ceil(((settings.pollMs + 2 * settings.pollTimeoutMs) * 3) / 2))}: a third of it, one poll, its timeout and one promise round must fit`,
     });
   }
-  const longestMs = expiryWaitMs({ ttlMs: settings.ttlMs, fenceMs: MOST_FENCE_MS }, settings);
-  if (longestMs > MOST_PROMISE_MS) {
-    const most = Math.max(0, settings.ttlMs - (longestMs - MOST_PROMISE_MS));
+  const longestMs = expiryWaitMs({ ttlMs: settings.ttlMs, fenceMs: MAX_FENCE_MS }, settings);
+  if (longestMs > MAX_PROMISE_MS) {
+    const most = Math.max(0, settings.ttlMs - (longestMs - MAX_PROMISE_MS));
     problems.push({
       key: "ttlMs",
       value: settings.ttlMs,
-      remedy: `use at most ${most}: with the longest fence and the margin it is how long members are bound by a promise, ${MOST_PROMISE_MS} at most`,
+      remedy: `use at most ${most}: with the longest fence and the margin it is how long members are bound by a promise, ${MAX_PROMISE_MS} at most`,
     });
   }
   return problems;
@@ -240,10 +240,10 @@ export function findConflicts(settings: Settings): SettingProblem[] {
 }
 
 /** The longest time that a promise may bind, and so the longest wait for the end of a lease. */
-export const MOST_PROMISE_MS = 3_600_000;
+export const MAX_PROMISE_MS = 3_600_000;
 
 /** The longest fence time that an agent may declare. */
-export const MOST_FENCE_MS = 60_000;
+export const MAX_FENCE_MS = 60_000;
 
 /** How long a coordinator waits after the last grant before the lease counts as expired. Spec: LEASE-4, KERNEL-4 */
 export function expiryWaitMs(

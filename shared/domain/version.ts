@@ -7,7 +7,7 @@
  * - 2: a poll says more about its server (`ServerHealth`), and a reply what the others need of the log (`LogNeed`), how
  *   the dataservice sees the member (`OwnDatasource`) and what operators have ordered for the host's connector
  *   (`ConnectorOrders`). Agents know the commands `provision`, `restart` and `cancel`. Names may be longer, and have dots.
- * - 3: a `Trouble` can bring its remedy and its facts, and name the guarantees that it breaks, and a poll says what the agent has
+ * - 3: a `ProblemReport` can bring its remedy and its facts, and name the guarantees that it breaks, and a poll says what the agent has
  *   restored (`Repair`).
  *   A reply can ask for a check of the host (`Reply.check`).
  *   Polls and replies name the coordinator's installation (`SignedInstallation`).

@@ -60,7 +60,7 @@ export const zCreate = z.strictObject({
   routers: z.array(zName).max(100).default([]),
   durability: zDurability.default("async"),
   sync: zSync.optional(),
-  /** The members were founded before, and the coordinator's storage is lost. All members must report first. */
+  /** The members were bootstrapped before, and the coordinator's storage is lost. All members must report first. */
   restored: z.boolean().default(false),
   /** The same as `settings.autoRejoin`. */
   autoRejoin: z.boolean().default(false),
@@ -95,7 +95,7 @@ export const zStateReason = z.discriminatedUnion("kind", [
   z.strictObject({ kind: z.literal("failover-aborted") }),
 ]);
 
-/** How far a member's data directory has been built anew, and how long the rest will take. Null: not known. */
+/** How far a member's data directory has been rebuilt, and how long the rest will take. Null: not known. */
 const zCopy = z.strictObject({
   member: zName,
   copiedBytes: z.int(),
@@ -155,7 +155,7 @@ export const zStatus = z.strictObject({
   /** The coordinator's clock when it answered. Missing from an older coordinator. */
   wallMs: z.number().optional(),
   founded: z.boolean(),
-  /** What delays the founding: the members that it waits for, or an obstacle, as a stable code and as a sentence. */
+  /** What delays the bootstrap: the members that it waits for, or an obstacle, as a stable code and as a sentence. */
   founding: z
     .strictObject({
       waitsFor: z.array(zName),

@@ -260,7 +260,7 @@ function deedOf({ operation }: TranscriptContext): string {
 /** What an operator can do about a member that was not recovered. If a code is missing here, the detail says it. */
 const RECOVERY_REMEDIES: Record<string, string> = {
   "manager-stopped": "start its agent, then recover it again",
-  "server-does-not-start": "its server's log says why",
+  "server-does-not-start": "its server's error log says why",
   "rebuild-failed": "its data directory is unusable now: provision it",
   "provision-failed": "its data directory is as it was: provision it again, perhaps from another member",
   "not-in-time": "recover it again",

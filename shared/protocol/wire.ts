@@ -7,8 +7,8 @@
 import * as z from "zod";
 import {
   GUARANTEES,
-  MOST_TOLD,
-  MOST_TROUBLES,
+  MAX_TOLD,
+  MAX_TROUBLES,
   NOTHING_SAID,
   type Command,
   type Poll,
@@ -17,7 +17,7 @@ import {
   type Reply,
 } from "../domain/messages.ts";
 import { NAME_PATTERN, NAME_RULE } from "../domain/names.ts";
-import { MOST_FENCE_MS, MOST_PROMISE_MS } from "../domain/settings.ts";
+import { MAX_FENCE_MS, MAX_PROMISE_MS } from "../domain/settings.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
 const zCount = z.int().min(0);
@@ -97,9 +97,9 @@ export const zCommandResult = z.strictObject({
   /** A stable code for a failure or refusal; empty otherwise. */
   code: z.string().max(64),
   /** What was found out or counted; empty otherwise. */
-  value: z.string().max(MOST_TOLD.value),
+  value: z.string().max(MAX_TOLD.value),
   /** For people; no decision depends on it. */
-  detail: z.string().max(MOST_TOLD.detail),
+  detail: z.string().max(MAX_TOLD.detail),
 });
 
 /** The connector that this agent runs. */
@@ -114,7 +114,7 @@ export const zConnectorReport = z.strictObject({
   targets: z.array(z.strictObject({ member: zName, created: zCount, active: zCount })).max(100),
 });
 
-const zFinding = { code: z.string().max(64), detail: z.string().max(MOST_TROUBLES.detail) };
+const zFinding = { code: z.string().max(64), detail: z.string().max(MAX_TROUBLES.detail) };
 const zGuarantees = z.array(z.enum(GUARANTEES)).max(GUARANTEES.length);
 
 /** What an agent knows about its server besides state and position; protocol version 2. */
@@ -123,12 +123,12 @@ export const zHealth = z.strictObject({
     .array(
       z.strictObject({
         ...zFinding,
-        names: z.array(z.string().max(MOST_TROUBLES.name)).max(MOST_TROUBLES.names).optional(),
-        remedy: z.string().max(MOST_TROUBLES.detail).optional(),
+        names: z.array(z.string().max(MAX_TROUBLES.name)).max(MAX_TROUBLES.names).optional(),
+        remedy: z.string().max(MAX_TROUBLES.detail).optional(),
         breaks: zGuarantees.optional(),
       }),
     )
-    .max(MOST_TROUBLES.count),
+    .max(MAX_TROUBLES.count),
   commitWaitMs: z.number().min(0).nullable(),
   acceptWaitMs: zCount.optional(),
   logStart: zLsn.nullable(),
@@ -136,7 +136,7 @@ export const zHealth = z.strictObject({
   paddingEnd: zLsn.optional(),
   repairs: z
     .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))
-    .max(MOST_TROUBLES.repairs)
+    .max(MAX_TROUBLES.repairs)
     .optional(),
 });
 
@@ -176,7 +176,7 @@ export const zPoll = z.strictObject({
   /** The boot that the agent runs under and the directory of its state; missing from agents of an earlier version. */
   place: z.string().max(128).nullable().default(null),
   /** How long this agent may need to fence. The wait for the end of its lease grows with it, so it is limited. */
-  fenceMs: zCount.max(MOST_FENCE_MS),
+  fenceMs: zCount.max(MAX_FENCE_MS),
   /** Whether a lease firewall closes the server's port when the lease ends. */
   hasLeaseDoor: z.boolean(),
   electorateVersion: zCount,
@@ -256,7 +256,7 @@ export const zCommand = z.discriminatedUnion("kind", [
   }),
   /** Make the server unable to write, for certain, and report `released`. */
   z.strictObject({ kind: z.literal("fence"), ...zCommandHead, patienceMs: zCount }),
-  /** Write a checkpoint while clients go on. */
+  /** Write a checkpoint while clients continue. */
   z.strictObject({ kind: z.literal("prepare"), ...zCommandHead }),
   /** Block sessions, and terminate those of clients. */
   z.strictObject({ kind: z.literal("shut"), ...zCommandHead, drainMs: zCount, heir: zName }),
@@ -280,7 +280,7 @@ export const zCommand = z.discriminatedUnion("kind", [
   }),
   /** Start a stopped server, read-only. */
   z.strictObject({ kind: z.literal("start"), ...zCommandHead }),
-  /** Build the data directory anew as a copy of `upstream`; protocol version 2, as the two below. */
+  /** Rebuild the data directory as a copy of `upstream`; protocol version 2, as the two below. */
   z.strictObject({ kind: z.literal("provision"), ...zCommandHead, upstream: zUpstream }),
   /** Stop a read-only server in good order, and start it again. */
   z.strictObject({ kind: z.literal("restart"), ...zCommandHead }),
@@ -305,7 +305,7 @@ export const zLease = z.strictObject({
  * connector forwards no byte.
  */
 export const zRoute = z.discriminatedUnion("service", [
-  /** While `hold` is set, open sessions go on and new connections wait. */
+  /** While `hold` is set, open sessions continue and new connections wait. */
   z.strictObject({
     service: z.literal("read-write"),
     epoch: zCount,
@@ -374,7 +374,7 @@ export const zReply = z.strictObject({
 export const zPromiseRequest = z.strictObject({
   holder: zName,
   epoch: z.int().min(1),
-  bindsMs: z.int().min(1).max(MOST_PROMISE_MS),
+  bindsMs: z.int().min(1).max(MAX_PROMISE_MS),
 });
 
 /** What a connector asks of a replica's agent, over the peer channel. */

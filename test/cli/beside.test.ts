@@ -15,7 +15,7 @@ it("is nothing of a founded dataservice that promises nothing of its commits", (
   expect(renderBeside(RECOVERED, WIDTH)).toBe("");
 });
 
-it("is what the founding waits for", () => {
+it("is what the bootstrap waits for", () => {
   const founding = { waitsFor: [], obstacle: "primary-not-running", members: ["db1"], detail: "start db1" } as const;
   const unfounded = { ...RECOVERED, founding: { ...founding, waitsFor: [], members: ["db1"] }, durability: SYNC };
   expect(renderBeside(unfounded, WIDTH)).toBe("Not founded yet: start db1.\n");

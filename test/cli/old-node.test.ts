@@ -23,7 +23,7 @@ test.each([["ls"], ["agent", "--config", "agent.toml"]])("rex %s is refused with
 test("a replica gets the same server id without zlib.crc32", () => {
   const remove =
     'import zlib from "node:zlib"; import m from "node:module"; zlib.crc32 = undefined; m.syncBuiltinESMExports()';
-  const print = `import { followerIdOf } from "${pathOf("agent/engine/mariadb/gtid.ts")}"; console.log(String(followerIdOf(${serverIdOf(2)}, "db1")))`;
+  const print = `import { followerIdOf } from "${pathOf("agent/engine/binlog/replication/server-id.ts")}"; console.log(String(followerIdOf(${serverIdOf(2)}, "db1")))`;
   const { stdout } = nodeAfter(remove, ["--input-type=module", "--eval", print]);
   expect(stdout).toBe(`${followerIdOf(serverIdOf(2), "db1")}\n`);
 });

@@ -44,7 +44,7 @@ import { round, synchronous } from "../core/synchronous.ts";
 
 afterEach(() => vi.unstubAllGlobals());
 
-/** A dataservice, what goes on being wrong with it, and what its records of operations say. */
+/** A dataservice, what continues being wrong with it, and what its records of operations say. */
 interface Scene {
   cluster: Cluster;
   fault: Fault;

@@ -87,7 +87,7 @@ describe("ls", () => {
     expect((await run(["ls", "db1", "db2"])).err).toContain("usage: ls [MEMBER]");
   });
 
-  it("tells that the dataservice is not founded yet, beside the screen", async () => {
+  it("tells that the dataservice is not bootstrapped yet, beside the screen", async () => {
     api.status.founded = false;
     const detail = "waiting for reports of db2";
     api.status.founding = { waitsFor: ["db2"], obstacle: null, members: [], detail };
@@ -241,7 +241,7 @@ describe("failover", () => {
     expect(firstError(err).code).toBe("operation-failed");
   });
 
-  it("goes on following while the coordinator is away for a moment", async () => {
+  it("continues following while the coordinator is away for a moment", async () => {
     api.operation = [operation("running", []), operation("succeeded", ["DONE"])];
     let absences = 2;
     api.override = (request) =>
@@ -256,7 +256,7 @@ describe("failover", () => {
     const { status, err } = await run(["failover", "--yes", "--wait", "0.3"]);
     expect(status).toBe(1);
     expect(err).toContain(
-      "has not ended within 0.3 s; it goes on (operation-still-running)\n  see it with `rex operations 7`",
+      "has not ended within 0.3 s; it continues (operation-still-running)\n  see it with `rex operations 7`",
     );
   });
 
@@ -266,7 +266,7 @@ describe("failover", () => {
       request.startsWith("GET") ? { status: 200, body: operation("running", ["STARTED"]) } : undefined;
     const { status, err } = await run(["failover", "--yes"], { interruptAt: "STARTED" });
     expect(status).toBe(1);
-    expect(err).toContain("operation 7 (failover) goes on without this console");
+    expect(err).toContain("operation 7 (failover) continues without this console");
   });
 });
 
@@ -735,7 +735,7 @@ describe.skipIf(oldNode === undefined)("under an old Node", () => {
 });
 
 describe("why and validate", () => {
-  const FINDING = { member: "db3", code: "silent", detail: "db3 is not heard.", remedy: "Start its agent." };
+  const FINDING = { member: "db3", code: "silent", detail: "db3 is not reporting.", remedy: "Start its agent." };
   const READINESS: Readiness = {
     dataservice: "alpha",
     ready: true,
@@ -762,9 +762,9 @@ describe("why and validate", () => {
     const all = await run(["why"]);
     expect(all).toMatchObject({ status: 0, err: "" });
     expect(all.out).toBe(
-      "If db1 fails now, db2 takes over.\n\n* db1 is the primary.\n* db2 is the first to take over.\n* db3 is not heard.\n  Start its agent.\n",
+      "If db1 fails now, db2 takes over.\n\n* db1 is the primary.\n* db2 is the first to take over.\n* db3 is not reporting.\n  Start its agent.\n",
     );
-    expect((await run(["why", "db3"])).out).toContain("* db3 is not heard.");
+    expect((await run(["why", "db3"])).out).toContain("* db3 is not reporting.");
     expect((await run(["why", "db3"])).out).not.toContain("db2 is the first");
     const unknown = await run(["why", "db9", "--json"]);
     expect(firstError(unknown.err).remedy).toBe("its members are db1, db2, db3");
@@ -780,7 +780,7 @@ describe("why and validate", () => {
     answer({ ...READINESS, ready: false, findings: [FINDING] });
     expect(await run(["validate"])).toEqual({
       status: 1,
-      out: "* db3 is not heard.\n  Start its agent.\n",
+      out: "* db3 is not reporting.\n  Start its agent.\n",
       err: "",
     });
     const { status, out } = await run(["validate", "--json"]);

@@ -77,7 +77,7 @@ describe("a member that is added", () => {
 });
 
 describe("a member that is removed", () => {
-  test("is forgotten, its agent refused, and the others go on, also after a restart of the coordinator", () => {
+  test("is forgotten, its agent refused, and the others continue, also after a restart of the coordinator", () => {
     const cluster = healthy();
     expect(change(cluster, { kind: "remove-member", name: "db4" })).toEqual(DONE);
     const { durable, live: now } = cluster.state;

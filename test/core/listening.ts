@@ -6,7 +6,7 @@ import type { Command, Route } from "#shared/domain/messages.ts";
 import { poll, ROUTER, type Cluster } from "./builders.ts";
 
 export interface Told {
-  reasons: LogEvent[];
+  events: LogEvent[];
   /** Every operation's record, as often as it was written. */
   records: OperationRecord[];
   /** Every command that left with a reply, and for whom. */
@@ -15,11 +15,11 @@ export interface Told {
 
 /** Keeps everything that the dataservice tells from now on. */
 export function listen(cluster: Cluster): Told {
-  const told: Told = { reasons: [], records: [], commands: [] };
+  const told: Told = { events: [], records: [], commands: [] };
   const { stepWith = step } = cluster;
   cluster.stepWith = (state, event) => {
     const result = stepWith(state, event);
-    told.reasons.push(...result.reasons);
+    told.events.push(...result.events);
     told.records.push(...result.effects.flatMap((effect) => (effect.kind === "operation" ? [effect.record] : [])));
     if (event.kind === "poll") {
       told.commands.push(...commandsIn(result).map((command) => ({ host: event.poll.host, command })));
@@ -30,8 +30,8 @@ export function listen(cluster: Cluster): Told {
 }
 
 /** The reasons of one kind, in order. */
-export function reasonsOf<K extends LogEvent["kind"]>({ reasons }: Pick<Told, "reasons">, kind: K) {
-  return reasons.filter((reason): reason is Extract<LogEvent, { kind: K }> => reason.kind === kind);
+export function reasonsOf<K extends LogEvent["kind"]>({ events }: Pick<Told, "events">, kind: K) {
+  return events.filter((reason): reason is Extract<LogEvent, { kind: K }> => reason.kind === kind);
 }
 
 /** How the last operation of a kind ended: its code, `succeeded`, or `running`. */

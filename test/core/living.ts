@@ -14,7 +14,7 @@ export interface Fault {
   silent?: readonly string[];
   /** What a member makes of a command otherwise than a healthy one; undefined leaves it to be healthy. */
   obey?: (host: string, command: Command) => PollPatch | undefined;
-  /** The connector goes on letting everybody in. */
+  /** The connector continues letting everybody in. */
   neverHolds?: boolean;
 }
 

@@ -63,7 +63,7 @@ export interface Seen {
 
 const LONG_IN_SERVICE: Seen = { epoch: 3, op: 30 };
 
-/** What is on the disk of a member that was founded and has released all it attempted. */
+/** What is on the disk of a member that was bootstrapped and has released all it attempted. */
 export function closedDurable(seen: Seen): MemberDurable {
   return {
     ...freshDurable({ dataservice: "alpha", host: "db1" }, "incarnation-db1"),
@@ -472,17 +472,17 @@ export const memberEvents: Record<MemberEventKind, (member: Member) => MemberSte
 /** What came of it: phase, reasons' kinds, effects in order, and the answers to commands that are now another. */
 export interface MemberOutcome {
   phase: MemberPhaseKind;
-  reasons: MemberLogEvent["kind"][];
+  events: MemberLogEvent["kind"][];
   effects: string[];
   answers: string[];
 }
 
 export function memberOutcomeOf(before: MemberState, after: MemberState, steps: readonly MemberStep[]): MemberOutcome {
   const known = new Set(before.live.results.map((entry) => JSON.stringify(entry)));
-  const kinds = steps.flatMap((one) => one.reasons.map((reason) => reason.kind));
+  const kinds = steps.flatMap((one) => one.events.map((reason) => reason.kind));
   return {
     phase: kindOfMember(after),
-    reasons: [...new Set(kinds)],
+    events: [...new Set(kinds)],
     effects: [...new Set(steps.flatMap((one) => one.effects.map(effectWord)))],
     answers: after.live.results
       .filter((entry) => !known.has(JSON.stringify(entry)))

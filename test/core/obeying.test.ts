@@ -5,7 +5,7 @@ import { whyNotReplace } from "#shared/core/member/rebuild.ts";
 import { begin } from "#shared/core/member/step.ts";
 import type { MemberStep } from "#shared/core/member/state.ts";
 import { isSynced } from "#shared/core/member/sync.ts";
-import { MOST_TOLD, type ServerReport, type SyncSet } from "#shared/domain/messages.ts";
+import { MAX_TOLD, type ServerReport, type SyncSet } from "#shared/domain/messages.ts";
 import { zPoll } from "#shared/protocol/wire.ts";
 import { clocksAt, IN_RECOVERY, STOPPED, WRITABLE } from "./builders.ts";
 import {
@@ -33,7 +33,7 @@ function lastResult({ state }: Member) {
 }
 
 // Spec: CHOOSE-10
-test("the fetch of a tail does not go on when a newer command waits for its end", () => {
+test("the fetch of a tail does not continue when a newer command waits for its end", () => {
   const member = memberPhases["closed-idle"]();
   give(member, ordered(member, commandOf(member, "fetch-tail")));
   expect(give(member, ordered(member, commandOf(member, "promote"))).effects).toEqual([{ kind: "cancel-copy" }]);
@@ -62,7 +62,7 @@ describe("a server that somebody has promoted by hand", () => {
     expect(told()).toMatchObject({ wroteOutsideReign: true });
     give(member, observed(member, STOPPED));
     const started = tasksIn(give(member, finished(member, true)));
-    // By a timeline's number alone it would go on streaming onto a log that is not its own.
+    // By a timeline's number alone it would continue streaming onto a log that is not its own.
     expect(started).toMatchObject([{ kind: "start", isAlone: true }]);
     give(member, observed(member, IN_RECOVERY));
     expect(told()).toMatchObject({ phase: "closed", wroteOutsideReign: true });
@@ -241,7 +241,7 @@ test("what a program says at length is cut to what a poll may carry, beginning a
     finished(member, false, { code: "clone-failed", detail: `clone_command: ${"97% ".repeat(2_000)}the end` }),
   );
   const { detail = "" } = lastResult(member) ?? {};
-  expect(detail).toHaveLength(MOST_TOLD.detail);
+  expect(detail).toHaveLength(MAX_TOLD.detail);
   expect(detail).toMatch(/^clone_command: .* \.\.\. .*the end$/);
   const poll = pollOf(member.state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null });
   expect(zPoll.safeParse(structuredClone(poll)).error?.issues ?? []).toEqual([]);

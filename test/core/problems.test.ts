@@ -56,9 +56,9 @@ test("nothing is told where all is well", () => {
   expect(problemsOf(healthy().state)).toEqual([]);
 });
 
-test("before the founding it is said whose agents are waited for", () => {
+test("before the bootstrap it is said whose agents are waited for", () => {
   const { detail, remedy } = first(createdCluster());
-  expect(detail).toBe("alpha is not founded yet: waiting for reports of db1, db2, db3, db4.");
+  expect(detail).toBe("alpha is not bootstrapped yet: waiting for reports of db1, db2, db3, db4.");
   expect(remedy).toContain("Start the agent of db1, db2, db3 and db4");
 });
 
@@ -103,7 +103,7 @@ describe("of a primary", () => {
       member: null,
       code: "commits-wait",
       detail: "Each commit waits for 2 of db2 and db3, and only db3 is seen to replicate.",
-      remedy: "Bring db2 back. To let writers go on unprotected, type `set durability async`.",
+      remedy: "Bring db2 back. To let writers continue unprotected, type `set durability async`.",
     });
   });
 });
@@ -255,7 +255,7 @@ test("while the primary's server is being stopped, connectors let new clients wa
 });
 
 describe("of an agent that is refused", () => {
-  test("it is told while it goes on trying, and forgotten when it has stopped", () => {
+  test("it is told while it continues trying, and forgotten when it has stopped", () => {
     const cluster = healthy();
     const knock = () =>
       refusalOf(

@@ -246,11 +246,11 @@ describe("the coordinator's machine", () => {
 
   test("a phase gives way to another for a reason that is told", () => {
     expect(
-      always((before, _, { state, reasons }) => {
+      always((before, _, { state, events }) => {
         const [from, to] = [before.durable.phase, state.durable.phase];
         // The stop of a switch is told of as its step: by what was flushed before, and by the end of the reign after it.
         const isStop = to.kind === "deposing" && to.cause === "switch";
-        return { "a reason is given": from.kind === to.kind || isStop || reasons.length > 0 };
+        return { "a reason is given": from.kind === to.kind || isStop || events.length > 0 };
       }),
     ).not.toThrow();
   });
@@ -273,14 +273,14 @@ describe("the coordinator's machine", () => {
             once.answer.kind === "reply" && JSON.stringify(once.answer.reply) === JSON.stringify(answer.reply),
           "the state is the very same": [...again, once].every((one) => one.state === state),
           "nothing comes of it": [...again, once].every(
-            ({ effects, reasons, confirm }) => effects.length + reasons.length === 0 && !confirm,
+            ({ effects, events, confirm }) => effects.length + events.length === 0 && !confirm,
           ),
         };
       }),
     ).not.toThrow();
   });
 
-  test("the next deadline lies ahead, and before it a tick changes nothing", () => {
+  test("the next deadline is ahead, and before it a tick changes nothing", () => {
     expect(
       always((_, __, { state }) => {
         // Within a plan somebody polls every few milliseconds, and that is soon enough to see that another is not heard.
@@ -291,8 +291,8 @@ describe("the coordinator's machine", () => {
         // Who comes back by itself is let in with the next poll of anybody: nobody need be woken for it.
         const isReturn = (reason: LogEvent) => reason.kind === "datasource-changed" && reason.to === "online";
         return {
-          "it lies ahead": deadline > state.live.at,
-          "nothing is told before it": early.reasons.every(isReturn),
+          "it is ahead": deadline > state.live.at,
+          "nothing is told before it": early.events.every(isReturn),
           "nothing is moved before it": early.state.durable.phase === state.durable.phase,
         };
       }),
@@ -418,7 +418,7 @@ const memberAct: fc.Arbitrary<MemberAct> = fc.oneof(
   },
 );
 
-const memberCourse = fc.record({
+const memberDestination = fc.record({
   from: fc.constantFrom(...memberKinds),
   acts: fc.array(memberAct, { minLength: 5, maxLength: 40 }),
 });
@@ -490,7 +490,7 @@ function memberAlways(look: MemberLook, { step = memberStep, numRuns = 400 } = {
       hold(look(before, event, result));
     }
   };
-  return () => fc.assert(fc.property(memberCourse, run), { numRuns });
+  return () => fc.assert(fc.property(memberDestination, run), { numRuns });
 }
 
 describe("a member's machine", () => {
@@ -582,7 +582,7 @@ describe("a member's machine", () => {
   test("the time to its next deadline is never negative", () => {
     expect(
       memberAlways((_, { clocks }, { state }) => ({
-        "it lies ahead or is now": (nextDeadlineMs(state, clocks) ?? 0) >= 0,
+        "it is ahead or is now": (nextDeadlineMs(state, clocks) ?? 0) >= 0,
       })),
     ).not.toThrow();
   });

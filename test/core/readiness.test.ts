@@ -1,7 +1,7 @@
 /** What operators are told of a failover that has not happened. Spec: STATE-7 */
 import { describe, expect, test } from "vitest";
 import { changeHosts } from "#shared/core/cluster/hosts.ts";
-import { beginWork } from "#shared/core/cluster/context.ts";
+import { newContext } from "#shared/core/cluster/context.ts";
 import { readinessOf, type ReadinessView } from "#shared/core/cluster/readiness.ts";
 import { NOTHING_SAID } from "#shared/domain/messages.ts";
 import {
@@ -31,7 +31,7 @@ function readiness({ state, atMs }: Cluster, aheadMs = 0): ReadinessView {
 }
 
 function configure(cluster: Cluster, name: string, to: { priority?: number; neverPrimary?: boolean }): void {
-  const work = beginWork(cluster.state);
+  const work = newContext(cluster.state);
   expect(changeHosts(work, { change: { kind: "set-member", name, ...to }, by: "operator" })).toEqual({ kind: "none" });
   cluster.state = { durable: work.durable, lease: work.lease, live: work.live };
 }
@@ -172,7 +172,7 @@ describe("a risk", () => {
   });
 });
 
-test("before the founding it is said what that waits for", () => {
+test("before the bootstrap it is said what that waits for", () => {
   expect(readiness(createdCluster())).toMatchObject({
     ready: false,
     successor: null,

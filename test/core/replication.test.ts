@@ -265,7 +265,7 @@ describe("the age of a replica's data", () => {
     expect(writing.readers()).toContain("db3");
   });
 
-  test("goes on growing while the primary refuses its agent: others may still write there", () => {
+  test("continues growing while the primary refuses its agent: others may still write there", () => {
     const writing = new Writing();
     writing.seconds(3);
     const stuck = stuckAt(writing.ago(0), { server: { latencyMs: 0 } });

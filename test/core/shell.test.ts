@@ -51,7 +51,7 @@ class Host {
         state: { ...before, phase, durable: isKept ? { ...durable } : before.durable },
         fsync,
         effects,
-        reasons: [],
+        events: [],
       };
     };
     this.shell = new AgentShell(
@@ -81,7 +81,7 @@ class Host {
           throw error;
         },
       },
-      { state, fsync: false, effects: [], reasons: [] },
+      { state, fsync: false, effects: [], events: [] },
     );
   }
 

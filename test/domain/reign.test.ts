@@ -131,7 +131,7 @@ describe("a member that was to reign and never opened", () => {
   });
 });
 
-describe("the epoch whose log goes on", () => {
+describe("the epoch whose log continues", () => {
   const reigns = [
     reign(1, "db1", 0, null),
     reign(2, "db2", 1, FORK, false),
@@ -148,7 +148,7 @@ describe("the epoch whose log goes on", () => {
   ])("of %i is that of %i", (epoch, expected) => {
     expect(lastOpenedEpoch(reigns, epoch)).toBe(expected);
   });
-  test("of a founding that was never opened is its own: there is none before", () => {
+  test("of a bootstrap that was never opened is its own: there is none before", () => {
     expect(lastOpenedEpoch([reign(1, "db1", 0, null, false)], 1)).toBe(1);
   });
 });
@@ -156,7 +156,7 @@ describe("the epoch whose log goes on", () => {
 describe("ancestry", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK), reign(3, "db3", 1, FORK)];
 
-  test("runs back to the founding and leaves out whoever was passed over", () => {
+  test("runs back to the bootstrap and leaves out whoever was passed over", () => {
     expect(ancestry(reigns, 3).map(({ epoch }) => epoch)).toEqual([3, 1]);
   });
   test("of no epoch is empty", () => {
@@ -183,7 +183,7 @@ describe("epochs in which somebody may have opened unseen", () => {
     const reigns = [founded, reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK, false)];
     expect(unseenEpochs(reigns, 3)).toEqual([3]);
   });
-  test("reach back to a founding that nobody saw open", () => {
+  test("reach back to a bootstrap that nobody saw open", () => {
     expect(unseenEpochs([reign(1, "db1", 0, null, false)], 1)).toEqual([1]);
   });
 });

@@ -110,7 +110,7 @@ test("lease.json with other bytes leaves what is bound as it was, and at most no
 });
 
 // Spec: NET-3
-test("peers.json with other bytes is passed over with a word, or says what it says, and is written anew", () => {
+test("peers.json with other bytes is passed over with a word, or says what it says, and is written again", () => {
   const known = { key: "key", port: 7_432, peers: [{ host: "db2", endpoint: { host: "db2.example", port: 7_432 } }] };
   new AddressBook(directory, () => {}).keep({ ...known, writers: "db1" });
   const text = readFileSync(path("peers.json"), "utf8");

@@ -1,4 +1,4 @@
-/** Junk on the peer channel: nobody is nudged by it, and the channel goes on listening. */
+/** Junk on the peer channel: nobody is nudged by it, and the channel continues listening. */
 import { once } from "node:events";
 import { connect } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";

@@ -9,7 +9,8 @@ import { ROOT } from "../runner/suites.ts";
  * by `|` do not import each other. A file belongs to the longest path of a row that it begins with, or is not affected.
  */
 const LAYERS: [folder: string, layers: string][] = [
-  ["", "shared  agent|worker|cli|sim  harness  demo|bench  test"],
+  ["", "shared  agent|worker|cli|sim  harness  demo|test"],
+  ["", "harness  bench"],
   ["", "shared  agent|worker|sim|web"],
   ["", "cli  web"],
   ["", "shared/core|cli"],

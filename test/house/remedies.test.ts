@@ -43,7 +43,7 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
   "check/files.ts": [POSTGRES, 1],
   "check/limits.ts": [POSTGRES, 1],
   "check/logins.ts": [POSTGRES, 7],
-  "check/mend.ts": [POSTGRES, 2],
+  "check/fix.ts": [POSTGRES, 2],
   "check/own-rule.ts": [POSTGRES, 1],
   "check/rebuild.ts": [POSTGRES, 3],
   "check/refusals.ts": [POSTGRES, 5],

@@ -20,7 +20,7 @@ tests:
               summary: alpha has a new primary after a failure
               description: "`events` says why the last one failed."
 
-  - name: an outage is one, and no dataservice that is being founded has it
+  - name: an outage is one, and no dataservice that is being bootstrapped has it
     interval: 15s
     input_series:
       - { series: 'interrex_founded{dataservice="alpha"}', values: 1x20 }
@@ -131,11 +131,11 @@ tests:
           - exp_labels: { severity: critical, job: interrex, instance: "mon1:8787" }
             exp_annotations:
               summary: The coordinator does not answer
-              description: The primary goes on, and nobody replaces it if it fails. Prometheus' list of targets has the error.
+              description: The primary continues, and nobody replaces it if it fails. Prometheus' list of targets has the error.
           - exp_labels: { severity: critical, dataservice: beta }
             exp_annotations:
               summary: The coordinator does not answer for beta
-              description: The primary goes on, and nobody replaces it if it fails. Prometheus' list of targets has the error.
+              description: The primary continues, and nobody replaces it if it fails. Prometheus' list of targets has the error.
       - eval_time: 5m
         alertname: InterrexAgentCutOff
         exp_alerts:

@@ -9,7 +9,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
   {
     id: "move-unnoticed",
     rule: "ONE-1",
-    what: "a coordinator in another place goes on deciding",
+    what: "a coordinator in another place continues deciding",
     file: INSTALLATION,
     search: "if (isMoved || isRecreated) begin",
     replace: "if (isRecreated) begin",
@@ -25,9 +25,9 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
   {
     id: "higher-number-ignored",
     rule: "ONE-2",
-    what: "a coordinator that is shown a higher number goes on for the other members",
+    what: "a coordinator that is shown a higher number continues for the other members",
     file: INSTALLATION,
-    search: "setInstallation(work, { supersededBy: signed });",
+    search: "setInstallation(ctx, { supersededBy: signed });",
     replace: "",
   },
   {
@@ -100,7 +100,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     what: "behind a lease firewall nobody asks the old primary's server",
     file: INQUIRY,
     search: 'return proof === "expired" && ',
-    replace: 'return proof === "expired" && !work.lease?.hasLeaseDoor && ',
+    replace: 'return proof === "expired" && !ctx.lease?.hasLeaseDoor && ',
   },
   {
     id: "early-writable-ignored",

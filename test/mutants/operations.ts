@@ -10,8 +10,8 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     rule: "SWITCH-9",
     what: "a switch is undone by a poll that is older than its `shut`",
     file: SWITCH,
-    search: "wasProbedInStep(work, primary) && !(primary === plan.primary && mayBeBlocked(work, plan));",
-    replace: 'work.live.hosts[primary]?.poll.server?.door === "open";',
+    search: "wasProbedInStep(ctx, primary) && !(primary === plan.primary && mayBeBlocked(ctx, plan));",
+    replace: 'ctx.live.hosts[primary]?.poll.server?.door === "open";',
   },
   {
     id: "undoing-without-probe",

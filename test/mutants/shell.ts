@@ -41,8 +41,8 @@ export const SHELL_FAULTS: readonly Fault[] = [
     rule: "LEASE-1",
     what: "nobody looks at the time when a lease ends",
     file: SHELL,
-    search: "if (waitMs !== null) this.#callOffDeadline",
-    replace: "if (waitMs === -1) this.#callOffDeadline",
+    search: "if (waitMs !== null) this.#cancelDeadline",
+    replace: "if (waitMs === -1) this.#cancelDeadline",
   },
   {
     id: "opened-without-its-door",
@@ -55,7 +55,7 @@ export const SHELL_FAULTS: readonly Fault[] = [
   {
     id: "opened-behind-a-fence",
     rule: "OPEN-7",
-    what: "an opening that waited for its firewall goes on after a fence has begun",
+    what: "an opening that waited for its firewall continues after a fence has begun",
     file: SHELL,
     search: 'const isOvertaken = phase.kind !== "opening" || phase.running.id !== task.id;',
     replace: "const isOvertaken = phase === null;",

@@ -61,7 +61,7 @@ it("asks page by page while nothing happens, so that the coordinator can sleep",
   expect(log.asked).toEqual(["stream 3", "page 3", "page 3"]);
 });
 
-it("begins anew when the log does", async () => {
+it("begins again when the log does", async () => {
   const log = new GrowingLog();
   expect(await follow(log, 500, 3)).toEqual([1, 2, 3]);
 });

@@ -192,7 +192,7 @@ describe("a poll", () => {
     ]);
   });
 
-  test("of an agent of an earlier version does not say where its state lies", () => {
+  test("of an agent of an earlier version does not say where its state is located", () => {
     const { place: _, ...poll } = POLL;
     expect(zPoll.parse(poll)).toEqual({ ...POLL, place: null });
   });

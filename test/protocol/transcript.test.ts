@@ -18,8 +18,8 @@ const UNTOLD: Record<Exclude<Extract<LogEvent, { op: number }>["kind"], Transcri
   "suspicion-over": true,
 };
 
-function told(reasons: LogEvent[], given: Partial<TranscriptContext> = {}): string[] {
-  return transcriptOf(reasons, { dataservice: "alpha", coordinator: "rome", operation: "failover", ...given });
+function told(events: LogEvent[], given: Partial<TranscriptContext> = {}): string[] {
+  return transcriptOf(events, { dataservice: "alpha", coordinator: "rome", operation: "failover", ...given });
 }
 
 function evaluated(op: number, member: string, progress: number, latencyMs: number): LogEvent {
@@ -51,7 +51,7 @@ function switchTo(
   target: string,
   { op, wallMs, evaluations }: { op: number; wallMs: number; evaluations: LogEvent[] },
 ) {
-  const reasons: LogEvent[] = [
+  const events: LogEvent[] = [
     { kind: "operation-locked", op, policy: "automatic" },
     ...evaluations,
     chosen(op, target),
@@ -67,7 +67,7 @@ function switchTo(
     { kind: "prior-primary-returning", op, member: "db1" },
     { kind: "switch-completed", op, member: target },
   ];
-  return reasons;
+  return events;
 }
 
 function recovered(op: number, member: string, primary: string): LogEvent[] {
@@ -87,14 +87,12 @@ describe("a transcript", () => {
   });
 
   it("grows at its end only, so that a reader may follow it", () => {
-    for (const reasons of [FAILOVER, switchTo("db3", { op: 2, wallMs: 0, evaluations: [] })]) {
-      const atOnce = told(reasons);
+    for (const events of [FAILOVER, switchTo("db3", { op: 2, wallMs: 0, evaluations: [] })]) {
+      const atOnce = told(events);
       // The opening and the completion are stored together: nobody ever reads between the two.
-      const readable = reasons
-        .map((_, index) => index)
-        .filter((index) => reasons[index]?.kind !== "failover-completed");
+      const readable = events.map((_, index) => index).filter((index) => events[index]?.kind !== "failover-completed");
       for (const end of readable) {
-        const sofar = told(reasons.slice(0, end));
+        const sofar = told(events.slice(0, end));
         expect(atOnce.slice(0, sofar.length)).toEqual(sofar);
       }
     }
@@ -129,8 +127,8 @@ SWITCH TO 'db3@alpha' WAS SUCCESSFUL`),
 
   it("to a named member", () => {
     const wallMs = Date.UTC(2025, 0, 27, 13, 56, 7);
-    const reasons = switchTo("db2", { op: 4, wallMs, evaluations: [evaluated(4, "db2", 22, 974)] });
-    expect(told(reasons, { operation: "switch" })).toEqual(
+    const events = switchTo("db2", { op: 4, wallMs, evaluations: [evaluated(4, "db2", 22, 974)] });
+    expect(told(events, { operation: "switch" })).toEqual(
       lines(`
 SET POLICY: AUTOMATIC => MAINTENANCE
 EVALUATING SLAVE: db2(stored=22, applied=22, latency=0.974, datasource-group-id=0)
@@ -169,25 +167,25 @@ describe("a switch that is rolled back", () => {
   });
 
   it("before the stop has never had another master", () => {
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "switch-rolled-back", op: 2, member: "db1", step: "flushing", code: "flush-timed-out" },
       { kind: "operation-unlocked", op: 2, policy: "manual" },
     ];
-    expect(told(reasons, { operation: "switch" })).toEqual([
+    expect(told(events, { operation: "switch" })).toEqual([
       "THE SWITCH WAS ROLLED BACK WHILE FLUSHING: FLUSH TIMED OUT. 'db1@alpha' IS STILL THE MASTER",
       "REVERT POLICY: MAINTENANCE => MANUAL",
     ]);
   });
 
   it("after the stop opens the prior master again", () => {
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "failover-started", op: 2, epoch: 1, deposed: "db1", cause: "switch" },
       { kind: "switch-rolled-back", op: 2, member: "db1", step: "stopping", code: "stop-not-clean" },
       { kind: "failover-started", op: 2, epoch: 1, deposed: "db1", cause: "switch-undone" },
       chosen(2, "db1"),
       { kind: "primary-opened", epoch: 2, member: "db1", op: 2 },
     ];
-    expect(told(reasons, { operation: "switch" })).toEqual([
+    expect(told(events, { operation: "switch" })).toEqual([
       "THE SWITCH WAS ROLLED BACK WHILE STOPPING: STOP NOT CLEAN. 'db1@alpha' IS TO BE MADE THE MASTER AGAIN",
       "SELECTED SLAVE: db1@alpha",
       "PUT THE MASTER 'db1@alpha' ONLINE AGAIN",
@@ -232,7 +230,7 @@ describe("a failover", () => {
   it("by hand, letter for letter but for the coordinator's name", () => {
     const op = 3;
     const block = [evaluated(op, "db1", 51, 355), evaluated(op, "db3", 51, 358), chosen(op, "db3")];
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "operation-locked", op, policy: "maintenance" },
       ...block,
       { kind: "failover-started", op, epoch: 1, deposed: "db2", cause: "retry" },
@@ -248,7 +246,7 @@ describe("a failover", () => {
       { kind: "primary-opened", epoch: 2, member: "db3", op },
       { kind: "failover-completed", op, member: "db3", deposed: "db2", epoch: 2 },
     ];
-    expect(told(reasons)).toEqual(
+    expect(told(events)).toEqual(
       lines(`
 SET POLICY: MAINTENANCE => MAINTENANCE
 EVALUATING SLAVE: db1(stored=51, applied=51, latency=0.355, datasource-group-id=0)
@@ -270,35 +268,35 @@ FAILOVER TO 'db3' WAS COMPLETED`),
   });
 
   it("by the operator's assertion says that nothing else proves it", () => {
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "operation-locked", op: 3, policy: "automatic" },
       { kind: "failover-started", op: 3, epoch: 1, deposed: "db2", cause: "operator-asserted" },
       { kind: "candidate-passed-over", op: 3, member: "db1", why: "silent" },
     ];
-    expect(told(reasons).slice(1)).toEqual([
+    expect(told(events).slice(1)).toEqual([
       "'db2@alpha' IS DEAD BY THE OPERATOR'S WORD: NO PROOF IS WAITED FOR",
       "PASSED OVER: db1(SILENT)",
     ]);
   });
 
-  it("that lacks a read quorum says whom it waits for, and what an operator went on without", () => {
-    const reasons: LogEvent[] = [
+  it("that lacks a read quorum says whom it waits for, and what an operator continued without", () => {
+    const events: LogEvent[] = [
       { kind: "read-quorum-awaited", op: 2, sets: [4], missing: ["db3"] },
       { kind: "read-quorum-overridden", op: 2, member: "db2", missing: ["db3"] },
     ];
-    expect(told(reasons)).toEqual([
+    expect(told(events)).toEqual([
       "WAITING FOR WHO MAY HAVE ACKNOWLEDGED THE LAST WRITES: db3",
       "'db2@alpha' IS PROMOTED ALL THE SAME. WRITES ACKNOWLEDGED BY db3 MAY BE LOST",
     ]);
   });
 
   it("that is given up says why, and of whom", () => {
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "upstream-asked", op: 2, member: "db2", answer: "writable" },
       { kind: "upstream-asked", op: 2, member: "db3", answer: "no-answer" },
       { kind: "failover-aborted", op: 2, deposed: "db1", code: "upstream-writable", members: ["db2"] },
     ];
-    expect(told(reasons)).toEqual([
+    expect(told(events)).toEqual([
       "'db2@alpha' HEARS A PREVIOUS MASTER THAT STILL ACCEPTS WRITES",
       "'db3@alpha' HEARS NO PREVIOUS MASTER THAT ACCEPTS WRITES: NO ANSWER",
       "FAILOVER OF 'db1@alpha' WAS ABORTED: UPSTREAM WRITABLE, db2",
@@ -324,8 +322,8 @@ FAILOVER TO 'db3' WAS COMPLETED`),
 
 describe("a recovery", () => {
   it("of one former master, letter for letter", () => {
-    const reasons: LogEvent[] = [{ kind: "recovery-started", op: 5, member: "db1" }, ...recovered(5, "db1", "db3")];
-    expect(told(reasons, { operation: "datasource-recover" })).toEqual(
+    const events: LogEvent[] = [{ kind: "recovery-started", op: 5, member: "db1" }, ...recovered(5, "db1", "db3")];
+    expect(told(events, { operation: "datasource-recover" })).toEqual(
       lines(`
 RECOVERING DATASOURCE 'db1@alpha'
 VERIFYING THAT WE CAN CONNECT TO DATA SERVER 'db1'
@@ -338,7 +336,7 @@ RECOVERY OF 'db1@alpha' WAS SUCCESSFUL`),
   });
 
   it("of the whole dataservice", () => {
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "service-recovering", op: 5 },
       { kind: "operation-locked", op: 5, policy: "automatic" },
       { kind: "datasource-set", op: 5, member: "host3", to: "offline" },
@@ -347,7 +345,7 @@ RECOVERY OF 'db1@alpha' WAS SUCCESSFUL`),
       { kind: "service-recovered", op: 5, count: 2 },
       { kind: "operation-unlocked", op: 5, policy: "automatic" },
     ];
-    expect(told(reasons, { operation: "recover" })).toEqual(
+    expect(told(events, { operation: "recover" })).toEqual(
       lines(`
 RECOVERING DATASERVICE 'alpha'
 SET POLICY: AUTOMATIC => MAINTENANCE
@@ -364,13 +362,13 @@ REVERT POLICY: MAINTENANCE => AUTOMATIC`),
   });
 
   it("without a primary, but for the apostrophe that was always missing", () => {
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "service-recovering", op: 5 },
       { kind: "operation-locked", op: 5, policy: "automatic" },
       { kind: "operation-unlocked", op: 5, policy: "automatic" },
       { kind: "no-active-primary", op: 5 },
     ];
-    expect(told(reasons, { operation: "recover" })).toEqual(
+    expect(told(events, { operation: "recover" })).toEqual(
       lines(`
 RECOVERING DATASERVICE 'alpha'
 SET POLICY: AUTOMATIC => MAINTENANCE
@@ -381,11 +379,11 @@ DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
 
   it("by a rebuild says what is given up, and how much", () => {
     const fork = { timeline: 1, lsn: "0/3000000" };
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "recovery-rebuilding", op: 5, member: "db1", fork, end: "0/3002000", bytes: 8_192 },
       { kind: "recovery-rebuilt", op: 5, member: "db1", how: "pg_rewind" },
     ];
-    expect(told(reasons)).toEqual([
+    expect(told(events)).toEqual([
       "'db1@alpha' LEFT THE MASTER'S LOG AT 0/3000000 OF TIMELINE 1: 8192 BYTES UP TO 0/3002000 ARE ITS OWN",
       "REBUILDING 'db1@alpha'. WHAT IS ITS OWN IS KEPT ASIDE FIRST",
       "REBUILT 'db1@alpha': pg_rewind",
@@ -421,12 +419,12 @@ describe("a provision", () => {
 
   it("names the copied member, and what only the old data directory holds", () => {
     const own = { fork: { timeline: 1, lsn: "0/3000000" }, end: "0/3002000", bytes: 8_192 };
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "provision-started", op: 5, member: "db4", source: "db2", own },
       { kind: "operation-cancelled", op: 5, by: "anna" },
       done,
     ];
-    expect(told(reasons, { operation: "datasource-provision" })).toEqual([
+    expect(told(events, { operation: "datasource-provision" })).toEqual([
       "'db4@alpha' LEFT THE MASTER'S LOG AT 0/3000000 OF TIMELINE 1: 8192 BYTES UP TO 0/3002000 ARE ITS OWN. ITS OLD DATA DIRECTORY KEEPS THEM",
       "PROVISIONING 'db4@alpha' FROM 'db2@alpha'",
       "CANCELLED BY anna",
@@ -435,12 +433,12 @@ describe("a provision", () => {
   });
 
   it("is not a restart, which names who is left out", () => {
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "restart-left-out", op: 5, member: "db3", state: "shunned" },
       { kind: "server-restarting", op: 5, member: "db4" },
       done,
     ];
-    expect(told(reasons, { operation: "restart" })).toEqual([
+    expect(told(events, { operation: "restart" })).toEqual([
       "'db3@alpha' IS SHUNNED, AND IS NOT RESTARTED",
       "RESTARTING THE DATA SERVER OF 'db4@alpha'",
       "RESTART OF 'db4@alpha' WAS SUCCESSFUL",
@@ -461,11 +459,11 @@ describe("a datasource command", () => {
   });
 
   it("that ends the primary's reign says no more than that", () => {
-    const reasons: LogEvent[] = [
+    const events: LogEvent[] = [
       { kind: "datasource-set", op: 4, member: "db1", to: "failed" },
       { kind: "primary-fencing", op: 4, epoch: 1, member: "db1", cause: "operator-failed" },
     ];
-    expect(told(reasons, { operation: "datasource-fail" })).toEqual(["DataSource 'db1@alpha' set to FAILED"]);
+    expect(told(events, { operation: "datasource-fail" })).toEqual(["DataSource 'db1@alpha' set to FAILED"]);
     const slow: LogEvent = { kind: "primary-fencing", op: 4, epoch: 1, member: "db1", cause: "promotion-timed-out" };
     expect(told([slow])).toEqual(["FENCING 'db1@alpha': PROMOTION TIMED OUT"]);
   });

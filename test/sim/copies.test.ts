@@ -10,7 +10,7 @@ import { runSeed } from "../../sim/run.ts";
 const { cluster, member } = REAL_MACHINES;
 const SEEDS = 25;
 
-/** Never asks where an agent's state lies. */
+/** Never asks where an agent's state is located. */
 const trusting: Machines["cluster"] = {
   ...cluster,
   step: (state, event) =>

@@ -37,7 +37,7 @@ function twoServers() {
 }
 
 describe("a server", () => {
-  test("whose disk stands still acknowledges nothing, says so, and goes on where it was", () => {
+  test("whose disk hangs acknowledges nothing, says so, and continues where it was", () => {
     const { primary, pass } = twoServers();
     primary.setDiskStuck(true);
     const { length } = primary.acknowledged;
@@ -49,7 +49,7 @@ describe("a server", () => {
     expect(primary.view().health.commitWaitMs).toBeNull();
   });
 
-  test("that is killed while its disk stands still dies when the disk goes on, and acknowledges nothing more", () => {
+  test("that is killed while its disk hangs dies when the disk continues, and acknowledges nothing more", () => {
     const { primary, pass } = twoServers();
     primary.setDiskStuck(true);
     primary.kill();

@@ -57,7 +57,7 @@ const UNDER_WRONG_CLOCK: Partial<Scenario> = {
   faultEveryMs: 3_000,
 };
 
-/** Nobody but the kernel ends the right to write of a host whose agent is dead or stands still. */
+/** Nobody but the kernel ends the right to write of a host whose agent is dead or hangs. */
 const BEHIND_FIREWALLS: Partial<Scenario> = {
   hasLeaseFirewall: true,
   hasGuardian: false,

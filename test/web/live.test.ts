@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import type { EventLine } from "#shared/protocol/api.ts";
 import { createApi } from "../../web/api.ts";
-import { EMPTY, Live, type Picture } from "../../web/live.ts";
+import { EMPTY, Live, type Snapshot } from "../../web/live.ts";
 import { RECOVERED } from "../cli/statuses.ts";
 
 const event = (id: number): EventLine => ({ id, wallMs: id, kind: "policy-changed", data: {} });
@@ -35,7 +35,7 @@ afterEach(() => {
   vi.unstubAllGlobals();
 });
 
-function open(): { live: Live; shown: () => Picture; refused: string[] } {
+function open(): { live: Live; shown: () => Snapshot; refused: string[] } {
   let picture = EMPTY;
   const refused: string[] = [];
   const live = new Live(

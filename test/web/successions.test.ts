@@ -13,7 +13,7 @@ function told(id: number, wallMs: number, kind: string, data: EventLine["data"])
 }
 
 describe("a succession", () => {
-  it("is none while the first primary goes on", () => {
+  it("is none while the first primary continues", () => {
     expect(histories[0]).toEqual([]);
   });
 
@@ -30,8 +30,8 @@ describe("a succession", () => {
       "0 db1 writes no more: its agent has confirmed that",
       "0 db1 is replaced: its server has died",
       "0 Replicas are compared: db2, db3",
-      "0 db2 fetches the end of the log from db1",
-      "89 db2 has the end of the log: 64232 bytes",
+      "0 db2 fetches the last changes from db1",
+      "89 db2 has the last changes: 64232 bytes",
       "89 db2 is chosen",
       "89 db2 is promoted, in epoch 2",
       "241 db2 accepts writes",
@@ -111,8 +111,8 @@ describe("a succession", () => {
       told(3, 1_020, "tail-lost", { member: "db2", from: "db1", bytes: 2, unit: "transactions", code: "not-in-time" }),
     ]);
     expect(failover?.steps.slice(1).map(({ text }) => text)).toEqual([
-      "db2 has the end of the log: 3 transactions",
-      "db2 goes on without 2 transactions of the log",
+      "db2 has the last changes: 3 transactions",
+      "db2 continues without 2 transactions of the log",
     ]);
   });
 

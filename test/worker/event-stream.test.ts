@@ -7,7 +7,7 @@ import { it } from "./fixtures.ts";
 import { ADMIN, ask, createService, isWhole, killPrimary, refusedWith, roundsUntil, stub } from "./service.ts";
 
 const STREAM = "/v1/dataservices/alpha/events/stream";
-const MOST_STREAMS = 50;
+const MAX_STREAMS = 50;
 const HEARTBEAT_MS = 15_000;
 
 /** An open stream and what has come of it. */
@@ -89,7 +89,7 @@ describe("a stream of events", () => {
     await second.close();
   });
 
-  it("begins anew when the number is of a log that is no more", async () => {
+  it("begins again when the number is of a log that is no more", async () => {
     await createService();
     const reader = await Reader.open(ADMIN, 1_000_000);
     await expect.poll(() => reader.events).toEqual(await logged());
@@ -97,7 +97,7 @@ describe("a stream of events", () => {
   });
 
   // Spec: TOKEN-1
-  it("ends when its token is revoked, and goes on for the others", async () => {
+  it("ends when its token is revoked, and continues for the others", async () => {
     await createService();
     const { id, token } = await createToken();
     const [revoked, other] = [await Reader.open(token), await Reader.open()];
@@ -127,10 +127,10 @@ describe("a stream of events", () => {
     await expect.poll(() => reader.end).toBe("complete");
   });
 
-  it("ends in favour of a new one when there are too many, and its client can go on", async () => {
+  it("ends in favour of a new one when there are too many, and its client can continue", async () => {
     await createService();
     const readers: Reader[] = [];
-    for (let count = 0; count <= MOST_STREAMS; count += 1) readers.push(await Reader.open());
+    for (let count = 0; count <= MAX_STREAMS; count += 1) readers.push(await Reader.open());
     await expect.poll(() => readers.filter(({ end }) => end !== null)).toEqual([readers[0]]);
     const next = await Reader.open(ADMIN, readers[0]?.ids.at(-1));
     await createToken();

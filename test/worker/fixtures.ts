@@ -4,7 +4,7 @@ import { test, vi } from "vitest";
 import { createService, foundedService } from "./service.ts";
 
 export const it = test
-  // Fixtures are set up in this order: the clock stands still before anything is created.
+  // Fixtures are set up in this order: the clock does not advance before anything is created.
   .extend("clock", { auto: true }, ({}, { onCleanup }) => {
     vi.useFakeTimers({ toFake: ["Date"] });
     onCleanup(async () => {

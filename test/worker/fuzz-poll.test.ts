@@ -54,7 +54,7 @@ it("polls that differ from good ones in a few places", { timeout: 600_000 }, asy
         pass(50);
         expect(await handling(service, name, changed(nextPoll(service, name), list))).toSatisfy(isHandled);
         pass(50);
-        // The member itself goes on: whatever was taken in its name, nothing breaks by its next word either.
+        // The member itself continues: whatever was taken in its name, nothing breaks by its next word either.
         expect(await handling(service, name, nextPoll(service, name))).toSatisfy(isHandled);
         service.members[name].poll = { ...service.members[name].poll, seq: service.members[name].poll.seq + 1 };
       }

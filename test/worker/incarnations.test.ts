@@ -43,7 +43,7 @@ function watcher(service: Service) {
 }
 
 describe.each(Object.entries(ENDINGS))("%s of the object", (_, end) => {
-  it("after every single round of a founding delays it and changes nothing else", async ({ unfounded: service }) => {
+  it("after every single round of a bootstrap delays it and changes nothing else", async ({ unfounded: service }) => {
     const watch = watcher(service);
     await roundsUntil(service, () => isWhole(1), {
       between: async () => {
@@ -169,7 +169,7 @@ it("answers 500 and keeps the last state when a step breaks an invariant", async
 });
 
 // Spec: POLL-7
-it("arms an alarm anew that was lost in an operation", async ({ service }) => {
+it("arms an alarm again that was lost in an operation", async ({ service }) => {
   killPrimary(service);
   await service.members.db1.speak(send);
   await runInDurableObject(stub(), (_, { storage }) => storage.deleteAlarm());
@@ -228,7 +228,7 @@ it("recognises that its storage was restored to the past", async ({ service }) =
   });
   await evictDurableObject(stub());
   for (const member of Object.values(service.members)) member.obeyed = [];
-  // db1 is not back yet: nothing is decided, and db2's lease goes on all the same.
+  // db1 is not back yet: nothing is decided, and db2's lease continues all the same.
   for (let count = 0; count < 20; count += 1) await round(service, { silent: ["db1"], apartMs: 400 });
   expect(service.members.db2.leaseLeftMs()).toBeGreaterThan(0);
   expect(await status()).toMatchObject({ epoch: 2, primary: "db2", coordinator: { state: "restoring" } });

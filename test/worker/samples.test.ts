@@ -20,7 +20,7 @@ it("is measured every ten seconds while agents poll, and only then", async ({ se
   expect(Object.keys(last?.latencyMs ?? {})).toEqual(["db2", "db3"]);
 });
 
-it("goes on when the clock was set back a little, and begins anew after more", async () => {
+it("continues when the clock was set back a little, and begins again after more", async () => {
   await createService();
   const seen = await status();
   const samples = new Samples();

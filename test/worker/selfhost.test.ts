@@ -151,7 +151,7 @@ describe("a self-hosted coordinator", () => {
     expect(await ask<Status>(first.url, "/v1/dataservices/alpha")).toMatchObject({ coordinator: { generation: 1 } });
   });
 
-  it("goes on serving when its console is killed, and the next start says who holds the folder", async () => {
+  it("continues serving when its console is killed, and the next start says who holds the folder", async () => {
     const first = await start();
     await create(first.url);
     await end(first.child, "SIGKILL");
@@ -322,7 +322,7 @@ describe("the secrets of a self-hosted coordinator", () => {
     expect(words).toContain("REX_SECRET has 5 characters");
   });
 
-  it("are not made anew beside dataservices whose tokens they would void", async () => {
+  it("are not made again beside dataservices whose tokens they would void", async () => {
     const first = await start();
     await create(first.url);
     await end(first.child, "SIGTERM");

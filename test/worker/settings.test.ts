@@ -77,7 +77,7 @@ describe("settings", () => {
   });
 
   // Spec: SETTING-1
-  it("that contradict each other are accepted at the creation, and its answer says how to mend them", async () => {
+  it("that contradict each other are accepted at the creation, and its answer says how to fix them", async () => {
     const body = { ...CREATE, name: "beta", settings: { silentMs: 1_500 } };
     const answer = await ask("/v1/dataservices", { body });
     expect(answer.status).toBe(201);

@@ -86,7 +86,7 @@ describe("rows written", () => {
   it("are none for an alarm at rest, because there is none", async ({ service }) => {
     pass(1_000);
     await round(service);
-    // The one that watched over the founding may still be armed: it fires once and arms no other.
+    // The one that watched over the bootstrap may still be armed: it fires once and arms no other.
     await runDurableObjectAlarm(stub());
     expect(await runInDurableObject(stub(), (_, { storage }) => storage.getAlarm())).toBeNull();
     pass(1_000);
@@ -258,7 +258,7 @@ describe("a state that an earlier version stored", () => {
     expect(after.durable).toMatchObject({ plan: null, endlessBelow: 0 });
   });
 
-  it("goes on: its primary reigns, and a failover follows its death", async ({ service }) => {
+  it("continues: its primary reigns, and a failover follows its death", async ({ service }) => {
     await stepBack();
     await roundsUntil(service, () => isWhole(1));
     killPrimary(service);
@@ -317,7 +317,7 @@ describe("a state that an earlier version stored", () => {
   });
 
   // Spec: SWITCH-8
-  it("goes on in the middle of a switch: no reply is one that its agents cannot read", async ({ service }) => {
+  it("continues in the middle of a switch: no reply is one that its agents cannot read", async ({ service }) => {
     const { db1 } = service.members;
     await ask("/v1/dataservices/alpha/commands", { body: { command: "switch", to: "db2" } });
     const commandOf = async () => {
@@ -343,7 +343,7 @@ describe("a state that an earlier version stored", () => {
 });
 
 describe("what only grows is capped", () => {
-  it("events: the newest are kept, their ids go on", async () => {
+  it("events: the newest are kept, their ids continue", async () => {
     await createService();
     const { events, last } = await runInDurableObject(stub(), (_, { storage }) => {
       const store = new Store(storage.sql);
@@ -379,7 +379,7 @@ describe("what only grows is capped", () => {
             {
               ...step,
               effects: [{ kind: "operation", record: { ...founding, op } as never }],
-              reasons: [],
+              events: [],
               confirm: false,
             },
             0,

@@ -43,7 +43,7 @@ export function Charts({ samples, members, unit }: ChartsProps) {
   return (
     <div class="charts">
       <Chart title="Lag of the replicas" lines={latencies} seconds={seconds} marks={marks} format={duration} />
-      <Chart title="Writes to the log" lines={growth} seconds={seconds} marks={marks} format={speedIn(unit)} />
+      <Chart title="Writes" lines={growth} seconds={seconds} marks={marks} format={speedIn(unit)} />
     </div>
   );
 }

@@ -36,7 +36,7 @@ export function Confirmation({ order, api, service, close }: ConfirmationProps) 
       setOperation(now);
       while (now.state === "running" && isOpen.current) {
         await new Promise((resolve) => setTimeout(resolve, ASK_EVERY_MS));
-        // The operation goes on whether the coordinator answers at this moment or not.
+        // The operation continues whether the coordinator answers at this moment or not.
         now = await api.operation(service, now.op).catch(() => now);
         setOperation(now);
       }

@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "hono/jsx/dom";
 import { unitOf } from "#shared/domain/position.ts";
 import type { Api } from "../api.ts";
-import { EMPTY, Live, type Picture } from "../live.ts";
+import { EMPTY, Live, type Snapshot } from "../live.ts";
 import type { Order } from "../orders.ts";
 import { Charts } from "./charts.tsx";
 import { Commands } from "./commands.tsx";
@@ -21,11 +21,11 @@ interface DataserviceProps {
 }
 
 export function Dataservice({ api, service, mayCommand, signOut }: DataserviceProps) {
-  const [picture, setPicture] = useState<Picture>(EMPTY);
+  const [snapshot, setSnapshot] = useState<Snapshot>(EMPTY);
   const [order, setOrder] = useState<Order | null>(null);
   const live = useRef<Live | null>(null);
   useEffect(() => {
-    const current = new Live({ api, service }, { changed: setPicture, refused: signOut });
+    const current = new Live({ api, service }, { changed: setSnapshot, refused: signOut });
     live.current = current;
     const follow = (): void => (document.hidden ? current.stop() : current.start());
     follow();
@@ -36,7 +36,7 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
     };
   }, [api, service]);
 
-  const { status, events, hasOlder, samples, trouble } = picture;
+  const { status, events, hasOlder, samples, trouble } = snapshot;
   const ask = mayCommand ? setOrder : null;
   if (!status) {
     return (
@@ -49,7 +49,7 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
   const engine = status.datasources.find(({ position }) => position !== null)?.position?.engine ?? "postgres";
   return (
     <>
-      <Headline picture={picture} status={status} />
+      <Headline snapshot={snapshot} status={status} />
       <Problems status={status} ask={ask} />
       <Topology status={status} ask={ask} />
       {ask ? <Commands status={status} ask={ask} /> : null}

@@ -2,11 +2,11 @@
 import { useEffect } from "hono/jsx/dom";
 import type { Status } from "#shared/protocol/api.ts";
 import { duration } from "../format.ts";
-import type { Picture } from "../live.ts";
+import type { Snapshot } from "../live.ts";
 import { verdictOf, type Verdict } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
 
-export function Headline({ picture: { trouble, heardWallMs }, status }: { picture: Picture; status: Status }) {
+export function Headline({ snapshot: { trouble, heardWallMs }, status }: { snapshot: Snapshot; status: Status }) {
   const isOld = trouble !== null && heardWallMs !== null;
   const { tone, headline }: Verdict = isOld ? { tone: "busy", headline: trouble } : verdictOf(status);
   useEffect(() => {
@@ -21,7 +21,7 @@ export function Headline({ picture: { trouble, heardWallMs }, status }: { pictur
       </p>
       {isOld ? (
         <p>
-          What you see is {duration(Math.max(0, Date.now() - heardWallMs))} old. A healthy primary goes on writing
+          What you see is {duration(Math.max(0, Date.now() - heardWallMs))} old. A healthy primary continues writing
           meanwhile.
         </p>
       ) : (

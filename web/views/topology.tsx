@@ -39,7 +39,7 @@ export function Topology({ status, ask }: TopologyProps) {
   );
 }
 
-const CONNECTOR_WORDS = { online: "online", offline: "not heard", "on-hold": "lets clients wait" };
+const CONNECTOR_WORDS = { online: "online", offline: "not reporting", "on-hold": "lets clients wait" };
 
 function Connectors({ routers }: Pick<Status, "routers">) {
   return (

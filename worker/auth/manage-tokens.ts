@@ -6,9 +6,9 @@ import type { Macs } from "./mac.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
 
 /** The token in use, and the one that replaces it. */
-const MOST_OF_A_HOST = 2;
+const MAX_OF_A_HOST = 2;
 /** The limit for operators' and viewers' tokens together. */
-const MOST_OF_PEOPLE = 100;
+const MAX_OF_PEOPLE = 100;
 
 type TokenChange = Change<{ tokens: TokenTable; appendEvent: (event: TokenEvent, wallMs: number) => void }>;
 
@@ -47,8 +47,8 @@ function refuseToken(
   { dataservice, hosts }: { dataservice: string; hosts: readonly string[] },
 ): Refused | null {
   if (spec.kind !== "agent") {
-    if (valid.filter(({ kind }) => kind !== "agent").length < MOST_OF_PEOPLE) return null;
-    return refuse("too-many-tokens", `${MOST_OF_PEOPLE} tokens of people are live: revoke one that nobody uses`);
+    if (valid.filter(({ kind }) => kind !== "agent").length < MAX_OF_PEOPLE) return null;
+    return refuse("too-many-tokens", `${MAX_OF_PEOPLE} tokens of people are live: revoke one that nobody uses`);
   }
   const { host } = spec;
   if (!hosts.includes(host)) {
@@ -58,6 +58,6 @@ function refuseToken(
     );
   }
   const own = valid.filter((token) => token.host === host).map(({ id }) => id);
-  if (own.length < MOST_OF_A_HOST) return null;
+  if (own.length < MAX_OF_A_HOST) return null;
   return refuse("too-many-tokens", `host: '${host}' has the live tokens ${own.join(", ")}: revoke one of them first`);
 }

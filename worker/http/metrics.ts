@@ -26,7 +26,7 @@ const UP: Metric<MeasuredDataservice> = {
 
 export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   UP,
-  gauge("founded", "Whether the dataservice is founded: until then nothing fails over.", ({ status }) =>
+  gauge("founded", "Whether the dataservice is bootstrapped: until then nothing fails over.", ({ status }) =>
     one(status.founded),
   ),
   gauge("policy", "The policy in force.", ({ status }) =>
@@ -38,7 +38,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   counter("coordinator_starts_total", "How often the dataservice's coordinator has started.", ({ status }) =>
     one(status.coordinator.generation),
   ),
-  gauge("epoch", "The number of the newest reign.", ({ status }) => one(status.epoch)),
+  gauge("epoch", "The newest epoch. Each term as primary has a new one.", ({ status }) => one(status.epoch)),
   gauge("primary", "1 for the member that is the primary. 0 for all: nobody can write.", ({ status }) =>
     ofMembers(status, ({ member }) => member === status.primary),
   ),
@@ -82,16 +82,19 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   ),
   // An engine whose log counts something else has metrics of other names.
   ...LOG_UNITS.flatMap((unit) => [
-    gauge(`member_log_position_${unit}`, "Where the member's log ends, as a number.", ({ status }) =>
+    gauge(`member_log_position_${unit}`, "The member's position in its WAL or binary log, as a number.", ({ status }) =>
       ofMembers(status, ({ position }) =>
         position && unitOf(position.engine) === unit ? positionNumber(position) : null,
       ),
     ),
-    gauge(`member_lag_${unit}`, "How much of the primary's log the replica has not applied.", ({ measures }) =>
-      Object.entries(measures.lags).map(([member, lag]) => {
-        const isAsked = lag !== null && (lag.unit ?? "bytes") === unit;
-        return { labels: { member }, value: isAsked ? lag.bytes : null };
-      }),
+    gauge(
+      `member_lag_${unit}`,
+      "How much of the primary's WAL or binary log the replica has not applied.",
+      ({ measures }) =>
+        Object.entries(measures.lags).map(([member, lag]) => {
+          const isAsked = lag !== null && (lag.unit ?? "bytes") === unit;
+          return { labels: { member }, value: isAsked ? lag.bytes : null };
+        }),
     ),
   ]),
   gauge("member_lag_seconds", "How old the replica's data is.", ({ status }) =>

@@ -9,7 +9,7 @@ import { refuse, type Answer, type Refused } from "../answer.ts";
 import type { Seal } from "../auth/mac.ts";
 
 const KEPT_MS = 86_400_000;
-const MOST_KEPT = 1_000;
+const MAX_KEPT = 1_000;
 
 /** A request that is to count once. */
 export interface KeyedRequest {
@@ -53,7 +53,7 @@ export class AnsweredRequests {
         wallMs,
       )
       .one();
-    this.#sql.exec("DELETE FROM answered_requests WHERE n <= ? OR wall_ms <= ?", n - MOST_KEPT, wallMs - KEPT_MS);
+    this.#sql.exec("DELETE FROM answered_requests WHERE n <= ? OR wall_ms <= ?", n - MAX_KEPT, wallMs - KEPT_MS);
   }
 }
 

@@ -199,7 +199,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return refused ?? hostViewOf(found.value.state, host, this.#clock.read().wallMs);
   }
 
-  /** Starts the operation that an operator asks for, and returns its status. The operation goes on by itself. */
+  /** Starts the operation that an operator asks for, and returns its status. The operation continues by itself. */
   command(caller: Caller, command: OperatorCommand): Answer<OperationStatus> {
     const found = this.#find(caller, "command");
     if (!found.ok) return found;
@@ -391,7 +391,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const { name } = found.value;
     const hadPrimary = "primary" in phase && phase.kind !== "founding" ? phase.primary : null;
     if (hadPrimary !== null && !force) {
-      const detail = `'${hadPrimary}' reigns in '${name}', and its agent would fence it when its lease ends: stop the agents first, or give force=true`;
+      const detail = `'${hadPrimary}' is the primary of '${name}', and its agent would fence it when its lease ends: stop the agents first, or give force=true`;
       return refuse("primary-is-live", detail);
     }
     const deletion = { name, deletedWallMs: this.#clock.read().wallMs, by: this.#rights.nameOf(caller), hadPrimary };

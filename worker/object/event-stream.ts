@@ -6,7 +6,7 @@ import { eventLine } from "./events.ts";
 /** Something is sent at least this often, so that both sides notice a broken connection. */
 const HEARTBEAT_MS = 15_000;
 /** After so many heartbeats without an event the stream ends: an object with an open stream cannot sleep. */
-const MOST_HEARTBEATS = 4;
+const MAX_HEARTBEATS = 4;
 /** A client that takes nothing for so long is gone. */
 const STALLED_MS = 30_000;
 /** Events that are read at once. */
@@ -61,7 +61,7 @@ export class EventStream {
     this.#writer.closed.catch(() => this.end());
     try {
       await this.#write(`retry: ${RETRY_MS}\n\n`);
-      for (let heartbeats = 0; heartbeats < MOST_HEARTBEATS && this.#mayGoOn();) {
+      for (let heartbeats = 0; heartbeats < MAX_HEARTBEATS && this.#mayGoOn();) {
         if (await this.#sendNews()) heartbeats = 0;
         else if (!(await this.#untilNews())) {
           heartbeats += 1;
@@ -122,7 +122,7 @@ function messageOf(event: EventLine): string {
 // that number misses nothing and gets nothing twice, and one that reads slowly holds up nobody else.
 
 /** With more than these at once, the oldest ends: its client is gone, as a rule, or else it comes back. */
-const MOST_STREAMS = 50;
+const MAX_STREAMS = 50;
 
 export class EventStreams {
   readonly #options: Pick<EventStreamOptions, "store" | "persisted">;
@@ -136,7 +136,7 @@ export class EventStreams {
   /** A stream of the events after `after`, until its client may read no longer. Spec: TOKEN-1 */
   open(after: number, isAllowed: () => boolean): ReadableStream<Uint8Array> {
     const [oldest] = this.#open;
-    if (oldest && this.#open.size >= MOST_STREAMS) {
+    if (oldest && this.#open.size >= MAX_STREAMS) {
       oldest.end();
       this.#open.delete(oldest);
     }

@@ -1,13 +1,13 @@
 /**
  * What the charts of the status page begin with: somebody who opens it after an alert wants to see the time before.
- * Kept in memory only, so a coordinator that was restarted begins anew.
+ * Kept in memory only, so a coordinator that was restarted begins again.
  */
 import type { Sample, Status } from "#shared/protocol/api.ts";
 import { sampleOf } from "#shared/protocol/sample.ts";
 
 const EVERY_MS = 10_000;
 /** Those of an hour. */
-const MOST_SAMPLES = 360;
+const MAX_SAMPLES = 360;
 
 export class Samples {
   #taken: Sample[] = [];
@@ -18,7 +18,7 @@ export class Samples {
     if (Math.abs(sinceMs) < EVERY_MS) return;
     // A clock that was set back starts a new series.
     if (sinceMs < 0) this.#taken = [];
-    this.#taken = [...this.#taken.slice(1 - MOST_SAMPLES), sampleOf(status())];
+    this.#taken = [...this.#taken.slice(1 - MAX_SAMPLES), sampleOf(status())];
   }
 
   /** To be called when the dataservice is deleted. */

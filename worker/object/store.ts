@@ -102,7 +102,7 @@ export class Store {
       if (effect.kind === "operation") this.#saveOperation(effect.record);
       else this.#appendTranscript(effect.op, effect.entry);
     }
-    for (const event of step.reasons) this.appendEvent(event, wallMs);
+    for (const event of step.events) this.appendEvent(event, wallMs);
   }
 
   /** Spec: HOOK-1 */

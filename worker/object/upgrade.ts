@@ -57,7 +57,7 @@ const NEW_IN_MEMBER = { neverPrimary: false, drain: null };
 const NEW_IN_ELECTORATE = { unconfirmed: [] };
 
 const NEW_IN_LEASE = {
-  // Agents of earlier versions have no lease firewall, and do not report where their state lies.
+  // Agents of earlier versions have no lease firewall, and do not report where their state is located.
   hasLeaseDoor: false,
   place: null,
   // Earlier versions count all bytes before a position as records.

@@ -8,7 +8,7 @@
 import { backoffMs, type Failed, LONGEST_ASKED_MS, send, TRY_MS } from "./delivery.ts";
 import type { NextDelivery, Outbox } from "./outbox.ts";
 
-const MOST_AT_ONCE = 4;
+const MAX_AT_ONCE = 4;
 /** After this time a try has ended, or the instance that made it has. */
 const BACKSTOP_MS = TRY_MS + 5_000;
 const CLOCK_STEP_MS = 1_000;
@@ -45,7 +45,7 @@ export class Deliverer {
     if (!outbox.takeChange() && !isTime) return;
     const deliveries = outbox.nextDeliveries(nowMs);
     for (const delivery of deliveries) {
-      const mayStart = !this.#running.has(delivery.webhook) && this.#running.size < MOST_AT_ONCE;
+      const mayStart = !this.#running.has(delivery.webhook) && this.#running.size < MAX_AT_ONCE;
       if (mayStart && delivery.nextTryWallMs <= nowMs) void this.#try(delivery);
     }
     this.#lookAtMs = deliveries.length === 0 ? null : Math.min(...deliveries.map((next) => lookAtMs(next, nowMs)));

@@ -8,7 +8,7 @@ import { refuseTemplate, templateOf } from "./templates.ts";
 import { refuseUrl } from "./url.ts";
 import type { StoredWebhook, WebhookTable } from "./webhook-table.ts";
 
-const MOST_WEBHOOKS = 20;
+const MAX_WEBHOOKS = 20;
 
 interface WebhookStore {
   webhooks: WebhookTable;
@@ -30,8 +30,8 @@ export function refuseWebhook(
 
 /** Creates a webhook. Its first event is its own creation, if it receives events of that kind. */
 export function createWebhook({ store, by, wallMs }: Change<WebhookStore>, spec: WebhookSpec): Answer<WebhookCreated> {
-  if (store.webhooks.list().length >= MOST_WEBHOOKS) {
-    return refuse("too-many-webhooks", `there are ${MOST_WEBHOOKS} webhooks already: delete one first`);
+  if (store.webhooks.list().length >= MAX_WEBHOOKS) {
+    return refuse("too-many-webhooks", `there are ${MAX_WEBHOOKS} webhooks already: delete one first`);
   }
   const webhook: StoredWebhook = {
     id: randomBytes(6).toString("hex"),

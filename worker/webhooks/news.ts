@@ -76,7 +76,7 @@ const NOTES: Notes = {
   "recovery-completed": ({ member }, s) => `${member} is back in ${s}.`,
   "switch-completed": ({ member }, s) => `The primary of ${s} was moved to ${member}.`,
   "possible-loss": ({ member, bytes, unit = "bytes" }, s) =>
-    `${member} lacks ${bytes} ${unit} of the log of the last primary of ${s}: writes may be lost.`,
+    `${member} lacks ${bytes} ${unit} written by the last primary of ${s}: writes may be lost.`,
   "sync-degraded": ({ available, k, onLoss }, s) =>
     `Only ${available} instead of ${k} replicas acknowledge the commits of ${s}.${onLoss === "block" ? " Commits wait." : ""}`,
   "durability-broken": ({ member, detail }, s) => `Commits of ${s} do not wait as promised: on ${member}, ${detail}.`,
@@ -110,7 +110,7 @@ export const WHY: Record<StateReason["kind"], string> = {
   "identity-forked": "two agents speak for it",
   "log-lost": "its data directory is an older copy",
   "not-replicating": "it does not replicate",
-  "log-removed": "the primary has deleted the log that it needs",
+  "log-removed": "the primary has deleted the WAL or binary log that it needs",
   "failsafe-shun": "it reached neither the coordinator nor enough other members",
   "failover-aborted": "nobody could take over",
 };

@@ -176,6 +176,6 @@ export class Carrier {
   #fail(error: unknown): void {
     this.#isOver = true;
     const why = error instanceof Error ? error.message : String(error);
-    this.#log.warn({ why }, "a carrier thread cannot run: the connector goes on without it, a little more slowly");
+    this.#log.warn({ why }, "a carrier thread cannot run: the connector continues without it, a little more slowly");
   }
 }

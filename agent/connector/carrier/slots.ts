@@ -17,7 +17,7 @@ const IN_USE = 2;
 
 /** The thread holds a slot for two system calls that do not wait. */
 const LONGEST_USE_MS = 10_000;
-const LOOK_EVERY_MS = 0.05;
+const POLL_EVERY_MS = 0.05;
 
 export class Slots {
   readonly memory: SharedArrayBuffer;
@@ -62,12 +62,12 @@ export class Slots {
 
   /** For the connector: waits for a chunk that is under way, and empties the slot. False if the thread has given the flow back before. */
   withdraw(slot: number): boolean {
-    for (let waitedMs = 0; waitedMs < LONGEST_USE_MS; waitedMs += LOOK_EVERY_MS) {
+    for (let waitedMs = 0; waitedMs < LONGEST_USE_MS; waitedMs += POLL_EVERY_MS) {
       const found = Atomics.compareExchange(this.#states, slot, LENT, EMPTY);
       if (found !== IN_USE) return found === LENT;
-      Atomics.wait(this.#states, slot, IN_USE, LOOK_EVERY_MS);
+      Atomics.wait(this.#states, slot, IN_USE, POLL_EVERY_MS);
     }
-    throw new Error("the carrier's thread stands still in the middle of a chunk");
+    throw new Error("the carrier's thread hangs in the middle of a chunk");
   }
 
   /** For the thread. False if the flow has been withdrawn. */

@@ -36,7 +36,7 @@ export interface SystemCalls {
   receive: (socket: number) => number;
   /** Returns how many of the chunk's first `length` bytes the kernel has taken. */
   send: (socket: number, length: number) => number;
-  /** By the clock that goes on while the machine sleeps. */
+  /** By the clock that continues while the machine sleeps. */
   bootNowMs: () => number;
 }
 

@@ -1,14 +1,14 @@
 /** What every operation on a running server is given, and how it asks. */
 import type { Task } from "../driver.ts";
 import { setTimeout as pause } from "node:timers/promises";
-import { mustNotBeFenced, Refusal } from "../refusal.ts";
+import { assertNotCancelled, Refusal } from "../refusal.ts";
 import type { Row, ServerConnection } from "./connection/connection.ts";
-import type { MariadbOptions } from "./options.ts";
+import type { BinlogOptions } from "./options.ts";
 
-const LOOK_EVERY_MS = 3;
+const POLL_EVERY_MS = 3;
 
 export interface Control extends Task {
-  options: MariadbOptions;
+  options: BinlogOptions;
   connection: ServerConnection;
   /** The sessions of the agent itself. */
   own: () => number[];
@@ -30,7 +30,7 @@ export async function mustBeReadOnly(control: Control, remedy: string): Promise<
 }
 
 export async function untilNextLook({ deadline, signal }: Control, awaited: string): Promise<void> {
-  mustNotBeFenced({ signal });
+  assertNotCancelled({ signal });
   if (deadline.isOver) throw new Refusal("not-in-time", `${awaited} did not come in time`);
-  await pause(LOOK_EVERY_MS);
+  await pause(POLL_EVERY_MS);
 }

@@ -8,7 +8,7 @@ import type { Walk } from "./log/tail.ts";
 import type { Table } from "./conditions/table.ts";
 import type { ConnectionTarget, ServerConnection } from "./connection/connection.ts";
 import type { Control } from "./control.ts";
-import type { MariadbOptions } from "./options.ts";
+import type { BinlogOptions } from "./options.ts";
 import type { LogReader } from "./probe/log-reader.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import type { Login } from "./replication/login.ts";
@@ -38,14 +38,14 @@ export interface Dialect {
   follow: (control: Control, upstream: Endpoint, login: Login) => Promise<void>;
   adopt: (control: Control) => Promise<void>;
   promote: (control: Control, opening: Opening) => Promise<void>;
-  /** What no client of a new primary waits for. */
-  afterPromotion: (options: MariadbOptions, connection: ServerConnection, ms: number) => Promise<void>;
+  /** Clean-up that runs in the background after a promotion. */
+  afterPromotion: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
   /** Prepares a running server for SIGTERM, so that it ends soon; null where it does so anyway. */
   beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
   applySyncSet: (context: Syncing, set: SyncSet) => Promise<void>;
   rebuild: (control: Rebuilding) => Promise<string>;
   check: (
-    options: MariadbOptions,
+    options: BinlogOptions,
     targets: { own: ConnectionTarget; replicator: ConnectionTarget },
   ) => Promise<EngineCheck[]>;
 }

@@ -30,7 +30,7 @@ import { tlsIn } from "./connection/tls.ts";
 import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
 import { limitChecks } from "./limits.ts";
-import { assertOptions, type MariadbOptions, socketPathOf } from "./options.ts";
+import { assertOptions, type BinlogOptions, socketPathOf } from "./options.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import { acknowledgerOf, admit } from "./replication/acknowledgers.ts";
@@ -40,7 +40,7 @@ import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replica
 import { ALREADY_PRIMARY, freeze } from "./replication/receiver.ts";
 import { accountsFor, wakeCommits } from "./replication/sync.ts";
 import { takeTail } from "./replication/take-tail.ts";
-import { keep, readKept } from "./server/metadata.ts";
+import { updateMetadata, readMetadata } from "./server/metadata.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { startServer } from "./server/start.ts";
 
@@ -63,7 +63,7 @@ const REVIEW_MS = { firstPause: 500, longestPause: 30_000, change: 10_000, look:
 const RESTORE_MS = 3_000;
 
 /** Throws a RangeError on options that cannot work; touches nothing. */
-export function binlogEngine(options: MariadbOptions, dialect: Dialect): Engine {
+export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
   assertOptions(options);
   return new Supervisor((supervisor) => new BinlogDriver(options, dialect, supervisor));
 }
@@ -71,7 +71,7 @@ export function binlogEngine(options: MariadbOptions, dialect: Dialect): Engine 
 class BinlogDriver implements Driver {
   readonly endpoint: Endpoint;
   readonly #supervisor: Supervision;
-  readonly #options: MariadbOptions;
+  readonly #options: BinlogOptions;
   readonly #dialect: Dialect;
   readonly #probe: Probe;
   readonly #control: ServerConnection;
@@ -94,7 +94,7 @@ class BinlogDriver implements Driver {
   #helped = "";
   #afterPromotion: Promise<void> = Promise.resolve();
 
-  constructor(options: MariadbOptions, dialect: Dialect, supervisor: Supervision) {
+  constructor(options: BinlogOptions, dialect: Dialect, supervisor: Supervision) {
     this.#supervisor = supervisor;
     this.#options = options;
     this.#dialect = dialect;
@@ -333,8 +333,8 @@ class BinlogDriver implements Driver {
 
   async readTail({ from, bytes, offset = 0 }: Omit<TailRange, "withinMs">): Promise<Buffer> {
     const { dataDirectory } = this.#options;
-    const { logIndex } = readKept(dataDirectory);
-    if (logIndex === null) throw new Error("it is not known where the log of this server lies");
+    const { logIndex } = readMetadata(dataDirectory);
+    if (logIndex === null) throw new Error("it is not known where the binary log of this server is");
     if (offset === 0) {
       const after = Number(lsnBytes(from));
       const files = await logFiles(logIndex, dataDirectory);
@@ -395,7 +395,7 @@ class BinlogDriver implements Driver {
     }
     if (!(await isReadOnly(control)))
       throw new Refusal("writable", "the server runs and accepts writes: fence it first");
-    const { upstream } = readKept(this.#options.dataDirectory);
+    const { upstream } = readMetadata(this.#options.dataDirectory);
     // The server has started, whether it can follow or not: the coordinator repeats that.
     if (upstream === null) return;
     await this.#loginAt(upstream)
@@ -414,7 +414,7 @@ class BinlogDriver implements Driver {
     const { dataDirectory, replicationUser, applicationName } = this.#options;
     const common = this.#remote(upstream);
     const own = this.#remote(upstream, acknowledgerOf(replicationUser, applicationName));
-    return tryLogins(readKept(dataDirectory).awaited === 0 ? [common] : [own, common]);
+    return tryLogins(readMetadata(dataDirectory).awaited === 0 ? [common] : [own, common]);
   }
 
   /** Changes the login with which the replica streams, when its upstream refuses it, or has begun to count on the replica. */
@@ -423,7 +423,7 @@ class BinlogDriver implements Driver {
     const { login } = this.#probe;
     const isCommon = login?.user === replicationUser;
     const isRefused = login?.isRefused === true;
-    const isDue = isRefused || (isCommon && readKept(dataDirectory).awaited > 0);
+    const isDue = isRefused || (isCommon && readMetadata(dataDirectory).awaited > 0);
     // A change waits until all is applied that was received, and no failover may wait for that.
     const isAtRest = this.#supervisor.isAtRest && observation.latencyMs === 0;
     if (!isDue || !isAtRest || !this.#nextReview.isOver) return;
@@ -433,7 +433,7 @@ class BinlogDriver implements Driver {
     if (next === null || this.#supervisor.isClosed) return;
     if (next.user === login?.user && (!isRefused || next.trial === "refused")) return;
     await this.#exclusively(REVIEW_MS.change, async (control) => {
-      const { upstream: followed } = readKept(dataDirectory);
+      const { upstream: followed } = readMetadata(dataDirectory);
       if (followed?.host !== upstream.host || followed.port !== upstream.port) return;
       const newStream = { wait: new Deadline(2 * this.#options.probeTimeoutMs), isStarted: false };
       if (observation.receiver.streaming) this.#newStream = newStream;
@@ -484,7 +484,7 @@ class BinlogDriver implements Driver {
     // RESET REPLICA waits for the disk several times, and would hold up the look that reports the promotion.
     const look = this.#probe.observe().catch(() => {});
     try {
-      keep(this.#options.dataDirectory, { upstream: null });
+      updateMetadata(this.#options.dataDirectory, { upstream: null });
       await this.#apart(async (connection) => {
         await Promise.all([connection.connect(), look]);
         if (!signal.aborted && connection.isUp) await connection.ask("RESET REPLICA ALL", AFTERWARDS_MS);

@@ -3,11 +3,11 @@ import { join } from "node:path";
 import type { Logger } from "pino";
 import type { RunAs } from "../../os/account.ts";
 
-export interface MariadbOptions {
+export interface BinlogOptions {
   dataDirectory: string;
   /** Where the agent keeps its own state: the room on that disk is watched as well. */
   stateDirectory?: string | undefined;
-  /** Where `mariadbd` itself lies. Its wrappers (`mariadbd-safe`) are not used. */
+  /** Where `mariadbd` itself is located. Its wrappers (`mariadbd-safe`) are not used. */
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */
   socketDirectory: string;
@@ -37,12 +37,12 @@ export interface MariadbOptions {
 export interface RebuildOptions {
   /** Copies the primary to $INTERREX_TARGET_DIRECTORY; run by `/bin/sh -c` as the server's account. */
   command: string;
-  /** Where logs that lie outside the data directory are kept. */
+  /** Where logs that are outside the data directory are kept. */
   keepDirectory: string;
 }
 
 /** Debian's name for it; the agent starts the server with the same one. */
-export function socketPathOf({ socketDirectory }: Pick<MariadbOptions, "socketDirectory">): string {
+export function socketPathOf({ socketDirectory }: Pick<BinlogOptions, "socketDirectory">): string {
   return join(socketDirectory, "mysqld.sock");
 }
 
@@ -50,7 +50,7 @@ export function socketPathOf({ socketDirectory }: Pick<MariadbOptions, "socketDi
 const SOCKET_PATH_BYTES = 107;
 
 /** Throws a RangeError that names the field, its value and the remedy. */
-export function assertOptions(options: MariadbOptions): void {
+export function assertOptions(options: BinlogOptions): void {
   const socket = socketPathOf(options);
   if (Buffer.byteLength(socket) <= SOCKET_PATH_BYTES) return;
   throw new RangeError(

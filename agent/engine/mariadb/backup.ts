@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { Deadline } from "../../os/deadline.ts";
 import { commandAs } from "../../os/account.ts";
 import { Refusal } from "../refusal.ts";
-import { lastWords, run } from "../../os/programs.ts";
+import { lastOutput, run } from "../../os/programs.ts";
 import { type Gtid, gtidText, lastOf, parseGtids } from "./gtid.ts";
 import { quoted, ServerConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";
@@ -45,7 +45,7 @@ async function copyPrimary(control: Rebuilding, fresh: string, command: string):
     const as = () => commandAs(options.runAs, { path, args, usual: {}, given: {}, own });
     const end = signal.aborted ? null : await run({ command: as, workingDirectory: fresh, deadline, signal, onOutput });
     if (end === null || signal.aborted) throw new Refusal("called-off", "the copy was cancelled");
-    if (!end.ok) throw new Refusal(FAILED, `${what}: ${lastWords(end)}`);
+    if (!end.ok) throw new Refusal(FAILED, `${what}: ${lastOutput(end)}`);
   };
   const beganMs = performance.now();
   // However large the server is: a copy that grows is waited for.

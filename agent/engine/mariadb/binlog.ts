@@ -1,7 +1,7 @@
 /**
  * Reads a file of the binary or relay log: which transactions are whole in it, and where each begins.
  *
- * The end of the file of a server that was killed can lie inside an event or a transaction. Only what is whole counts,
+ * The end of the file of a server that was killed can be inside an event or a transaction. Only what is whole counts,
  * as for the server itself when it starts.
  */
 import { open } from "node:fs/promises";
@@ -54,7 +54,7 @@ export interface WalkEnd {
   isClosed: boolean;
   /** Where the last whole transaction ends. */
   wholeTo: number;
-  /** What goes on in the next file. A binary log changes files between transactions, a relay log after any event. */
+  /** What continues in the next file. A binary log changes files between transactions, a relay log after any event. */
   unfinished: Unfinished | null;
 }
 
@@ -119,7 +119,7 @@ async function walk(
     else if (event.type === FORMAT_DESCRIPTION) events.hasChecksums = describesChecksums(event);
     else if (event.type === GTID_LIST) end.before = gtidList(event.bytes);
     else if (event.type === STOP) end.isClosed = true;
-    else if (event.type === START_ENCRYPTION) throw new Error("the log is encrypted: set encrypt_binlog = OFF");
+    else if (event.type === START_ENCRYPTION) throw new Error("the binary log is encrypted: set encrypt_binlog = OFF");
     else if (group !== null && endsGroup(event, group.isStandalone, events.hasChecksums)) {
       onTransaction({ gtid: group.gtid, file: group.file, from: group.from, to: next });
       group = null;

@@ -10,7 +10,7 @@ import { optionsOf } from "../binlog/connection/option-file.ts";
 import { tlsIn } from "../binlog/connection/tls.ts";
 import { linesOfReplica } from "../binlog/replication/tls-clause.ts";
 import type { Dialect } from "../binlog/dialect.ts";
-import type { MariadbOptions } from "../binlog/options.ts";
+import type { BinlogOptions } from "../binlog/options.ts";
 import { checkFilesOutside } from "../binlog/rebuild/outside.ts";
 import { checkConnections } from "../binlog/replication/named-connections.ts";
 import { relayLogOf } from "../binlog/replication/status.ts";
@@ -27,7 +27,7 @@ const TRIED = /^10\.11\./;
 const TOO_OLD = /^(?:[0-9]\.|10\.[0-9]\.|10\.10\.)/;
 const NO_SUCH_TABLE = 1_146;
 const NO_SUCH_DATABASE = 1_049;
-const MOST_NAMED = 5;
+const MAX_NAMED = 5;
 
 /** The settings that take a restart, and what each must be. The others are conditions: see `conditions/`. */
 const SETTINGS: Readonly<Record<string, string>> = {
@@ -55,7 +55,7 @@ const RIGHTS = [
 ] as const;
 
 export async function checkServer(
-  options: MariadbOptions,
+  options: BinlogOptions,
   { own, replicator }: { own: ConnectionTarget; replicator: ConnectionTarget },
   dialect: Dialect,
 ): Promise<EngineCheck[]> {
@@ -104,7 +104,7 @@ export async function checkServer(
 type Ask = (sql: string) => Promise<Row[]>;
 
 /** A server that gets its data from another member. */
-async function checkEmpty(options: MariadbOptions): Promise<EngineCheck[]> {
+async function checkEmpty(options: BinlogOptions): Promise<EngineCheck[]> {
   const { applicationName, dataDirectory } = options;
   const remedy = `when the agent runs: rex datasource ${applicationName} provision`;
   const isEmpty = `${dataDirectory} is empty, and is filled by a copy of another member`;
@@ -172,7 +172,7 @@ async function checkTable(ask: Ask): Promise<EngineCheck> {
 }
 
 const ONE_DOMAIN =
-  "let all sessions write under one gtid_domain_id, purge the logs with the others, and run FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N) on every member";
+  "let all sessions write under one gtid_domain_id, purge the binary logs with the others, and run FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N) on every member";
 
 /** One domain, one upstream, and a server id that no reign can have. */
 async function checkIds(ask: Ask): Promise<EngineCheck[]> {
@@ -189,7 +189,7 @@ async function checkIds(ask: Ask): Promise<EngineCheck[]> {
     isReplicaOfReign
       ? failing(
           "server_id",
-          `${String(row["id"])} belongs to a reign`,
+          `${String(row["id"])} is reserved for primaries`,
           "choose a smaller one, different on each member",
         )
       : well("server_id", String(row["id"])),
@@ -242,7 +242,7 @@ async function checkTables(ask: Ask): Promise<EngineCheck> {
   const rows = await ask(
     `SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables
      WHERE table_type = 'BASE TABLE' AND engine <> 'InnoDB'
-       AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') LIMIT ${MOST_NAMED}`,
+       AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') LIMIT ${MAX_NAMED}`,
   );
   if (rows.length === 0) return well(name, "none");
   const names = rows.map((row) => String(row["name"]));
@@ -255,7 +255,7 @@ function tablesUnknown(error: unknown): EngineCheck {
 }
 
 /** A primary forgets how it logged in as a replica, so the file must say that. */
-function checkTls(slave: Row | undefined, { passwordFile, replicationUser }: MariadbOptions): EngineCheck {
+function checkTls(slave: Row | undefined, { passwordFile, replicationUser }: BinlogOptions): EngineCheck {
   const name = "TLS between the servers";
   const lines = linesOfReplica(slave);
   const isWritten = tlsIn(optionsOf(passwordFile, replicationUser)) !== null;

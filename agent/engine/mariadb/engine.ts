@@ -12,12 +12,12 @@ import { promote } from "./promote.ts";
 import { applySyncSet } from "../binlog/replication/sync.ts";
 import { startEvents } from "../binlog/server/events.ts";
 import { MARIADBD } from "./start.ts";
-import type { MariadbOptions } from "../binlog/options.ts";
+import type { BinlogOptions } from "../binlog/options.ts";
 import type { Engine } from "../engine.ts";
 import { binlogEngine } from "../binlog/driver.ts";
 import { MARIADB_BACKUP } from "./backup.ts";
 
-export function mariadbEngine(options: MariadbOptions): Engine {
+export function mariadbEngine(options: BinlogOptions): Engine {
   return binlogEngine(options, MARIADB);
 }
 

@@ -4,10 +4,10 @@ import { followerIdOf } from "../binlog/replication/server-id.ts";
 import { optionsOf } from "../binlog/connection/option-file.ts";
 import { codeOf, quoted, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
 import { tlsIn } from "../binlog/connection/tls.ts";
-import { masterWords } from "../binlog/replication/tls-clause.ts";
+import { tlsClause } from "../binlog/replication/tls-clause.ts";
 import { ask, type Control } from "../binlog/control.ts";
 import { stopEvents } from "../binlog/server/events.ts";
-import { keep } from "../binlog/server/metadata.ts";
+import { updateMetadata } from "../binlog/server/metadata.ts";
 import { restoreDelay } from "../binlog/replication/delay.ts";
 import { credentialsFor, type Login } from "../binlog/replication/login.ts";
 import { applyReceived, startApplying } from "./relay-log.ts";
@@ -20,7 +20,7 @@ const HEARTBEAT_S = 1;
 /** The server's own default: after how many events the relay log is synced. */
 const USUAL_SYNC = 10_000;
 /** When a replica stops receiving, it tells its upstream so, for as long as this. A failover waits for that. */
-const KILL_PATIENCE_S = 1;
+const KILL_TIMEOUT_S = 1;
 
 /**
  * Streams from `upstream` with `login`, also after a restart by its agent. For a read-only server. Fails with `not-applied`.
@@ -32,25 +32,25 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   await stopEvents(control);
   await stopReceiving(control);
   await applyReceived(control);
-  keep(dataDirectory, { upstream });
+  updateMetadata(dataDirectory, { upstream });
   await ask(control, "STOP SLAVE");
   const [row] = await ask(control, "SELECT @@global.server_id AS value");
   await ask(control, `SET GLOBAL server_id = ${followerIdOf(Number(row?.["value"]), applicationName)}`);
   // A former primary has written this itself, and not received it.
   await ask(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
-  keep(dataDirectory, { hasLogGap: false });
+  updateMetadata(dataDirectory, { hasLogGap: false });
   const options = optionsOf(passwordFile, replicationUser);
   await changeMaster(
     control,
     `CHANGE MASTER TO master_host=${quoted(upstream.host)}, master_port=${upstream.port},
        master_user=${quoted(user)}, ${password === null ? "" : `master_password=${quoted(password)},`}
-       master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${masterWords(tlsIn(options))}`,
+       master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${tlsClause(tlsIn(options))}`,
   );
   await restoreDelay(control, "CHANGE MASTER TO master_delay =");
   await ask(control, `SET GLOBAL rpl_semi_sync_slave_enabled = ${acknowledges ? 1 : 0}`);
   // What it acknowledges must outlive a crash of its host.
   await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : USUAL_SYNC}`);
-  await ask(control, `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_PATIENCE_S}`);
+  await ask(control, `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_TIMEOUT_S}`);
   await startApplying(control, "START SLAVE");
 }
 

@@ -3,7 +3,7 @@
  *
  * Each reign writes under a `server_id` of its own, which contains its timeline number. So `gtid_binlog_state`, which
  * has the last sequence number of every server id, is a history of timelines, and the sequence number is the LSN. What
- * was written before the dataservice was founded, under whatever server ids, is timeline 1.
+ * was written before the dataservice was bootstrapped, under whatever server ids, is timeline 1.
  */
 import { lsnOf, type Position } from "#shared/domain/position.ts";
 import { reignOf, followerIdOf } from "../binlog/replication/server-id.ts";

@@ -1,7 +1,7 @@
 /** How far the binary and relay logs of a MariaDB server reach. */
-import type { Trouble } from "#shared/domain/messages.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import { positionNumber } from "#shared/domain/position.ts";
-import { troubleOf } from "../engine.ts";
+import { problemReport } from "../engine.ts";
 import { receivedAfter, walkLog } from "./binlog.ts";
 import { stateOfLog } from "../binlog/log/files.ts";
 import { type Gtid, lastOf, parseGtids, positionOf } from "./gtid.ts";
@@ -46,10 +46,10 @@ export class MariadbLogReader implements LogReader {
     const beyond = unlogged === null ? received : [unlogged, ...received];
     const replicated =
       isReadOnly && replica ? { member: this.#member, server: Number(facts["server_id"]), upTo } : null;
-    // Sequence numbers of several domains cannot be compared: such a server is neither founded nor elected.
+    // Sequence numbers of several domains cannot be compared: such a server is neither bootstrapped nor elected.
     const domains = [...new Set(written.map(({ domain }) => domain))];
     const troubles =
-      domains.length > 1 ? [troubleOf("several-domains", `it has GTID domains ${domains.join(" and ")}`)] : [];
+      domains.length > 1 ? [problemReport("several-domains", `it has GTID domains ${domains.join(" and ")}`)] : [];
     if (!isReadOnly) troubles.push(...serverIdTroubles(Number(facts["server_id"]), written));
     return {
       position: domains.length <= 1 ? positionOf({ systemId, written, received: beyond, replicated }) : null,
@@ -97,10 +97,10 @@ export class MariadbLogReader implements LogReader {
 }
 
 /** A primary that was promoted by Interrex, and restarted and opened by somebody else, writes outside every reign. */
-function serverIdTroubles(server: number, written: readonly Gtid[]): Trouble[] {
+function serverIdTroubles(server: number, written: readonly Gtid[]): ProblemReport[] {
   const isReset = reignOf(server) === null && written.some((gtid) => reignOf(gtid.server) !== null);
   const detail = `it writes under server_id ${server}, and was promoted under another before`;
-  return isReset ? [troubleOf("server-id-reset", detail)] : [];
+  return isReset ? [problemReport("server-id-reset", detail)] : [];
 }
 
 function isAtRest(replica: Row): boolean {

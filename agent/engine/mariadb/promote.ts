@@ -1,10 +1,10 @@
 /** Promotes a replica. `relay-log.ts` has it apply all that it has received first. */
-import { mustNotBeFenced, assertOk } from "../refusal.ts";
+import { assertNotCancelled, assertOk } from "../refusal.ts";
 import { serverIdOf } from "../binlog/replication/server-id.ts";
 import type { ServerConnection } from "../binlog/connection/connection.ts";
 import { ask, type Control, mustBeReadOnly } from "../binlog/control.ts";
 import type { Opening } from "../binlog/dialect.ts";
-import { readKept } from "../binlog/server/metadata.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
 import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
 import { applyAtOnce, lastApplied } from "./relay-log.ts";
 import { waitForReplicas } from "../binlog/replication/sync.ts";
@@ -30,7 +30,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     await endOlderSessions(control, opener);
     await applyAtOnce(control, whileApplying(control, opener));
     await assertOk(mayOpen());
-    mustNotBeFenced(control);
+    assertNotCancelled(control);
     await ask(control, "STOP SLAVE");
     const { remainingMs } = control.deadline;
     // Whatever the server's defaults are, the write must be one, and be committed.
@@ -40,12 +40,12 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     );
     await logLastApplied(control, opener);
     await opener.ask(`UPDATE interrex.service SET timeline = ${timeline}`, remainingMs);
-    if (readKept(control.options.dataDirectory).awaited > 0) await waitForReplicas(opener, remainingMs);
-    mustNotBeFenced(control);
+    if (readMetadata(control.options.dataDirectory).awaited > 0) await waitForReplicas(opener, remainingMs);
+    assertNotCancelled(control);
     await opener.ask("SET GLOBAL read_only = 0", remainingMs);
   } catch (error) {
     await ask(control, `SET GLOBAL server_id = ${Number(before?.["value"])}`).catch(() => {});
-    // What a replica applies would wait as well.
+    // Turn semi-sync off, or the replica's SQL thread would wait for acknowledgements.
     await ask(control, "SET GLOBAL rpl_semi_sync_master_enabled = 0").catch(() => {});
     throw error;
   } finally {
@@ -60,7 +60,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
 async function logLastApplied(control: Control, opener: ServerConnection): Promise<void> {
   const last = await lastApplied(control);
   if (last === null || last.isLogged) return;
-  // In one statement, because a lost connection would be opened anew.
+  // In one statement, because a lost connection would be opened again.
   const statements = [
     `SET SESSION server_id = ${last.server}, gtid_seq_no = ${last.sequence}`,
     "DROP TABLE IF EXISTS interrex.nothing",

@@ -14,7 +14,7 @@ import { ask, type Control, untilNextLook } from "../binlog/control.ts";
 import { stopIfDelayed } from "../binlog/replication/delay.ts";
 import { findRelayIndex, relayLogOf, replicaStatus } from "../binlog/replication/status.ts";
 import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
-import { readKept } from "../binlog/server/metadata.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
 
 /** As `applyReceived`, and without the replica's delay. */
 export async function applyAtOnce(control: Control, onProgress: () => Promise<void>): Promise<void> {
@@ -124,5 +124,5 @@ export function unloggedIn(dataDirectory: string, written: readonly Gtid[], repl
   if (logged === null || applied === null) return null;
   // Every reign begins with a row. A log that lacks that has lost something, and so has one that had stopped.
   const isSamePrimary = applied.domain === logged.domain && applied.server === logged.server;
-  return isSamePrimary && applied.sequence > logged.sequence && !readKept(dataDirectory).hasLogGap ? applied : null;
+  return isSamePrimary && applied.sequence > logged.sequence && !readMetadata(dataDirectory).hasLogGap ? applied : null;
 }

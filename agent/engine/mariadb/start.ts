@@ -1,9 +1,9 @@
 /** The arguments with which the agent starts `mariadbd`. */
 import { parse } from "node:path";
 import type { Deadline } from "../../os/deadline.ts";
-import type { MariadbOptions } from "../binlog/options.ts";
+import type { BinlogOptions } from "../binlog/options.ts";
 import { readDefaults } from "../binlog/server/defaults.ts";
-import { readKept } from "../binlog/server/metadata.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
 import { argumentsOf, type Program } from "../binlog/server/start.ts";
 
 /**
@@ -49,9 +49,9 @@ export function namesRelayLog(defaults: ReadonlyMap<string, string>): boolean {
   return defaults.has("relay-log") || defaults.has("log-basename");
 }
 
-/** The argument with which the next start goes on with the present relay log; none where that is the usual one. */
-export async function relayLogArguments(options: MariadbOptions, deadline: Deadline): Promise<string[]> {
-  const { name } = parse(readKept(options.dataDirectory).relayIndex ?? USUAL);
+/** The argument with which the next start continues with the present relay log; none where that is the usual one. */
+export async function relayLogArguments(options: BinlogOptions, deadline: Deadline): Promise<string[]> {
+  const { name } = parse(readMetadata(options.dataDirectory).relayIndex ?? USUAL);
   if (name === USUAL) return [];
   const defaults = await readDefaults(options, deadline);
   return namesRelayLog(defaults) || defaults.has("relay-log-index") ? [] : [`--relay-log=${name}`];

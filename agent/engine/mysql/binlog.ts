@@ -38,7 +38,7 @@ interface Walking {
 }
 
 /**
- * Stops at the first event that is not whole. The result lacks what lies before `from`. Throws the system's error, or an
+ * Stops at the first event that is not whole. The result lacks what is before `from`. Throws the system's error, or an
  * Error if it cannot be understood.
  */
 export async function walkBinlog(path: string, walking: Walking = {}): Promise<BinlogFile> {

@@ -11,7 +11,7 @@ import { startServer } from "../binlog/server/start.ts";
 import { isWithoutTables } from "../binlog/server/metadata.ts";
 import { MYSQLD } from "./start.ts";
 
-const LOOK_EVERY_MS = 100;
+const POLL_EVERY_MS = 100;
 const KILL_TIMEOUT_MS = 5_000;
 /** Three weeks. The rebuild has a deadline of its own, which begins again while the copy grows. */
 const ENDLESS_MS = 2_000_000_000;
@@ -63,7 +63,7 @@ async function fetchInto(control: Rebuilding, directory: string): Promise<void> 
     const sql = `CLONE INSTANCE FROM ${source} IDENTIFIED BY ${password} DATA DIRECTORY = ${quoted(directory)}`;
     const copied = connection.ask(sql, ENDLESS_MS).then(() => true);
     copied.catch(() => {});
-    while (!(await Promise.race([copied, pause(LOOK_EVERY_MS, false)]))) {
+    while (!(await Promise.race([copied, pause(POLL_EVERY_MS, false)]))) {
       const isCancelled = signal.aborted;
       if (isCancelled || deadline.isOver) {
         // The task's own time may be over.

@@ -10,7 +10,7 @@ import { checkFilesOutside } from "../binlog/rebuild/outside.ts";
 import { rebuild } from "../binlog/rebuild/rebuild.ts";
 import { checkConnections } from "../binlog/replication/named-connections.ts";
 import { readDefaults } from "../binlog/server/defaults.ts";
-import { readKept } from "../binlog/server/metadata.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
 import { CLONE_PLUGIN } from "./clone.ts";
 import { MYSQL_CONDITIONS } from "./conditions.ts";
 import { countOf, type GtidSet, parseGtidSet, union } from "./gtid.ts";
@@ -20,10 +20,10 @@ import { MYSQLD } from "./start.ts";
 import { RECEIVING } from "./relay-log.ts";
 import { endAllSessions } from "./stop.ts";
 import { adopt, follow, promote, equipPrimary } from "./replication.ts";
-import type { MariadbOptions } from "../binlog/options.ts";
+import type { BinlogOptions } from "../binlog/options.ts";
 import { binlogEngine } from "../binlog/driver.ts";
 
-export function mysqlEngine(options: MariadbOptions): Engine {
+export function mysqlEngine(options: BinlogOptions): Engine {
   return binlogEngine(options, MYSQL);
 }
 
@@ -76,7 +76,7 @@ export const MYSQL: Dialect = {
 
 /** What the server has and its log has not. */
 function purgedOf(dataDirectory: string): GtidSet {
-  return parseGtidSet(readKept(dataDirectory).purged);
+  return parseGtidSet(readMetadata(dataDirectory).purged);
 }
 
 const ANSWER_MS = 3_000;

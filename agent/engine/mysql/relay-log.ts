@@ -1,5 +1,5 @@
 /**
- * Has a replica apply what it has received. MySQL keeps that across a restart and a crash of the server, and goes on where it was.
+ * Has a replica apply what it has received. MySQL keeps that across a restart and a crash of the server, and continues where it was.
  */
 import { basename } from "node:path";
 import { Refusal } from "../refusal.ts";

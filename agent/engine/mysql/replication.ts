@@ -1,10 +1,10 @@
 /** Promotes, redirects and takes over a MySQL server. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { mustNotBeFenced, assertOk, Refusal } from "../refusal.ts";
+import { assertNotCancelled, assertOk, Refusal } from "../refusal.ts";
 import { optionsOf } from "../binlog/connection/option-file.ts";
 import { quoted, type ServerConnection, textOf } from "../binlog/connection/connection.ts";
 import { tlsIn } from "../binlog/connection/tls.ts";
-import { masterWords } from "../binlog/replication/tls-clause.ts";
+import { tlsClause } from "../binlog/replication/tls-clause.ts";
 import { ask, type Control, mustBeReadOnly } from "../binlog/control.ts";
 import type { Opening } from "../binlog/dialect.ts";
 import { ALREADY_PRIMARY, stopReceiving, adopt as adoptPrimary } from "../binlog/replication/receiver.ts";
@@ -12,7 +12,7 @@ import { restoreDelay } from "../binlog/replication/delay.ts";
 import { credentialsFor, type Login } from "../binlog/replication/login.ts";
 import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
 import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
-import { keep } from "../binlog/server/metadata.ts";
+import { updateMetadata } from "../binlog/server/metadata.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
 import { AT_EACH_START } from "./start.ts";
 import { applyAtOnce, applyReceived } from "./relay-log.ts";
@@ -29,10 +29,10 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   await stopReceiving(control);
   // Another upstream makes the server discard what it has received.
   await applyReceived(control);
-  keep(dataDirectory, { upstream });
+  updateMetadata(dataDirectory, { upstream });
   const options = optionsOf(passwordFile, replicationUser);
   // MySQL has the same words, but for their beginning.
-  const tls = masterWords(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
+  const tls = tlsClause(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
   await ask(control, "STOP REPLICA");
   await ask(
     control,
@@ -62,10 +62,10 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     await endOlderSessions(control, opener);
     await applyAtOnce(control, whileApplying(control, opener));
     await assertOk(mayOpen());
-    mustNotBeFenced(control);
+    assertNotCancelled(control);
     await ask(control, "STOP REPLICA");
     await beginReign(control, opener, timeline);
-    mustNotBeFenced(control);
+    assertNotCancelled(control);
     await opener.ask("SET GLOBAL read_only = 0", control.deadline.remainingMs);
   } catch (error) {
     await ask(control, "SET GLOBAL super_read_only = 1").catch(() => {});

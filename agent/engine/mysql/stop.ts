@@ -2,7 +2,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../os/deadline.ts";
 import type { ServerConnection } from "../binlog/connection/connection.ts";
 
-const LOOK_EVERY_MS = 5;
+const POLL_EVERY_MS = 5;
 /** So long the server needs to notice the end of the last session. */
 const LAST_SESSION_MS = 20;
 
@@ -25,7 +25,7 @@ export async function endAllSessions(connection: ServerConnection, ms: number): 
     for (const id of left) await say(`KILL CONNECTION ${id}`).catch(() => {});
     // Some clients connect again at once, for ever.
     if (!left.some((id) => first.has(id))) break;
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
   connection.discard();
   await pause(LAST_SESSION_MS);

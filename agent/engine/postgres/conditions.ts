@@ -93,7 +93,7 @@ const COMMITS_WAIT: Row = {
     const places = others.map((each) => ({ found: `${each.value} for ${placeOf(each)}`, remedy: resetOf(each) }));
     if (!waitsForReplicas(server))
       places.unshift({ found: `${server} for the server`, remedy: setting("synchronous_commit", "on") });
-    // So many fit into a poll. The next are named when these are mended.
+    // So many fit into a poll. The next are named when these are fixed.
     const named = places.slice(0, 2);
     if (named.length === 0) return null;
     const more = places.length > named.length ? `, and not on in ${places.length - named.length} more places` : "";
@@ -143,7 +143,7 @@ const NO_RESTART: Row = {
 const STARTS_READ_ONLY: Row = {
   code: "standby-signal-missing",
   guarantees: ["G1", "G6"],
-  must: "`standby.signal` lies in the data directory",
+  must: "`standby.signal` is in the data directory",
   judge({ dataDirectory }) {
     // A server that recovers from a backup is no standby, and must not be taken for one.
     if (hasStandbySignal(dataDirectory) || existsSync(join(dataDirectory, "recovery.signal"))) return null;

@@ -1,6 +1,6 @@
 /** The driver for one PostgreSQL server, version 13 to 18. */
 import { setTimeout as pause } from "node:timers/promises";
-import { MOST_TROUBLES, type Endpoint, type LogNeed, type SyncSet } from "#shared/domain/messages.ts";
+import { MAX_TROUBLES, type Endpoint, type LogNeed, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import type {
   Engine,
@@ -22,7 +22,7 @@ import { neededOf } from "./probe/foreign-standbys.ts";
 import { holdLog, archiveReceived } from "./archive/received.ts";
 import { checkServer } from "./check/check.ts";
 import { configuredConninfo, writeConfiguration, ensureStandbySignal } from "./files/configuration.ts";
-import { endpointOfConninfo, keepConninfo, operatorsWords, sourceLogin } from "./connection/conninfo.ts";
+import { endpointOfConninfo, keepConninfo, operatorsOptions, sourceLogin } from "./connection/conninfo.ts";
 import { UpstreamWatch } from "../watches.ts";
 import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget, type Row } from "./connection/connection.ts";
 import { Deadline } from "../../os/deadline.ts";
@@ -30,7 +30,7 @@ import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "../../os/sockets.ts";
 import { LogPages } from "./wal/pages.ts";
 import { assertOptions, nameFor, socketPathOf, type PostgresOptions } from "./options.ts";
-import { makeRoom } from "./replication/standby-limits.ts";
+import { raiseStandbyLimits } from "./replication/standby-limits.ts";
 import { Probe } from "./probe/probe.ts";
 import { isServerOf } from "../../os/processes.ts";
 import { isReceiver, livingPostmaster } from "./host/postmaster.ts";
@@ -53,7 +53,7 @@ import { possibleWriters } from "./server/stopping.ts";
 import { StreamCheck } from "./replication/stream-check.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { applySyncSet } from "./replication/sync.ts";
-import { followUnasked, freezeUnasked, syncUnasked } from "./replication/without-sql.ts";
+import { followWithoutSql, freezeWithoutSql, syncWithoutSql } from "./replication/without-sql.ts";
 import { takeTail } from "./replication/take-tail.ts";
 import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
 import { askUpstream } from "./replication/upstream-question.ts";
@@ -63,7 +63,7 @@ import { majorOfCluster, mustBeKnown } from "./server/version.ts";
 import type { ServerAccount } from "./connection/authentication.ts";
 
 const POSITION_POLL_MS = 10;
-const POSITION_PATIENCE_MS = 1_000;
+const POSITION_TIMEOUT_MS = 1_000;
 /** For this long after a promotion, the clients that waited for it have the disk for themselves. */
 const CHECKPOINT_AFTER_MS = 1_000;
 const CHECKPOINT_DEADLINE_MS = 600_000;
@@ -106,7 +106,7 @@ class PostgresDriver implements Driver {
   readonly #shortConnections = new Set<ServerConnection>();
   /** Until it is over, no standby is restarted for its settings. */
   #roomPause = new Deadline(0);
-  /** Whether the last reply knew of another member that goes on in the log. */
+  /** Whether the last reply knew of another member that continues in the log. */
   #wentOn = false;
   #slotsPause = new Deadline(0);
   #syncing: Promise<unknown> = Promise.resolve();
@@ -182,18 +182,18 @@ class PostgresDriver implements Driver {
     const observation = isFencing ? this.#probe.glance() : await this.#probe.observe();
     const { report, receiver, health } = observation;
     const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
-    if (isPaused && mayRestart && !nextFence.aborted) void this.#makeRoomOnce();
+    if (isPaused && mayRestart && !nextFence.aborted) void this.#raiseLimitsOnce();
     if (report.state === "running") this.#watchUpstream(report.inRecovery ? receiver.configured : null);
     else if (report.state === "stopped") this.#watchUpstream(null);
     if (this.#options.memberSlots === true && this.#isAtRest) this.#slots.watch();
     const trouble = this.#streamCheck.after(observation, this.#probe.slot) ?? this.#startWatch.after(report);
     const troubles = [...health.troubles, ...(trouble ? [trouble] : []), ...this.#slots.troubles];
-    return { ...observation, health: { ...health, troubles: troubles.slice(0, MOST_TROUBLES.count) } };
+    return { ...observation, health: { ...health, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
   }
 
   keepLog(needs: readonly LogNeed[]): void {
     this.#probe.strangers.hear(needs);
-    // When nobody is known to go on, the primary is being replaced, and clients wait for that.
+    // When nobody is known to continue, the primary is being replaced, and clients wait for that.
     const goesOn = needs.some(({ from }) => from !== null);
     if (this.#wentOn && !goesOn) this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
     this.#wentOn = goesOn;
@@ -263,17 +263,17 @@ class PostgresDriver implements Driver {
 
   async follow(task: Task, upstream: Endpoint): Promise<void> {
     const control = this.#controlOf(task);
-    const isUnasked = awaitsSnapshot(control.options.dataDirectory);
-    if (!isUnasked) await untilAnswering(control);
+    const isWithoutSql = awaitsSnapshot(control.options.dataDirectory);
+    if (!isWithoutSql) await untilAnswering(control);
     await this.#prepareLogin(upstream);
     const { memberSlots, applicationName } = this.#options;
     // The slot usually exists already, so the stream does not wait for the answer.
     const slot =
       memberSlots === true ? makeSlot(new ServerConnection(this.#remote(upstream, "slot")), applicationName) : null;
     const own = slot === null ? null : slotOf(applicationName);
-    if (isUnasked) await followUnasked(control, upstream, (await slot) === false ? undefined : own);
+    if (isWithoutSql) await followWithoutSql(control, upstream, (await slot) === false ? undefined : own);
     else await follow(control, upstream, own);
-    if (!isUnasked && (await slot) === false) await leaveSlot(control);
+    if (!isWithoutSql && (await slot) === false) await leaveSlot(control);
     this.#watchUpstream(upstream);
   }
 
@@ -282,7 +282,7 @@ class PostgresDriver implements Driver {
     this.#watchUpstream(null);
     const { dataDirectory } = this.#options;
     this.#keepConninfo();
-    if (awaitsSnapshot(dataDirectory)) return freezeUnasked({ ...control, onExit: this.#onExit });
+    if (awaitsSnapshot(dataDirectory)) return freezeWithoutSql({ ...control, onExit: this.#onExit });
     // A server that is down receives nothing. It must only not begin to when it starts.
     if (possibleWriters(dataDirectory).length === 0) {
       // A restore needs its `restore_command`.
@@ -378,7 +378,7 @@ class PostgresDriver implements Driver {
       await before;
       this.#shortConnections.add(connection);
       const { dataDirectory } = this.#options;
-      if (awaitsSnapshot(dataDirectory)) return this.#syncUnasked(set, deadline);
+      if (awaitsSnapshot(dataDirectory)) return this.#syncWithoutSql(set, deadline);
       const ask = (sql: string) => connection.askWithin(sql, deadline.remainingMs);
       const k = neededOf(set, this.#probe.strangers.contested);
       await applySyncSet({ dataDirectory, deadline, ask, isSuperseded }, { ...set, k });
@@ -422,8 +422,8 @@ class PostgresDriver implements Driver {
   }
 
   /** Beside no other task, because it may restart the server. */
-  async #syncUnasked(set: SyncSet, { remainingMs }: Deadline): Promise<void> {
-    const work = (control: Control) => syncUnasked({ ...control, onExit: this.#onExit }, set);
+  async #syncWithoutSql(set: SyncSet, { remainingMs }: Deadline): Promise<void> {
+    const work = (control: Control) => syncWithoutSql({ ...control, onExit: this.#onExit }, set);
     await assertOk(this.#exclusively(remainingMs, work));
   }
 
@@ -438,7 +438,7 @@ class PostgresDriver implements Driver {
    * This connects the probe, too.
    */
   async #untilPositioned(): Promise<void> {
-    const deadline = new Deadline(POSITION_PATIENCE_MS);
+    const deadline = new Deadline(POSITION_TIMEOUT_MS);
     while (!(await this.observe()).position && !deadline.isOver) await pause(POSITION_POLL_MS);
   }
 
@@ -446,10 +446,10 @@ class PostgresDriver implements Driver {
    * Restarts a standby whose settings are too low for its primary's log. Never waits for another task, because after
    * that the server may be one that must not be restarted.
    */
-  async #makeRoomOnce(): Promise<void> {
+  async #raiseLimitsOnce(): Promise<void> {
     if (!this.#supervisor.isAtRest || !this.#roomPause.isOver) return;
     this.#roomPause = new Deadline(ROOM_EVERY_MS);
-    const work = (control: Control) => makeRoom({ ...control, onExit: this.#onExit });
+    const work = (control: Control) => raiseStandbyLimits({ ...control, onExit: this.#onExit });
     const outcome = await this.#exclusively(ROOM_DEADLINE_MS, work);
     if (!outcome.ok) this.#options.log.warn(outcome, "the standby with too low settings was not restarted");
   }
@@ -562,7 +562,7 @@ class PostgresDriver implements Driver {
   }
 
   #remote({ host, port }: Endpoint, purpose: "watch" | "ask" | "check" | "slot"): ConnectionTarget {
-    const words = operatorsWords(this.#options.dataDirectory, this.#probe.conninfo);
+    const words = operatorsOptions(this.#options.dataDirectory, this.#probe.conninfo);
     const { user, password, passwordFile, others } = loginTo({ host, port }, this.#options, words);
     const options = () => [others.get("options"), this.#sessionOptions()].filter(Boolean).join(" ");
     return {

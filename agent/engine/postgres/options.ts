@@ -9,21 +9,21 @@ export type RebuildOptions = { keepDirectory: string } & (
   | { kind: "clone"; command: string }
 );
 
-const MOST_LETTERS = 63;
+const MAX_LETTERS = 63;
 
 /**
  * The `application_name` of a session that is no stream of the member. The server cuts off longer names, and one without
  * its purpose would count as the member's stream: synchronous commits would wait for a base backup.
  */
 export function nameFor(applicationName: string, purpose: string): string {
-  return `${applicationName.slice(0, MOST_LETTERS - purpose.length - 1)}-${purpose}`;
+  return `${applicationName.slice(0, MAX_LETTERS - purpose.length - 1)}-${purpose}`;
 }
 
 export interface PostgresOptions {
   dataDirectory: string;
   /** Where the agent keeps its own state: the room on that disk is watched as well. */
   stateDirectory?: string | undefined;
-  /** Where `postgres` itself lies. The wrappers (`pg_ctl`) are not used. */
+  /** Where `postgres` itself is located. The wrappers (`pg_ctl`) are not used. */
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */
   socketDirectory: string;
@@ -49,7 +49,7 @@ export interface PostgresOptions {
   probeTimeoutMs: number;
   /** The server's stdout and stderr are appended to this file. */
   logFile: string;
-  /** Where `postgresql.conf` lies outside the data directory. Null or absent: where the server's last start had it. */
+  /** Where `postgresql.conf` is located outside the data directory. Null or absent: where the server's last start had it. */
   configFile?: string | null;
   /** Whether slots keep the log that other members still need. */
   memberSlots?: boolean;

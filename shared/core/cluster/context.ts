@@ -24,22 +24,22 @@ export interface StepContext {
   lease: LeaseRecord | null;
   live: LiveState;
   effects: ClusterEffect[];
-  reasons: LogEvent[];
+  events: LogEvent[];
   confirm: boolean;
 }
 
-export function beginWork(state: ClusterState): StepContext {
-  return { ...state, effects: [], reasons: [], confirm: false };
+export function newContext(state: ClusterState): StepContext {
+  return { ...state, effects: [], events: [], confirm: false };
 }
 
-export function member(work: StepContext, name: MemberName): MemberRecord {
-  const record = work.durable.members[name];
+export function member(ctx: StepContext, name: MemberName): MemberRecord {
+  const record = ctx.durable.members[name];
   if (!record) throw new Error(`no member ${name}`);
   return record;
 }
 
-export function identity(work: StepContext, host: HostName): Identity {
-  const record = work.durable.identities[host];
+export function identity(ctx: StepContext, host: HostName): Identity {
+  const record = ctx.durable.identities[host];
   if (!record) throw new Error(`no host ${host}`);
   return record;
 }
@@ -48,84 +48,79 @@ export function identity(work: StepContext, host: HostName): Identity {
  * Reports an event. With `op` it also goes into the transcript of the operation under way, or of operation `op` if
  * there is none. An operation keeps its first number, while its later attempts carry higher ones.
  */
-export function emit(work: StepContext, reason: LogEvent, op?: number): void {
-  work.reasons.push(reason);
+export function emit(ctx: StepContext, reason: LogEvent, op?: number): void {
+  ctx.events.push(reason);
   if (op === undefined) return;
-  work.effects.push({ kind: "transcript", op: work.durable.operation?.op ?? op, entry: reason });
+  ctx.effects.push({ kind: "transcript", op: ctx.durable.operation?.op ?? op, entry: reason });
 }
 
 /** Reports an event once per coordinator instance: for obstacles that every poll would meet again. */
-export function emitOnce(work: StepContext, reason: LogEvent, op?: number): void {
+export function emitOnce(ctx: StepContext, reason: LogEvent, op?: number): void {
   const key = JSON.stringify(reason);
-  if (work.live.reported.includes(key)) return;
-  work.live = { ...work.live, reported: [...work.live.reported, key].slice(-100) };
-  emit(work, reason, op);
+  if (ctx.live.reported.includes(key)) return;
+  ctx.live = { ...ctx.live, reported: [...ctx.live.reported, key].slice(-100) };
+  emit(ctx, reason, op);
 }
 
-export function setPhase(work: StepContext, phase: Phase): void {
-  const { live, durable } = work;
+export function setPhase(ctx: StepContext, phase: Phase): void {
+  const { live, durable } = ctx;
   const endNonce = isOver(phase) && !isOver(durable.phase) ? live.nonceCounter : live.endNonce;
-  work.durable = { ...durable, phase };
-  work.live = { ...live, phaseAt: live.at, endNonce };
+  ctx.durable = { ...durable, phase };
+  ctx.live = { ...live, phaseAt: live.at, endNonce };
 }
 
 function isOver({ kind }: Phase): boolean {
   return kind === "collecting" || kind === "vacant";
 }
 
-export function setIdentity(work: StepContext, host: HostName, patch: Partial<Identity>): void {
-  const identities = { ...work.durable.identities, [host]: { ...identity(work, host), ...patch } };
-  work.durable = { ...work.durable, identities };
+export function setIdentity(ctx: StepContext, host: HostName, patch: Partial<Identity>): void {
+  const identities = { ...ctx.durable.identities, [host]: { ...identity(ctx, host), ...patch } };
+  ctx.durable = { ...ctx.durable, identities };
 }
 
-export function setMember(work: StepContext, name: MemberName, patch: Partial<MemberRecord>): void {
-  const members = { ...work.durable.members, [name]: { ...member(work, name), ...patch } };
-  work.durable = { ...work.durable, members };
+export function setMember(ctx: StepContext, name: MemberName, patch: Partial<MemberRecord>): void {
+  const members = { ...ctx.durable.members, [name]: { ...member(ctx, name), ...patch } };
+  ctx.durable = { ...ctx.durable, members };
 }
 
-export function setHost(work: StepContext, host: HostName, patch: Partial<LiveHost>): void {
-  const known = work.live.hosts[host];
+export function setHost(ctx: StepContext, host: HostName, patch: Partial<LiveHost>): void {
+  const known = ctx.live.hosts[host];
   if (!known) throw new Error(`nothing heard of ${host}`);
-  work.live = { ...work.live, hosts: { ...work.live.hosts, [host]: { ...known, ...patch } } };
+  ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [host]: { ...known, ...patch } } };
 }
 
 /** Sets a member's state, and reports that if anything has changed. */
-export function setState(work: StepContext, name: MemberName, state: State, reason: StateReason): void {
-  const before = member(work, name);
+export function setState(ctx: StepContext, name: MemberName, state: State, reason: StateReason): void {
+  const before = member(ctx, name);
   if (before.state === state && stateReasonsEqual(before.reason, reason)) return;
-  setMember(work, name, { state, reason, sinceWallMs: work.live.wallMs });
-  emit(work, { kind: "datasource-changed", member: name, role: before.role, from: before.state, to: state, reason });
+  setMember(ctx, name, { state, reason, sinceWallMs: ctx.live.wallMs });
+  emit(ctx, { kind: "datasource-changed", member: name, role: before.role, from: before.state, to: state, reason });
 }
 
-export function nextOp(work: StepContext): number {
-  work.durable = { ...work.durable, op: work.durable.op + 1 };
-  return work.durable.op;
+export function nextOp(ctx: StepContext): number {
+  ctx.durable = { ...ctx.durable, op: ctx.durable.op + 1 };
+  return ctx.durable.op;
 }
 
-export function beginOperation(
-  work: StepContext,
-  op: number,
-  kind: OperationRecord["kind"],
-  byOperator: boolean,
-): void {
+export function beginOperation(ctx: StepContext, op: number, kind: OperationRecord["kind"], byOperator: boolean): void {
   const record: OperationRecord = {
     op,
     kind,
     requestedBy: byOperator ? "operator" : "automatic",
     state: "running",
     code: "",
-    startedWallMs: work.live.wallMs,
+    startedWallMs: ctx.live.wallMs,
     endedWallMs: null,
   };
-  work.durable = { ...work.durable, operation: record };
-  work.effects.push({ kind: "operation", record });
+  ctx.durable = { ...ctx.durable, operation: record };
+  ctx.effects.push({ kind: "operation", record });
 }
 
 /** Records an operation that is finished with the command that asked for it. */
-export function tellOperation(work: StepContext, kind: OperationRecord["kind"]): number {
-  const op = nextOp(work);
-  const { wallMs } = work.live;
-  work.effects.push({
+export function tellOperation(ctx: StepContext, kind: OperationRecord["kind"]): number {
+  const op = nextOp(ctx);
+  const { wallMs } = ctx.live;
+  ctx.effects.push({
     kind: "operation",
     record: {
       op,
@@ -141,67 +136,67 @@ export function tellOperation(work: StepContext, kind: OperationRecord["kind"]):
 }
 
 /** Spec: SWITCH-8 */
-export function setPlan(work: StepContext, plan: Plan): void {
-  work.durable = { ...work.durable, plan };
-  work.live = { ...work.live, planAt: work.live.at, stepAt: work.live.at, copyMark: 0 };
+export function setPlan(ctx: StepContext, plan: Plan): void {
+  ctx.durable = { ...ctx.durable, plan };
+  ctx.live = { ...ctx.live, planAt: ctx.live.at, stepAt: ctx.live.at, copyMark: 0 };
 }
 
 /** Begins the plan's next step, and its time. */
-export function setStep(work: StepContext, plan: Plan): void {
-  work.durable = { ...work.durable, plan };
-  work.live = { ...work.live, stepAt: work.live.at, stepNonce: work.live.nonceCounter, copyMark: 0 };
+export function setStep(ctx: StepContext, plan: Plan): void {
+  ctx.durable = { ...ctx.durable, plan };
+  ctx.live = { ...ctx.live, stepAt: ctx.live.at, stepNonce: ctx.live.nonceCounter, copyMark: 0 };
 }
 
 /**
  * Ends the plan and its operation. Members have obeyed the plan's number, so later commands of this reign carry at
  * least that number. `serving` is the primary that was seen to serve after a switch had failed.
  */
-export function endPlan(work: StepContext, code: OperationCode, serving: MemberName | null = null): void {
-  const { plan, phase } = work.durable;
+export function endPlan(ctx: StepContext, code: OperationCode, serving: MemberName | null = null): void {
+  const { plan, phase } = ctx.durable;
   if (!plan) return;
   if (plan.kind === "switch" && plan.step.kind === "undoing")
-    emit(work, { kind: "switch-undone", op: plan.op, member: plan.primary, serving }, plan.op);
-  work.durable = { ...work.durable, plan: null };
+    emit(ctx, { kind: "switch-undone", op: plan.op, member: plan.primary, serving }, plan.op);
+  ctx.durable = { ...ctx.durable, plan: null };
   if (phase.kind !== "founding" && phase.op < plan.op) {
-    work.durable = { ...work.durable, phase: { ...phase, op: plan.op } };
+    ctx.durable = { ...ctx.durable, phase: { ...phase, op: plan.op } };
   }
-  endOperation(work, code);
+  endOperation(ctx, code);
 }
 
 type OperationCode = AbortCode | SwitchFailure | RecoverFailure | DurabilityFailure | "";
 
 /** Ends the operation under way; `code` is empty if it succeeded. */
-export function endOperation(work: StepContext, code: OperationCode): void {
-  const running = work.durable.operation;
+export function endOperation(ctx: StepContext, code: OperationCode): void {
+  const running = ctx.durable.operation;
   if (!running) return;
   const record: OperationRecord = {
     ...running,
     state: code === "" ? "succeeded" : "failed",
     code,
-    endedWallMs: work.live.wallMs,
+    endedWallMs: ctx.live.wallMs,
   };
-  work.durable = { ...work.durable, operation: null };
-  work.effects.push({ kind: "operation", record });
+  ctx.durable = { ...ctx.durable, operation: null };
+  ctx.effects.push({ kind: "operation", record });
 }
 
 // Events for steps that do not exist here. The console that operators know shows an operation in more steps than this
 // coordinator takes, and their scripts wait for those lines (`shared/protocol/transcript.ts` words them).
 
 /** There is no savepoint: an operation undoes its changes by steps of its own. */
-export function emitSavepoint(work: StepContext, op: number, operation: "switch" | "failover"): void {
-  emit(work, { kind: "savepoint-created", op, operation, wallMs: work.live.wallMs }, op);
+export function emitSavepoint(ctx: StepContext, op: number, operation: "switch" | "failover"): void {
+  emit(ctx, { kind: "savepoint-created", op, operation, wallMs: ctx.live.wallMs }, op);
 }
 
 /** Reports the steps of a failover that an operator asked for, once its winner is chosen. */
 export function emitFailoverSteps(
-  work: StepContext,
+  ctx: StepContext,
   { op, deposed }: { op: number; deposed: MemberName },
   { winner, candidates }: { winner: MemberName; candidates: readonly MemberName[] },
 ): void {
-  for (const name of candidates) if (name !== winner) emit(work, { kind: "replicator-frozen", op, member: name }, op);
-  emit(work, { kind: "most-advanced", op, member: winner }, op);
-  emitSavepoint(work, op, "failover");
-  emit(work, { kind: "sessions-purging", op, member: deposed }, op);
-  emit(work, { kind: "replicator-awaited", op, member: deposed }, op);
-  emit(work, { kind: "replicator-degraded", op, member: deposed }, op);
+  for (const name of candidates) if (name !== winner) emit(ctx, { kind: "replicator-frozen", op, member: name }, op);
+  emit(ctx, { kind: "most-advanced", op, member: winner }, op);
+  emitSavepoint(ctx, op, "failover");
+  emit(ctx, { kind: "sessions-purging", op, member: deposed }, op);
+  emit(ctx, { kind: "replicator-awaited", op, member: deposed }, op);
+  emit(ctx, { kind: "replicator-degraded", op, member: deposed }, op);
 }

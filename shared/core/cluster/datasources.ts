@@ -15,18 +15,18 @@ import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
 import { member, setHost, setMember, setState, type StepContext } from "./context.ts";
 
 /** Brings every member's state in line with what is known now. */
-export function observeDatasources(work: StepContext): void {
-  recordReports(work);
-  for (const name of Object.keys(work.durable.members)) observeOne(work, name);
+export function observeDatasources(ctx: StepContext): void {
+  recordReports(ctx);
+  for (const name of Object.keys(ctx.durable.members)) observeOne(ctx, name);
 }
 
 /** Takes in what members report of themselves, and changes no state. */
-export function recordReports(work: StepContext): void {
-  const primary = livingPrimary(work);
-  for (const name of Object.keys(work.durable.members)) {
-    noteEndpoint(work, name);
-    noteStall(work, name);
-    if (work.live.hosts[name]?.handledAt === work.live.at) noteProgress(work, name, primary);
+export function recordReports(ctx: StepContext): void {
+  const primary = livingPrimary(ctx);
+  for (const name of Object.keys(ctx.durable.members)) {
+    noteEndpoint(ctx, name);
+    noteStall(ctx, name);
+    if (ctx.live.hosts[name]?.handledAt === ctx.live.at) noteProgress(ctx, name, primary);
   }
 }
 
@@ -88,88 +88,88 @@ export function isReplicating(state: ClusterState, name: MemberName, primary: Me
   return streamsFrom(state, name, primary) && isAdvancing(state, name);
 }
 
-function noteEndpoint(work: StepContext, name: MemberName): void {
-  const endpoint = work.live.hosts[name]?.poll.server?.endpoint;
-  const known = member(work, name).endpoint;
+function noteEndpoint(ctx: StepContext, name: MemberName): void {
+  const endpoint = ctx.live.hosts[name]?.poll.server?.endpoint;
+  const known = member(ctx, name).endpoint;
   if (!endpoint || (known && known.host === endpoint.host && known.port === endpoint.port)) return;
-  setMember(work, name, { endpoint });
+  setMember(ctx, name, { endpoint });
 }
 
 /** No position of a diverged log can be compared with the primary's. */
-function noteProgress(work: StepContext, name: MemberName, primary: MemberName | null): void {
-  if (primary !== null) noteReplay(work, name, name === primary || hasDiverged(work, name) ? null : primary);
+function noteProgress(ctx: StepContext, name: MemberName, primary: MemberName | null): void {
+  if (primary !== null) noteReplay(ctx, name, name === primary || hasDiverged(ctx, name) ? null : primary);
 }
 
-function noteStall(work: StepContext, name: MemberName): void {
-  const host = work.live.hosts[name];
+function noteStall(ctx: StepContext, name: MemberName): void {
+  const host = ctx.live.hosts[name];
   const server = host?.poll.server;
   if (!host || !server) return;
-  const isStalled = member(work, name).role === "replica" && server.receiver.state !== "streaming";
+  const isStalled = member(ctx, name).role === "replica" && server.receiver.state !== "streaming";
   if (isStalled === (host.stalledAt !== null)) return;
-  setHost(work, name, { stalledAt: isStalled ? work.live.at : null });
+  setHost(ctx, name, { stalledAt: isStalled ? ctx.live.at : null });
 }
 
 /** Spec: STATE-1, STATE-2 */
-function observeOne(work: StepContext, name: MemberName): void {
-  const record = member(work, name);
-  const { phase, policy } = work.durable;
+function observeOne(ctx: StepContext, name: MemberName): void {
+  const record = member(ctx, name);
+  const { phase, policy } = ctx.durable;
   if (phase.kind === "founding" || isSetByOperator(record.reason)) return;
   // Only an operator settles that.
-  if (hasDuplicateAgent(work, name)) return;
+  if (hasDuplicateAgent(ctx, name)) return;
   // In MAINTENANCE reports change no state: the operator is at work.
   if (policy === "maintenance") return;
   // Only the succession changes the state of the present or last primary.
   const concerned = phase.kind === "reigning" || phase.kind === "deposing" ? phase.primary : phase.deposed;
   if (name === concerned) return;
-  if (isRebuiltSince(work, record)) return becomeReplica(work, name);
+  if (isRebuiltSince(ctx, record)) return becomeReplica(ctx, name);
   if (record.role === "primary") return;
   // Only `welcome` or `recover` ends a shun, not a silence in between.
   if (record.state === "shunned") return;
   // A member that was just added has nothing to say yet.
-  if (!hasReported(work, name)) return;
-  if (isSilent(work, name)) return setState(work, name, "failed", { kind: "manager-stopped" });
-  const host = work.live.hosts[name];
+  if (!hasReported(ctx, name)) return;
+  if (isSilent(ctx, name)) return setState(ctx, name, "failed", { kind: "manager-stopped" });
+  const host = ctx.live.hosts[name];
   if (!host?.poll.server) return;
-  observeReplica(work, name, host);
+  observeReplica(ctx, name, host);
 }
 
 /** Whether a rebuild has succeeded after its recovery had given up on it. */
-function isRebuiltSince(work: StepContext, { name, reason }: MemberRecord): boolean {
-  const server = work.live.hosts[name]?.poll.server;
+function isRebuiltSince(ctx: StepContext, { name, reason }: MemberRecord): boolean {
+  const server = ctx.live.hosts[name]?.poll.server;
   const isIntact = server !== undefined && server !== null && !server.isDamaged;
-  return reason.kind === "needs-provision" && isIntact && isHeard(work, name) && !isPlannedWith(work, name);
+  return reason.kind === "needs-provision" && isIntact && isHeard(ctx, name) && !isPlannedWith(ctx, name);
 }
 
 /** The member is a copy of the primary, and its server was not started yet. */
-function becomeReplica(work: StepContext, name: MemberName): void {
-  setMember(work, name, { role: "replica" });
-  setState(work, name, "failed", { kind: "dataserver-stopped" });
+function becomeReplica(ctx: StepContext, name: MemberName): void {
+  setMember(ctx, name, { role: "replica" });
+  setState(ctx, name, "failed", { kind: "dataserver-stopped" });
 }
 
 /** Spec: STATE-3 */
-function observeReplica(work: StepContext, name: MemberName, host: LiveHost): void {
-  const record = member(work, name);
+function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): void {
+  const record = member(ctx, name);
   if (host.poll.server?.report.state === "stopped") {
     // A server that a switch has stopped is about to be started again.
-    const { plan } = work.durable;
+    const { plan } = ctx.durable;
     if (plan?.kind === "switch" && plan.primary === name) return;
-    if (isReplacedByPlan(work, name)) return;
+    if (isReplacedByPlan(ctx, name)) return;
     // After a failed rebuild the server is not started.
-    const isDamaged = host.poll.server.isDamaged && !isPlannedWith(work, name);
-    return setState(work, name, "failed", { kind: isDamaged ? "needs-provision" : "dataserver-stopped" });
+    const isDamaged = host.poll.server.isDamaged && !isPlannedWith(ctx, name);
+    return setState(ctx, name, "failed", { kind: isDamaged ? "needs-provision" : "dataserver-stopped" });
   }
-  const primary = livingPrimary(work);
-  if (primary !== null && record.state === "failed" && isDivergenceOpen(work, name)) return;
-  if (primary !== null && hasDiverged(work, name)) return setState(work, name, "failed", { kind: "diverged" });
-  if (hasLostLog(work, name)) return setState(work, name, "failed", { kind: "log-lost" });
+  const primary = livingPrimary(ctx);
+  if (primary !== null && record.state === "failed" && isDivergenceOpen(ctx, name)) return;
+  if (primary !== null && hasDiverged(ctx, name)) return setState(ctx, name, "failed", { kind: "diverged" });
+  if (hasLostLog(ctx, name)) return setState(ctx, name, "failed", { kind: "log-lost" });
   if (primary === null) return;
-  if (host.poll.server?.isDamaged === true || isPlannedWith(work, name)) return;
-  if (lacksRemovedLog(work, name)) return setState(work, name, "failed", { kind: "log-removed" });
-  if (standsStill(work, name) && isAskedToReplicate(work, record, host)) {
-    return setState(work, name, "failed", { kind: "not-replicating" });
+  if (host.poll.server?.isDamaged === true || isPlannedWith(ctx, name)) return;
+  if (lacksRemovedLog(ctx, name)) return setState(ctx, name, "failed", { kind: "log-removed" });
+  if (standsStill(ctx, name) && isAskedToReplicate(ctx, record, host)) {
+    return setState(ctx, name, "failed", { kind: "not-replicating" });
   }
-  if (mayReturnByItself(work, record) && isReplicating(work, name, primary)) {
-    setState(work, name, "online", { kind: "none" });
+  if (mayReturnByItself(ctx, record) && isReplicating(ctx, name, primary)) {
+    setState(ctx, name, "online", { kind: "none" });
   }
 }
 

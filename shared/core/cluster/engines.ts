@@ -3,7 +3,7 @@ import type { MemberName } from "../../domain/names.ts";
 import type { EngineName } from "../../domain/position.ts";
 import type { ClusterState } from "./state.ts";
 import { type EngineFacts, ENGINES } from "../../domain/engines.ts";
-import type { Trouble } from "../../domain/messages.ts";
+import type { ProblemReport } from "../../domain/messages.ts";
 
 export function factsOfEngine(state: Pick<ClusterState, "live">, member: MemberName): EngineFacts {
   return ENGINES[engineOf(state, member)];
@@ -16,7 +16,7 @@ export function engineOf({ live }: Pick<ClusterState, "live">, member: MemberNam
 }
 
 /** Agents of protocol versions 1 and 2 send no `names`. This is the only place that reads facts out of a sentence. */
-export function withNames(trouble: Trouble): Trouble & { names: string[] } {
+export function withNames(trouble: ProblemReport): ProblemReport & { names: string[] } {
   const { code, detail, names } = trouble;
   if (names !== undefined) return { ...trouble, names };
   const [, slotDetail, slot] = /^(.*): SELECT pg_drop_replication_slot\('(.*)'\)$/.exec(detail) ?? [];

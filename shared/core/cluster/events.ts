@@ -105,12 +105,12 @@ export type LogEvent =
   | { kind: "coordinator-started"; generation: number }
   /** It has taken a new number, and waits for members to confirm it. */
   | { kind: "coordinator-taking-over"; installation: number; cause: "moved" | "created" | "operator" }
-  /** It decides from now on. An operator went on without `waived`, which had not confirmed. */
+  /** It decides from now on. An operator continued without `waived`, which had not confirmed. */
   | { kind: "coordinator-took-over"; installation: number; waived: MemberName[] }
   /** `host` has heard a coordinator with this higher number. This one decides nothing any more. */
   | { kind: "coordinator-superseded"; installation: number; host: HostName }
   | { kind: "coordinator-behind-members"; host: HostName; epochSeen: Epoch; opSeen: number; version: number }
-  /** The state was rebuilt from all that members know. An operator went on without `waived`, which had not reported. */
+  /** The state was rebuilt from all that members know. An operator continued without `waived`, which had not reported. */
   | {
       kind: "coordinator-restated";
       epoch: Epoch;
@@ -188,7 +188,7 @@ export type LogEvent =
   /** The dead primary's log reaches further than the winner's, which fetches the rest from the old agent. */
   | ({ kind: "tail-fetching"; op: number; member: MemberName; from: HostName } & LogAmount)
   | ({ kind: "tail-salvaged"; op: number; member: MemberName; from: HostName } & LogAmount)
-  /** The winner goes on without this part of the log; `code` says why. */
+  /** The winner continues without this part of the log; `code` says why. */
   | ({ kind: "tail-lost"; op: number; member: MemberName; from: HostName; code: string } & LogAmount)
   /** The budget holds this failover back for `forMs`, unless the last primary returns first. */
   | { kind: "failover-held-back"; op: number; forMs: number }
@@ -236,7 +236,7 @@ export type LogEvent =
   | { kind: "recovery-verified"; op: number; member: MemberName }
   | ({ kind: "recovery-rebuilding"; op: number; member: MemberName; fork: LogPoint; end: Lsn } & LogAmount)
   | { kind: "recovery-rebuilt"; op: number; member: MemberName; how: string }
-  /** The member's data directory is built anew, as a copy of `source`. `own`: what its log holds that the primary lacks. */
+  /** The member's data directory is rebuilt, as a copy of `source`. `own`: what its log holds that the primary lacks. */
   | {
       kind: "provision-started";
       op: number;

@@ -18,8 +18,8 @@ import { type Identity, type MemberRecord, NEW_IDENTITY } from "./state.ts";
 import { isRestoring } from "./voucher.ts";
 
 /** So many members a dataservice may have, and so many hosts that carry only a connector. */
-export const MOST_MEMBERS = 15;
-export const MOST_ROUTERS = 100;
+export const MAX_MEMBERS = 15;
+export const MAX_ROUTERS = 100;
 
 export type HostChange =
   | { kind: "add-member"; name: MemberName; priority: number; neverPrimary: boolean }
@@ -49,36 +49,36 @@ export type HostChanged =
 const DONE: Answer = { kind: "none" };
 
 /** Makes the change, or refuses it. Spec: HOSTS-1 */
-export function changeHosts(work: StepContext, { change, by }: Pick<HostsEvent, "change" | "by">): Answer {
+export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "change" | "by">): Answer {
   // Clients can be kept away at any time.
-  if (change.kind === "order-connector") return orderConnector(work, change, by);
-  if (isRestoring(work)) return restoring(work);
-  giveWay(work);
-  if (work.durable.operation !== null) return underWay(work);
+  if (change.kind === "order-connector") return orderConnector(ctx, change, by);
+  if (isRestoring(ctx)) return restoring(ctx);
+  giveWay(ctx);
+  if (ctx.durable.operation !== null) return underWay(ctx);
   switch (change.kind) {
     case "add-member":
-      return addMember(work, change, by);
+      return addMember(ctx, change, by);
     case "remove-member":
-      return removeMember(work, change, by);
+      return removeMember(ctx, change, by);
     case "set-member":
-      return changeMember(work, change, by);
+      return changeMember(ctx, change, by);
     case "add-router":
-      return addRouter(work, change.name, by);
+      return addRouter(ctx, change.name, by);
     case "remove-router":
-      return removeRouter(work, change.name, by);
+      return removeRouter(ctx, change.name, by);
   }
 }
 
 function addMember(
-  work: StepContext,
+  ctx: StepContext,
   { name, priority, neverPrimary }: Extract<HostChange, { kind: "add-member" }>,
   by: string,
 ): Answer {
-  const { members } = work.durable;
-  const unfit = refuseName(work, name);
+  const { members } = ctx.durable;
+  const unfit = refuseName(ctx, name);
   if (unfit) return unfit;
-  if (Object.keys(members).length >= MOST_MEMBERS) {
-    return refused("wrong-state", `'${work.durable.dataservice}' has ${MOST_MEMBERS} members, and cannot have more`);
+  if (Object.keys(members).length >= MAX_MEMBERS) {
+    return refused("wrong-state", `'${ctx.durable.dataservice}' has ${MAX_MEMBERS} members, and cannot have more`);
   }
   const record: MemberRecord = {
     name,
@@ -88,17 +88,17 @@ function addMember(
     role: "replica",
     state: "offline",
     reason: { kind: "none" },
-    sinceWallMs: work.live.wallMs,
+    sinceWallMs: ctx.live.wallMs,
     endpoint: null,
   };
-  work.durable = { ...work.durable, members: { ...members, [name]: record } };
-  addIdentity(work, name);
+  ctx.durable = { ...ctx.durable, members: { ...members, [name]: record } };
+  addIdentity(ctx, name);
   // Before the first epoch the electorate is everybody who founds the dataservice.
-  if (work.durable.phase.kind === "founding") {
-    const { electorate } = work.durable;
-    work.durable = { ...work.durable, electorate: { ...electorate, members: [...electorate.members, name] } };
+  if (ctx.durable.phase.kind === "founding") {
+    const { electorate } = ctx.durable;
+    ctx.durable = { ...ctx.durable, electorate: { ...electorate, members: [...electorate.members, name] } };
   }
-  emit(work, { kind: "member-added", member: name, priority, neverPrimary, by });
+  emit(ctx, { kind: "member-added", member: name, priority, neverPrimary, by });
   return DONE;
 }
 
@@ -106,96 +106,96 @@ function addMember(
  * A name that was used before may have reigned: its log may then hold writes of its own, until it is seen not to.
  * The system identifier is that of the other members, so that no server of another cluster can join.
  */
-function addIdentity(work: StepContext, name: HostName): void {
-  const { identities, reigns } = work.durable;
+function addIdentity(ctx: StepContext, name: HostName): void {
+  const { identities, reigns } = ctx.durable;
   const own = reigns.filter((reign) => reign.member === name).map(({ epoch }) => epoch);
   const systemId = Object.values(identities).find((known) => known.systemId !== null)?.systemId ?? null;
   const identity = { ...NEW_IDENTITY, systemId, assumedEpoch: Math.max(0, ...own), isUnproven: own.length > 0 };
-  work.durable = { ...work.durable, identities: { ...identities, [name]: identity } };
+  ctx.durable = { ...ctx.durable, identities: { ...identities, [name]: identity } };
 }
 
 function removeMember(
-  work: StepContext,
+  ctx: StepContext,
   { name, force = false }: Extract<HostChange, { kind: "remove-member" }>,
   by: string,
 ): Answer {
-  const { dataservice, members, phase } = work.durable;
-  if (!Object.hasOwn(members, name)) return unknownMember(work, name);
+  const { dataservice, members, phase } = ctx.durable;
+  if (!Object.hasOwn(members, name)) return unknownMember(ctx, name);
   const subject = phase.kind === "collecting" || phase.kind === "vacant" ? phase.deposed : phase.primary;
   if (name === subject) {
     const remedy =
       phase.kind === "founding" ? "`failover to MEMBER` names another first primary" : "`switch` or `failover` first";
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary, or was the last one: ${remedy}`);
   }
-  const waiting = refuseFewer(work, name);
+  const waiting = refuseFewer(ctx, name);
   if (waiting) return waiting;
-  if (!force && mayStillWrite(work, name)) {
+  if (!force && mayStillWrite(ctx, name)) {
     return refused(
       "needs-force",
       `'${name}@${dataservice}' was the primary until an operator vouched that it is dead, and has not reported since. Its agent ends its writes only if it may report: start it first, or vouch once more with \`--force\``,
     );
   }
-  removeFromElectorate(work, name);
+  removeFromElectorate(ctx, name);
   const { [name]: _, ...others } = members;
-  const { [name]: __, ...commands } = work.durable.commands;
-  const { [name]: ___, ...syncTold } = work.durable.syncTold;
+  const { [name]: __, ...commands } = ctx.durable.commands;
+  const { [name]: ___, ...syncTold } = ctx.durable.syncTold;
   const isWelcomed = phase.kind === "vacant" && phase.welcomed === name;
-  work.durable = {
-    ...work.durable,
+  ctx.durable = {
+    ...ctx.durable,
     members: others,
     commands,
     syncTold,
     phase: isWelcomed ? { ...phase, welcomed: null } : phase,
   };
-  forgetHost(work, name);
-  emit(work, { kind: "member-removed", member: name, by });
+  forgetHost(ctx, name);
+  emit(ctx, { kind: "member-removed", member: name, by });
   return DONE;
 }
 
 /** Whether only an operator's assertion ended the member's last reign. In MAINTENANCE its lease has no end. */
-function mayStillWrite(work: StepContext, name: MemberName): boolean {
-  const { reigns } = work.durable;
+function mayStillWrite(ctx: StepContext, name: MemberName): boolean {
+  const { reigns } = ctx.durable;
   const epoch = Math.max(0, ...reigns.filter((reign) => reign.member === name).map((reign) => reign.epoch));
   const next = reigns.find((reign) => reign.epoch === epoch + 1);
-  return epoch > 0 && next?.proof === "asserted" && !hasReleased(work, { epoch, primary: name });
+  return epoch > 0 && next?.proof === "asserted" && !hasReleased(ctx, { epoch, primary: name });
 }
 
 function changeMember(
-  work: StepContext,
+  ctx: StepContext,
   { name, priority, neverPrimary }: Extract<HostChange, { kind: "set-member" }>,
   by: string,
 ): Answer {
-  const { dataservice, members } = work.durable;
-  if (!Object.hasOwn(members, name)) return unknownMember(work, name);
-  const before = member(work, name);
+  const { dataservice, members } = ctx.durable;
+  if (!Object.hasOwn(members, name)) return unknownMember(ctx, name);
+  const before = member(ctx, name);
   const after = { priority: priority ?? before.priority, neverPrimary: neverPrimary ?? before.neverPrimary };
   if (after.priority === before.priority && after.neverPrimary === before.neverPrimary) return DONE;
   if (after.neverPrimary && !before.neverPrimary) {
     if (before.role === "primary") {
       return refused("primary-is-live", `'${name}@${dataservice}' is the primary: \`switch\` to another member first`);
     }
-    const waiting = refuseFewer(work, name);
+    const waiting = refuseFewer(ctx, name);
     if (waiting) return waiting;
   }
-  setMember(work, name, after);
-  emit(work, { kind: "member-changed", member: name, ...after, by });
+  setMember(ctx, name, after);
+  emit(ctx, { kind: "member-changed", member: name, ...after, by });
   return DONE;
 }
 
-function addRouter(work: StepContext, name: HostName, by: string): Answer {
-  const { dataservice, identities, members } = work.durable;
-  const unfit = refuseName(work, name);
+function addRouter(ctx: StepContext, name: HostName, by: string): Answer {
+  const { dataservice, identities, members } = ctx.durable;
+  const unfit = refuseName(ctx, name);
   if (unfit) return unfit;
-  if (Object.keys(identities).length - Object.keys(members).length >= MOST_ROUTERS) {
-    return refused("wrong-state", `'${dataservice}' has ${MOST_ROUTERS} router hosts, and cannot have more`);
+  if (Object.keys(identities).length - Object.keys(members).length >= MAX_ROUTERS) {
+    return refused("wrong-state", `'${dataservice}' has ${MAX_ROUTERS} router hosts, and cannot have more`);
   }
-  work.durable = { ...work.durable, identities: { ...identities, [name]: NEW_IDENTITY } };
-  emit(work, { kind: "router-added", host: name, by });
+  ctx.durable = { ...ctx.durable, identities: { ...identities, [name]: NEW_IDENTITY } };
+  emit(ctx, { kind: "router-added", host: name, by });
   return DONE;
 }
 
-function removeRouter(work: StepContext, name: HostName, by: string): Answer {
-  const { dataservice, identities, members } = work.durable;
+function removeRouter(ctx: StepContext, name: HostName, by: string): Answer {
+  const { dataservice, identities, members } = ctx.durable;
   if (!Object.hasOwn(identities, name) || Object.hasOwn(members, name)) {
     const routers = Object.keys(identities).filter((host) => !Object.hasOwn(members, host));
     return refused(
@@ -203,21 +203,21 @@ function removeRouter(work: StepContext, name: HostName, by: string): Answer {
       `'${name}' is no router host of '${dataservice}': ${routers.length === 0 ? "it has none" : `these are ${routers.join(", ")}`}`,
     );
   }
-  forgetHost(work, name);
-  emit(work, { kind: "router-removed", host: name, by });
+  forgetHost(ctx, name);
+  emit(ctx, { kind: "router-removed", host: name, by });
   return DONE;
 }
 
 /** Spec: ROUTER-1 */
 function orderConnector(
-  work: StepContext,
+  ctx: StepContext,
   { name, order }: Extract<HostChange, { kind: "order-connector" }>,
   by: string,
 ): Answer {
-  const { dataservice, identities } = work.durable;
+  const { dataservice, identities } = ctx.durable;
   const known = Object.hasOwn(identities, name) ? identities[name] : undefined;
   if (!known) return refused("unknown-member", `'${name}' is no host of '${dataservice}'`);
-  const poll = work.live.hosts[name]?.poll;
+  const poll = ctx.live.hosts[name]?.poll;
   if (poll && poll.connector === null) {
     return refused("wrong-state", `'${name}' has no connector: its agent.toml has no [connector]`);
   }
@@ -225,18 +225,18 @@ function orderConnector(
     return refused("wrong-state", `the agent of '${name}' is of an earlier version, which takes no orders: upgrade it`);
   }
   if (known.connectorOrder === order) return DONE;
-  setIdentity(work, name, { connectorOrder: order });
-  emit(work, { kind: "connector-ordered", host: name, order, by });
+  setIdentity(ctx, name, { connectorOrder: order });
+  emit(ctx, { kind: "connector-ordered", host: name, order, by });
   return DONE;
 }
 
 /** Spec: HOSTS-2 */
-function refuseName(work: StepContext, name: HostName): Answer | null {
-  if (isKnownToFirstAgents(name)) return refuseTaken(work, name);
+function refuseName(ctx: StepContext, name: HostName): Answer | null {
+  if (isKnownToFirstAgents(name)) return refuseTaken(ctx, name);
   // An agent that was last heard by an earlier coordinator is as old as that.
   const isOld = ({ protocol, startCount }: Identity): boolean => protocol <= 1 && startCount > 0;
-  const old = Object.entries(work.durable.identities).flatMap(([host, known]) => (isOld(known) ? [host] : []));
-  if (old.length === 0) return refuseTaken(work, name);
+  const old = Object.entries(ctx.durable.identities).flatMap(([host, known]) => (isOld(known) ? [host] : []));
+  if (old.length === 0) return refuseTaken(ctx, name);
   return refused(
     "wrong-state",
     `'${name}': agents of the first version know only names of up to 32 letters, digits and hyphens: upgrade ${old.join(", ")} first`,
@@ -256,10 +256,10 @@ function unknownMember({ durable: { dataservice, members } }: StepContext, name:
   return refused("unknown-member", `'${name}' is no member of '${dataservice}': its members are ${known}`);
 }
 
-function forgetHost(work: StepContext, name: HostName): void {
-  forgetReports(work, name);
-  const { [name]: _, ...identities } = work.durable.identities;
-  const { [name]: __, ...refusals } = work.live.refused;
-  work.durable = { ...work.durable, identities };
-  work.live = { ...work.live, refused: refusals };
+function forgetHost(ctx: StepContext, name: HostName): void {
+  forgetReports(ctx, name);
+  const { [name]: _, ...identities } = ctx.durable.identities;
+  const { [name]: __, ...refusals } = ctx.live.refused;
+  ctx.durable = { ...ctx.durable, identities };
+  ctx.live = { ...ctx.live, refused: refusals };
 }

@@ -5,7 +5,7 @@
 import type { MemberName } from "../../domain/names.ts";
 import type { Position } from "../../domain/position.ts";
 import { lossLimitOf } from "../../domain/settings.ts";
-import { beginWork } from "./context.ts";
+import { newContext } from "./context.ts";
 import { isHeard } from "./datasources.ts";
 import { isProtected, missingQuorums } from "./durability/sync-sets.ts";
 import { heldBackMs } from "./failover/budget.ts";
@@ -88,7 +88,7 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
 }
 
 /**
- * Members report at different moments, while the primary goes on writing. Those that had everything at their last poll
+ * Members report at different moments, while the primary continues writing. Those that had everything at their last poll
  * therefore count as equally advanced.
  */
 function candidatesNow(
@@ -125,7 +125,7 @@ function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candid
   if (unread.length > 0) return forecast("read-quorum-missing", unread);
   if (choice.kind === "diverged") return forecast("candidates-diverged", choice.members);
   const { member } = choice.winner;
-  const isBehind = !hasReceivedAll(state, member) && !isProtected(state) && isLossBeyondLimit(beginWork(state), fall);
+  const isBehind = !hasReceivedAll(state, member) && !isProtected(state) && isLossBeyondLimit(newContext(state), fall);
   if (isBehind) return forecast("loss-exceeds-limit", [member]);
   return delayMs === 0 ? null : forecast("failover-held-back", [member]);
 }
@@ -147,7 +147,7 @@ function undecided(member: MemberName): MemberOutlook {
 function reasonFor(winner: Candidate, other: Candidate): string {
   switch (advantageOf(winner, other)) {
     case "log":
-      return "it has more of the log";
+      return "it is more advanced";
     case "has-failed":
       return `the last promotion of ${other.member} failed`;
     case "preferred":

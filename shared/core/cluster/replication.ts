@@ -6,7 +6,7 @@
  *
  * - The age of a replica's data decides whether it serves readers. A replay that is paused, delayed on purpose, or busy
  *   with a big transaction makes a replica slow: its data grows old, and it stays ONLINE.
- * - A replica stands still if the primary is ahead and it has neither received nor applied anything for `silentMs`, or
+ * - A replica hangs if the primary is ahead and it has neither received nor applied anything for `silentMs`, or
  *   if it has had no stream for as long. Then it is FAILED. Only time in which the primary is seen to serve counts. A
  *   primary that refuses its own agent serves others, but does not say where its log ends: then only a replica without
  *   a stream is known to miss something.
@@ -30,11 +30,11 @@ export function recentMs({ durable }: Pick<ClusterState, "durable">): number {
 }
 
 /** Takes in a replica's progress from its newest poll. `primary` is the member to follow; null if there is none. */
-export function noteReplay(work: StepContext, name: MemberName, primary: MemberName | null): void {
-  const host = work.live.hosts[name];
+export function noteReplay(ctx: StepContext, name: MemberName, primary: MemberName | null): void {
+  const host = ctx.live.hosts[name];
   if (!host) return;
-  const replay = primary === null ? null : replayAfter(work, host, primary);
-  if (replay !== host.replay) setHost(work, name, { replay });
+  const replay = primary === null ? null : replayAfter(ctx, host, primary);
+  if (replay !== host.replay) setHost(ctx, name, { replay });
 }
 
 /**
@@ -163,16 +163,16 @@ function isPrimaryHeard(state: ClusterState): boolean {
   return state.live.at - heardAt(state, phase.primary) <= recentMs(state);
 }
 
-function replayAfter(work: StepContext, host: LiveHost, primary: MemberName): Replay | null {
+function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Replay | null {
   const { server } = host.poll;
   if (!server || server.report.state === "stopped") return null;
-  const known = progressOf(work, host);
+  const known = progressOf(ctx, host);
   const at = host.handledAt;
-  const isRefusing = isPrimaryRefusing(work);
+  const isRefusing = isPrimaryRefusing(ctx);
   // This time does not count against a replica. What counted before still does: otherwise one that receives nothing
   // would stay ONLINE for as long as the primary's agent falls silent now and then.
-  if (!isRefusing && !isPrimaryServing(work)) return known && { ...known, at, since: at };
-  const end = isRefusing ? "untold" : endOf(work, primary);
+  if (!isRefusing && !isPrimaryServing(ctx)) return known && { ...known, at, since: at };
+  const end = isRefusing ? "untold" : endOf(ctx, primary);
   if (!server.position || end === null) return known;
   const received = recordsEnd(server.position);
   const applied = server.applied ?? 0;
@@ -184,7 +184,7 @@ function replayAfter(work: StepContext, host: LiveHost, primary: MemberName): Re
   const isCounted = !isRefusing || sinceStreamMs > 0;
   return {
     ...marksAfter(known, end, applied),
-    epoch: work.durable.epoch,
+    epoch: ctx.durable.epoch,
     at,
     since: known?.since ?? at,
     received,

@@ -12,8 +12,8 @@ export function refused(code: Refusal["code"], detail: string): Answer {
 }
 
 /** Carries out a request that needs no time, and records it as a finished operation. */
-export function setAtOnce(work: StepContext, kind: OperationRecord["kind"], deed: (op: number) => void): Answer {
-  const op = tellOperation(work, kind);
+export function setAtOnce(ctx: StepContext, kind: OperationRecord["kind"], deed: (op: number) => void): Answer {
+  const op = tellOperation(ctx, kind);
   deed(op);
   return { kind: "accepted", op };
 }

@@ -40,34 +40,34 @@ export function settingsAfter(settings: Settings, change: SettingsChange): Setti
 }
 
 /** Makes the change, or refuses it. Spec: SETTING-4 */
-export function changeSettings(work: StepContext, { change, by }: Pick<SettingsEvent, "change" | "by">): Answer {
-  const before = work.durable.settings;
+export function changeSettings(ctx: StepContext, { change, by }: Pick<SettingsEvent, "change" | "by">): Answer {
+  const before = ctx.durable.settings;
   const after = settingsAfter(before, change);
   const changed = (Object.keys(change) as (keyof Settings)[]).filter(
     (setting) => JSON.stringify(after[setting]) !== JSON.stringify(before[setting]),
   );
   if (changed.length === 0) return { kind: "none" };
-  const refusal = changed.every((setting) => SETTINGS[setting].anyTime) ? null : refuseNow(work);
+  const refusal = changed.every((setting) => SETTINGS[setting].anyTime) ? null : refuseNow(ctx);
   if (refusal) return refusal;
-  work.durable = { ...work.durable, settings: after };
-  if (after.pollMs < before.pollMs) rememberSlowPolls(work, before.pollMs);
+  ctx.durable = { ...ctx.durable, settings: after };
+  if (after.pollMs < before.pollMs) rememberSlowPolls(ctx, before.pollMs);
   for (const setting of changed) {
-    emit(work, { kind: "setting-changed", setting, from: before[setting], to: after[setting], by });
+    emit(ctx, { kind: "setting-changed", setting, from: before[setting], to: after[setting], by });
   }
   return { kind: "none" };
 }
 
-function refuseNow(work: StepContext): Answer | null {
-  if (isRestoring(work)) return restoring(work);
-  giveWay(work);
-  return work.durable.operation === null && !isReignChanging(work) ? null : underWay(work);
+function refuseNow(ctx: StepContext): Answer | null {
+  if (isRestoring(ctx)) return restoring(ctx);
+  giveWay(ctx);
+  return ctx.durable.operation === null && !isReignChanging(ctx) ? null : underWay(ctx);
 }
 
 /** Every agent was told to poll at this interval, and hears of the new one with its next poll. */
-function rememberSlowPolls(work: StepContext, pollMs: number): void {
-  const slowed = Object.entries(work.durable.identities).map(([host, identity]) => {
+function rememberSlowPolls(ctx: StepContext, pollMs: number): void {
+  const slowed = Object.entries(ctx.durable.identities).map(([host, identity]) => {
     const slowPollMs = Math.max(identity.slowPollMs, pollMs);
     return [host, Object.assign({}, identity, { slowPollMs })] as const;
   });
-  work.durable = { ...work.durable, identities: Object.fromEntries(slowed) };
+  ctx.durable = { ...ctx.durable, identities: Object.fromEntries(slowed) };
 }

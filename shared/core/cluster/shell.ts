@@ -77,7 +77,7 @@ export class CoordinatorShell {
   /** An answer that carries authority comes with a write, even if nothing has changed. Spec: POLL-4 */
   #stepAndStore(before: ClusterState, event: ClusterEvent): ClusterStep {
     const step = this.#ports.step(before, event);
-    if (mustWrite(before, step) || step.reasons.length > 0 || step.effects.length > 0)
+    if (mustWrite(before, step) || step.events.length > 0 || step.effects.length > 0)
       this.#ports.store(before, step, event);
     return step;
   }

@@ -14,8 +14,8 @@ export function heardAt({ durable, live }: Pick<ClusterState, "durable" | "live"
 }
 
 /**
- * Since when a host has been silent, in `at`. After a time without any event the coordinator itself has stood still, or its
- * clock was set. Then the silence begins anew of everybody who was not known to be silent.
+ * Since when a host has been silent, in `at`. After a time without any event the coordinator itself has hung, or its
+ * clock was set. Then the silence begins again of everybody who was not known to be silent.
  * Spec: STATE-8
  */
 export function silentSince(state: Pick<ClusterState, "durable" | "live">, host: HostName): number {

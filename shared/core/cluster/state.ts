@@ -72,7 +72,7 @@ export type Phase =
       byOperator: boolean;
       /** The operator takes the target as it is. What it lacks is lost, and reported. */
       isForced: boolean;
-      /** The operator goes on without some members that may have acknowledged. What only they hold is lost. */
+      /** The operator continues without some members that may have acknowledged. What only they hold is lost. */
       mayLose: boolean;
     }
   /** The reign of `epoch` is over by `proof`, but no member can or may take over. */
@@ -89,7 +89,7 @@ export type Phase =
     };
 
 /**
- * An operation of several steps. Each step is a goal that any coordinator instance can go on with. Until an epoch is
+ * An operation of several steps. Each step is a goal that any coordinator instance can continue with. Until an epoch is
  * started, all of it can be undone.
  */
 export type Plan = SwitchPlan | RecoverPlan;
@@ -103,7 +103,7 @@ export interface SwitchPlan {
 }
 
 export type SwitchStep =
-  /** The primary writes a checkpoint and the target catches up, while clients go on. */
+  /** The primary writes a checkpoint and the target catches up, while clients continue. */
   | { kind: "preparing" }
   /** Every connector is told to hold new connections. */
   | { kind: "holding" }
@@ -142,7 +142,7 @@ export type RecoverStep =
   | { kind: "rebuilding"; fork: LogPoint }
   /** It follows, and must apply what the primary had at the start. `until` is null in plans of an earlier version. */
   | { kind: "following"; until: Position | null; isRebuilt: boolean }
-  /** Its data directory is built anew, as a copy of `source`. */
+  /** Its data directory is rebuilt, as a copy of `source`. */
   | { kind: "provisioning"; source: MemberName }
   /** Its server is stopped in good order, and started again. */
   | { kind: "restarting" }
@@ -201,7 +201,7 @@ export interface Identity {
 
 export interface SyncPolicy {
   k: number;
-  /** `block`: commits wait for a replica to come back. `degrade`: they go on, unprotected. */
+  /** `block`: commits wait for a replica to come back. `degrade`: they continue, unprotected. */
   onLoss: "block" | "degrade";
 }
 
@@ -252,7 +252,7 @@ export interface MemberRecord {
   priority: number;
   /** It replicates and can be read from, and no failover or switch makes it the primary. */
   neverPrimary: boolean;
-  /** Until when the sessions of a SHUNNED replica may go on, in wall time; null in it: without an end. */
+  /** Until when the sessions of a SHUNNED replica may continue, in wall time; null in it: without an end. */
   drain: { untilWallMs: number | null } | null;
   role: Role;
   state: State;
@@ -490,7 +490,7 @@ export interface LiveState {
   quietUntil: number;
   /** The hosts that were silent already when that time began. */
   silentBeforeQuiet: readonly HostName[];
-  /** Agents that are refused, as long as they go on polling. Only `datasource M upgraded` decides by that. */
+  /** Agents that are refused, as long as they continue polling. Only `datasource M upgraded` decides by that. */
   refused: Record<HostName, RefusedAgent>;
   /** Recoveries that began without an operator: how many in a row, and when the next may begin. */
   rejoins: Record<MemberName, { attempts: number; notBefore: number; isCancelled?: true }>;
@@ -527,9 +527,9 @@ export type OperatorRequest =
   | { kind: "set-policy"; policy: Policy }
   /** `sync` says how many members must acknowledge; null asks for asynchronous durability. */
   | { kind: "set-durability"; sync: SyncPolicy | null }
-  /** `drainMs`: how long open sessions may go on, null for without an end; absent: they are ended at once. */
+  /** `drainMs`: how long open sessions may continue, null for without an end; absent: they are ended at once. */
   | { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined }
-  /** Builds a member's data directory anew, as a copy of `from`; null for the least busy replica. */
+  /** Rebuilds a member's data directory, as a copy of `from`; null for the least busy replica. */
   | { kind: "datasource-provision"; member: MemberName; from: MemberName | null }
   /** Restarts the servers of all replicas, one after the other, and then the primary's. */
   | { kind: "restart"; onlyPending: boolean }
@@ -594,7 +594,7 @@ export type ClusterEffect =
 export interface ClusterStep {
   state: ClusterState;
   effects: ClusterEffect[];
-  reasons: LogEvent[];
+  events: LogEvent[];
   /** The reply carries authority: it may leave only after a real write for this very event. */
   confirm: boolean;
   answer:
@@ -614,7 +614,7 @@ export interface Founding {
   durability: Durability;
   syncPolicy: SyncPolicy;
   wallMs: number;
-  /** Its members were founded by a coordinator whose storage is lost: they report first. */
+  /** Its members were bootstrapped by a coordinator whose storage is lost: they report first. */
   isRestored?: boolean;
 }
 

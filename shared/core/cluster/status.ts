@@ -66,7 +66,7 @@ export interface DataserviceView {
   dataservice: string;
   wallMs: number;
   founded: boolean;
-  /** Why it cannot be founded yet; null once it is. */
+  /** Why it cannot be bootstrapped yet; null once it is. */
   founding: BootstrapView | null;
   policy: Policy;
   epoch: number;
@@ -97,7 +97,7 @@ export interface LeaseView {
   leftMs: number | null;
 }
 
-/** How far a member's data directory has been built anew. */
+/** How far a member's data directory has been rebuilt. */
 export interface CopyView {
   member: MemberName;
   copiedBytes: number;

@@ -45,7 +45,7 @@ import { changeSettings } from "./settings.ts";
 import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
 import { receivedBy } from "./failover/inquiry.ts";
 import { advance } from "./failover/phases.ts";
-import { emit, beginWork, identity, setIdentity, type StepContext } from "./context.ts";
+import { emit, newContext, identity, setIdentity, type StepContext } from "./context.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 
@@ -64,17 +64,17 @@ export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
     const isOther = isReplacedStart(state, event.poll) || rivalEvidence(state, event.poll) !== null;
     return isOther
       ? noteOther(noted, event, answer)
-      : { state: noted, effects: [], reasons: [], confirm: false, answer };
+      : { state: noted, effects: [], events: [], confirm: false, answer };
   }
-  const work = beginWork(state);
-  passTime(work, event);
-  const answer = handle(work, event);
+  const ctx = newContext(state);
+  passTime(ctx, event);
+  const answer = handle(ctx, event);
   // An object that cannot even start would answer nobody.
-  if (event.kind === "placed" && work.durable === state.durable)
-    return { state, effects: [], reasons: [], confirm: false, answer };
+  if (event.kind === "placed" && ctx.durable === state.durable)
+    return { state, effects: [], events: [], confirm: false, answer };
   if (answer.kind === "refused" && event.kind !== "poll")
-    return { state, effects: [], reasons: [], confirm: false, answer };
-  return event.kind === "poll" ? noteReply(finish(state, work, answer), event.poll) : finish(state, work, answer);
+    return { state, effects: [], events: [], confirm: false, answer };
+  return event.kind === "poll" ? noteReply(finish(state, ctx, answer), event.poll) : finish(state, ctx, answer);
 }
 
 /** The highest installation that a poll proves to exist. An older agent returns it within its voucher. */
@@ -90,9 +90,9 @@ function isForAnother({ durable: { installation } }: ClusterState, event: PollEv
 
 /** A number without a signature stops no coordinator. Its agent would obey no reply, and is refused. Spec: ONE-2 */
 function giveWayToAnother(state: ClusterState, event: PollEvent): ClusterStep {
-  const work = beginWork(noteRefused(state, event.poll, "coordinator-superseded", event.at));
-  noteHigherNumber(work, event.poll, signedNumberOf(event));
-  return finish(state, work, superseded(work));
+  const ctx = newContext(noteRefused(state, event.poll, "coordinator-superseded", event.at));
+  noteHigherNumber(ctx, event.poll, signedNumberOf(event));
+  return finish(state, ctx, superseded(ctx));
 }
 
 /**
@@ -106,7 +106,7 @@ function answerAgain(state: ClusterState, event: ClusterEvent): ClusterStep | nu
   if (!known?.reply || isForked || known.poll.seq !== event.poll.seq) return null;
   if (JSON.stringify(known.poll) !== JSON.stringify(event.poll)) return null;
   const answer = { kind: "reply", reply: known.reply } as const;
-  return { state, effects: [], reasons: [], confirm: false, answer };
+  return { state, effects: [], events: [], confirm: false, answer };
 }
 
 /**
@@ -143,151 +143,151 @@ function refusal(state: ClusterState, event: ClusterEvent) {
   return refusePoll(now, event.poll, event.voucher ?? null);
 }
 
-function handle(work: StepContext, event: ClusterEvent): ClusterStep["answer"] {
+function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
   switch (event.kind) {
     case "poll": {
-      const evidence = duplicateEvidence(work, event.poll);
-      if (evidence !== null) return rejectDuplicates(work, event.poll, evidence);
-      recordPoll(work, event.poll, event.voucher ?? null);
+      const evidence = duplicateEvidence(ctx, event.poll);
+      if (evidence !== null) return rejectDuplicates(ctx, event.poll, evidence);
+      recordPoll(ctx, event.poll, event.voucher ?? null);
       // The poll that completes a takeover is also the first one after it.
-      if (confirmTakeover(work)) recordPoll(work, event.poll, event.voucher ?? null);
+      if (confirmTakeover(ctx)) recordPoll(ctx, event.poll, event.voucher ?? null);
       // An older primary asks for promises only while it gets no reply.
-      if (!isDeciding(work) && event.poll.protocol < KNOWS_INSTALLATIONS) return notDeciding(work);
-      reconcile(work);
-      return { kind: "reply", reply: replyTo(work, event.poll) };
+      if (!isDeciding(ctx) && event.poll.protocol < KNOWS_INSTALLATIONS) return notDeciding(ctx);
+      reconcile(ctx);
+      return { kind: "reply", reply: replyTo(ctx, event.poll) };
     }
     case "placed":
-      notePlace(work, event);
+      notePlace(ctx, event);
       return { kind: "none" };
     case "tick":
-      reconcile(work);
+      reconcile(ctx);
       return { kind: "none" };
     case "settings": {
-      if (!isDeciding(work)) return notDeciding(work);
-      reconcile(work);
-      const answer = changeSettings(work, event);
-      reconcile(work);
+      if (!isDeciding(ctx)) return notDeciding(ctx);
+      reconcile(ctx);
+      const answer = changeSettings(ctx, event);
+      reconcile(ctx);
       return answer;
     }
     case "hosts": {
-      if (!isDeciding(work)) return notDeciding(work);
-      reconcile(work);
-      const answer = changeHosts(work, event);
-      reconcile(work);
+      if (!isDeciding(ctx)) return notDeciding(ctx);
+      reconcile(ctx);
+      const answer = changeHosts(ctx, event);
+      reconcile(ctx);
       return answer;
     }
     case "command": {
-      reconcile(work);
-      const answer = handleRequest(work, event.command, event);
-      reconcile(work);
+      reconcile(ctx);
+      const answer = handleRequest(ctx, event.command, event);
+      reconcile(ctx);
       return answer;
     }
   }
 }
 
 /** Members' states are updated before the succession, which depends on them, and again if that has changed anything. */
-function reconcile(work: StepContext): void {
-  if (!isDeciding(work)) return;
+function reconcile(ctx: StepContext): void {
+  if (!isDeciding(ctx)) return;
   // A restored coordinator decides nothing until its members have reported what it has missed.
-  if (isRestoring(work) && !restoreFromMembers(work)) return;
-  observeDatasources(work);
-  const before = work.durable;
-  advance(work);
-  if (work.durable !== before) observeDatasources(work);
+  if (isRestoring(ctx) && !restoreFromMembers(ctx)) return;
+  observeDatasources(ctx);
+  const before = ctx.durable;
+  advance(ctx);
+  if (ctx.durable !== before) observeDatasources(ctx);
 }
 
 /** A refused poll can reveal a duplicate agent. A single poll of a replaced start may just be a late packet. */
 function noteOther(state: ClusterState, event: PollEvent, answer: ClusterStep["answer"]): ClusterStep {
   const { poll } = event;
-  const work = beginWork(state);
-  passTime(work, event);
+  const ctx = newContext(state);
+  passTime(ctx, event);
   const evidence = rivalEvidence(state, poll);
-  if (evidence !== null) return finish(state, work, rejectDuplicates(work, poll, evidence));
-  return finish(state, work, recordReplacedStart(work, poll) ? rejectDuplicates(work, poll, "start") : answer);
+  if (evidence !== null) return finish(state, ctx, rejectDuplicates(ctx, poll, evidence));
+  return finish(state, ctx, recordReplacedStart(ctx, poll) ? rejectDuplicates(ctx, poll, "start") : answer);
 }
 
 /** Refuses both agents of one identity from now on. */
-function rejectDuplicates(work: StepContext, poll: Poll, evidence: DuplicateEvidence): ClusterStep["answer"] {
-  quarantine(work, poll, evidence);
-  reconcile(work);
+function rejectDuplicates(ctx: StepContext, poll: Poll, evidence: DuplicateEvidence): ClusterStep["answer"] {
+  quarantine(ctx, poll, evidence);
+  reconcile(ctx);
   return { kind: "refused", refusal: refusalOfDuplicate(poll.host) };
 }
 
 /** Spec: LEASE-5, STATE-8 */
-function passTime(work: StepContext, event: ClusterEvent): void {
-  const { live, durable } = work;
+function passTime(ctx: StepContext, event: ClusterEvent): void {
+  const { live, durable } = ctx;
   const at = Math.max(live.at, event.at);
   const { pollMs, pollTimeoutMs, silentMs } = durable.settings;
   const isGap = at - live.at > pollMs + pollTimeoutMs;
   // Once in a while only: a single survivor that polls slowly must not hide that the others are silent.
   if (isGap && at - live.quietUntil > 2 * silentMs) {
-    const silentBeforeQuiet = Object.keys(durable.identities).filter((host) => isSilent(work, host));
-    work.live = { ...live, quietUntil: at, silentBeforeQuiet };
+    const silentBeforeQuiet = Object.keys(durable.identities).filter((host) => isSilent(ctx, host));
+    ctx.live = { ...live, quietUntil: at, silentBeforeQuiet };
   }
-  work.live = { ...work.live, at, wallMs: event.wallMs };
+  ctx.live = { ...ctx.live, at, wallMs: event.wallMs };
 }
 
 /** Takes in an admitted poll. */
-function recordPoll(work: StepContext, poll: Poll, voucher: Voucher | null): void {
+function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
   const name = poll.host;
-  const known = work.live.hosts[name];
-  noteAbsence(work);
-  const witness = witnessAfter(known, poll, work.lease?.serial ?? 0);
+  const known = ctx.live.hosts[name];
+  noteAbsence(ctx);
+  const witness = witnessAfter(known, poll, ctx.lease?.serial ?? 0);
   const sameStart = known !== undefined && isSameStart(known.poll, poll);
   const heard = {
     poll,
-    handledAt: work.live.at,
+    handledAt: ctx.live.at,
     issued: sameStart ? known.issued : [],
     witness,
-    returned: returnedAfter(work.live, sameStart ? known : undefined, poll),
+    returned: returnedAfter(ctx.live, sameStart ? known : undefined, poll),
     sent: known?.sent ?? null,
     stalledAt: known?.stalledAt ?? null,
     replay: known?.replay ?? null,
-    received: receivedBy(sameStart ? known : undefined, poll, work.live.at),
-    unanswered: unansweredAfter(known, poll, work.live.at),
+    received: receivedBy(sameStart ? known : undefined, poll, ctx.live.at),
+    unanswered: unansweredAfter(known, poll, ctx.live.at),
     writersRoute: sameStart ? known.writersRoute : null,
     reply: null,
-    promisedUntil: promisedBefore(work, poll),
+    promisedUntil: promisedBefore(ctx, poll),
     furthest: null,
   };
-  work.live = { ...work.live, hosts: { ...work.live.hosts, [name]: heard } };
-  updateIdentity(work, poll);
-  if (identity(work, name).protocol !== poll.protocol) setIdentity(work, name, { protocol: poll.protocol });
+  ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: heard } };
+  updateIdentity(ctx, poll);
+  if (identity(ctx, name).protocol !== poll.protocol) setIdentity(ctx, name, { protocol: poll.protocol });
   // The reply tells it the present poll interval.
-  if (identity(work, name).slowPollMs > 0) setIdentity(work, name, { slowPollMs: 0 });
-  noteHighestPosition(work, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
-  noteVoucher(work, poll, voucher);
-  emitRefusedLogin(work, poll, known?.poll);
-  noteRepairs(work, poll);
+  if (identity(ctx, name).slowPollMs > 0) setIdentity(ctx, name, { slowPollMs: 0 });
+  noteHighestPosition(ctx, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
+  noteVoucher(ctx, poll, voucher);
+  emitRefusedLogin(ctx, poll, known?.poll);
+  noteRepairs(ctx, poll);
 }
 
 /** Notes that the coordinator was out of reach: before this poll no agent was heard for longer than any lease. */
-function noteAbsence(work: StepContext): void {
-  const { at, hosts } = work.live;
+function noteAbsence(ctx: StepContext): void {
+  const { at, hosts } = ctx.live;
   let lastHeardAt = -Infinity;
   for (const { handledAt } of Object.values(hosts)) lastHeardAt = Math.max(lastHeardAt, handledAt);
-  if (lastHeardAt === -Infinity || at - lastHeardAt <= work.durable.settings.ttlMs) return;
-  work.live = { ...work.live, awayUntil: at };
+  if (lastHeardAt === -Infinity || at - lastHeardAt <= ctx.durable.settings.ttlMs) return;
+  ctx.live = { ...ctx.live, awayUntil: at };
 }
 
 /** Spec: PROOF-3 */
-function updateIdentity(work: StepContext, poll: Poll): void {
-  const before = identity(work, poll.host);
-  if (isOfOtherState(work, poll)) readmit(work, poll);
+function updateIdentity(ctx: StepContext, poll: Poll): void {
+  const before = identity(ctx, poll.host);
+  if (isOfOtherState(ctx, poll)) readmit(ctx, poll);
   if (poll.startCount > before.startCount) {
-    emit(work, { kind: "agent-started", host: poll.host, startCount: poll.startCount });
+    emit(ctx, { kind: "agent-started", host: poll.host, startCount: poll.startCount });
     const { startCount, place } = poll;
-    setIdentity(work, poll.host, { startCount, place, startedWallMs: work.live.wallMs });
+    setIdentity(ctx, poll.host, { startCount, place, startedWallMs: ctx.live.wallMs });
   }
   // An upgraded agent reports its location from its next start on, or from this poll.
-  if (identity(work, poll.host).place === null && poll.place !== null)
-    setIdentity(work, poll.host, { place: poll.place });
+  if (identity(ctx, poll.host).place === null && poll.place !== null)
+    setIdentity(ctx, poll.host, { place: poll.place });
   const systemId = poll.server?.systemId ?? null;
-  if (before.systemId === null && systemId !== null) setIdentity(work, poll.host, { systemId });
-  if (poll.incarnation !== identity(work, poll.host).incarnation) {
+  if (before.systemId === null && systemId !== null) setIdentity(ctx, poll.host, { systemId });
+  if (poll.incarnation !== identity(ctx, poll.host).incarnation) {
     // A rebuilt data directory holds no writes of its own. Of a member's first one that is not known.
-    const isRebuilt = identity(work, poll.host).incarnation !== null;
-    setIdentity(work, poll.host, {
+    const isRebuilt = identity(ctx, poll.host).incarnation !== null;
+    setIdentity(ctx, poll.host, {
       incarnation: poll.incarnation,
       rebuildOp: 0,
       isStray: false,
@@ -295,10 +295,10 @@ function updateIdentity(work: StepContext, poll: Poll): void {
       lost: null,
     });
   }
-  followTimeline(work, poll);
-  if (poll.policyVersion > before.policyVersion) confirmPolicy(work, poll);
-  const released = releasedBy(work, poll);
-  if (released > before.released) setIdentity(work, poll.host, { released });
+  followTimeline(ctx, poll);
+  if (poll.policyVersion > before.policyVersion) confirmPolicy(ctx, poll);
+  const released = releasedBy(ctx, poll);
+  if (released > before.released) setIdentity(ctx, poll.host, { released });
 }
 
 /**
@@ -306,10 +306,10 @@ function updateIdentity(work: StepContext, poll: Poll): void {
  * that has rebuilt its server in the same recovery has forgotten nothing: only its data is new.
  * Spec: ID-15, RECOVER-3
  */
-function isOfOtherState(work: StepContext, poll: Poll): boolean {
-  const { startCount, incarnation } = identity(work, poll.host);
-  if (startCount > 0) return isReadmitted(work, poll) && !isRebuilding(work, poll);
-  return incarnation !== null && incarnation !== poll.incarnation && !isRebuilding(work, poll);
+function isOfOtherState(ctx: StepContext, poll: Poll): boolean {
+  const { startCount, incarnation } = identity(ctx, poll.host);
+  if (startCount > 0) return isReadmitted(ctx, poll) && !isRebuilding(ctx, poll);
+  return incarnation !== null && incarnation !== poll.incarnation && !isRebuilding(ctx, poll);
 }
 
 /**
@@ -317,24 +317,24 @@ function isOfOtherState(work: StepContext, poll: Poll): boolean {
  * the number of a known one. It counts as such if it is on the timeline of another member's reign, on which this member
  * was never heard. No number tells the two apart, so only a new copy helps (Spec: ID-15).
  */
-function followTimeline(work: StepContext, { host, server }: Poll): void {
+function followTimeline(ctx: StepContext, { host, server }: Poll): void {
   const timeline = server?.position?.timeline ?? 0;
-  const { timeline: known, isUnproven, isStray } = identity(work, host);
+  const { timeline: known, isUnproven, isStray } = identity(ctx, host);
   if (timeline === 0 || (timeline <= known && !isUnproven)) return;
-  const isOfAnother = work.durable.reigns.some((reign) => reign.timeline === timeline && reign.member !== host);
+  const isOfAnother = ctx.durable.reigns.some((reign) => reign.timeline === timeline && reign.member !== host);
   const isLookalike = isUnproven && timeline > known && isOfAnother;
-  setIdentity(work, host, { timeline: Math.max(timeline, known), isUnproven: false, isStray: isStray || isLookalike });
-  if (isLookalike) emit(work, { kind: "member-strayed", member: host, epoch: work.durable.epoch });
+  setIdentity(ctx, host, { timeline: Math.max(timeline, known), isUnproven: false, isStray: isStray || isLookalike });
+  if (isLookalike) emit(ctx, { kind: "member-strayed", member: host, epoch: ctx.durable.epoch });
 }
 
 /**
  * Readmits an agent that has lost its state, when an operator asks for it. What it has forgotten is assumed to be the
  * worst: that its log may hold writes of every epoch that was ever its own.
  */
-function readmit(work: StepContext, { host, startCount, incarnation, place }: Poll): void {
-  const own = work.durable.reigns.filter((reign) => reign.member === host).map((reign) => reign.epoch);
-  const assumedEpoch = Math.max(0, identity(work, host).assumedEpoch, ...own);
-  setIdentity(work, host, {
+function readmit(ctx: StepContext, { host, startCount, incarnation, place }: Poll): void {
+  const own = ctx.durable.reigns.filter((reign) => reign.member === host).map((reign) => reign.epoch);
+  const assumedEpoch = Math.max(0, identity(ctx, host).assumedEpoch, ...own);
+  setIdentity(ctx, host, {
     startCount,
     incarnation,
     place,
@@ -343,31 +343,31 @@ function readmit(work: StepContext, { host, startCount, incarnation, place }: Po
     assumedEpoch,
     isUnproven: true,
   });
-  if (host in work.durable.members) removeFromElectorate(work, host);
-  emit(work, { kind: "agent-readmitted", host, startCount, assumedEpoch });
+  if (host in ctx.durable.members) removeFromElectorate(ctx, host);
+  emit(ctx, { kind: "agent-readmitted", host, startCount, assumedEpoch });
 }
 
 /** A lease without an end gets one when its holder has confirmed the new policy. Only then the whole wait begins. */
-function confirmPolicy(work: StepContext, { host, policyVersion, hasLeaseDoor }: Poll): void {
-  const hadNoExpiry = hasNoExpiry(work);
-  setIdentity(work, host, { policyVersion });
-  if (!work.lease || !hadNoExpiry || hasNoExpiry(work)) return;
+function confirmPolicy(ctx: StepContext, { host, policyVersion, hasLeaseDoor }: Poll): void {
+  const hadNoExpiry = hasNoExpiry(ctx);
+  setIdentity(ctx, host, { policyVersion });
+  if (!ctx.lease || !hadNoExpiry || hasNoExpiry(ctx)) return;
   // The lease firewall had no end either. This poll says whether it now closes with the lease.
-  restartExpiryWait(work, { ...work.lease, hasLeaseDoor: work.lease.hasLeaseDoor && hasLeaseDoor });
+  restartExpiryWait(ctx, { ...ctx.lease, hasLeaseDoor: ctx.lease.hasLeaseDoor && hasLeaseDoor });
 }
 
 /** Spec: POLL-4 */
-function finish(before: ClusterState, work: StepContext, answer: ClusterStep["answer"]): ClusterStep {
-  const failoverTimes = failoverTimesAfter(work, work.reasons);
-  if (failoverTimes !== work.durable.failoverTimes) work.durable = { ...work.durable, failoverTimes };
-  const changed = work.durable !== before.durable;
+function finish(before: ClusterState, ctx: StepContext, answer: ClusterStep["answer"]): ClusterStep {
+  const failoverTimes = failoverTimesAfter(ctx, ctx.events);
+  if (failoverTimes !== ctx.durable.failoverTimes) ctx.durable = { ...ctx.durable, failoverTimes };
+  const changed = ctx.durable !== before.durable;
   // A restoration may have raised the version above all vouchers. No two states may share a number.
-  const version = Math.max(before.durable.version, work.durable.version) + 1;
-  const durable = changed ? { ...work.durable, version } : before.durable;
-  const state = { durable, lease: work.lease, live: work.live };
+  const version = Math.max(before.durable.version, ctx.durable.version) + 1;
+  const durable = changed ? { ...ctx.durable, version } : before.durable;
+  const state = { durable, lease: ctx.lease, live: ctx.live };
   assertClusterInvariants(before, state);
-  const confirm = work.confirm || changed;
+  const confirm = ctx.confirm || changed;
   const vouched = { version: durable.version, voucher: voucherOf(durable) };
   const final = answer.kind === "reply" ? { ...answer, reply: { ...answer.reply, ...vouched } } : answer;
-  return { state, effects: work.effects, reasons: work.reasons, confirm, answer: final };
+  return { state, effects: ctx.effects, events: ctx.events, confirm, answer: final };
 }

@@ -35,7 +35,7 @@ export function voucherOf(durable: DurableState): Voucher {
     sync: durable.durability === "sync" ? durable.syncPolicy : null,
     aside: exclusionsOf(durable),
   };
-  // `known` already includes this state's own summary. Only its numbers go on.
+  // `known` already includes this state's own summary. Only its numbers continue.
   return restoration?.kind === "reporting" ? { ...restoration.known, installation, version, op } : own;
 }
 

@@ -25,15 +25,15 @@ type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
  * Handles one command of a reply, and the lease that came with it. A repetition is recognised by its id.
  * Spec: ID-6, POLL-6, FREEZE-3
  */
-export function obey(work: StepContext, command: Command, lease: HeldLease | null): void {
-  if (work.live.results.some((known) => known.id === command.id)) return;
-  if (work.phase.kind === "closed" && work.phase.queued?.command.id === command.id) return;
-  if (command.op < work.durable.opSeen) return refuse(work, command, "operation-superseded");
-  if (command.epoch < work.durable.epochSeen) return refuse(work, command, "epoch-superseded");
-  if (command.op > work.durable.opSeen || command.epoch > work.durable.epochSeen) {
-    setDurable(work, { opSeen: command.op, epochSeen: command.epoch });
+export function obey(ctx: StepContext, command: Command, lease: HeldLease | null): void {
+  if (ctx.live.results.some((known) => known.id === command.id)) return;
+  if (ctx.phase.kind === "closed" && ctx.phase.queued?.command.id === command.id) return;
+  if (command.op < ctx.durable.opSeen) return refuse(ctx, command, "operation-superseded");
+  if (command.epoch < ctx.durable.epochSeen) return refuse(ctx, command, "epoch-superseded");
+  if (command.op > ctx.durable.opSeen || command.epoch > ctx.durable.epochSeen) {
+    setDurable(ctx, { opSeen: command.op, epochSeen: command.epoch });
   }
-  perform(work, command, lease);
+  perform(ctx, command, lease);
 }
 
 const OF_A_FAILOVER: ReadonlySet<Command["kind"]> = new Set(["ask-upstream", "freeze", "fetch-tail", "promote"]);
@@ -45,67 +45,66 @@ function callsOff(command: Command, running: Running): boolean {
 }
 
 /** Carries out a command, or lets it wait for the task under way. */
-export function perform(work: StepContext, command: Command, lease: HeldLease | null): void {
-  const { phase } = work;
+export function perform(ctx: StepContext, command: Command, lease: HeldLease | null): void {
+  const { phase } = ctx;
   if (phase.kind === "closed" && phase.running !== null) {
-    if (callsOff(command, phase.running)) work.effects.push({ kind: "cancel-copy" });
+    if (callsOff(command, phase.running)) ctx.effects.push({ kind: "cancel-copy" });
     // Only one command waits: a newer one replaces it.
-    if (phase.queued) refuse(work, phase.queued.command, "operation-superseded");
-    work.phase = { ...phase, queued: { command, lease } };
+    if (phase.queued) refuse(ctx, phase.queued.command, "operation-superseded");
+    ctx.phase = { ...phase, queued: { command, lease } };
     return;
   }
   switch (command.kind) {
     case "adopt":
-      return adopt(work, command, lease);
+      return adopt(ctx, command, lease);
     case "promote":
-      return promote(work, command, lease);
+      return promote(ctx, command, lease);
     case "follow":
-      return follow(work, command);
+      return follow(ctx, command);
     case "freeze":
-      return freeze(work, command);
+      return freeze(ctx, command);
     case "fence":
-      return obeyFence(work, command);
+      return obeyFence(ctx, command);
     case "start":
-      return start(work, command);
+      return start(ctx, command);
     case "prepare":
-      return void runOpen(work, command, { kind: "prepare", deadlineMs: command.deadlineMs });
+      return void runOpen(ctx, command, { kind: "prepare", deadlineMs: command.deadlineMs });
     case "shut":
-      return shut(work, command);
+      return shut(ctx, command);
     case "reopen":
-      return void runOpen(work, command, { kind: "reopen", deadlineMs: command.deadlineMs });
+      return void runOpen(ctx, command, { kind: "reopen", deadlineMs: command.deadlineMs });
     case "ask-upstream":
-      return askUpstream(work, command);
+      return askUpstream(ctx, command);
     case "fetch-tail":
-      return fetchTail(work, command);
+      return fetchTail(ctx, command);
     case "rebuild":
     case "provision":
-      return rebuild(work, command);
+      return rebuild(ctx, command);
     case "restart":
-      return restart(work, command);
+      return restart(ctx, command);
     // A copy that was under way has ended: this command has waited for that.
     case "cancel":
-      return answer(work, result(command, "done", ""));
+      return answer(ctx, result(command, "done", ""));
   }
 }
 
 /** Spec: FOUND-3 */
-function adopt(work: StepContext, command: CommandOf<"adopt">, lease: HeldLease | null): void {
-  if (work.phase.kind !== "observing") return refuseOpening(work, command, "wrong-phase");
-  const { report } = work.live.view;
-  if (report.state !== "running" || !report.writable) return refuseOpening(work, command, "server-down");
-  openUnder(work, command, lease);
+function adopt(ctx: StepContext, command: CommandOf<"adopt">, lease: HeldLease | null): void {
+  if (ctx.phase.kind !== "observing") return refuseOpening(ctx, command, "wrong-phase");
+  const { report } = ctx.live.view;
+  if (report.state !== "running" || !report.writable) return refuseOpening(ctx, command, "server-down");
+  openUnder(ctx, command, lease);
 }
 
 /** Spec: CHOOSE-1 */
-function promote(work: StepContext, command: CommandOf<"promote">, lease: HeldLease | null): void {
-  if (work.phase.kind !== "observing" && work.phase.kind !== "closed")
-    return refuseOpening(work, command, "wrong-phase");
-  const { report } = work.live.view;
-  if (work.durable.isDamaged) return refuseOpening(work, command, "damaged");
-  if (report.state !== "running") return refuseOpening(work, command, "server-down");
-  if (!report.inRecovery) return refuseOpening(work, command, "server-writable");
-  if (isBound(work, command)) return refuseOpening(work, command, "promised");
-  openUnder(work, command, lease);
+function promote(ctx: StepContext, command: CommandOf<"promote">, lease: HeldLease | null): void {
+  if (ctx.phase.kind !== "observing" && ctx.phase.kind !== "closed") return refuseOpening(ctx, command, "wrong-phase");
+  const { report } = ctx.live.view;
+  if (ctx.durable.isDamaged) return refuseOpening(ctx, command, "damaged");
+  if (report.state !== "running") return refuseOpening(ctx, command, "server-down");
+  if (!report.inRecovery) return refuseOpening(ctx, command, "server-writable");
+  if (isBound(ctx, command)) return refuseOpening(ctx, command, "promised");
+  openUnder(ctx, command, lease);
 }
 
 /**
@@ -113,20 +112,20 @@ function promote(work: StepContext, command: CommandOf<"promote">, lease: HeldLe
  * Spec: OPEN-1, OPEN-2, OPEN-3, FOUND-3, ALONE-2, KERNEL-3
  */
 function openUnder(
-  work: StepContext,
+  ctx: StepContext,
   command: CommandOf<"adopt"> | CommandOf<"promote">,
   lease: HeldLease | null,
 ): void {
   const { epoch } = command;
-  if (epoch <= work.durable.attempted || epoch <= work.durable.released) {
-    return refuseOpening(work, command, "already-attempted");
+  if (epoch <= ctx.durable.attempted || epoch <= ctx.durable.released) {
+    return refuseOpening(ctx, command, "already-attempted");
   }
-  if (!lease || lease.epoch !== epoch || remainingMs(lease, work.live.bootId, work.clocks) <= 0) {
-    return refuseOpening(work, command, "no-lease");
+  if (!lease || lease.epoch !== epoch || remainingMs(lease, ctx.live.bootId, ctx.clocks) <= 0) {
+    return refuseOpening(ctx, command, "no-lease");
   }
-  if (!mayOpenWith(work, lease)) return refuseOpening(work, command, "no-door");
-  const mustWait = needsFirewall(work, lease);
-  setDurable(work, {
+  if (!mayOpenWith(ctx, lease)) return refuseOpening(ctx, command, "no-door");
+  const mustWait = needsFirewall(ctx, lease);
+  setDurable(ctx, {
     founded: true,
     attempted: epoch,
     ownEpoch: epoch,
@@ -142,144 +141,144 @@ function openUnder(
     command.kind === "promote"
       ? ({ kind: "promote", timeline: command.timeline, needsFirewall: mustWait, deadlineMs } as const)
       : ({ kind: "adopt", needsFirewall: mustWait, deadlineMs } as const);
-  const running = run(work, task, command);
-  work.phase = { kind: "opening", epoch, running };
-  work.reasons.push({ kind: "opening", epoch });
-  take(work, command);
+  const running = run(ctx, task, command);
+  ctx.phase = { kind: "opening", epoch, running };
+  ctx.events.push({ kind: "opening", epoch });
+  take(ctx, command);
 }
 
 /**
- * An epoch that is refused is never opened here. Its release lets the coordinator go on at once. A member that is open
+ * An epoch that is refused is never opened here. Its release lets the coordinator continue at once. A member that is open
  * or fencing releases it only when its fence is done.
  * Spec: OPEN-3
  */
-function refuseOpening(work: StepContext, command: CommandOf<"adopt"> | CommandOf<"promote">, code: RefusalCode): void {
-  const { phase } = work;
-  refuse(work, command, code);
+function refuseOpening(ctx: StepContext, command: CommandOf<"adopt"> | CommandOf<"promote">, code: RefusalCode): void {
+  const { phase } = ctx;
+  refuse(ctx, command, code);
   const { epoch } = command;
   switch (phase.kind) {
     case "observing":
       return;
     case "closed":
-      if (epoch > work.durable.released) setDurable(work, { released: epoch, releaseCause: "promotion-failed" });
+      if (epoch > ctx.durable.released) setDurable(ctx, { released: epoch, releaseCause: "promotion-failed" });
       return;
     case "opening":
     case "open":
-      if (epoch > phase.epoch) fence(work, { releases: epoch, cause: "lease-lost", restart: true, command: null });
+      if (epoch > phase.epoch) fence(ctx, { releases: epoch, cause: "lease-lost", restart: true, command: null });
       return;
     case "fencing":
-      work.phase = { ...phase, releases: Math.max(phase.releases, epoch) };
+      ctx.phase = { ...phase, releases: Math.max(phase.releases, epoch) };
       return;
   }
 }
 
 /** Spec: FREEZE-3 */
-function follow(work: StepContext, command: CommandOf<"follow">): void {
-  if (!becomeClosed(work, command)) return;
-  const { report } = work.live.view;
-  if (work.durable.isDamaged) return fail(work, command, "damaged");
-  if (report.state !== "running") return fail(work, command, "server-down");
-  if (!report.inRecovery) return fail(work, command, "server-writable");
-  setDurable(work, { frozenOp: null, frozenEpoch: null, upstream: command.upstream });
-  work.live = { ...work.live, frozenOp: null };
-  runClosed(work, command, { kind: "follow", upstream: command.upstream, deadlineMs: command.deadlineMs });
+function follow(ctx: StepContext, command: CommandOf<"follow">): void {
+  if (!becomeClosed(ctx, command)) return;
+  const { report } = ctx.live.view;
+  if (ctx.durable.isDamaged) return fail(ctx, command, "damaged");
+  if (report.state !== "running") return fail(ctx, command, "server-down");
+  if (!report.inRecovery) return fail(ctx, command, "server-writable");
+  setDurable(ctx, { frozenOp: null, frozenEpoch: null, upstream: command.upstream });
+  ctx.live = { ...ctx.live, frozenOp: null };
+  runClosed(ctx, command, { kind: "follow", upstream: command.upstream, deadlineMs: command.deadlineMs });
 }
 
 /** Spec: FREEZE-3 */
-function freeze(work: StepContext, command: CommandOf<"freeze">): void {
-  if (!becomeClosed(work, command)) return;
-  if (work.live.view.report.state !== "running") return fail(work, command, "server-down");
-  setDurable(work, { frozenOp: command.op, frozenEpoch: command.epoch, upstream: null });
-  work.live = { ...work.live, frozenOp: null };
-  runClosed(work, command, { kind: "freeze", deadlineMs: command.deadlineMs });
+function freeze(ctx: StepContext, command: CommandOf<"freeze">): void {
+  if (!becomeClosed(ctx, command)) return;
+  if (ctx.live.view.report.state !== "running") return fail(ctx, command, "server-down");
+  setDurable(ctx, { frozenOp: command.op, frozenEpoch: command.epoch, upstream: null });
+  ctx.live = { ...ctx.live, frozenOp: null };
+  runClosed(ctx, command, { kind: "freeze", deadlineMs: command.deadlineMs });
 }
 
-function start(work: StepContext, command: CommandOf<"start">): void {
-  if (!becomeClosed(work, command)) return;
-  if (isUseless(work)) return refuse(work, command, "damaged");
-  runClosed(work, command, startOf(work, command.deadlineMs));
+function start(ctx: StepContext, command: CommandOf<"start">): void {
+  if (!becomeClosed(ctx, command)) return;
+  if (isUseless(ctx)) return refuse(ctx, command, "damaged");
+  runClosed(ctx, command, startOf(ctx, command.deadlineMs));
 }
 
 /** Spec: RESTART-1 */
-function restart(work: StepContext, command: CommandOf<"restart">): void {
-  if (!becomeClosed(work, command)) return;
-  if (isUseless(work)) return refuse(work, command, "damaged");
+function restart(ctx: StepContext, command: CommandOf<"restart">): void {
+  if (!becomeClosed(ctx, command)) return;
+  if (isUseless(ctx)) return refuse(ctx, command, "damaged");
   const { deadlineMs } = command;
-  runClosed(work, command, { kind: "restart", isAlone: work.durable.wroteOutsideReign, deadlineMs });
+  runClosed(ctx, command, { kind: "restart", isAlone: ctx.durable.wroteOutsideReign, deadlineMs });
 }
 
 /** Sessions count as blocked from when the task is given until the command's deadline. */
-function shut(work: StepContext, command: CommandOf<"shut">): void {
+function shut(ctx: StepContext, command: CommandOf<"shut">): void {
   const { drainMs, heir: successor, deadlineMs } = command;
-  if (!runOpen(work, command, { kind: "shut", drainMs, successor, deadlineMs })) return;
-  const { phase } = work;
-  if (phase.kind === "open") work.phase = { ...phase, sessionBlock: { base: work.clocks, forMs: deadlineMs } };
+  if (!runOpen(ctx, command, { kind: "shut", drainMs, successor, deadlineMs })) return;
+  const { phase } = ctx;
+  if (phase.kind === "open") ctx.phase = { ...phase, sessionBlock: { base: ctx.clocks, forMs: deadlineMs } };
 }
 
-/** Runs a task on an open server. An earlier task goes on, but its command is answered as superseded. */
-function runOpen(work: StepContext, command: Command, task: Parameters<typeof run>[1]): boolean {
-  const { phase } = work;
+/** Runs a task on an open server. An earlier task continues, but its command is answered as superseded. */
+function runOpen(ctx: StepContext, command: Command, task: Parameters<typeof run>[1]): boolean {
+  const { phase } = ctx;
   if (phase.kind !== "open") {
-    refuse(work, command, "wrong-phase");
+    refuse(ctx, command, "wrong-phase");
     return false;
   }
   const before = phase.running?.command;
-  if (before) answer(work, { ...before, outcome: "failed", code: "operation-superseded", value: "", detail: "" });
-  work.phase = { ...phase, running: run(work, task, command) };
-  take(work, command);
+  if (before) answer(ctx, { ...before, outcome: "failed", code: "operation-superseded", value: "", detail: "" });
+  ctx.phase = { ...phase, running: run(ctx, task, command) };
+  take(ctx, command);
   return true;
 }
 
-function askUpstream(work: StepContext, command: CommandOf<"ask-upstream">): void {
-  if (work.phase.kind !== "closed")
-    return refuse(work, command, work.phase.kind === "observing" ? "not-founded" : "wrong-phase");
-  runClosed(work, command, { kind: "ask-upstream", upstream: command.upstream, deadlineMs: command.deadlineMs });
+function askUpstream(ctx: StepContext, command: CommandOf<"ask-upstream">): void {
+  if (ctx.phase.kind !== "closed")
+    return refuse(ctx, command, ctx.phase.kind === "observing" ? "not-founded" : "wrong-phase");
+  runClosed(ctx, command, { kind: "ask-upstream", upstream: command.upstream, deadlineMs: command.deadlineMs });
 }
 
 /** Spec: CHOOSE-10 */
-function fetchTail(work: StepContext, command: CommandOf<"fetch-tail">): void {
-  if (work.phase.kind !== "closed")
-    return refuse(work, command, work.phase.kind === "observing" ? "not-founded" : "wrong-phase");
-  const { report } = work.live.view;
-  if (work.durable.isDamaged) return fail(work, command, "damaged");
-  if (report.state !== "running") return fail(work, command, "server-down");
+function fetchTail(ctx: StepContext, command: CommandOf<"fetch-tail">): void {
+  if (ctx.phase.kind !== "closed")
+    return refuse(ctx, command, ctx.phase.kind === "observing" ? "not-founded" : "wrong-phase");
+  const { report } = ctx.live.view;
+  if (ctx.durable.isDamaged) return fail(ctx, command, "damaged");
+  if (report.state !== "running") return fail(ctx, command, "server-down");
   const { from, epoch, until, deadlineMs } = command;
-  runClosed(work, command, { kind: "fetch-tail", from, epoch, until, deadlineMs });
+  runClosed(ctx, command, { kind: "fetch-tail", from, epoch, until, deadlineMs });
 }
 
 /** Spec: RECOVER-2, PROVISION-1 */
-function rebuild(work: StepContext, command: CommandOf<"rebuild"> | CommandOf<"provision">): void {
-  if (!becomeClosed(work, command)) return;
+function rebuild(ctx: StepContext, command: CommandOf<"rebuild"> | CommandOf<"provision">): void {
+  if (!becomeClosed(ctx, command)) return;
   const { upstream, deadlineMs } = command;
-  work.live = { ...work.live, wasDamaged: work.durable.isDamaged };
-  if (command.kind === "provision") return runClosed(work, command, { kind: "provision", upstream, deadlineMs });
-  runClosed(work, command, { kind: "rebuild", upstream, fork: command.fork, deadlineMs });
+  ctx.live = { ...ctx.live, wasDamaged: ctx.durable.isDamaged };
+  if (command.kind === "provision") return runClosed(ctx, command, { kind: "provision", upstream, deadlineMs });
+  runClosed(ctx, command, { kind: "rebuild", upstream, fork: command.fork, deadlineMs });
 }
 
 /** Spec: FOUND-1 */
-function obeyFence(work: StepContext, command: CommandOf<"fence">): void {
-  const { phase } = work;
+function obeyFence(ctx: StepContext, command: CommandOf<"fence">): void {
+  const { phase } = ctx;
   switch (phase.kind) {
     case "observing":
-      return fenceUnfounded(work, command);
+      return fenceUnfounded(ctx, command);
     case "closed":
       // A closed member has released this epoch or never begun it, and will not open in it, whatever arrives later.
-      if (command.epoch > work.durable.released) {
-        setDurable(work, { released: command.epoch, releaseCause: "commanded" });
+      if (command.epoch > ctx.durable.released) {
+        setDurable(ctx, { released: command.epoch, releaseCause: "commanded" });
       }
-      return answer(work, result(command, "done", ""));
+      return answer(ctx, result(command, "done", ""));
     case "opening":
     case "open":
-      take(work, command);
-      return fence(work, {
+      take(ctx, command);
+      return fence(ctx, {
         releases: phase.epoch,
         cause: "commanded",
         restart: false,
         command,
-        patienceMs: patienceOf(work, command),
+        patienceMs: patienceOf(ctx, command),
       });
     case "fencing":
-      return joinFence(work, phase, command);
+      return joinFence(ctx, phase, command);
   }
 }
 
@@ -289,33 +288,33 @@ function obeyFence(work: StepContext, command: CommandOf<"fence">): void {
  * the reign. It leaves a server alone that does not answer, which may serve clients and only refuse the agent's login.
  * Spec: ID-3
  */
-function fenceUnfounded(work: StepContext, command: CommandOf<"fence">): void {
-  const { state } = work.live.view.report;
-  if (state !== "stopped" && state !== "running") return refuse(work, command, "not-founded");
-  setDurable(work, { founded: true });
-  take(work, command);
-  fence(work, { releases: command.epoch, cause: "commanded", restart: false, command });
+function fenceUnfounded(ctx: StepContext, command: CommandOf<"fence">): void {
+  const { state } = ctx.live.view.report;
+  if (state !== "stopped" && state !== "running") return refuse(ctx, command, "not-founded");
+  setDurable(ctx, { founded: true });
+  take(ctx, command);
+  fence(ctx, { releases: command.epoch, cause: "commanded", restart: false, command });
 }
 
 /** How long an orderly stop may take: no longer than the lease. After that the fence bound counts. Spec: SWITCH-5 */
-function patienceOf(work: StepContext, { patienceMs }: CommandOf<"fence">): number {
-  const { lease } = work.durable;
-  const leftMs = lease ? remainingMs(lease, work.live.bootId, work.clocks) : 0;
+function patienceOf(ctx: StepContext, { patienceMs }: CommandOf<"fence">): number {
+  const { lease } = ctx.durable;
+  const leftMs = lease ? remainingMs(lease, ctx.live.bootId, ctx.clocks) : 0;
   return Math.floor(Math.max(0, Math.min(patienceMs, leftMs)));
 }
 
 /** A fence under way answers the newest command that asked for it. */
 function joinFence(
-  work: StepContext,
+  ctx: StepContext,
   phase: Extract<StepContext["phase"], { kind: "fencing" }>,
   command: CommandOf<"fence">,
 ): void {
   const { running } = phase;
   if (running.command) {
-    answer(work, { ...running.command, outcome: "refused", code: "operation-superseded", value: "", detail: "" });
+    answer(ctx, { ...running.command, outcome: "refused", code: "operation-superseded", value: "", detail: "" });
   }
-  work.phase = { ...phase, running: { ...running, command: { id: command.id, op: command.op } } };
-  take(work, command);
+  ctx.phase = { ...phase, running: { ...running, command: { id: command.id, op: command.op } } };
+  take(ctx, command);
 }
 
 /**
@@ -323,40 +322,40 @@ function joinFence(
  * allow the command, refuses it and returns false.
  * Spec: FOUND-4
  */
-function becomeClosed(work: StepContext, command: Command): boolean {
-  if (work.phase.kind === "closed") return true;
-  if (work.phase.kind !== "observing") {
-    refuse(work, command, "wrong-phase");
+function becomeClosed(ctx: StepContext, command: Command): boolean {
+  if (ctx.phase.kind === "closed") return true;
+  if (ctx.phase.kind !== "observing") {
+    refuse(ctx, command, "wrong-phase");
     return false;
   }
-  const { report } = work.live.view;
+  const { report } = ctx.live.view;
   if (report.state === "running" && !report.inRecovery) {
-    refuse(work, command, "server-writable");
+    refuse(ctx, command, "server-writable");
     return false;
   }
-  beFounded(work);
+  beFounded(ctx);
   return true;
 }
 
-function runClosed(work: StepContext, command: Command, task: Parameters<typeof run>[1]): void {
-  const running = run(work, task, command);
-  work.phase = { kind: "closed", running, queued: null };
-  take(work, command);
+function runClosed(ctx: StepContext, command: Command, task: Parameters<typeof run>[1]): void {
+  const running = run(ctx, task, command);
+  ctx.phase = { kind: "closed", running, queued: null };
+  take(ctx, command);
 }
 
-function take(work: StepContext, command: Command): void {
-  work.reasons.push({ kind: "command-taken", command: command.kind, id: command.id });
-  noteResult(work, result(command, "accepted", ""));
+function take(ctx: StepContext, command: Command): void {
+  ctx.events.push({ kind: "command-taken", command: command.kind, id: command.id });
+  noteResult(ctx, result(command, "accepted", ""));
 }
 
-function refuse(work: StepContext, command: Command, code: RefusalCode): void {
-  work.reasons.push({ kind: "command-refused", command: command.kind, id: command.id, code });
-  answer(work, result(command, "refused", code));
+function refuse(ctx: StepContext, command: Command, code: RefusalCode): void {
+  ctx.events.push({ kind: "command-refused", command: command.kind, id: command.id, code });
+  answer(ctx, result(command, "refused", code));
 }
 
-function fail(work: StepContext, command: Command, code: RefusalCode): void {
-  work.reasons.push({ kind: "command-refused", command: command.kind, id: command.id, code });
-  answer(work, result(command, "failed", code));
+function fail(ctx: StepContext, command: Command, code: RefusalCode): void {
+  ctx.events.push({ kind: "command-refused", command: command.kind, id: command.id, code });
+  answer(ctx, result(command, "failed", code));
 }
 
 function result(command: Command, outcome: CommandResult["outcome"], code: string): CommandResult {

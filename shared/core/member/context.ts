@@ -1,6 +1,6 @@
 /** One step of the member's state machine while it is computed, in the same manner as the coordinator's. */
 import type { Clocks } from "../../domain/clocks.ts";
-import { type CommandResult, MOST_TOLD, type ReleaseCause } from "../../domain/messages.ts";
+import { type CommandResult, MAX_TOLD, type ReleaseCause } from "../../domain/messages.ts";
 import type { Epoch } from "../../domain/reign.ts";
 import type {
   MemberDurable,
@@ -23,15 +23,15 @@ export interface StepContext {
   live: MemberLive;
   clocks: Clocks;
   effects: MemberEffect[];
-  reasons: MemberLogEvent[];
+  events: MemberLogEvent[];
 }
 
 export function beginStep(state: MemberState, clocks: Clocks): StepContext {
-  return { ...state, clocks, effects: [], reasons: [] };
+  return { ...state, clocks, effects: [], events: [] };
 }
 
-export function setDurable(work: StepContext, patch: Partial<MemberDurable>): void {
-  work.durable = { ...work.durable, ...patch };
+export function setDurable(ctx: StepContext, patch: Partial<MemberDurable>): void {
+  ctx.durable = { ...ctx.durable, ...patch };
 }
 
 /** Whether a task puts other data into the data directory. */
@@ -50,10 +50,10 @@ export function isUseless(state: Pick<StepContext, "durable" | "phase" | "live">
 }
 
 /** Reports to the coordinator at once. With `concernsOthers`, other hosts may be nudged afterwards. */
-export function pollNow(work: StepContext, concernsOthers = true): void {
-  const known = work.effects.find((effect) => effect.kind === "poll");
+export function pollNow(ctx: StepContext, concernsOthers = true): void {
+  const known = ctx.effects.find((effect) => effect.kind === "poll");
   if (known && (known.concernsOthers || !concernsOthers)) return;
-  work.effects = [...work.effects.filter((effect) => effect !== known), { kind: "poll", concernsOthers }];
+  ctx.effects = [...ctx.effects.filter((effect) => effect !== known), { kind: "poll", concernsOthers }];
 }
 
 /**
@@ -68,8 +68,8 @@ function mustBeGentle({ durable }: StepContext, cause: ReleaseCause): boolean {
 }
 
 /** The task after which a server can certainly not write as a primary any more. */
-export function fenceTask(work: StepContext, isGentle: boolean, patienceMs: number): TaskOf {
-  const deadlineMs = work.live.fenceMs;
+export function fenceTask(ctx: StepContext, isGentle: boolean, patienceMs: number): TaskOf {
+  const deadlineMs = ctx.live.fenceMs;
   return isGentle ? { kind: "settle", deadlineMs } : { kind: "fence", patienceMs, deadlineMs };
 }
 
@@ -85,34 +85,34 @@ export function startOf({ durable }: StepContext, deadlineMs: number): TaskOf {
 type TaskOf = Task extends infer T ? (T extends Task ? Omit<T, "id"> : never) : never;
 
 /** Hands a task to the engine, and returns its id. */
-export function startTask(work: StepContext, task: TaskOf): number {
-  const id = work.live.nextTaskId;
-  work.live = { ...work.live, nextTaskId: id + 1 };
-  work.effects.push({ kind: "run", task: { ...task, id } });
+export function startTask(ctx: StepContext, task: TaskOf): number {
+  const id = ctx.live.nextTaskId;
+  ctx.live = { ...ctx.live, nextTaskId: id + 1 };
+  ctx.effects.push({ kind: "run", task: { ...task, id } });
   return id;
 }
 
 /** Runs a task that the phase waits for. Of its command only the reference is kept, which the result carries. */
-export function run(work: StepContext, task: TaskOf, command: Running["command"]): Running {
-  const id = startTask(work, task);
+export function run(ctx: StepContext, task: TaskOf, command: Running["command"]): Running {
+  const id = startTask(ctx, task);
   return { id, kind: task.kind, command: command && { id: command.id, op: command.op } };
 }
 
 /** Founds this member: from here on the agent controls its read-only server. */
-export function beFounded(work: StepContext): void {
-  setDurable(work, { founded: true });
-  work.phase = { kind: "closed", running: null, queued: null };
-  work.reasons.push({ kind: "founded" });
+export function beFounded(ctx: StepContext): void {
+  setDurable(ctx, { founded: true });
+  ctx.phase = { kind: "closed", running: null, queued: null };
+  ctx.events.push({ kind: "founded" });
 }
 
 /**
  * Stores a result, which every poll lists from then on, in place of an earlier one of the same command. Long output of
  * programs is shortened: a poll that is too long is refused, and so would be every later one.
  */
-export function noteResult(work: StepContext, result: CommandResult): void {
-  const others = work.live.results.filter((entry) => entry.id !== result.id);
-  const [value, detail] = [shortened(result.value, MOST_TOLD.value), shortened(result.detail, MOST_TOLD.detail)];
-  work.live = { ...work.live, results: [...others, { ...result, value, detail }].slice(-RESULTS_KEPT) };
+export function noteResult(ctx: StepContext, result: CommandResult): void {
+  const others = ctx.live.results.filter((entry) => entry.id !== result.id);
+  const [value, detail] = [shortened(result.value, MAX_TOLD.value), shortened(result.detail, MAX_TOLD.detail)];
+  ctx.live = { ...ctx.live, results: [...others, { ...result, value, detail }].slice(-RESULTS_KEPT) };
 }
 
 /** The beginning says what it was, and the end says how it ended. */
@@ -125,9 +125,9 @@ function shortened(text: string, most: number): string {
 const GAP = " ... ";
 
 /** Stores a result, and reports it to the coordinator at once. */
-export function answer(work: StepContext, result: CommandResult): void {
-  noteResult(work, result);
-  pollNow(work);
+export function answer(ctx: StepContext, result: CommandResult): void {
+  noteResult(ctx, result);
+  pollNow(ctx);
 }
 
 /**
@@ -136,7 +136,7 @@ export function answer(work: StepContext, result: CommandResult): void {
  * Spec: LEASE-10
  */
 export function fence(
-  work: StepContext,
+  ctx: StepContext,
   how: {
     releases: Epoch;
     cause: ReleaseCause;
@@ -146,13 +146,13 @@ export function fence(
     patienceMs?: number;
   },
 ): void {
-  const { phase } = work;
+  const { phase } = ctx;
   const overtaken =
     phase.kind === "closed" || phase.kind === "opening" || phase.kind === "open" ? phase.running?.command : null;
-  if (overtaken) answer(work, { ...overtaken, outcome: "failed", code: "fenced", value: "", detail: "" });
-  const isGentle = mustBeGentle(work, how.cause);
-  const running = run(work, fenceTask(work, isGentle, how.patienceMs ?? 0), how.command);
+  if (overtaken) answer(ctx, { ...overtaken, outcome: "failed", code: "fenced", value: "", detail: "" });
+  const isGentle = mustBeGentle(ctx, how.cause);
+  const running = run(ctx, fenceTask(ctx, isGentle, how.patienceMs ?? 0), how.command);
   const { releases, cause, restart } = how;
-  work.phase = { kind: "fencing", releases, cause, running, restart, isGentle };
-  work.reasons.push({ kind: "fencing", releases: how.releases, cause: how.cause });
+  ctx.phase = { kind: "fencing", releases, cause, running, restart, isGentle };
+  ctx.events.push({ kind: "fencing", releases: how.releases, cause: how.cause });
 }

@@ -136,7 +136,7 @@ function checkLag(state: MemberState, datasource: OwnDatasource | null, most: nu
 }
 
 function notFounded({ durable: { dataservice } }: MemberState): Verdict {
-  return no("not-founded", `${dataservice} is not founded yet`);
+  return no("not-founded", `${dataservice} is not bootstrapped yet`);
 }
 
 function yes(detail: string): Verdict {

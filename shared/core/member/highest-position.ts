@@ -11,14 +11,14 @@ import { isDataInDoubt, setDurable, type StepContext } from "./context.ts";
  * Notes how far the log reaches. The log of an unfounded member is not relied on. That of a dead server may only be in
  * the kernel's memory, and be lost with the host.
  */
-export function recordHighestPosition(work: StepContext): void {
-  const { durable, live } = work;
+export function recordHighestPosition(ctx: StepContext): void {
+  const { durable, live } = ctx;
   const { position, applied, report } = live.view;
-  if (!durable.founded || isDataInDoubt(work) || position === null || report.state === "stopped") return;
+  if (!durable.founded || isDataInDoubt(ctx) || position === null || report.state === "stopped") return;
   const synced = syncedPosition(position, applied);
   if (synced === null) return;
   const mark = furtherPosition(durable.furthest, synced);
-  if (mark !== durable.furthest) setDurable(work, { furthest: mark });
+  if (mark !== durable.furthest) setDurable(ctx, { furthest: mark });
 }
 
 /** Whether a server that accepts writes has less log than before. Spec: ID-14 */

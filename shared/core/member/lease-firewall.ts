@@ -20,12 +20,12 @@ import type { FirewallRule, HeldLease, FirewallState, MemberEvent, MemberState }
 import { fence, type StepContext } from "./context.ts";
 
 /** The kernel counts the firewall's end in whole seconds, rounded down. Of a shorter lease little would be left. */
-export const LEAST_LEASE_MS = 3_000;
+export const MIN_LEASE_MS = 3_000;
 
 /** Whether this member may open its server under `lease`. One that counts on a firewall needs one. Spec: KERNEL-1 */
 export function mayOpenWith({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
   const { isAble, isRequired } = live.leaseFirewall;
-  const isLongEnough = lease.ttlMs >= LEAST_LEASE_MS;
+  const isLongEnough = lease.ttlMs >= MIN_LEASE_MS;
   return lease.hasLeaseDoor ? isAble && isLongEnough : !isRequired && !isLeftBehind(live.leaseFirewall);
 }
 
@@ -44,11 +44,11 @@ export function needsFirewall({ live }: Pick<StepContext, "live">, lease: HeldLe
  * of the stored lease. `opened` is the last epoch whose opening that agent saw succeed.
  * Spec: KERNEL-3
  */
-export function presumeFirewall(work: StepContext, { opened }: Pick<MemberState["durable"], "opened">): void {
-  const { phase, durable, live } = work;
+export function presumeFirewall(ctx: StepContext, { opened }: Pick<MemberState["durable"], "opened">): void {
+  const { phase, durable, live } = ctx;
   const { lease } = durable;
   if (phase.kind !== "open" || opened < phase.epoch || lease === null || live.leaseFirewall.stands !== null) return;
-  setFirewall(work, { stands: ruleUnder(durable, lease), isPresumed: true });
+  setFirewall(ctx, { stands: ruleUnder(durable, lease), isPresumed: true });
 }
 
 /** Whether a poll reports a firewall. Spec: KERNEL-4 */
@@ -74,55 +74,55 @@ export function firewallLeftMs(
 }
 
 /** Requests the firewall rule that the present phase needs. Spec: KERNEL-3 */
-export function updateFirewall(work: StepContext): void {
-  unableForShortLeases(work);
-  const { leaseFirewall } = work.live;
-  const rule = ruleFor(work);
+export function updateFirewall(ctx: StepContext): void {
+  unableForShortLeases(ctx);
+  const { leaseFirewall } = ctx.live;
+  const rule = ruleFor(ctx);
   if (rule === null || (leaseFirewall.asked !== null && isSame(leaseFirewall.asked, rule))) return;
   const id = leaseFirewall.askedId + 1;
-  setFirewall(work, { asked: rule, askedId: id });
+  setFirewall(ctx, { asked: rule, askedId: id });
   // First among the effects of this step, because an opening waits for it.
-  work.effects.unshift({ kind: "firewall", id, rule });
+  ctx.effects.unshift({ kind: "firewall", id, rule });
 }
 
 /** Handles the kernel's answer. Only that to the newest request counts. */
 export function recordFirewall(
-  work: StepContext,
+  ctx: StepContext,
   { id, outcome }: Extract<MemberEvent, { kind: "firewall-set" }>,
 ): void {
-  const { asked, askedId, stands, isPresumed } = work.live.leaseFirewall;
+  const { asked, askedId, stands, isPresumed } = ctx.live.leaseFirewall;
   if (id !== askedId || asked === null) return;
-  if (!outcome.ok) return noteFailure(work, asked, outcome);
-  if (isPresumed || stands?.kind !== asked.kind) work.reasons.push({ kind: "lease-door", stands: asked.kind });
-  setFirewall(work, { stands: asked, isPresumed: false });
+  if (!outcome.ok) return noteFailure(ctx, asked, outcome);
+  if (isPresumed || stands?.kind !== asked.kind) ctx.events.push({ kind: "lease-door", stands: asked.kind });
+  setFirewall(ctx, { stands: asked, isPresumed: false });
 }
 
 /** The request is repeated with the next event. */
-function noteFailure(work: StepContext, asked: FirewallRule, { code, detail }: { code: string; detail: string }): void {
-  const { phase, durable } = work;
-  const { stands, isPresumed } = work.live.leaseFirewall;
-  work.reasons.push({ kind: "lease-door-failed", code, detail });
+function noteFailure(ctx: StepContext, asked: FirewallRule, { code, detail }: { code: string; detail: string }): void {
+  const { phase, durable } = ctx;
+  const { stands, isPresumed } = ctx.live.leaseFirewall;
+  ctx.events.push({ kind: "lease-door-failed", code, detail });
   // Where no rules were, there are none now, unless a late transaction was carried out that makes some.
   const isStillNone = stands?.kind === "none" && (asked.kind === "none" || code !== "nft-late");
   const failed = { asked: null, stands: isStillNone ? stands : null, isPresumed: false };
   if (phase.kind !== "open") {
-    giveUpFirewall(work);
-    return setFirewall(work, failed);
+    giveUpFirewall(ctx);
+    return setFirewall(ctx, failed);
   }
   const isCountedOn = durable.lease?.hasLeaseDoor === true;
   // A kernel that refuses may have lost the earlier agent's rules.
   const isInDoubt = isPresumed && isCountedOn && code === "nft-refused";
   // The present firewall stands until it closes the port. Until then an extension may still succeed.
-  if (!isInDoubt && (stands?.kind === "lease" || stands?.kind === "endless")) return setFirewall(work, { asked: null });
-  giveUpFirewall(work);
-  setFirewall(work, failed);
+  if (!isInDoubt && (stands?.kind === "lease" || stands?.kind === "endless")) return setFirewall(ctx, { asked: null });
+  giveUpFirewall(ctx);
+  setFirewall(ctx, failed);
   // The coordinator counts on this firewall, and it is unknown whether it will close.
-  if (isCountedOn) fence(work, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
+  if (isCountedOn) fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
 }
 
 /** The next opening goes without a firewall, unless one is required. */
-export function giveUpFirewall(work: StepContext): void {
-  setFirewall(work, { isAble: work.live.leaseFirewall.isAble && work.live.leaseFirewall.isRequired });
+export function giveUpFirewall(ctx: StepContext): void {
+  setFirewall(ctx, { isAble: ctx.live.leaseFirewall.isAble && ctx.live.leaseFirewall.isRequired });
 }
 
 /** The rule that the present phase needs; null leaves the firewall as it is. */
@@ -157,10 +157,10 @@ function isClosed(report: ServerReport): boolean {
   return report.state === "stopped" || (report.state === "running" && !report.writable);
 }
 
-function unableForShortLeases(work: StepContext): void {
-  const { lease } = work.durable;
-  if (work.live.leaseFirewall.isAble && lease !== null && lease.ttlMs < LEAST_LEASE_MS)
-    setFirewall(work, { isAble: false });
+function unableForShortLeases(ctx: StepContext): void {
+  const { lease } = ctx.durable;
+  if (ctx.live.leaseFirewall.isAble && lease !== null && lease.ttlMs < MIN_LEASE_MS)
+    setFirewall(ctx, { isAble: false });
 }
 
 function isSame(a: FirewallRule, b: FirewallRule): boolean {
@@ -168,6 +168,6 @@ function isSame(a: FirewallRule, b: FirewallRule): boolean {
   return a.lease === b.lease;
 }
 
-function setFirewall(work: StepContext, patch: Partial<FirewallState>): void {
-  work.live = { ...work.live, leaseFirewall: { ...work.live.leaseFirewall, ...patch } };
+function setFirewall(ctx: StepContext, patch: Partial<FirewallState>): void {
+  ctx.live = { ...ctx.live, leaseFirewall: { ...ctx.live.leaseFirewall, ...patch } };
 }

@@ -3,7 +3,7 @@ import type { Clocks } from "../../domain/clocks.ts";
 import {
   type ConnectorReport,
   type Endpoint,
-  MOST_TROUBLES,
+  MAX_TROUBLES,
   type Poll,
   type Receiver,
   type ServerHealth,
@@ -109,8 +109,8 @@ function healthOf(state: MemberState): ServerHealth {
   const missed = missedPromises(state);
   if (missed.length === 0) return health;
   const detail = `its right to write ended while the coordinator did not answer: no promise of ${missed.join(", ")}`;
-  const trouble = { code: "promise-missing", detail: detail.slice(0, MOST_TROUBLES.detail) };
-  return { ...health, troubles: [trouble, ...health.troubles].slice(0, MOST_TROUBLES.count) };
+  const trouble = { code: "promise-missing", detail: detail.slice(0, MAX_TROUBLES.detail) };
+  return { ...health, troubles: [trouble, ...health.troubles].slice(0, MAX_TROUBLES.count) };
 }
 
 /** What the server receives, and from which member. Spec: FREEZE-2 */

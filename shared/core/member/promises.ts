@@ -51,38 +51,38 @@ export function untilAskingMs(state: MemberState, clocks: Clocks): number | null
 }
 
 /** Asks the other members for promises when it is time. An electorate of one needs none, and the primary writes on. */
-export function askForPromises(work: StepContext): void {
-  if (untilAskingMs(work, work.clocks) !== 0 || work.phase.kind !== "open") return;
-  const { epoch } = work.phase;
-  noteMissing(work, epoch);
-  const { host, promiseBindsMs } = work.durable;
-  work.live = { ...work.live, asked: work.clocks };
-  const of = othersOf(work);
+export function askForPromises(ctx: StepContext): void {
+  if (untilAskingMs(ctx, ctx.clocks) !== 0 || ctx.phase.kind !== "open") return;
+  const { epoch } = ctx.phase;
+  noteMissing(ctx, epoch);
+  const { host, promiseBindsMs } = ctx.durable;
+  ctx.live = { ...ctx.live, asked: ctx.clocks };
+  const of = othersOf(ctx);
   if (of.length > 0)
-    work.effects.push({ kind: "ask-promises", of, request: { holder: host, epoch, bindsMs: promiseBindsMs } });
-  else prolong(work, epoch);
+    ctx.effects.push({ kind: "ask-promises", of, request: { holder: host, epoch, bindsMs: promiseBindsMs } });
+  else prolong(ctx, epoch);
 }
 
 /**
  * Before it asks again, the primary reports whose promises are missing: once, unless another member is missing as well.
  * Spec: ALONE-7
  */
-function noteMissing(work: StepContext, epoch: Epoch): void {
-  const { live, durable, clocks } = work;
-  const of = missingPromises(work, epoch);
-  work.live = { ...live, missing: of.length > 0 ? { epoch, of } : null };
+function noteMissing(ctx: StepContext, epoch: Epoch): void {
+  const { live, durable, clocks } = ctx;
+  const of = missingPromises(ctx, epoch);
+  ctx.live = { ...live, missing: of.length > 0 ? { epoch, of } : null };
   if (durable.lease === null || of.every((name) => live.missing?.of.includes(name))) return;
-  work.reasons.push({ kind: "promise-missing", epoch, of, leftMs: remainingMs(durable.lease, live.bootId, clocks) });
+  ctx.events.push({ kind: "promise-missing", epoch, of, leftMs: remainingMs(durable.lease, live.bootId, clocks) });
 }
 
 /** The members that were asked since the present right to write began, and have not promised since. */
-function missingPromises(work: StepContext, epoch: Epoch): MemberName[] {
-  const { live, durable, clocks } = work;
+function missingPromises(ctx: StepContext, epoch: Epoch): MemberName[] {
+  const { live, durable, clocks } = ctx;
   const { lease } = durable;
   const isSince = (reading: Clocks | null | undefined): boolean =>
     !!reading && lease !== null && largestElapsedMs(reading, clocks) < largestElapsedMs(lease.base, clocks);
   if (!isSince(live.asked)) return [];
-  return othersOf(work).filter((name) => live.promised.epoch !== epoch || !isSince(live.promised.by[name]));
+  return othersOf(ctx).filter((name) => live.promised.epoch !== epoch || !isSince(live.promised.by[name]));
 }
 
 /**
@@ -100,35 +100,32 @@ export function missedPromises({ phase, durable, live }: MemberState): MemberNam
 }
 
 /** Handles a member's promise. */
-export function recordPromise(
-  work: StepContext,
-  { sent, by, epoch }: Extract<MemberEvent, { kind: "promised" }>,
-): void {
-  const { phase, live, clocks } = work;
-  if (phase.kind !== "open" || phase.epoch !== epoch || !othersOf(work).includes(by)) return;
+export function recordPromise(ctx: StepContext, { sent, by, epoch }: Extract<MemberEvent, { kind: "promised" }>): void {
+  const { phase, live, clocks } = ctx;
+  if (phase.kind !== "open" || phase.epoch !== epoch || !othersOf(ctx).includes(by)) return;
   const known = live.promised.epoch === epoch ? live.promised.by : {};
   const before = known[by];
   // Of several answers of one member, the one to the newest request binds it longest.
   if (before && largestElapsedMs(before, clocks) <= largestElapsedMs(sent, clocks)) return;
-  work.live = { ...live, promised: { epoch, by: { ...known, [by]: sent } } };
-  prolong(work, epoch);
+  ctx.live = { ...live, promised: { epoch, by: { ...known, [by]: sent } } };
+  prolong(ctx, epoch);
 }
 
 /** Extends the right to write, counted from the oldest request that the others' promises answer. Spec: ALONE-4 */
-function prolong(work: StepContext, epoch: number): void {
-  const { durable, live, clocks } = work;
+function prolong(ctx: StepContext, epoch: number): void {
+  const { durable, live, clocks } = ctx;
   const { lease } = durable;
   if (lease?.epoch !== epoch) return;
-  const by = othersOf(work);
+  const by = othersOf(ctx);
   const sent = by.map((name) => (live.promised.epoch === epoch ? live.promised.by[name] : undefined));
   const base = oldestOf([clocks, ...sent]);
   if (base === null) return;
   const { ttlMs, hasLeaseDoor } = lease;
   const promised: HeldLease = { epoch, ttlMs, base, bootId: live.bootId, hasLeaseDoor };
   if (!endsLater(promised, lease, { bootId: live.bootId, clocks })) return;
-  setDurable(work, { lease: promised });
-  work.live = { ...live, missing: null };
-  work.reasons.push({ kind: "promises-held", epoch, by });
+  setDurable(ctx, { lease: promised });
+  ctx.live = { ...live, missing: null };
+  ctx.events.push({ kind: "promises-held", epoch, by });
 }
 
 /**
@@ -165,20 +162,20 @@ function othersOf({ durable: { electorate, host } }: Pick<StepContext, "durable"
 }
 
 /** Answers a peer that asks for a promise. The promise is on disk before the answer leaves. */
-export function answerPromise(work: StepContext, request: PromiseRequest): void {
+export function answerPromise(ctx: StepContext, request: PromiseRequest): void {
   const { holder, epoch } = request;
-  const refusal = whyNotPromise(work, request);
-  work.effects.push({ kind: "answer-promise", refusal });
+  const refusal = whyNotPromise(ctx, request);
+  ctx.effects.push({ kind: "answer-promise", refusal });
   if (refusal !== null) {
-    work.reasons.push({ kind: "promise-refused", holder, epoch, code: refusal });
+    ctx.events.push({ kind: "promise-refused", holder, epoch, code: refusal });
     return;
   }
-  const { promise } = work.durable;
-  const leftMs = promise ? promiseLeftMs(promise, work.live.bootId, work.clocks) : 0;
+  const { promise } = ctx.durable;
+  const leftMs = promise ? promiseLeftMs(promise, ctx.live.bootId, ctx.clocks) : 0;
   // An earlier promise may bind for longer, and is not shortened.
   const bindsMs = Math.max(request.bindsMs, Math.ceil(leftMs));
-  setDurable(work, { promise: { ...request, bindsMs, base: work.clocks, bootId: work.live.bootId } });
-  work.reasons.push({ kind: "promise-given", holder, epoch });
+  setDurable(ctx, { promise: { ...request, bindsMs, base: ctx.clocks, bootId: ctx.live.bootId } });
+  ctx.events.push({ kind: "promise-given", holder, epoch });
 }
 
 /** Spec: ALONE-4 */
@@ -222,13 +219,13 @@ export function isBound(
 }
 
 /** Deletes a promise that is over. */
-export function forgetPromise(work: StepContext): void {
-  const { promise } = work.durable;
-  if (promise && promiseLeftMs(promise, work.live.bootId, work.clocks) <= 0) setDurable(work, { promise: null });
+export function forgetPromise(ctx: StepContext): void {
+  const { promise } = ctx.durable;
+  if (promise && promiseLeftMs(promise, ctx.live.bootId, ctx.clocks) <= 0) setDurable(ctx, { promise: null });
 }
 
 /** It is unknown how long this process was away. So an earlier promise is counted again, from the beginning. */
-export function countPromiseAnew(work: StepContext): void {
-  const { promise } = work.durable;
-  if (promise) setDurable(work, { promise: { ...promise, base: work.clocks, bootId: work.live.bootId } });
+export function countPromiseAnew(ctx: StepContext): void {
+  const { promise } = ctx.durable;
+  if (promise) setDurable(ctx, { promise: { ...promise, base: ctx.clocks, bootId: ctx.live.bootId } });
 }

@@ -19,8 +19,8 @@ const UNTOUCHED: ReadonlySet<string> = new Set([
  * before.
  * Spec: RECOVER-2
  */
-export function recordReplacing(work: StepContext, taskId: number): void {
-  if (isUnderWay(work, taskId) && !work.durable.isDamaged) setDurable(work, { isDamaged: true });
+export function recordReplacing(ctx: StepContext, taskId: number): void {
+  if (isUnderWay(ctx, taskId) && !ctx.durable.isDamaged) setDurable(ctx, { isDamaged: true });
 }
 
 /** Why the engine may not do that, for people; null if it may, because the event was stored. */
@@ -37,10 +37,10 @@ function isUnderWay({ phase }: Pick<MemberState, "phase">, taskId: number): bool
  * A rebuilt data directory holds nothing of this member's own, and its earlier acknowledgements count no more.
  * Spec: RECOVER-2, RECOVER-3
  */
-export function finishRebuild(work: StepContext, outcome: Outcome): void {
+export function finishRebuild(ctx: StepContext, outcome: Outcome): void {
   if (outcome.ok) {
-    const incarnation = outcome.value ?? work.durable.incarnation;
-    return setDurable(work, {
+    const incarnation = outcome.value ?? ctx.durable.incarnation;
+    return setDurable(ctx, {
       isDamaged: false,
       incarnation,
       furthest: null,
@@ -51,6 +51,6 @@ export function finishRebuild(work: StepContext, outcome: Outcome): void {
       upstream: null,
     });
   }
-  const isDamaged = !UNTOUCHED.has(outcome.code) || work.live.wasDamaged;
-  if (isDamaged !== work.durable.isDamaged) setDurable(work, { isDamaged });
+  const isDamaged = !UNTOUCHED.has(outcome.code) || ctx.live.wasDamaged;
+  if (isDamaged !== ctx.durable.isDamaged) setDurable(ctx, { isDamaged });
 }

@@ -76,7 +76,7 @@ export interface MemberDurable {
   /** The location of this state when the coordinator last answered; elsewhere it may be a copy. Null before that. */
   place: string | null;
   systemId: string | null;
-  /** Until it is founded, the agent only observes. */
+  /** Until it is bootstrapped, the agent only observes. */
   founded: boolean;
   epochSeen: Epoch;
   opSeen: number;
@@ -192,7 +192,7 @@ export interface Queued {
   lease: HeldLease | null;
 }
 
-/** Client sessions are blocked for a switch, and replication goes on. The block ends by itself after `forMs`. */
+/** Client sessions are blocked for a switch, and replication continues. The block ends by itself after `forMs`. */
 export interface SessionBlock {
   base: Clocks;
   forMs: number;
@@ -352,7 +352,7 @@ export interface MemberStep {
   state: MemberState;
   fsync: boolean;
   effects: MemberEffect[];
-  reasons: MemberLogEvent[];
+  events: MemberLogEvent[];
 }
 
 /** A server that was not observed yet, or a host without one. */

@@ -60,41 +60,41 @@ type PhaseOf<K extends MemberPhase["kind"]> = Extract<MemberPhase, { kind: K }>;
 
 /** Handles one event. Throws only if an invariant is broken: the shell then fences and ends. Spec: LEASE-3 */
 export function step(state: MemberState, event: MemberEvent): MemberStep {
-  const work = beginStep(state, event.clocks);
-  lookAtTheTime(work);
+  const ctx = beginStep(state, event.clocks);
+  lookAtTheTime(ctx);
   switch (event.kind) {
     case "finished":
-      finish(work, event);
+      finish(ctx, event);
       break;
     case "progressed":
-      noteProgress(work, event);
+      noteProgress(ctx, event);
       break;
     case "replacing":
-      recordReplacing(work, event.taskId);
+      recordReplacing(ctx, event.taskId);
       break;
     case "observed":
-      work.live = { ...work.live, lookedAfter: event.after };
-      observe(work, event.view);
+      ctx.live = { ...ctx.live, lookedAfter: event.after };
+      observe(ctx, event.view);
       break;
     case "replied":
-      recordReply(work, event.sent, event.reply);
+      recordReply(ctx, event.sent, event.reply);
       break;
     case "asked-to-promise":
-      answerPromise(work, event.request);
+      answerPromise(ctx, event.request);
       break;
     case "promised":
-      recordPromise(work, event);
+      recordPromise(ctx, event);
       break;
     case "firewall-set":
-      recordFirewall(work, event);
+      recordFirewall(ctx, event);
       break;
     case "tick":
       break;
   }
-  askForPromises(work);
+  askForPromises(ctx);
   // A rule that the kernel has refused is requested again with the next event, not at once.
-  if (event.kind !== "firewall-set") updateFirewall(work);
-  return end(state, work);
+  if (event.kind !== "firewall-set") updateFirewall(ctx);
+  return end(state, ctx);
 }
 
 /**
@@ -105,16 +105,16 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
 export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks): MemberStep {
   const closed: MemberPhase = { kind: "closed", running: null, queued: null };
   const before: MemberState = { durable, phase: durable.founded ? closed : { kind: "observing" }, live };
-  const work = beginStep({ ...before, live: { ...live, answered: clocks } }, clocks);
-  countPromiseAnew(work);
-  noteSystem(work);
-  if (durable.founded) resume(work);
-  recordHighestPosition(work);
-  presumeFirewall(work, durable);
-  updateFirewall(work);
-  work.reasons.unshift({ kind: "started", phase: work.phase.kind });
-  pollNow(work);
-  return end(before, work);
+  const ctx = beginStep({ ...before, live: { ...live, answered: clocks } }, clocks);
+  countPromiseAnew(ctx);
+  noteSystem(ctx);
+  if (durable.founded) resume(ctx);
+  recordHighestPosition(ctx);
+  presumeFirewall(ctx, durable);
+  updateFirewall(ctx);
+  ctx.events.unshift({ kind: "started", phase: ctx.phase.kind });
+  pollNow(ctx);
+  return end(before, ctx);
 }
 
 /** How long until time alone changes something; null if it never does. */
@@ -138,39 +138,39 @@ function shutLeftMs({ base, forMs }: SessionBlock, clocks: Clocks): number {
 }
 
 /** Spec: LEASE-1, LEASE-3, ALONE-1 */
-function lookAtTheTime(work: StepContext): void {
-  forgetPromise(work);
-  const { phase } = work;
+function lookAtTheTime(ctx: StepContext): void {
+  forgetPromise(ctx);
+  const { phase } = ctx;
   if (phase.kind !== "open" && phase.kind !== "opening") return;
-  const { bootId } = work.live;
-  const isFirewallClosed = (firewallLeftMs(work, work.clocks) ?? 1) <= 0;
-  const isCovered = covers(work.durable, phase.epoch, { bootId, clocks: work.clocks });
+  const { bootId } = ctx.live;
+  const isFirewallClosed = (firewallLeftMs(ctx, ctx.clocks) ?? 1) <= 0;
+  const isCovered = covers(ctx.durable, phase.epoch, { bootId, clocks: ctx.clocks });
   // The kernel has refused to extend it with the lease.
-  if (isFirewallClosed && isCovered) giveUpFirewall(work);
+  if (isFirewallClosed && isCovered) giveUpFirewall(ctx);
   if (isFirewallClosed || !isCovered) {
-    return fence(work, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
+    return fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
   }
   // The coordinator that had the sessions blocked may be gone. The block ends by itself, and clients are let in.
-  if (phase.kind === "open" && phase.sessionBlock && shutLeftMs(phase.sessionBlock, work.clocks) === 0) {
-    work.phase = { ...phase, sessionBlock: null };
-    work.reasons.push({ kind: "door-opened" });
-    pollNow(work);
+  if (phase.kind === "open" && phase.sessionBlock && shutLeftMs(phase.sessionBlock, ctx.clocks) === 0) {
+    ctx.phase = { ...phase, sessionBlock: null };
+    ctx.events.push({ kind: "door-opened" });
+    pollNow(ctx);
   }
 }
 
 /** Spec: OPEN-5, FENCE-3, FENCE-4 */
-function resume(work: StepContext): void {
-  const { attempted, released, policy } = work.durable;
-  const { report } = work.live.view;
+function resume(ctx: StepContext): void {
+  const { attempted, released, policy } = ctx.durable;
+  const { report } = ctx.live.view;
   const isWritable = report.state === "running" && report.writable;
-  const isCovered = covers(work.durable, attempted, { bootId: work.live.bootId, clocks: work.clocks });
+  const isCovered = covers(ctx.durable, attempted, { bootId: ctx.live.bootId, clocks: ctx.clocks });
   if (attempted > released) {
     // An older copy is not opened in place of the server that was open: what it lacks may have been acknowledged.
-    if (isCovered && hasLostLog(work)) return giveUpOlder(work, attempted);
+    if (isCovered && hasLostLog(ctx)) return giveUpOlder(ctx, attempted);
     // A server that does not answer its agent is not dead.
     if (isCovered && (isWritable || report.state === "unresponsive")) {
-      work.phase = { kind: "open", epoch: attempted, running: null, sessionBlock: null };
-      if (isWritable) noteOpened(work, attempted);
+      ctx.phase = { kind: "open", epoch: attempted, running: null, sessionBlock: null };
+      if (isWritable) noteOpened(ctx, attempted);
       return;
     }
     // If the lease runs and the server is stopped, it died while no agent watched, and the replicas have its log. If
@@ -180,46 +180,46 @@ function resume(work: StepContext): void {
     const cause = isRestarted ? "found-in-recovery" : isCovered ? "server-died" : "lease-lost";
     // In MAINTENANCE the operator starts servers.
     const restart = !isCovered && policy !== "maintenance";
-    return fence(work, { releases: attempted, cause, restart, command: null });
+    return fence(ctx, { releases: attempted, cause, restart, command: null });
   }
-  if (isWritable) return fenceUnasked(work);
-  const mayStart = policy === "automatic" && !isUseless(work);
-  if (report.state === "stopped" && mayStart) work.phase = { kind: "closed", running: startServer(work), queued: null };
+  if (isWritable) return fenceUnasked(ctx);
+  const mayStart = policy === "automatic" && !isUseless(ctx);
+  if (report.state === "stopped" && mayStart) ctx.phase = { kind: "closed", running: startServer(ctx), queued: null };
 }
 
 /** Fences a server that was opened without a lease. What it wrote then is of no reign. Spec: CHOOSE-2, FENCE-7 */
-function fenceUnasked(work: StepContext): void {
-  setDurable(work, { wroteOutsideReign: true });
-  fence(work, { releases: work.durable.attempted, cause: "unexpectedly-writable", restart: true, command: null });
+function fenceUnasked(ctx: StepContext): void {
+  setDurable(ctx, { wroteOutsideReign: true });
+  fence(ctx, { releases: ctx.durable.attempted, cause: "unexpectedly-writable", restart: true, command: null });
 }
 
 /** Fences a server whose data directory is an older copy. In MAINTENANCE its operator starts it again. */
-function giveUpOlder(work: StepContext, epoch: number): void {
-  const { furthest: had } = work.durable;
-  const { position: has } = work.live.view;
-  if (had && has) work.reasons.push({ kind: "log-lost", had, has });
-  const restart = work.durable.policy !== "maintenance";
-  fence(work, { releases: epoch, cause: "log-lost", restart, command: null });
+function giveUpOlder(ctx: StepContext, epoch: number): void {
+  const { furthest: had } = ctx.durable;
+  const { position: has } = ctx.live.view;
+  if (had && has) ctx.events.push({ kind: "log-lost", had, has });
+  const restart = ctx.durable.policy !== "maintenance";
+  fence(ctx, { releases: epoch, cause: "log-lost", restart, command: null });
 }
 
-function startServer(work: StepContext) {
-  return run(work, startOf(work, START_DEADLINE_MS), null);
+function startServer(ctx: StepContext) {
+  return run(ctx, startOf(ctx, START_DEADLINE_MS), null);
 }
 
-function observe(work: StepContext, view: ServerView): void {
-  const before = work.live.view;
-  work.live = { ...work.live, view };
-  noteSystem(work);
+function observe(ctx: StepContext, view: ServerView): void {
+  const before = ctx.live.view;
+  ctx.live = { ...ctx.live, view };
+  noteSystem(ctx);
   // New clients are to wait elsewhere as soon as somebody stops a primary's server.
-  const isClosing = work.phase.kind === "open" && isBeingStopped(view) && !isBeingStopped(before);
+  const isClosing = ctx.phase.kind === "open" && isBeingStopped(view) && !isBeingStopped(before);
   const isOtherReport = isClosing || JSON.stringify(before.report) !== JSON.stringify(view.report);
   const isNews = isOtherReport || before.receiver.streaming !== view.receiver.streaming;
   // While the agent ends the server, the others wait for nothing but that end, which is reported at once.
-  const isEnding = work.phase.kind === "fencing" && !work.phase.isGentle;
-  if (isNews && !isEnding) pollNow(work, isOtherReport);
-  judge(work);
-  recordHighestPosition(work);
-  bringToSync(work);
+  const isEnding = ctx.phase.kind === "fencing" && !ctx.phase.isGentle;
+  if (isNews && !isEnding) pollNow(ctx, isOtherReport);
+  judge(ctx);
+  recordHighestPosition(ctx);
+  bringToSync(ctx);
 }
 
 function isBeingStopped({ health }: ServerView): boolean {
@@ -227,188 +227,188 @@ function isBeingStopped({ health }: ServerView): boolean {
 }
 
 /** Binds this agent to the first server that it sees. The coordinator refuses any later one. Spec: ID-4 */
-function noteSystem(work: StepContext): void {
-  const { systemId } = work.live.view;
-  if (work.durable.systemId === null && systemId !== null) setDurable(work, { systemId });
+function noteSystem(ctx: StepContext): void {
+  const { systemId } = ctx.live.view;
+  if (ctx.durable.systemId === null && systemId !== null) setDurable(ctx, { systemId });
 }
 
 /** What an observation means in the present phase. Spec: FOUND-1, FENCE-3 */
-function judge(work: StepContext): void {
-  const { phase, live } = work;
+function judge(ctx: StepContext): void {
+  const { phase, live } = ctx;
   const { report } = live.view;
   switch (phase.kind) {
     case "observing":
     case "fencing":
       return;
     case "closed":
-      if (report.state === "running" && report.writable) fenceUnasked(work);
+      if (report.state === "running" && report.writable) fenceUnasked(ctx);
       return;
     case "opening":
-      if (report.state === "stopped") lose(work, phase);
+      if (report.state === "stopped") lose(ctx, phase);
       return;
     case "open":
-      return judgeOpen(work, phase);
+      return judgeOpen(ctx, phase);
   }
 }
 
 /** Spec: ID-14, OPEN-5, FENCE-2 */
-function judgeOpen(work: StepContext, phase: PhaseOf<"open">): void {
-  const { report } = work.live.view;
+function judgeOpen(ctx: StepContext, phase: PhaseOf<"open">): void {
+  const { report } = ctx.live.view;
   switch (report.state) {
     case "stopped":
     case "starting":
-      return lose(work, phase);
+      return lose(ctx, phase);
     // A server that refuses its agent, or is slow, is alive: only its own end, or the coordinator, ends its reign.
     case "unresponsive":
       return;
     case "running":
-      if (report.writable) return hasLostLog(work) ? giveUpOlder(work, phase.epoch) : noteOpened(work, phase.epoch);
+      if (report.writable) return hasLostLog(ctx) ? giveUpOlder(ctx, phase.epoch) : noteOpened(ctx, phase.epoch);
       // The server is read-only although its agent did not close it: it has crashed and restarted, and is killed first.
-      return fence(work, { releases: phase.epoch, cause: "found-in-recovery", restart: false, command: null });
+      return fence(ctx, { releases: phase.epoch, cause: "found-in-recovery", restart: false, command: null });
   }
 }
 
-function noteOpened(work: StepContext, epoch: number): void {
-  if (epoch > work.durable.opened) setDurable(work, { opened: epoch });
+function noteOpened(ctx: StepContext, epoch: number): void {
+  if (epoch > ctx.durable.opened) setDurable(ctx, { opened: epoch });
 }
 
 /** The server is dead. What is left of its processes is killed, and then the epoch is released. */
-function lose(work: StepContext, phase: { epoch: number }): void {
-  fence(work, { releases: phase.epoch, cause: "server-died", restart: false, command: null });
+function lose(ctx: StepContext, phase: { epoch: number }): void {
+  fence(ctx, { releases: phase.epoch, cause: "server-died", restart: false, command: null });
 }
 
 /** Spec: POLL-3, ONE-2 */
-function recordReply(work: StepContext, sent: Clocks, reply: Reply): void {
+function recordReply(ctx: StepContext, sent: Clocks, reply: Reply): void {
   const { number = 0, mac = "", decides = true } = reply.installation ?? {};
-  const chosen = work.durable.installation?.number ?? 0;
-  if (reply.answersSeq <= work.live.answeredSeq || number < chosen) {
-    work.reasons.push({ kind: "late-reply-dropped", answersSeq: reply.answersSeq });
+  const chosen = ctx.durable.installation?.number ?? 0;
+  if (reply.answersSeq <= ctx.live.answeredSeq || number < chosen) {
+    ctx.events.push({ kind: "late-reply-dropped", answersSeq: reply.answersSeq });
     return;
   }
-  work.live = {
-    ...work.live,
+  ctx.live = {
+    ...ctx.live,
     answeredSeq: reply.answersSeq,
     isUndecided: !decides,
     nonce: reply.nonce,
-    nonceClocks: work.clocks,
+    nonceClocks: ctx.clocks,
     nextPollMs: reply.nextPollMs,
   };
   // The coordinator answers only the agent that it takes for the member.
-  if (work.live.place !== null && work.live.place !== work.durable.place) setDurable(work, { place: work.live.place });
-  if (number > chosen) chooseCoordinator(work, { number, mac });
-  if (decides) recordDecisions(work, sent, reply);
+  if (ctx.live.place !== null && ctx.live.place !== ctx.durable.place) setDurable(ctx, { place: ctx.live.place });
+  if (number > chosen) chooseCoordinator(ctx, { number, mac });
+  if (decides) recordDecisions(ctx, sent, reply);
 }
 
 /** The next poll confirms the number, when it is on disk. */
-function chooseCoordinator(work: StepContext, installation: SignedInstallation): void {
-  setDurable(work, { installation });
-  work.reasons.push({ kind: "coordinator-chosen", installation: installation.number });
-  pollNow(work);
+function chooseCoordinator(ctx: StepContext, installation: SignedInstallation): void {
+  setDurable(ctx, { installation });
+  ctx.events.push({ kind: "coordinator-chosen", installation: installation.number });
+  pollNow(ctx);
 }
 
-function recordDecisions(work: StepContext, sent: Clocks, reply: Reply): void {
+function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
   // Once the server is closed, the coordinator must hear whose promise was missing.
-  const missing = work.phase.kind === "open" ? null : work.live.missing;
-  work.live = { ...work.live, answered: sent, asked: null, missing };
-  remember(work, reply);
-  recordSyncSet(work, reply);
-  const lease = heldLease(work, sent, reply);
-  extend(work, lease);
-  rememberElectorate(work, reply, lease !== null && work.durable.lease === lease);
-  if (reply.leaseEnded) loseReign(work, reply.leaseEnded.epoch);
-  for (const command of reply.commands) obey(work, command, lease);
+  const missing = ctx.phase.kind === "open" ? null : ctx.live.missing;
+  ctx.live = { ...ctx.live, answered: sent, asked: null, missing };
+  remember(ctx, reply);
+  recordSyncSet(ctx, reply);
+  const lease = heldLease(ctx, sent, reply);
+  extend(ctx, lease);
+  rememberElectorate(ctx, reply, lease !== null && ctx.durable.lease === lease);
+  if (reply.leaseEnded) loseReign(ctx, reply.leaseEnded.epoch);
+  for (const command of reply.commands) obey(ctx, command, lease);
 }
 
-function remember(work: StepContext, reply: Reply): void {
-  if (reply.version <= work.durable.version) return;
+function remember(ctx: StepContext, reply: Reply): void {
+  if (reply.version <= ctx.durable.version) return;
   const { policy, policyVersion, version, mac } = reply;
-  setDurable(work, { policy, policyVersion, version, mac });
+  setDurable(ctx, { policy, policyVersion, version, mac });
 }
 
 /** The electorate comes with each lease. Only a change of it is written. Spec: ALONE-6 */
-function rememberElectorate(work: StepContext, { lease }: Reply, isHeld: boolean): void {
+function rememberElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean): void {
   if (!lease) return;
   const { electorate, electorateVersion } = lease;
   // If the member keeps an earlier right to write that ends later, promises must cover the longer of the two.
-  const promiseBindsMs = isHeld ? lease.promiseBindsMs : Math.max(lease.promiseBindsMs, work.durable.promiseBindsMs);
-  if (promiseBindsMs !== work.durable.promiseBindsMs) setDurable(work, { promiseBindsMs });
-  if (electorateVersion > work.durable.electorate.version) {
-    setDurable(work, { electorate: { version: electorateVersion, members: electorate } });
+  const promiseBindsMs = isHeld ? lease.promiseBindsMs : Math.max(lease.promiseBindsMs, ctx.durable.promiseBindsMs);
+  if (promiseBindsMs !== ctx.durable.promiseBindsMs) setDurable(ctx, { promiseBindsMs });
+  if (electorateVersion > ctx.durable.electorate.version) {
+    setDurable(ctx, { electorate: { version: electorateVersion, members: electorate } });
   }
 }
 
 /** Spec: POLL-1 */
-function heldLease(work: StepContext, sent: Clocks, reply: Reply): HeldLease | null {
+function heldLease(ctx: StepContext, sent: Clocks, reply: Reply): HeldLease | null {
   if (!reply.lease) return null;
   const { epoch, ttlMs, hasLeaseDoor } = reply.lease;
-  return { epoch, ttlMs, base: sent, bootId: work.live.bootId, hasLeaseDoor };
+  return { epoch, ttlMs, base: sent, bootId: ctx.live.bootId, hasLeaseDoor };
 }
 
 /** Spec: LEASE-7 */
-function extend(work: StepContext, lease: HeldLease | null): void {
-  const { phase } = work;
+function extend(ctx: StepContext, lease: HeldLease | null): void {
+  const { phase } = ctx;
   if (!lease || (phase.kind !== "open" && phase.kind !== "opening") || lease.epoch !== phase.epoch) return;
-  const { bootId } = work.live;
-  const held = work.durable.lease;
+  const { bootId } = ctx.live;
+  const held = ctx.durable.lease;
   // What the members have promised meanwhile may last longer than this lease.
-  if (held?.epoch === lease.epoch && endsLater(held, lease, { bootId, clocks: work.clocks })) return;
-  setDurable(work, { lease });
-  work.reasons.push({ kind: "lease-extended", epoch: lease.epoch });
+  if (held?.epoch === lease.epoch && endsLater(held, lease, { bootId, clocks: ctx.clocks })) return;
+  setDurable(ctx, { lease });
+  ctx.events.push({ kind: "lease-extended", epoch: lease.epoch });
 }
 
 /** Spec: POLL-5, PROOF-6 */
-function loseReign(work: StepContext, epoch: number): void {
-  const { phase } = work;
+function loseReign(ctx: StepContext, epoch: number): void {
+  const { phase } = ctx;
   if ((phase.kind !== "open" && phase.kind !== "opening") || phase.epoch !== epoch) return;
-  fence(work, { releases: epoch, cause: "lease-lost", restart: true, command: null });
+  fence(ctx, { releases: epoch, cause: "lease-lost", restart: true, command: null });
 }
 
 /** The next poll reports it. */
-function noteProgress(work: StepContext, { taskId, value }: Extract<MemberEvent, { kind: "progressed" }>): void {
-  const { phase } = work;
+function noteProgress(ctx: StepContext, { taskId, value }: Extract<MemberEvent, { kind: "progressed" }>): void {
+  const { phase } = ctx;
   if (phase.kind !== "closed" || phase.running?.id !== taskId || phase.running.command === null) return;
-  noteResult(work, { ...phase.running.command, outcome: "accepted", code: "", value, detail: "" });
+  noteResult(ctx, { ...phase.running.command, outcome: "accepted", code: "", value, detail: "" });
 }
 
 /** Spec: OPEN-7 */
-function finish(work: StepContext, event: Extract<MemberEvent, { kind: "finished" }>): void {
-  if (finishSync(work, event)) return;
-  const { phase } = work;
+function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished" }>): void {
+  if (finishSync(ctx, event)) return;
+  const { phase } = ctx;
   // The result of a task that a fence has interrupted is not reported.
   if (phase.kind === "observing" || phase.running?.id !== event.taskId) return;
   const { running } = phase;
   const { outcome } = event;
   const code = outcome.ok ? "" : outcome.code;
-  work.reasons.push({ kind: "task-ended", task: running.kind, ok: outcome.ok, code });
+  ctx.events.push({ kind: "task-ended", task: running.kind, ok: outcome.ok, code });
   switch (phase.kind) {
     case "opening":
-      if (outcome.ok) work.phase = { kind: "open", epoch: phase.epoch, running: null, sessionBlock: null };
-      else fence(work, { releases: phase.epoch, cause: "promotion-failed", restart: true, command: null });
-      if (outcome.ok) noteOpened(work, phase.epoch);
-      if (outcome.ok) work.reasons.push({ kind: "opened", epoch: phase.epoch });
+      if (outcome.ok) ctx.phase = { kind: "open", epoch: phase.epoch, running: null, sessionBlock: null };
+      else fence(ctx, { releases: phase.epoch, cause: "promotion-failed", restart: true, command: null });
+      if (outcome.ok) noteOpened(ctx, phase.epoch);
+      if (outcome.ok) ctx.events.push({ kind: "opened", epoch: phase.epoch });
       break;
     case "open":
-      work.phase = {
+      ctx.phase = {
         ...phase,
         running: null,
         sessionBlock: isShutAfter(running.kind, outcome.ok) ? phase.sessionBlock : null,
       };
       break;
     case "fencing":
-      return finishFence(work, phase, outcome);
+      return finishFence(ctx, phase, outcome);
     case "closed":
-      if (running.kind === "freeze" && outcome.ok) work.live = { ...work.live, frozenOp: work.durable.frozenOp };
-      if (isRebuild(running.kind)) finishRebuild(work, outcome);
-      work.phase = { kind: "closed", running: null, queued: null };
+      if (running.kind === "freeze" && outcome.ok) ctx.live = { ...ctx.live, frozenOp: ctx.durable.frozenOp };
+      if (isRebuild(running.kind)) finishRebuild(ctx, outcome);
+      ctx.phase = { kind: "closed", running: null, queued: null };
       break;
   }
   if (running.command) {
     // The new data incarnation is in the head of every poll.
     const value = outcome.ok && !isRebuild(running.kind) ? (outcome.value ?? "") : "";
     const detail = outcome.detail ?? "";
-    answer(work, { ...running.command, outcome: outcome.ok ? "done" : "failed", code, value, detail });
+    answer(ctx, { ...running.command, outcome: outcome.ok ? "done" : "failed", code, value, detail });
   }
-  if (phase.kind === "closed" && phase.queued) perform(work, phase.queued.command, phase.queued.lease);
+  if (phase.kind === "closed" && phase.queued) perform(ctx, phase.queued.command, phase.queued.lease);
 }
 
 /** Whether sessions are still blocked after a task: not if blocking them has failed, nor if the block was lifted. */
@@ -417,7 +417,7 @@ function isShutAfter(task: TaskKind, ok: boolean): boolean {
 }
 
 /**
- * Why a server can still write after its fence: it may have been started by hand while the agent stood still.
+ * Why a server can still write after its fence: it may have been started by hand while the agent hung.
  * Spec: PROOF-2
  */
 function whyNotOver({ live }: StepContext): { code: string; detail: string } | null {
@@ -427,31 +427,31 @@ function whyNotOver({ live }: StepContext): { code: string; detail: string } | n
 }
 
 /** Spec: PROOF-2, PROOF-3 */
-function finishFence(work: StepContext, phase: PhaseOf<"fencing">, outcome: TaskOutcome): void {
+function finishFence(ctx: StepContext, phase: PhaseOf<"fencing">, outcome: TaskOutcome): void {
   const { releases, cause, restart, running, isGentle } = phase;
-  const trouble = outcome.ok ? whyNotOver(work) : outcome;
+  const trouble = outcome.ok ? whyNotOver(ctx) : outcome;
   if (trouble !== null) {
-    if (trouble.code === "writable") setDurable(work, { wroteOutsideReign: true });
+    if (trouble.code === "writable") setDurable(ctx, { wroteOutsideReign: true });
     // Nothing is released before it is certain that the server cannot write, however many fences that takes.
-    work.reasons.push({ kind: "fence-failed", code: trouble.code, detail: trouble.detail });
+    ctx.events.push({ kind: "fence-failed", code: trouble.code, detail: trouble.detail });
     // A server that was started writable is not left alone, even in MAINTENANCE.
     const mayWait = isGentle && trouble.code !== "writable";
-    const task = run(work, fenceTask(work, mayWait, 0), running.command);
-    work.phase = { ...phase, isGentle: mayWait, running: task };
+    const task = run(ctx, fenceTask(ctx, mayWait, 0), running.command);
+    ctx.phase = { ...phase, isGentle: mayWait, running: task };
     return;
   }
-  if (releases > work.durable.released) setDurable(work, { released: releases, releaseCause: cause });
-  if (work.durable.lease) setDurable(work, { lease: null });
-  work.reasons.push({ kind: "released", epoch: releases, cause });
-  if (running.command) answer(work, { ...running.command, outcome: "done", code: "", value: "", detail: "" });
-  work.phase = { kind: "closed", running: restart ? startServer(work) : null, queued: null };
-  pollNow(work);
+  if (releases > ctx.durable.released) setDurable(ctx, { released: releases, releaseCause: cause });
+  if (ctx.durable.lease) setDurable(ctx, { lease: null });
+  ctx.events.push({ kind: "released", epoch: releases, cause });
+  if (running.command) answer(ctx, { ...running.command, outcome: "done", code: "", value: "", detail: "" });
+  ctx.phase = { kind: "closed", running: restart ? startServer(ctx) : null, queued: null };
+  pollNow(ctx);
 }
 
-function end(before: MemberState, work: StepContext): MemberStep {
-  const state: MemberState = { durable: work.durable, phase: work.phase, live: work.live };
+function end(before: MemberState, ctx: StepContext): MemberStep {
+  const state: MemberState = { durable: ctx.durable, phase: ctx.phase, live: ctx.live };
   assertMemberInvariants(before, state);
-  return { state, fsync: mustSync(before.durable, state.durable), effects: work.effects, reasons: work.reasons };
+  return { state, fsync: mustSync(before.durable, state.durable), effects: ctx.effects, events: ctx.events };
 }
 
 /**

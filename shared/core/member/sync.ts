@@ -18,41 +18,38 @@ export function isSynced({ durable, live }: Pick<MemberState, "durable" | "live"
 }
 
 /** Stores a newer set from a reply. Spec: SYNC-2 */
-export function recordSyncSet(work: StepContext, { sync }: Reply): void {
-  if (sync === null || sync.version <= work.durable.syncSet.version) return;
-  setDurable(work, { syncSet: sync });
-  work.live = { ...work.live, sync: NO_SYNC };
-  bringToSync(work);
+export function recordSyncSet(ctx: StepContext, { sync }: Reply): void {
+  if (sync === null || sync.version <= ctx.durable.syncSet.version) return;
+  setDurable(ctx, { syncSet: sync });
+  ctx.live = { ...ctx.live, sync: NO_SYNC };
+  bringToSync(ctx);
 }
 
 /** Makes the running server use its newest set, unless it does so or is about to. */
-export function bringToSync(work: StepContext): void {
-  foundByMembership(work);
-  const { durable, live, phase } = work;
+export function bringToSync(ctx: StepContext): void {
+  foundByMembership(ctx);
+  const { durable, live, phase } = ctx;
   const isUp = live.view.report.state === "running";
-  if (!isUp && (live.sync.applied > 0 || live.sync.taskId !== null)) work.live = { ...live, sync: NO_SYNC };
-  const isOurs = durable.founded && phase.kind !== "observing" && phase.kind !== "fencing" && !isDataInDoubt(work);
-  if (!isUp || !isOurs || durable.syncSet.version === 0 || isSynced(work) || live.sync.taskId !== null) return;
-  const taskId = startTask(work, { kind: "sync", set: durable.syncSet, deadlineMs: SYNC_DEADLINE_MS });
-  work.live = { ...work.live, sync: { applied: 0, taskId } };
+  if (!isUp && (live.sync.applied > 0 || live.sync.taskId !== null)) ctx.live = { ...live, sync: NO_SYNC };
+  const isOurs = durable.founded && phase.kind !== "observing" && phase.kind !== "fencing" && !isDataInDoubt(ctx);
+  if (!isUp || !isOurs || durable.syncSet.version === 0 || isSynced(ctx) || live.sync.taskId !== null) return;
+  const taskId = startTask(ctx, { kind: "sync", set: durable.syncSet, deadlineMs: SYNC_DEADLINE_MS });
+  ctx.live = { ...ctx.live, sync: { applied: 0, taskId } };
 }
 
 /** Only members of a founded dataservice get a set. It founds this member as soon as its server runs read-only. */
-function foundByMembership(work: StepContext): void {
-  const { report } = work.live.view;
-  if (work.phase.kind !== "observing" || work.durable.syncSet.version === 0) return;
-  if (isStandby(report)) beFounded(work);
+function foundByMembership(ctx: StepContext): void {
+  const { report } = ctx.live.view;
+  if (ctx.phase.kind !== "observing" || ctx.durable.syncSet.version === 0) return;
+  if (isStandby(report)) beFounded(ctx);
 }
 
 /** Handles the end of a sync task; false for other tasks. A failed one is repeated with the next observation. */
-export function finishSync(
-  work: StepContext,
-  { taskId, outcome }: Extract<MemberEvent, { kind: "finished" }>,
-): boolean {
-  if (work.live.sync.taskId !== taskId) return false;
-  const applied = outcome.ok ? work.durable.syncSet.version : 0;
-  work.live = { ...work.live, sync: { applied, taskId: null } };
-  work.reasons.push({ kind: "task-ended", task: "sync", ok: outcome.ok, code: outcome.ok ? "" : outcome.code });
-  if (outcome.ok) pollNow(work, false);
+export function finishSync(ctx: StepContext, { taskId, outcome }: Extract<MemberEvent, { kind: "finished" }>): boolean {
+  if (ctx.live.sync.taskId !== taskId) return false;
+  const applied = outcome.ok ? ctx.durable.syncSet.version : 0;
+  ctx.live = { ...ctx.live, sync: { applied, taskId: null } };
+  ctx.events.push({ kind: "task-ended", task: "sync", ok: outcome.ok, code: outcome.ok ? "" : outcome.code });
+  if (outcome.ok) pollNow(ctx, false);
   return true;
 }

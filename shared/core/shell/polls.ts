@@ -12,7 +12,7 @@ const OBSERVATION = { freshMs: 20, patienceMs: 50 };
 /** The same after a peer's nudge. With news this host would have polled by itself, and others wait for its poll. */
 const OBSERVATION_FOR_PEER = { freshMs: 60, patienceMs: 20 };
 /** How long the first poll of a process waits for the lease firewall. */
-const FIREWALL_PATIENCE_MS = 50;
+const FIREWALL_TIMEOUT_MS = 50;
 /** The pause after an unanswered poll: short while a lease runs, or connectors let clients through under a proof. */
 const RETRY_IN_NEED_MS = 100;
 const RETRY_AT_REST_MS = 1_000;
@@ -33,7 +33,7 @@ export class Polls {
   #seq = 0;
   #isPolling = false;
   #mustPollAgain = false;
-  #callOffNext: () => void = () => {};
+  #cancelNext: () => void = () => {};
   /** Why the next poll is sent. */
   #occasion: Occasion = { hasNews: false, isHinted: false };
 
@@ -49,7 +49,7 @@ export class Polls {
   }
 
   stop(): void {
-    this.#callOffNext();
+    this.#cancelNext();
   }
 
   /** Polls at once. If the news concerns other hosts, they are nudged once the coordinator has it. Spec: PEER-1 */
@@ -70,7 +70,7 @@ export class Polls {
       return;
     }
     this.#isPolling = true;
-    this.#callOffNext();
+    this.#cancelNext();
     // This poll can then also report what follows from the same event, such as the end of a task after its observation.
     this.#ports.soon(() => this.#afterObservation(() => this.#afterFirewall(() => this.#send())));
   }
@@ -84,7 +84,7 @@ export class Polls {
   /** The first poll of an agent that was started beside an open server must be able to report its firewall. */
   #afterFirewall(then: () => void): void {
     if (this.#seq > 0) return then();
-    this.#waitFor((done) => this.#firewallRequests.whenSet(done), FIREWALL_PATIENCE_MS, then);
+    this.#waitFor((done) => this.#firewallRequests.whenSet(done), FIREWALL_TIMEOUT_MS, then);
   }
 
   /** Calls `then` when `begin` says that it is done, or after `patienceMs`. */
@@ -93,10 +93,10 @@ export class Polls {
     const goOn = (): void => {
       if (isOver) return;
       isOver = true;
-      callOff();
+      cancel();
       then();
     };
-    const callOff = this.#ports.after(patienceMs, goOn);
+    const cancel = this.#ports.after(patienceMs, goOn);
     begin(goOn);
   }
 
@@ -135,6 +135,6 @@ export class Polls {
     if (this.#mustPollAgain && isAnswered) return this.pollSoon();
     const isOpen = state.phase.kind === "open" || state.phase.kind === "opening";
     const retryMs = isOpen || this.#ports.letsClientsThrough() ? RETRY_IN_NEED_MS : RETRY_AT_REST_MS;
-    this.#callOffNext = this.#ports.after(isAnswered ? state.live.nextPollMs : retryMs, () => this.pollSoon());
+    this.#cancelNext = this.#ports.after(isAnswered ? state.live.nextPollMs : retryMs, () => this.pollSoon());
   }
 }

@@ -20,7 +20,7 @@ import type { Member, Outcome, ShellPorts } from "./ports.ts";
 const FENCE_AGAIN_MS = 50;
 /** If the end of a task could not be stored, it is handed in again after this long. */
 const KEEP_RETRY_MS = 1_000;
-const CALLED_OFF: Outcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
+const CANCELLED: Outcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
 export class AgentShell implements Member {
   readonly #ports: ShellPorts;
@@ -30,7 +30,7 @@ export class AgentShell implements Member {
   readonly #polls: Polls;
   #state: MemberState;
   #isStopped = false;
-  #callOffDeadline: () => void = () => {};
+  #cancelDeadline: () => void = () => {};
   /** The answer to the peer whose request is being handled; undefined until it is known. */
   #promised: PromiseRefusal | null | undefined;
 
@@ -59,10 +59,10 @@ export class AgentShell implements Member {
     this.#actOn(this.#first);
   }
 
-  /** Ends the agent's work; the server and its lease go on. Spec: FENCE-5 */
+  /** Ends the agent's work; the server and its lease continue. Spec: FENCE-5 */
   stop(): void {
     this.#isStopped = true;
-    this.#callOffDeadline();
+    this.#cancelDeadline();
     this.#polls.stop();
   }
 
@@ -128,9 +128,9 @@ export class AgentShell implements Member {
     if (event.kind === "finished") after(KEEP_RETRY_MS, () => this.handle({ ...event, clocks: clocks() }));
   }
 
-  #actOn({ state, reasons, effects }: MemberStep): void {
+  #actOn({ state, events, effects }: MemberStep): void {
     this.#state = state;
-    for (const reason of reasons) this.#ports.onLogEvent(reason);
+    for (const reason of events) this.#ports.onLogEvent(reason);
     this.#ports.guard(state);
     // The simulator can end an agent between any two effects.
     for (const effect of effects) if (!this.#isStopped) this.#perform(effect);
@@ -193,7 +193,7 @@ export class AgentShell implements Member {
       const { phase } = this.#state;
       // A fence may have begun meanwhile. Its server must not be opened.
       const isOvertaken = phase.kind !== "opening" || phase.running.id !== task.id;
-      answer(!firewall.ok ? { ...firewall, code: "no-door" } : isOvertaken ? CALLED_OFF : firewall);
+      answer(!firewall.ok ? { ...firewall, code: "no-door" } : isOvertaken ? CANCELLED : firewall);
     });
   }
 
@@ -209,8 +209,8 @@ export class AgentShell implements Member {
   /** Spec: LEASE-1 */
   #watchDeadline(): void {
     const { machine, clocks, after } = this.#ports;
-    this.#callOffDeadline();
+    this.#cancelDeadline();
     const waitMs = machine.nextDeadlineMs(this.#state, clocks());
-    if (waitMs !== null) this.#callOffDeadline = after(Math.ceil(waitMs) + 1, () => this.lookAtTheTime());
+    if (waitMs !== null) this.#cancelDeadline = after(Math.ceil(waitMs) + 1, () => this.lookAtTheTime());
   }
 }

@@ -7,7 +7,7 @@ const SERVER = {
   isPrimary: false as boolean,
   engine: "PostgreSQL",
   log: "WAL",
-  /** `Trouble.detail`, `.names` and `.remedy`, as the agent has sent them. */
+  /** `ProblemReport.detail`, `.names` and `.remedy`, as the agent has sent them. */
   said: "...",
   names: [] as readonly string[],
   advice: "",

@@ -164,9 +164,9 @@ test("the bad lines come first, each with its remedy below", () => {
   const shown = showChecks([
     { name: "a", ok: true, detail: "fine" },
     { name: "b", ok: true, level: "warning", detail: "slow: buy another", remedy: "buy another" },
-    { name: "c", ok: false, detail: "broken: mend it" },
+    { name: "c", ok: false, detail: "broken: fix it" },
   ]);
-  expect(shown).toBe(`FAIL  c: broken: mend it
+  expect(shown).toBe(`FAIL  c: broken: fix it
 WARN  b: slow
       -> buy another
 ok    a: fine

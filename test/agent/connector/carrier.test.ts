@@ -57,7 +57,7 @@ async function busy(thresholds = AT_ONCE) {
 }
 
 describe("a lent session", () => {
-  test("is carried while the connector's own thread stands still", async () => {
+  test("is carried while the connector's own thread hangs", async () => {
     const { lent } = await busy();
     const { client, backend } = await lent();
     const before = backend.count;
@@ -115,7 +115,7 @@ describe("a lent session", () => {
   });
 
   // Spec: DOOR-2
-  test("pauses in both directions when its proof runs out, and goes on with the next", async () => {
+  test("pauses in both directions when its proof runs out, and continues with the next", async () => {
     const { carrier, connector, serverPort, readOnlyPort, lent } = await busy();
     const { client, backend } = await lent(readOnlyPort);
     const counts = () => [backend.count, client.count];

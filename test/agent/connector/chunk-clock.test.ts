@@ -18,7 +18,7 @@ test("the time between two readings counts, and a sleep in it", () => {
   // The boot clock goes in steps of ten, and so may be read late. Time never goes back.
   vi.advanceTimersByTime(2);
   expect([now(), readings]).toEqual([1_009, 2]);
-  // The machine sleeps: only the process's own clock stands still.
+  // The machine sleeps: only the process's own clock does not advance.
   bootMs += 60_000;
   vi.setSystemTime(Date.now() + 60_000);
   expect(now()).toBe(61_000);

@@ -240,7 +240,7 @@ describe("holding", () => {
     expect(backend.bytes.equals(early)).toBe(true);
   });
 
-  test("new clients wait while the newest route names no primary, and open sessions go on", async () => {
+  test("new clients wait while the newest route names no primary, and open sessions continue", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -637,7 +637,7 @@ describe("refusing", () => {
     expect(client.text).toContain("C57P03");
   });
 
-  test("offline: at once, while open sessions go on", async () => {
+  test("offline: at once, while open sessions continue", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);

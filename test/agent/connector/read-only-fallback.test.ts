@@ -162,7 +162,7 @@ describe("a reader's session on the primary", () => {
     expect(await client.heard(5)).toBe("Rdown");
   });
 
-  test("ends when that proof stays away for the hold time; one on a replica goes on", async () => {
+  test("ends when that proof stays away for the hold time; one on a replica continues", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 60_000 });
     connector.setRoutes([route(1, one.port, 500), readers(1, {})], 1_000);

@@ -10,37 +10,37 @@ function accept(...routes: Arrival[]): ReadOnlyState {
   return routes.reduce((state, [next, sentMs]) => READ_ONLY.accept(state, next, sentMs).state, READ_ONLY.unheard);
 }
 
-const course = { epoch: 4, target: upstream("db2", 2) };
+const destination = { epoch: 4, target: upstream("db2", 2) };
 const both = { db2: 2, db3: 3 };
 
 // Spec: READ-1
 describe("a list of replicas", () => {
   test("covers each of them until its duration, counted from the sending of the request, is over", () => {
     const state = accept([readers(4, both, 500), 1_000]);
-    expect(READ_ONLY.covers(state, course, 1_499)).toBe(true);
-    expect(READ_ONLY.covers(state, course, 1_500)).toBe(false);
+    expect(READ_ONLY.covers(state, destination, 1_499)).toBe(true);
+    expect(READ_ONLY.covers(state, destination, 1_500)).toBe(false);
     expect(READ_ONLY.dialable(state, 1_499).map(({ target }) => target.member)).toEqual(["db2", "db3"]);
     expect(READ_ONLY.dialable(state, 1_500)).toEqual([]);
-    expect(READ_ONLY.isSuperseded(state, course)).toBe(false);
+    expect(READ_ONLY.isSuperseded(state, destination)).toBe(false);
   });
 
   test("supersedes what it does not name, in the same epoch and in a higher one", () => {
     for (const epoch of [4, 5]) {
       const state = accept([readers(4, both), 0], [readers(epoch, { db3: 3 }), 10]);
-      expect(READ_ONLY.isSuperseded(state, course)).toBe(true);
-      expect(READ_ONLY.covers(state, course, 11)).toBe(false);
+      expect(READ_ONLY.isSuperseded(state, destination)).toBe(true);
+      expect(READ_ONLY.covers(state, destination, 11)).toBe(false);
     }
   });
 
   test("supersedes a replica that moved to another address", () => {
     const state = accept([readers(4, both), 0], [readers(4, { db2: 9 }), 10]);
-    expect(READ_ONLY.isSuperseded(state, course)).toBe(true);
+    expect(READ_ONLY.isSuperseded(state, destination)).toBe(true);
   });
 
   test("of a higher epoch keeps the sessions of the replicas that it names", () => {
     const state = accept([readers(4, both), 0], [readers(5, { db2: 2 }), 10]);
-    expect(READ_ONLY.isSuperseded(state, course)).toBe(false);
-    expect(READ_ONLY.covers(state, course, 11)).toBe(true);
+    expect(READ_ONLY.isSuperseded(state, destination)).toBe(false);
+    expect(READ_ONLY.covers(state, destination, 11)).toBe(true);
   });
 
   test("of a lower epoch is ignored, also when it was sent later", () => {

@@ -157,7 +157,7 @@ describe("a session of a reader", () => {
     expect(two.server.accepted).toHaveLength(1);
   });
 
-  test("waits without a proof, either way, and goes on under a newer one", async () => {
+  test("waits without a proof, either way, and continues under a newer one", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: serverPort }, 500), 1_000);
@@ -292,7 +292,7 @@ describe("both ports", () => {
   });
 
   // Spec: ROUTER-2
-  test("send no new reader to a replica that is drained, and its sessions go on", async () => {
+  test("send no new reader to a replica that is drained, and its sessions continue", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: one.port }), 1_000);

@@ -17,20 +17,20 @@ function accept(...routes: [ReadWriteRoute, number][]): RouteState {
 }
 
 const target = { member: "db1", host: "127.0.0.1", port: 1 };
-const course = { epoch: 4, target };
+const destination = { epoch: 4, target };
 
 describe("a route", () => {
   // Spec: DOOR-1
   test("covers until its duration, counted from the sending of the request, is over", () => {
     const state = accept([route(4, 1, 500), 1_000]);
-    expect(covers(state, course, 1_499)).toBe(true);
-    expect(covers(state, course, 1_500)).toBe(false);
+    expect(covers(state, destination, 1_499)).toBe(true);
+    expect(covers(state, destination, 1_500)).toBe(false);
     expect(dialable(state, 1_500)).toBe(null);
   });
 
   test("that arrives late never shortens a longer proof of the same reign", () => {
     const state = accept([route(4, 1, 500), 1_000], [route(4, 1, 500), 900]);
-    expect(covers(state, course, 1_499)).toBe(true);
+    expect(covers(state, destination, 1_499)).toBe(true);
   });
 
   // Spec: DOOR-3
@@ -43,21 +43,21 @@ describe("a route", () => {
   test("of a higher epoch supersedes, with or without a primary, also at the same address", () => {
     for (const port of [1, 2, null]) {
       const state = accept([route(4, 1), 0], [route(5, port), 10]);
-      expect(isSuperseded(state, course)).toBe(true);
-      expect(covers(state, course, 11)).toBe(false);
+      expect(isSuperseded(state, destination)).toBe(true);
+      expect(covers(state, destination, 11)).toBe(false);
     }
   });
 
   test("to another address in the same epoch supersedes, unless it is older", () => {
-    expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 20]), course)).toBe(true);
-    expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 5]), course)).toBe(false);
+    expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 20]), destination)).toBe(true);
+    expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 5]), destination)).toBe(false);
   });
 
   test("without a primary in the same epoch holds new connections and leaves open ones their proof", () => {
     const state = accept([route(4, 1, 500), 0], [route(4, null), 10]);
     expect(dialable(state, 20)).toBe(null);
-    expect(covers(state, course, 499)).toBe(true);
-    expect(isSuperseded(state, course)).toBe(false);
+    expect(covers(state, destination, 499)).toBe(true);
+    expect(isSuperseded(state, destination)).toBe(false);
   });
 
   // Spec: SWITCH-2
@@ -75,8 +75,8 @@ describe("a route", () => {
   test("that holds renews the proof of open sessions, and a late one holds nobody", () => {
     const held = acceptRoute(accept([route(4, 1, 500), 0]), holding(route(4, 1, 500)), 10);
     expect(held.change).toBe("changed");
-    expect(covers(held.state, course, 509)).toBe(true);
-    expect(isSuperseded(held.state, course)).toBe(false);
+    expect(covers(held.state, destination, 509)).toBe(true);
+    expect(isSuperseded(held.state, destination)).toBe(false);
     expect(acceptRoute(held.state, holding(route(4, 1, 500)), 20).change).toBe("renewed");
 
     const late = acceptRoute(accept([route(4, 1, 500), 10]), holding(route(4, 1, 500)), 5);
@@ -86,7 +86,7 @@ describe("a route", () => {
 
   test("that holds in a new reign cuts the old one and lets nobody in", () => {
     const state = accept([route(4, 1), 0], [holding(route(5, 2)), 10]);
-    expect(isSuperseded(state, course)).toBe(true);
+    expect(isSuperseded(state, destination)).toBe(true);
     expect(dialable(state, 20)).toBe(null);
     expect(dialable(accept([route(4, 1), 0], [holding(route(5, 2)), 10], [route(5, 2), 20]), 20)).toMatchObject({
       epoch: 5,

@@ -137,7 +137,7 @@ const CASES: Record<UnreachableCause, [string, () => Promise<Place>][]> = {
     ["headers and then silence", () => raw("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n")],
     ["half a body and then silence", () => raw('HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{"protocol":')],
     ["a byte now and then", () => raw("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n", trickle)],
-    ["nothing but promises to go on", () => raw("HTTP/1.1 100 Continue\r\n\r\n")],
+    ["nothing but promises to continue", () => raw("HTTP/1.1 100 Continue\r\n\r\n")],
   ],
   "hung-up": [
     ["a connection cut at once", () => raw("", (socket) => socket.destroy())],
@@ -284,7 +284,7 @@ async function holder(place: Place, way: Way, { ttlMs = 600_000, timeoutMs = TIM
   const lease = { epoch: EPOCH, ttlMs, base: clocks, bootId, hasLeaseDoor: false };
   const endpoint = { host: "127.0.0.1", port: 1 };
   const told = { bootId, fenceMs: 1_500, endpoint, view: viewOf(WRITABLE), nextPollMs: 100 };
-  const reasons: MemberLogEvent[] = [];
+  const events: MemberLogEvent[] = [];
   const outcomes: PollOutcome[] = [];
   let tell = () => {};
   const poll = await way(place, timeoutMs);
@@ -300,7 +300,7 @@ async function holder(place: Place, way: Way, { ttlMs = 600_000, timeoutMs = TIM
       onRoutes: () => {},
       onConnectorOrders: () => {},
       onLogEvent: (reason) => {
-        reasons.push(reason);
+        events.push(reason);
         // Here is no server that could be fenced: that it was begun is all there is to see.
         if (reason.kind === "fencing") queueMicrotask(() => loop.stop());
         tell();
@@ -316,7 +316,7 @@ async function holder(place: Place, way: Way, { ttlMs = 600_000, timeoutMs = TIM
   opened.push({ close: () => loop.stop() });
   const until = (isSo: () => boolean) =>
     new Promise<void>((resolve, reject) => {
-      const timer = setTimeout(() => reject(new Error(JSON.stringify({ outcomes, reasons }))), DEADLINE_MS);
+      const timer = setTimeout(() => reject(new Error(JSON.stringify({ outcomes, events }))), DEADLINE_MS);
       tell = () => {
         if (!isSo()) return;
         clearTimeout(timer);
@@ -324,7 +324,7 @@ async function holder(place: Place, way: Way, { ttlMs = 600_000, timeoutMs = TIM
       };
       tell();
     });
-  return { loop, lease, reasons, outcomes, until };
+  return { loop, lease, events, outcomes, until };
 }
 
 function timeoutFor(cause: UnreachableCause): number {
@@ -334,7 +334,7 @@ function timeoutFor(cause: UnreachableCause): number {
 // Spec: POLL-5
 test.concurrent.each(ALL)("%s is %s, and the lease runs on", async (_, cause, open) => {
   const place = await open();
-  const { loop, lease, reasons, outcomes, until } = await holder(place, straight, { timeoutMs: timeoutFor(cause) });
+  const { loop, lease, events, outcomes, until } = await holder(place, straight, { timeoutMs: timeoutFor(cause) });
   expect(loop.state.phase.kind).toBe("open");
   await until(() => outcomes.length >= 2);
   expect(outcomes.map((outcome) => (outcome.kind === "unreachable" ? outcome.cause : outcome.kind))).toEqual(
@@ -342,19 +342,19 @@ test.concurrent.each(ALL)("%s is %s, and the lease runs on", async (_, cause, op
   );
   expect(loop.state.phase.kind).toBe("open");
   expect(loop.state.durable.lease).toBe(lease);
-  expect(reasons.map(({ kind }) => kind)).toEqual(["started"]);
+  expect(events.map(({ kind }) => kind)).toEqual(["started"]);
   loop.stop();
 });
 
 test.concurrent.each(ALL)("%s is no answer through a peer either, and the lease runs on", async (_, cause, open) => {
   const place = await open();
-  const { loop, lease, reasons, outcomes, until } = await holder(place, throughPeer, { timeoutMs: timeoutFor(cause) });
+  const { loop, lease, events, outcomes, until } = await holder(place, throughPeer, { timeoutMs: timeoutFor(cause) });
   await until(() => outcomes.length >= 2);
   expect(place.reached?.() ?? 1).toBeGreaterThan(0);
   expect(outcomes.map(({ kind }) => kind)).toEqual(outcomes.map(() => "unreachable"));
   expect(loop.state.phase.kind).toBe("open");
   expect(loop.state.durable.lease).toBe(lease);
-  expect(reasons.map(({ kind }) => kind)).toEqual(["started"]);
+  expect(events.map(({ kind }) => kind)).toEqual(["started"]);
   loop.stop();
 });
 
@@ -363,11 +363,11 @@ test.concurrent.each(Object.keys(ERRORS) as ErrorCode[])(
   async (code) => {
     const refusal = problem(code, "the detail");
     const place = await web((_, response) => response.writeHead(refusal.status).end(JSON.stringify(refusal)));
-    const { loop, lease, reasons, outcomes, until } = await holder(place, straight);
+    const { loop, lease, events, outcomes, until } = await holder(place, straight);
     await until(() => outcomes.length >= 2);
     expect(outcomes[1]).toEqual({ kind: "problem", status: refusal.status, code, detail: "the detail" });
     expect(loop.state.durable.lease).toBe(lease);
-    expect(reasons.map(({ kind }) => kind)).toEqual(["started"]);
+    expect(events.map(({ kind }) => kind)).toEqual(["started"]);
     loop.stop();
   },
 );
@@ -384,8 +384,8 @@ describe.each([
 
   // Spec: POLL-5
   test.each(places)("%s: the end of the reign ends it", async (__, place) => {
-    const { loop, reasons, until } = await holder(await place(ENDED), way);
-    await until(() => reasons.some(({ kind }) => kind === "fencing"));
+    const { loop, events, until } = await holder(await place(ENDED), way);
+    await until(() => events.some(({ kind }) => kind === "fencing"));
     expect(loop.state.phase).toMatchObject({ kind: "fencing", releases: EPOCH, cause: "lease-lost" });
   });
 
@@ -399,8 +399,8 @@ describe.each([
 
   test.each(places)("%s: an extension extends it", async (__, place) => {
     const granted: Lease = { ...(leaseOf(EPOCH) as Lease), ttlMs: 700_000 };
-    const { loop, lease, reasons, until } = await holder(await place({ lease: granted }), way);
-    await until(() => reasons.some(({ kind }) => kind === "lease-extended"));
+    const { loop, lease, events, until } = await holder(await place({ lease: granted }), way);
+    await until(() => events.some(({ kind }) => kind === "lease-extended"));
     expect(loop.state.durable.lease).not.toBe(lease);
     expect(loop.state.durable.lease?.ttlMs).toBe(700_000);
     loop.stop();
@@ -421,8 +421,8 @@ test("a coordinator at an IPv6 address is known by its certificate through a pee
 });
 
 test("a lease that nobody extends ends by itself, whatever is answered meanwhile", async () => {
-  const { loop, reasons, until } = await holder(await web(withStatus(503)), straight, { ttlMs: 700 });
-  await until(() => reasons.some(({ kind }) => kind === "fencing"));
+  const { loop, events, until } = await holder(await web(withStatus(503)), straight, { ttlMs: 700 });
+  await until(() => events.some(({ kind }) => kind === "fencing"));
   expect(loop.state.phase).toMatchObject({ kind: "fencing", releases: EPOCH, cause: "lease-lost" });
 });
 

@@ -87,7 +87,7 @@ test("a survey is made every few seconds, and what it finds stands until the nex
 });
 
 // Spec: WATCH-2
-test("nothing is restored before the founding, in MAINTENANCE, or beside a task", async () => {
+test("nothing is restored before the bootstrap, in MAINTENANCE, or beside a task", async () => {
   const { values, agent, restore, after } = watched();
   values.own = "off";
   for (const orders of [UNFOUNDED, null]) {

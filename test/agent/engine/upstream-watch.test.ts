@@ -24,7 +24,7 @@ test("the loss of the upstream is reported when the receiver has ended, so that 
   expect(await looksUntilLost((looks) => looks === 2)).toBe(2);
 });
 
-test("it is reported also if the receiver goes on", async () => {
+test("it is reported also if the receiver continues", async () => {
   expect(await looksUntilLost(() => false)).toBeGreaterThan(0);
 });
 

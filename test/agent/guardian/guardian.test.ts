@@ -209,7 +209,7 @@ test("the next agent meets the same guardian; one that is killed is replaced, an
   expect(await deathAfter(durable)).toSatisfy(between(-10, LATENESS_MS));
 });
 
-test("a guardian that stands still is named, and met once it goes on", async () => {
+test("a guardian that hangs is named, and met once it continues", async () => {
   (await meet()).stop();
   const pid = guardianPid()!;
   process.kill(pid, "SIGSTOP");
@@ -226,7 +226,7 @@ test("a guardian that stands still is named, and met once it goes on", async () 
   expect(guardianPid()).toBe(pid);
 });
 
-test("an agent that has lost its state does not end a reign; one that begins to count anew is guarded like any other", async () => {
+test("an agent that has lost its state does not end a reign; one that begins to count again is guarded like any other", async () => {
   const link = await meet();
   const durable = opened({ attempted: 7, lease: { ...opened().lease!, epoch: 7 } });
   link.tell({ durable, phase: { ...OPEN, epoch: 7 } });

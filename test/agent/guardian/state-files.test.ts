@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable, type MemberDurable } from "#shared/core/member/state.ts";
-import { readKept } from "../../../agent/guardian/guardian.ts";
+import { readMetadata } from "../../../agent/guardian/guardian.ts";
 import { StateFile } from "../../../agent/state/state-file.ts";
 
 const LEASE = {
@@ -44,7 +44,7 @@ function keep(patch: Partial<MemberDurable> = {}): void {
 
 test("what the agent has kept is known", () => {
   keep();
-  expect(readKept(directory)).toEqual(HELD);
+  expect(readMetadata(directory)).toEqual(HELD);
 });
 
 test.each([
@@ -54,13 +54,13 @@ test.each([
 ])("a lease file that is %s holds no lease, and what is released is known all the same", (_, text) => {
   keep({ released: 3 });
   writeFileSync(join(directory, "lease.json"), text);
-  expect(readKept(directory)).toEqual({ ...HELD, released: 3, lease: null });
+  expect(readMetadata(directory)).toEqual({ ...HELD, released: 3, lease: null });
 });
 
 test("without a lease file no lease is held", () => {
   keep();
   rmSync(join(directory, "lease.json"));
-  expect(readKept(directory)).toEqual({ ...HELD, lease: null });
+  expect(readMetadata(directory)).toEqual({ ...HELD, lease: null });
 });
 
 test.each([
@@ -72,5 +72,5 @@ test.each([
   keep();
   if (text === null) rmSync(join(directory, "state.json"));
   else writeFileSync(join(directory, "state.json"), text);
-  expect(readKept(directory)).toBeNull();
+  expect(readMetadata(directory)).toBeNull();
 });

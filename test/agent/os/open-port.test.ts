@@ -47,7 +47,7 @@ test("an agent that may not run without a port refuses to start, and says why", 
   await expect(refused).rejects.toThrow(`port ${port}: EADDRINUSE`);
 });
 
-test("an agent that may goes on, and listens once the port is free", async () => {
+test("an agent that may continues, and listens once the port is free", async () => {
   const complaint = `port ${port}: EADDRINUSE`;
   const over = Promise.withResolvers<object>();
   const error = (fields: object) => void logged.push(fields);

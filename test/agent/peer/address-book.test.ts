@@ -66,7 +66,7 @@ describe("an address book", () => {
     ["with a port that is none", JSON.stringify({ format: 1, ...KNOWN, port: 0 })],
     ["with a host that is none", JSON.stringify({ format: 1, ...KNOWN, peers: [{ host: "", endpoint: {} }] })],
     ["empty", ""],
-  ])("that is %s is passed over with one word, and written anew", (_, text) => {
+  ])("that is %s is passed over with one word, and written again", (_, text) => {
     writeFileSync(path(), text);
     const { book, complaints } = bookIn(directory);
     expect(book.read()).toBeNull();

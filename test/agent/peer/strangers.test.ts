@@ -7,7 +7,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { PeerChannel } from "../../../agent/peer/channel.ts";
 import { KEY, REQUEST } from "./asking.ts";
 
-const MOST_CONNECTIONS = 256;
+const MAX_CONNECTIONS = 256;
 const ASK_AGAIN_MS = 100;
 
 const REQUESTS = {
@@ -58,7 +58,7 @@ describe("a stranger", () => {
     const [db1, db2] = [await open("db1"), await open("db2")];
     db1.learn({ peers: [{ host: "db2", endpoint: db2.endpoint }], peerKey: KEY });
     db2.learn({ peers: [{ host: "db1", endpoint: db1.endpoint }], peerKey: KEY });
-    await Promise.all(Array.from({ length: MOST_CONNECTIONS }, () => stranger(db2.endpoint, words)));
+    await Promise.all(Array.from({ length: MAX_CONNECTIONS }, () => stranger(db2.endpoint, words)));
     const promised: string[] = [];
     while (promised.length === 0) {
       db1.askPromises(["db2"], REQUEST, (by) => promised.push(by));

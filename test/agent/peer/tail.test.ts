@@ -26,7 +26,7 @@ const nothing = () => Promise.resolve(null);
 
 // Spec: PEER-2
 describe("a piece of the tail", () => {
-  test("comes as it lies there, for what was asked", async () => {
+  test("comes as it is there, for what was asked", async () => {
     const asked: TailRequest[] = [];
     const dead = await open("db1", async (wanted) => {
       asked.push(wanted);

@@ -41,7 +41,7 @@ test("a step that breaks a rule changes nothing, is told once, and is the last",
       onKeepFailure: tell("keep failure"),
       onBroken: (error) => broken.push(error),
     },
-    { state: impossible, effects: [], reasons: [], fsync: false },
+    { state: impossible, effects: [], events: [], fsync: false },
   );
   const before = loop.state;
   told.length = 0;
@@ -70,7 +70,7 @@ describe("an agent that ends for a broken rule", () => {
   });
 
   // Spec: FOUND-1
-  test("leaves the server alone as long as it is not founded", async () => {
+  test("leaves the server alone as long as it is not bootstrapped", async () => {
     const done = async (): Promise<EngineOutcome> => ({ ok: true });
     expect(await end(false, done)).toEqual({ told: ["broken rule: ending"], fences: 0 });
   });

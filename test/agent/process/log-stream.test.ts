@@ -1,5 +1,5 @@
 /**
- * A log that nobody reads, and one whose disk is full: the agent goes on, and says what was lost when it can.
+ * A log that nobody reads, and one whose disk is full: the agent continues, and says what was lost when it can.
  * Spec: LOG-1
  */
 import { spawn } from "node:child_process";
@@ -13,7 +13,7 @@ const MODULES = ["pino", new URL("../../../agent/process/log.ts", import.meta.ur
 );
 const FLUSH_MS = 200;
 
-/** A process that logs `lines` long lines and a fatal one, says on stdout that it goes on, and ends when stdin does. */
+/** A process that logs `lines` long lines and a fatal one, says on stdout that it continues, and ends when stdin does. */
 function logging(lines: number, stderr: "pipe" | number) {
   const program = `
     import { pino } from ${MODULES[0]};
@@ -22,7 +22,7 @@ function logging(lines: number, stderr: "pipe" | number) {
     const log = pino({}, stream);
     for (let line = 1; line <= ${lines}; line += 1) log.info({ line, text: "x".repeat(10_000) }, "line");
     log.fatal("last words");
-    process.stdout.write("goes on");
+    process.stdout.write("continues");
     process.stdin.resume().on("end", async () => { await stream.flush(${FLUSH_MS}); process.exit(3); });`;
   const root = new URL("../../../", import.meta.url);
   return spawn(process.execPath, ["--input-type=module", "-e", program], {
@@ -34,7 +34,7 @@ function logging(lines: number, stderr: "pipe" | number) {
 test("a log that nobody reads holds nobody up: the oldest lines are kept, and the last words; what was dropped is counted", async () => {
   const child = logging(300, "pipe");
   try {
-    expect(String((await once(child.stdout!, "data"))[0])).toBe("goes on");
+    expect(String((await once(child.stdout!, "data"))[0])).toBe("continues");
     const told: { msg: string; line: number; lines: number }[] = [];
     const read = (async () => {
       for await (const line of createInterface({ input: child.stderr! }))
@@ -72,7 +72,7 @@ test("a disk without room for the log loses lines and nothing else", async () =>
   const child = logging(3, full);
   closeSync(full);
   try {
-    expect(String((await once(child.stdout!, "data"))[0])).toBe("goes on");
+    expect(String((await once(child.stdout!, "data"))[0])).toBe("continues");
     child.stdin!.end();
     expect(await once(child, "exit")).toEqual([3, null]);
   } finally {

@@ -40,7 +40,7 @@ describe("a server of Red Hat's packages that is down", () => {
     });
   });
 
-  test("lies where its administrator has put it", async () => {
+  test("is where its administrator has put it", async () => {
     host = fileHost();
     layOutRedHat(host);
     host.put("/data/15/PG_VERSION", "15\n");
@@ -50,7 +50,7 @@ describe("a server of Red Hat's packages that is down", () => {
 });
 
 describe("several clusters of Debian's", () => {
-  test("are told apart, with a log file that the agent can go on with", () => {
+  test("are told apart, with a log file that the agent can continue with", () => {
     expect(parseClusters(CLUSTERS).map(({ name, dataDirectory, logFile }) => [name, dataDirectory, logFile])).toEqual([
       ["15/main", "/var/lib/postgresql/15/main", "/var/log/postgresql/postgresql-15-main.log"],
       ["15/reports", "/srv/reports", "/var/log/postgresql/postgresql-15-reports.log"],

@@ -78,7 +78,7 @@ describe("a first setup", () => {
     );
   });
 
-  test("leaves the server's start to its unit until the dataservice is founded", async () => {
+  test("leaves the server's start to its unit until the dataservice is bootstrapped", async () => {
     expect(await setupMain(words({ rebuild: "clone" }), APPLY, host)).toBe(0);
     const asked = commands();
     expect(asked).toContain("systemctl start interrex-agent.service");
@@ -108,7 +108,7 @@ describe("a first setup", () => {
     expect(await setupMain(words(), APPLY, host)).toBe(0);
   });
 
-  test("leaves the start to the agent, too, when the dataservice was founded meanwhile", async () => {
+  test("leaves the start to the agent, too, when the dataservice was bootstrapped meanwhile", async () => {
     const again = "systemctl restart --no-block interrex-takeover.service";
     const working = host.run;
     host.run = async (program, args) => {
@@ -180,7 +180,7 @@ describe("a first setup", () => {
   });
 });
 
-describe("once the dataservice is founded", () => {
+describe("once the dataservice is bootstrapped", () => {
   beforeEach(async () => {
     await setupMain(words(), APPLY, host);
     found();
@@ -297,7 +297,7 @@ describe("a host of Debian's MariaDB", () => {
   });
 });
 
-test("what was interrupted goes on with the next try", async () => {
+test("what was interrupted continues with the next try", async () => {
   const working = host.run;
   host.run = async (program, args) =>
     args[0] === "enable" ? { status: 1, stdout: "", stderr: "no bus" } : working(program, args);

@@ -36,7 +36,7 @@ afterEach(() => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-/** A process that tries for the lock, has a child of its own, and says whether it got it; it goes on until it is killed. */
+/** A process that tries for the lock, has a child of its own, and says whether it got it; it continues until it is killed. */
 async function taken(words: (directory: string) => string, before: string[] = []): Promise<string> {
   const program = `
     import { spawn } from "node:child_process";

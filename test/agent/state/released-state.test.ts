@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import type { MemberDurable } from "#shared/core/member/state.ts";
-import { readKept } from "../../../agent/guardian/guardian.ts";
+import { readMetadata } from "../../../agent/guardian/guardian.ts";
 import { AddressBook } from "../../../agent/peer/address-book.ts";
 import { StateFile } from "../../../agent/state/state-file.ts";
 import { RELEASED, releasedPath } from "../../fixtures/released/read.ts";
@@ -35,7 +35,7 @@ describe.each(RELEASED)("version %s", (version) => {
     expect(durable).toEqual({ wroteOutsideReign: false, installation: null, ...state, ...lease });
     expect(durable).toMatchObject(shown);
     const { attempted, released, policy, policyVersion } = state;
-    expect(readKept(directory)).toEqual({ attempted, released, policy, policyVersion, lease: lease["lease"] });
+    expect(readMetadata(directory)).toEqual({ attempted, released, policy, policyVersion, lease: lease["lease"] });
   });
 
   test("the primary holds its lease", () => {

@@ -179,7 +179,7 @@ test("how far the log was seen to reach is the further of two words, of the same
   writeFileSync(join(directory, "lease.json"), lease);
   expect(file.read()?.furthest).toEqual(at("0/3000B28"));
   // Rebuilt, and dead before the other file was written.
-  file.write(durable({ incarnation: "anew", furthest: null }), true);
+  file.write(durable({ incarnation: "again", furthest: null }), true);
   writeFileSync(join(directory, "lease.json"), lease);
   expect(file.read()?.furthest).toBe(null);
 });

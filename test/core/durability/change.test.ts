@@ -140,8 +140,8 @@ describe("from asynchronous to synchronous", () => {
 
   test("it is taken back when the operator thinks better of it", () => {
     const cluster = armed();
-    const { reasons } = set(cluster, null);
-    expect(reasons).toContainEqual(
+    const { events } = set(cluster, null);
+    expect(events).toContainEqual(
       expect.objectContaining({ kind: "durability-unchanged", code: "durability-superseded" }),
     );
     round(cluster);
@@ -179,7 +179,7 @@ describe("from asynchronous to synchronous", () => {
     expect(cluster.state.durable).toMatchObject({ durability: "async", durabilityChange: null, operation: null });
   });
 
-  test("a fresh incarnation goes on with it", () => {
+  test("a fresh incarnation continues with it", () => {
     const cluster = armed();
     cluster.state = { ...cluster.state, live: freshLive(2, cluster.atMs) };
     cluster.atMs = 0;

@@ -4,7 +4,7 @@ import { isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { NOTHING_SAID, type Repair, type ServerHealth, type Trouble } from "#shared/domain/messages.ts";
+import { NOTHING_SAID, type Repair, type ServerHealth, type ProblemReport } from "#shared/domain/messages.ts";
 import {
   ask,
   type Cluster,
@@ -19,7 +19,12 @@ import {
 import { restartCoordinator } from "../living.ts";
 import { endStreams, round, synchronous, talk } from "../synchronous.ts";
 
-const LOCAL: Trouble = { code: "commits-do-not-wait", detail: "it is local", remedy: "Reset it.", breaks: ["G2"] };
+const LOCAL: ProblemReport = {
+  code: "commits-do-not-wait",
+  detail: "it is local",
+  remedy: "Reset it.",
+  breaks: ["G2"],
+};
 const REPAIR: Repair = { seq: 1, code: "standby-names-changed", detail: "it is empty", breaks: ["G2"], gapMs: 800 };
 const ONE = { kind: "set-durability", sync: { k: 1, onLoss: "block" } } as const;
 const AHEAD = position("0/4000000");
@@ -32,7 +37,7 @@ function settled(): Cluster {
 }
 
 function report(cluster: Cluster, host: string, health: Partial<ServerHealth>) {
-  return poll(cluster, host, { server: { health: { ...NOTHING_SAID, ...health } } }).reasons.map(({ kind }) => kind);
+  return poll(cluster, host, { server: { health: { ...NOTHING_SAID, ...health } } }).events.map(({ kind }) => kind);
 }
 
 function statusNow({ state }: Cluster) {
@@ -40,7 +45,7 @@ function statusNow({ state }: Cluster) {
 }
 
 // Spec: WATCH-3
-test.each(["db1", "db2"])("a setting on %s ends the claim and refuses the promise, until it is mended", (host) => {
+test.each(["db1", "db2"])("a setting on %s ends the claim and refuses the promise, until it is fixed", (host) => {
   const cluster = settled();
   expect(statusNow(cluster).durability.doubt).toBeUndefined();
   report(cluster, host, { troubles: [LOCAL] });
@@ -66,7 +71,7 @@ test("it is no problem of an asynchronous dataservice, and ends a change that it
 });
 
 test.each([
-  ["is not heard", (cluster: Cluster) => round(cluster, ["db1"])],
+  ["is not reporting", (cluster: Cluster) => round(cluster, ["db1"])],
   ["does not answer", (cluster: Cluster) => poll(cluster, "db1", { server: { report: { state: "unresponsive" } } })],
   ["not yet seen", (cluster: Cluster) => poll(cluster, "db1", { server: { sync: null } })],
   ["too old", (cluster: Cluster) => poll(cluster, "db1", { protocol: 2 })],
@@ -85,8 +90,8 @@ test("a repair is logged once, also across a restart, and its gap lasts until a 
   expect(report(cluster, "db1", { repairs: [REPAIR] })).not.toContain("condition-restored");
   for (const host of REPLICAS) talk(cluster, host);
   expect([isProtected(cluster.state), statusNow(cluster).durability.doubt?.kind]).toEqual([false, "broken"]);
-  const { reasons } = poll(cluster, "db3", { server: { position: AHEAD } });
-  expect(reasons).toContainEqual({ kind: "durability-regained", member: "db1" });
+  const { events } = poll(cluster, "db3", { server: { position: AHEAD } });
+  expect(events).toContainEqual({ kind: "durability-regained", member: "db1" });
   expect([isProtected(cluster.state), statusNow(cluster).durability.doubt]).toEqual([true, undefined]);
 });
 
@@ -110,7 +115,7 @@ test.each([
   const kinds: string[] = [];
   cluster.stepWith = (state, event) => {
     const result = step(state, event);
-    kinds.push(...result.reasons.map(({ kind }) => kind));
+    kinds.push(...result.events.map(({ kind }) => kind));
     return result;
   };
   poll(cluster, "db1", releasedPatch(1));
@@ -139,7 +144,7 @@ test.each<[string, { polls: number; isWhole?: boolean; answersAgain?: boolean },
     const kinds: string[] = [];
     cluster.stepWith = (state, event) => {
       const result = step(state, event);
-      kinds.push(...result.reasons.map(({ kind }) => kind));
+      kinds.push(...result.events.map(({ kind }) => kind));
       return result;
     };
     const released = releasedPatch(1);

@@ -42,7 +42,7 @@ function shortagesOf(cluster: Cluster): unknown[] {
   const events: unknown[] = [];
   cluster.stepWith = (state, event) => {
     const result = step(state, event);
-    events.push(...result.reasons.filter(({ kind }) => kind === "sync-degraded"));
+    events.push(...result.events.filter(({ kind }) => kind === "sync-degraded"));
     return result;
   };
   return events;
@@ -136,7 +136,7 @@ describe("a set", () => {
     expect(setsOf(cluster)).toEqual([ALL]);
   });
 
-  test("asks nobody when too few are left and writes are to go on, and the one before still counts", () => {
+  test("asks nobody when too few are left and writes are to continue, and the one before still counts", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
     for (let turn = 0; turn < 4; turn += 1) round(cluster, REPLICAS);
@@ -165,7 +165,7 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
     expect(setsOf(cluster)).toEqual([{ ...ALL, members: ["db2", "db3"] }]);
   });
 
-  test("is waited for no longer where writes are to go on", () => {
+  test("is waited for no longer where writes are to continue", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
     cutOff(cluster, REPLICAS, 14);
@@ -251,13 +251,13 @@ describe("a failover", () => {
     const { durable } = cluster.state;
     const db3 = durable.identities["db3"];
     if (!db3) throw new Error("no db3");
-    const identities = { ...durable.identities, db3: { ...db3, incarnation: "laid-out-anew" } };
+    const identities = { ...durable.identities, db3: { ...db3, incarnation: "laid-out-again" } };
     setDurable(cluster, { identities });
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db3", "db4"] }]);
   });
 
   // Spec: SYNC-1
-  test("waits for the read quorum, and goes on when it is there", () => {
+  test("waits for the read quorum, and continues when it is there", () => {
     const cluster = synchronous();
     round(cluster);
     poll(cluster, "db1", releasedPatch(1));
@@ -273,7 +273,7 @@ describe("a failover", () => {
   test("does not count what was looked at before the reign was over: the stream may have come back for a moment", () => {
     const cluster = synchronous();
     round(cluster);
-    // The agent of db4 looks while its stream is down, stands still, and speaks when the primary is dead.
+    // The agent of db4 looks while its stream is down, hangs, and speaks when the primary is dead.
     const early = {
       lookedAfter: cluster.polls["db4"]?.nonce ?? null,
       receiver: { state: "ended", upstream: "db1" },

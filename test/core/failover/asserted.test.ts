@@ -65,7 +65,7 @@ function proofsOf({ state }: Cluster): string[] {
 }
 
 describe("a failover by force, where `revoked` had ended the reign and not all could be read", () => {
-  test("goes on, as asserted, and says whose acknowledgements may be lost", () => {
+  test("continues, as asserted, and says whose acknowledgements may be lost", () => {
     const { cluster, told } = unread();
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }, { force: true }))).toBe("accepted");
     expect(reasonsOf(told, "reign-ended")).toMatchObject([{ epoch: 1, member: "db1", proof: "asserted" }]);
@@ -103,7 +103,7 @@ describe("a failover by force, where `revoked` had ended the reign and not all c
     expect(reasonsOf(told, "read-quorum-overridden")).toEqual([]);
   });
 
-  test("goes on with them when they are back, and nothing is told as lost", () => {
+  test("continues with them when they are back, and nothing is told as lost", () => {
     const { cluster, told } = unread();
     say(cluster, "db4", frozenPatch(cluster));
     ask(cluster, { kind: "failover", to: null }, { force: true });
@@ -139,7 +139,7 @@ describe("a failover by force of a primary that is suspected", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected: true });
   });
 
-  test("ends its reign as asserted, and does not go on without those who may have acknowledged", () => {
+  test("ends its reign as asserted, and does not continue without those who may have acknowledged", () => {
     const cluster = suspected();
     pass(cluster, ttlMs - suspicionMs);
     for (const host of ["db2", "db3"]) talk(cluster, host);

@@ -1,4 +1,4 @@
-/** What stands against a founding: each is told once, and nothing is minted while it stands. Spec: FOUND-2 */
+/** What stands against a bootstrap: each is told once, and nothing is minted while it stands. Spec: FOUND-2 */
 import { describe, expect, test } from "vitest";
 import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -47,7 +47,7 @@ test("where nothing does, the first epoch starts for the named primary", () => {
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", how: "adopt", epoch: 1 });
 });
 
-describe("a dataservice is not founded", () => {
+describe("a dataservice is not bootstrapped", () => {
   test.each([
     [
       "over servers of several systems",
@@ -117,7 +117,7 @@ describe("a dataservice is not founded", () => {
     const heard = listen(cluster);
     for (const host of REPLICAS) poll(cluster, host, { server: { engine } });
     poll(cluster, "db1", { server: { ...SERVING.server, engine } });
-    expect(heard.reasons).toContainEqual(expect.objectContaining({ why: "not-synchronous" }));
+    expect(heard.events).toContainEqual(expect.objectContaining({ why: "not-synchronous" }));
     expect(phaseOf(cluster).kind).toBe("founding");
   });
 
@@ -203,7 +203,7 @@ describe("what an operator may ask before it", () => {
     }
   });
 
-  test("is nothing else, and the refusal says what the founding waits for", () => {
+  test("is nothing else, and the refusal says what the bootstrap waits for", () => {
     const cluster = createdCluster();
     poll(cluster, "db2");
     expect(ask(cluster, { kind: "failover", to: null }).answer).toMatchObject({

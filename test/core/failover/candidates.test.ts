@@ -23,7 +23,7 @@ import { at, stuckAt, Writing } from "../writing.ts";
 
 /**
  * db2 was elected and opened, and died before it could say so: it holds what it wrote in epoch 2. db3 holds what db1 wrote
- * behind the place where db2 went on.
+ * behind the place where db2 continued.
  */
 function parted(): Cluster {
   const cluster = expiredCluster();
@@ -184,7 +184,7 @@ test("one that was promoted by hand and wrote is FAILED(diverged), and the prima
 });
 
 // Spec: CHOOSE-3
-test("one that stood still is not elected for being the first whose position is final", () => {
+test("one that hung is not elected for being the first whose position is final", () => {
   const writing = new Writing();
   const place = writing.ago(0);
   const stuck = stuckAt(place, endedPatch("db1"));

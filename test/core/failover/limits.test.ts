@@ -44,7 +44,7 @@ describe("what would be lost", () => {
     expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes: maxLossBytes }]);
   });
 
-  test("beyond the limit is for a person to accept, whose failover goes on with it", () => {
+  test("beyond the limit is for a person to accept, whose failover continues with it", () => {
     const { cluster, told } = lacking(maxLossBytes + 1);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
     live(cluster, 5_000, { silent: ["db1"] });
@@ -72,7 +72,7 @@ describe("what would be lost", () => {
     expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes }]);
   });
 
-  test("is remembered by a coordinator that starts anew, whose limit then holds as before", () => {
+  test("is remembered by a coordinator that starts again, whose limit then holds as before", () => {
     const { cluster } = lacking(maxLossBytes + 1);
     restartCoordinator(cluster);
     live(cluster, 20_000, { silent: ["db1"] });

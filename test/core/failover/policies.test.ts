@@ -295,7 +295,7 @@ describe("an endless lease", () => {
     expect(standing(cluster, "db1")).toBe("db1 in 1; db1 primary online");
   });
 
-  test("is ended by the operator's assertion, by force and only while the holder is not heard", () => {
+  test("is ended by the operator's assertion, by force and only while the holder is not reporting", () => {
     const cluster = unheard();
     expect(ask(cluster, { kind: "failover", to: null }).answer).toMatchObject({
       refusal: { code: "needs-force" },

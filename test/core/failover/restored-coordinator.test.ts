@@ -75,14 +75,14 @@ describe("a coordinator restored to the past", () => {
     expect(answer).toMatchObject({ kind: "reply", reply: { lease: null, commands: [] } });
   });
 
-  test("goes on above everything that was vouched for, in MANUAL, when all have reported", () => {
+  test("continues above everything that was vouched for, in MANUAL, when all have reported", () => {
     const later = secondReign();
     const { epoch, op, version, policyVersion, electorate } = later.state.durable;
     const cluster = restored(later, runningCluster().state);
     poll(cluster, "db2", openPatch(2));
     poll(cluster, "db1", releasedPatch(1));
-    const reasons = everybodyReports(cluster).flatMap((step) => step.reasons);
-    expect(reasons).toContainEqual(
+    const events = everybodyReports(cluster).flatMap((step) => step.events);
+    expect(events).toContainEqual(
       expect.objectContaining({ kind: "coordinator-restated", epoch, primary: "db2", waived: [] }),
     );
     const { durable } = cluster.state;
@@ -169,7 +169,7 @@ describe("a coordinator restored to the past", () => {
     pass(cluster, WAIT_MS);
     for (const host of ["db3", "db4"]) poll(cluster, host);
     const forced = ask(cluster, { kind: "coordinator-restored" }, { force: true });
-    expect(forced.reasons).toContainEqual(
+    expect(forced.events).toContainEqual(
       expect.objectContaining({ kind: "coordinator-restated", primary: null, waived: ["db1", "db2"] }),
     );
     expect(cluster.state.durable.phase).toMatchObject({ kind: "vacant", epoch: 2, code: "coordinator-restored" });
@@ -257,8 +257,8 @@ describe("a coordinator restored to the past", () => {
   test("calls a log astray that is of an epoch with the number of one of ours", () => {
     const cluster = secondReign();
     const other = { ...voucherOf(cluster.state.durable), mintedWallMs: 1 };
-    const { reasons } = poll(cluster, "db4", { mac: voucherText(other) });
-    expect(reasons).toContainEqual({ kind: "member-strayed", member: "db4", epoch: 2 });
+    const { events } = poll(cluster, "db4", { mac: voucherText(other) });
+    expect(events).toContainEqual({ kind: "member-strayed", member: "db4", epoch: 2 });
     expect(restoration(cluster)).toBe("reporting");
     expect(cluster.state.durable.identities["db4"]?.isStray).toBe(true);
   });
@@ -313,7 +313,7 @@ describe("a coordinator that lost its storage", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant", deposed: "db2" } });
   });
 
-  test("is founded like any other when no member has ever had an epoch", () => {
+  test("is bootstrapped like any other when no member has ever had an epoch", () => {
     const durable = bootstrapState({
       dataservice: "alpha",
       members: [{ name: "db1", priority: 100 }],

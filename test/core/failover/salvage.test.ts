@@ -106,8 +106,8 @@ describe("the tail of a dead primary's log", () => {
     const elected = poll(cluster, "db3", answered(cluster, "done", until.lsn));
     expect(commandIn(elected)).toMatchObject({ kind: "promote", epoch: 3 });
     const salvaged = { kind: "tail-salvaged", op: expect.any(Number), member: "db3", from: "db2", bytes: TAIL_BYTES };
-    expect(elected.reasons).toContainEqual(salvaged);
-    expect(elected.reasons.map(({ kind }) => kind)).not.toContain("possible-loss");
+    expect(elected.events).toContainEqual(salvaged);
+    expect(elected.events.map(({ kind }) => kind)).not.toContain("possible-loss");
   });
 
   test("leaves the dead primary on the line of its successor: it lacks nothing, and holds nothing more", () => {
@@ -118,12 +118,12 @@ describe("the tail of a dead primary's log", () => {
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ member: "db3", parent: 2, fork: { lsn: until.lsn } });
   });
 
-  test("that cannot be had is told as lost, and the promotion goes on at once", () => {
+  test("that cannot be had is told as lost, and the promotion continues at once", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
-    const { reasons, ...elected } = poll(cluster, "db3", answered(cluster, "failed"));
-    expect(commandIn({ reasons, ...elected })).toMatchObject({ kind: "promote" });
-    expect(reasons).toContainEqual({
+    const { events, ...elected } = poll(cluster, "db3", answered(cluster, "failed"));
+    expect(commandIn({ events, ...elected })).toMatchObject({ kind: "promote" });
+    expect(events).toContainEqual({
       kind: "tail-lost",
       op: expect.any(Number),
       member: "db3",
@@ -131,7 +131,7 @@ describe("the tail of a dead primary's log", () => {
       bytes: TAIL_BYTES,
       code: "tail-not-had",
     });
-    expect(reasons).toContainEqual({
+    expect(events).toContainEqual({
       kind: "possible-loss",
       op: expect.any(Number),
       member: "db3",
@@ -147,7 +147,7 @@ describe("the tail of a dead primary's log", () => {
     expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
     pass(cluster, 1);
     const given = send(cluster, { kind: "tick" });
-    expect(given.reasons).toContainEqual(expect.objectContaining({ kind: "tail-lost", code: "not-in-time" }));
+    expect(given.events).toContainEqual(expect.objectContaining({ kind: "tail-lost", code: "not-in-time" }));
     expect(kindOf(cluster.state.durable.phase)).toBe("reigning-opening");
   });
 
@@ -166,8 +166,8 @@ describe("the tail of a dead primary's log", () => {
     workFor(cluster, 2 * DEFAULT_SETTINGS.failoverMs);
     pass(cluster, salvageMs);
     send(cluster, { kind: "tick" });
-    const { reasons } = poll(cluster, "db3", answered(cluster, "done", tailOf(cluster).until.lsn));
-    expect(reasons.map(({ kind }) => kind)).toContain("tail-salvaged");
+    const { events } = poll(cluster, "db3", answered(cluster, "done", tailOf(cluster).until.lsn));
+    expect(events.map(({ kind }) => kind)).toContain("tail-salvaged");
   });
 
   test("is fetched by another when its fetcher falls silent at work", () => {
@@ -193,8 +193,8 @@ describe("the tail of a dead primary's log", () => {
     poll(cluster, "db3", { server: ENDED });
     workFor(cluster, recoverMs);
     expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
-    const reasons = workFor(cluster, salvageMs / 2).flatMap((step) => step.reasons);
-    expect(reasons).toContainEqual(expect.objectContaining({ kind: "tail-lost", code: "not-in-time" }));
+    const events = workFor(cluster, salvageMs / 2).flatMap((step) => step.events);
+    expect(events).toContainEqual(expect.objectContaining({ kind: "tail-lost", code: "not-in-time" }));
   });
 
   test("is fetched by another when its fetcher has died", () => {

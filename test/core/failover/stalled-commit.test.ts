@@ -1,4 +1,4 @@
-/** A primary whose disk stands still: its agent's own commit goes unanswered. Spec: FENCE-2 */
+/** A primary whose disk hangs: its agent's own commit goes unanswered. Spec: FENCE-2 */
 import { expect, test } from "vitest";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import { NOTHING_SAID } from "#shared/domain/messages.ts";
@@ -34,7 +34,7 @@ test("whose processes outlive their fence is succeeded when its lease is over", 
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, proof: "expired" });
 });
 
-test("goes on where whoever could take over lacks more than the limit allows", () => {
+test("continues where whoever could take over lacks more than the limit allows", () => {
   const cluster = runningCluster();
   const { position } = serverOf(cluster, "db1");
   for (const host of ["db2", "db3", "db4"]) say(cluster, host, { server: { receiver: { state: "none" } } });
@@ -45,7 +45,7 @@ test("goes on where whoever could take over lacks more than the limit allows", (
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
 });
 
-test("goes on where nobody could take over, and where an operator decides", () => {
+test("continues where nobody could take over, and where an operator decides", () => {
   const alone = runningCluster();
   for (const host of ["db2", "db3", "db4"]) killServer(alone, host);
   live(alone, 100, { obey: () => ({}) });

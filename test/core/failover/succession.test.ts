@@ -254,7 +254,7 @@ describe("a silence of everybody, longer than the lease", () => {
     passWithout(cluster, 3_000, []);
     pass(cluster, WAIT_MS + 2_000);
     const step = poll(cluster, "db2");
-    expect(step.reasons).toContainEqual(
+    expect(step.events).toContainEqual(
       expect.objectContaining({ kind: "failover-started", deposed: "db1", cause: "lease-lost" }),
     );
     expect(cluster.state.durable.members["db1"]?.reason).toEqual({ kind: "failsafe-shun" });
@@ -308,7 +308,7 @@ describe("not eligible is", () => {
     expect(ineligible(cluster.state, REIGN_2, "db1")).toBe("shunned");
   });
 
-  test("whoever holds what lies beyond the fork of the reign that is to be succeeded", () => {
+  test("whoever holds what is beyond the fork of the reign that is to be succeeded", () => {
     const cluster = secondReign();
     expect(ineligible(cluster.state, REIGN_2, "db3")).toBe(null);
     restartCoordinator(cluster);
@@ -327,7 +327,7 @@ describe("not eligible is", () => {
 });
 
 // Spec: CHOOSE-2
-test("a reign goes on from the log of its member, also from one that was opened unseen", () => {
+test("a reign continues from the log of its member, also from one that was opened unseen", () => {
   const cluster = expiredCluster();
   for (const host of REPLICAS) poll(cluster, host);
   for (const host of ["db3", "db4", "db2"]) poll(cluster, host, frozenPatch(cluster));

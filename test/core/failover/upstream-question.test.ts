@@ -150,7 +150,7 @@ describe("the question to the upstream", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
   });
 
-  test.each(["no-answer", "read-only"])("lets the succession go on where everybody hears: %s", (value) => {
+  test.each(["no-answer", "read-only"])("lets the succession continue where everybody hears: %s", (value) => {
     const cluster = silencedCluster();
     live(
       cluster,

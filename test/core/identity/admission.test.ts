@@ -73,7 +73,7 @@ describe("a poll", () => {
   });
 
   // Spec: ID-4
-  test("of an agent for another engine than the designated primary's is refused before the founding, too", () => {
+  test("of an agent for another engine than the designated primary's is refused before the bootstrap, too", () => {
     const cluster = createdCluster();
     const server = { engine: "mariadb", systemId: "7" } as const;
     poll(cluster, "db2", { server });
@@ -105,9 +105,9 @@ describe("a poll", () => {
     const again = send(cluster, { kind: "poll", poll: structuredClone(sent) });
     expect(again.answer).toEqual(first.answer);
     expect(again.state).toBe(first.state);
-    expect({ effects: again.effects, reasons: again.reasons, confirm: again.confirm }).toEqual({
+    expect({ effects: again.effects, events: again.events, confirm: again.confirm }).toEqual({
       effects: [],
-      reasons: [],
+      events: [],
       confirm: false,
     });
   });

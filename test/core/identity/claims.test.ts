@@ -33,7 +33,7 @@ function failOver(cluster: Cluster): void {
   }
 }
 
-test("a timeline that somebody drew by hand is given to nobody, also when the coordinator has started anew since", () => {
+test("a timeline that somebody drew by hand is given to nobody, also when the coordinator has started again since", () => {
   const cluster = runningCluster();
   const drawn = position("0/3000100", 5, [[1, "0/3000000"]]);
   poll(cluster, "db4", { server: { report: WRITABLE, position: drawn } });

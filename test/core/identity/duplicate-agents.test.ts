@@ -62,7 +62,7 @@ class Copy {
     this.#last = structuredClone(cluster.polls[host] as Poll);
   }
 
-  /** What the copy says next, `ahead` polls later: its own count goes on from where it was copied. */
+  /** What the copy says next, `ahead` polls later: its own count continues from where it was copied. */
   poll(patch: PollPatch = {}, ahead = 1): Step {
     const original = this.#cluster.polls[this.#last.host] as Poll;
     this.#cluster.polls[this.#last.host] = { ...this.#last, seq: this.#last.seq + ahead - 1 };
@@ -456,7 +456,7 @@ describe("a fork is settled", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1", epoch: 2 });
   });
 
-  test("before the founding, for which both are waited for", () => {
+  test("before the bootstrap, for which both are waited for", () => {
     const cluster = createdCluster();
     poll(cluster, "db2");
     poll(cluster, "db2");

@@ -49,7 +49,7 @@ function confirm(cluster: Cluster, hosts: readonly string[]): ClusterStep[] {
 
 const shown = ({ state }: Cluster) => statusOf(state, "c").coordinator;
 const leaseIn = ({ answer }: ClusterStep) => (answer.kind === "reply" ? answer.reply.lease : undefined);
-const kindsIn = (steps: ClusterStep[]) => steps.flatMap(({ reasons }) => reasons.map(({ kind }) => kind));
+const kindsIn = (steps: ClusterStep[]) => steps.flatMap(({ events }) => events.map(({ kind }) => kind));
 
 // Spec: ONE-1
 describe("a start", () => {
@@ -58,7 +58,7 @@ describe("a start", () => {
     expect(startedIn("here", first).state.durable).toBe(first.state.durable);
   });
 
-  test("of storage that has recorded no place goes on deciding", () => {
+  test("of storage that has recorded no place continues deciding", () => {
     const cluster = startedIn("here", runningCluster());
     expect(cluster.state.durable.installation).toMatchObject({ number: 0, place: "here", standing: "confirmed" });
   });
@@ -101,7 +101,7 @@ describe("a coordinator that was moved", () => {
     expect(shown(moved).standing).toBe("taking-over");
   });
 
-  test("goes on in AUTOMATIC once all have confirmed, and counts the whole wait from then", () => {
+  test("continues in AUTOMATIC once all have confirmed, and counts the whole wait from then", () => {
     const moved = startedIn("there", original());
     confirm(moved, ["db1", "db2", "db3"]);
     passWithout(moved, 3 * WAIT_MS, ["db4"]);
@@ -167,7 +167,7 @@ describe("the coordinator that was left", () => {
     expect(problemsOf(again.state)).toMatchObject([{ code: "coordinator-superseded" }]);
   });
 
-  test("refuses a host whose number has no signature, and goes on for the others", () => {
+  test("refuses a host whose number has no signature, and continues for the others", () => {
     const first = original();
     const claim = nextPoll(first, ROUTER, {
       installation: { number: Number.MAX_SAFE_INTEGER, mac: "", electorate: [] },
@@ -192,13 +192,13 @@ describe("takeover", () => {
     expect(shown(moved).standing).toBe("superseded");
   });
 
-  test("names who is missing, and with force goes on without the primary", () => {
+  test("names who is missing, and with force continues without the primary", () => {
     const moved = startedIn("there", original());
     confirm(moved, REPLICAS);
     expect(ask(moved, TAKEOVER).answer).toMatchObject({
       refusal: { code: "needs-force", detail: expect.stringContaining("waits for db1:") },
     });
-    expect(ask(moved, TAKEOVER, { force: true }).reasons).toContainEqual(
+    expect(ask(moved, TAKEOVER, { force: true }).events).toContainEqual(
       expect.objectContaining({ kind: "coordinator-took-over", waived: ["db1"] }),
     );
     passWithout(moved, WAIT_MS + 2_000, ["db1"]);

@@ -141,13 +141,13 @@ describe("a replica whose data directory was put back to an older copy", () => {
     const identities = { ...cluster.state.durable.identities, db3: { ...known, rebuildOp: op } };
     cluster.state = { ...cluster.state, durable: { ...cluster.state.durable, op, identities } };
     poll(cluster, "db3", {
-      incarnation: "anew",
+      incarnation: "again",
       startCount: 2,
       opSeen: op,
       server: { position: BACK, furthest: null },
     });
     expect(ineligible(cluster.state, REIGN_1, "db3")).toBe(null);
-    expect(cluster.state.durable.identities["db3"]).toMatchObject({ lost: null, rebuildOp: 0, incarnation: "anew" });
+    expect(cluster.state.durable.identities["db3"]).toMatchObject({ lost: null, rebuildOp: 0, incarnation: "again" });
   });
 });
 
@@ -296,7 +296,7 @@ describe("a member", () => {
     expect(member.state.durable.furthest).toEqual(FAR);
   });
 
-  test("that was not founded keeps nothing", () => {
+  test("that was not bootstrapped keeps nothing", () => {
     const member = memberPhases.observing();
     expect(seen(member, FAR).state.durable.furthest).toBe(null);
   });
@@ -311,7 +311,7 @@ describe("a member", () => {
     };
     seen(rebuilding, BACK);
     expect(rebuilding.state.durable.furthest).toEqual(FAR);
-    give(rebuilding, finished(rebuilding, true, { value: "anew" }));
+    give(rebuilding, finished(rebuilding, true, { value: "again" }));
     expect(rebuilding.state.durable.furthest).toBe(null);
   });
 
@@ -319,8 +319,8 @@ describe("a member", () => {
     const member = memberPhases.open();
     member.state = { ...member.state, durable: { ...member.state.durable, policy } };
     seen(member, FAR, WRITABLE);
-    const { reasons } = seen(member, BACK, WRITABLE);
-    expect(reasons).toMatchObject([{ kind: "log-lost" }, { kind: "fencing", cause: "log-lost" }]);
+    const { events } = seen(member, BACK, WRITABLE);
+    expect(events).toMatchObject([{ kind: "log-lost" }, { kind: "fencing", cause: "log-lost" }]);
     expect(member.state.phase).toMatchObject({ kind: "fencing", isGentle: false, restart: policy === "automatic" });
   });
 
@@ -344,6 +344,6 @@ describe("a member", () => {
     });
     expect(next.state.phase.kind).toBe("closed");
     expect(next.state.durable.furthest).toEqual(position("0/3000AA0"));
-    expect([...first.reasons, ...next.reasons].map(({ kind }) => kind)).toEqual(["started"]);
+    expect([...first.events, ...next.events].map(({ kind }) => kind)).toEqual(["started"]);
   });
 });

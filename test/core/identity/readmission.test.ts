@@ -51,8 +51,8 @@ test("is readmitted by a recovery with force, and its past is assumed from the r
   const cluster = forgetful();
   poll(cluster, "db2");
   ask(cluster, { kind: "datasource-recover", member: "db1" }, { force: true });
-  const { reasons } = poll(cluster, "db1", { server: { phase: "observing" } });
-  expect(reasons).toContainEqual({ kind: "agent-readmitted", host: "db1", startCount: 1, assumedEpoch: 1 });
+  const { events } = poll(cluster, "db1", { server: { phase: "observing" } });
+  expect(events).toContainEqual({ kind: "agent-readmitted", host: "db1", startCount: 1, assumedEpoch: 1 });
   expect(cluster.state.durable.identities["db1"]).toMatchObject({
     startCount: 1,
     incarnation: "another",
@@ -146,8 +146,8 @@ test("is taken for one that has forgotten, too, where a fork was settled and the
   if (!known) throw new Error("no identity of db1");
   setDurable(cluster, { identities: { ...identities, db1: { ...known, startCount: 0, place: null } } });
   forget(cluster, "db1");
-  const { reasons } = poll(cluster, "db1", { server: { phase: "observing" } });
-  expect(reasons).toContainEqual({ kind: "agent-readmitted", host: "db1", startCount: 1, assumedEpoch: 1 });
+  const { events } = poll(cluster, "db1", { server: { phase: "observing" } });
+  expect(events).toContainEqual({ kind: "agent-readmitted", host: "db1", startCount: 1, assumedEpoch: 1 });
 });
 
 /** db3 may have promised db1 that it is not opened in its place; its agent has forgotten that, and was readmitted. */

@@ -130,7 +130,7 @@ describe("a reign", () => {
     expect(sentTo(cluster).members).toEqual(["db1"]);
     const steps = passWithout(cluster, 2 * WAIT_MS, ["db1"]);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", opened: true });
-    const told = steps.flatMap(({ reasons }) => reasons.filter(({ kind }) => kind === "electorate-empty"));
+    const told = steps.flatMap(({ events }) => events.filter(({ kind }) => kind === "electorate-empty"));
     expect(told).toEqual([{ kind: "electorate-empty", epoch: 1, member: "db1" }]);
     ask(cluster, { kind: "failover", to: null }, { force: true });
     expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", proof: "asserted" });

@@ -304,10 +304,10 @@ describe("a member's lease firewall", () => {
     ticked(member);
     fenced(member);
     answered(member, false, "nft-missing");
-    expect(reopened(member).reasons).toContainEqual(NO_DOOR);
+    expect(reopened(member).events).toContainEqual(NO_DOOR);
     answered(member);
-    const { effects, reasons } = reopened(member);
-    expect(reasons).not.toContainEqual(NO_DOOR);
+    const { effects, events } = reopened(member);
+    expect(events).not.toContainEqual(NO_DOOR);
     expect(effects).toContainEqual({
       kind: "run",
       task: expect.objectContaining({ kind: "promote", needsFirewall: false }),
@@ -338,8 +338,8 @@ describe("a member's lease firewall", () => {
     give(member, finished(member, true));
     give(member, finished(member, true));
     answered(member, false, code);
-    const { reasons } = reopened(member);
-    expect(reasons.some(({ kind }) => kind === "command-refused")).toBe(mayStand);
+    const { events } = reopened(member);
+    expect(events.some(({ kind }) => kind === "command-refused")).toBe(mayStand);
   });
 
   test("that the kernel refuses opens nothing, and the next poll says that there is none", () => {
@@ -369,8 +369,8 @@ describe("a member's lease firewall", () => {
     ["a lease shorter than three seconds leaves no firewall", {}, { ttlMs: 2_999 }],
   ])("%s", (_, firewall, lease) => {
     const member = closedMember(firewall);
-    const { reasons } = promoted(member, firewallLease(SEEN.epoch + 1, lease));
-    expect(reasons).toContainEqual(expect.objectContaining({ kind: "command-refused", code: "no-door" }));
+    const { events } = promoted(member, firewallLease(SEEN.epoch + 1, lease));
+    expect(events).toContainEqual(expect.objectContaining({ kind: "command-refused", code: "no-door" }));
   });
 });
 

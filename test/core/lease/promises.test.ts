@@ -95,10 +95,10 @@ describe("a holder that hears no coordinator", () => {
   test("writes on when all have promised, for a lease's time from the oldest request", () => {
     const member = holder(["db1", "db2", "db3"]);
     passFor(member, 3_000);
-    expect(give(member, promised(member, { ago: 800 })).reasons).toEqual([]);
+    expect(give(member, promised(member, { ago: 800 })).events).toEqual([]);
     expect(leftMs(member)).toBe(TTL_MS - 3_000);
-    const { reasons, fsync } = give(member, promised(member, { ago: 200, by: "db3" }));
-    expect(reasons).toEqual([{ kind: "promises-held", epoch: 4, by: ["db2", "db3"] }]);
+    const { events, fsync } = give(member, promised(member, { ago: 200, by: "db3" }));
+    expect(events).toEqual([{ kind: "promises-held", epoch: 4, by: ["db2", "db3"] }]);
     expect(fsync).toBe(false);
     expect(leftMs(member)).toBe(TTL_MS - 800);
     passFor(member, TTL_MS - 801);
@@ -128,7 +128,7 @@ describe("a holder that hears no coordinator", () => {
     passFor(member, 1_000);
     const event = promised(member);
     if (event.kind !== "promised") throw new Error("not a promise");
-    expect(give(member, { ...event, epoch: event.epoch - 1 }).reasons).toEqual([]);
+    expect(give(member, { ...event, epoch: event.epoch - 1 }).events).toEqual([]);
     member.atMs += TTL_MS;
     expect(give(member, { ...event, clocks: clocksAt(member.atMs) }).state.phase.kind).toBe("fencing");
   });
@@ -172,7 +172,7 @@ describe("a holder that hears no coordinator", () => {
 
 /** The missing promises that these steps tell of. */
 function missingIn(steps: MemberStep[]) {
-  return steps.flatMap(({ reasons }) => reasons.filter(({ kind }) => kind === "promise-missing"));
+  return steps.flatMap(({ events }) => events.filter(({ kind }) => kind === "promise-missing"));
 }
 
 function troublesOf({ state, atMs }: Member) {
@@ -216,12 +216,12 @@ describe("a promise that is missing", () => {
     give(member, promised(member, { by: "db3" }));
     expect(missingIn([passFor(member, 500)])).toMatchObject([{ of: ["db2"] }]);
     for (const by of ["db2", "db3"]) give(member, promised(member, { by }));
-    // All have promised, and are asked anew when a third of that is used up.
+    // All have promised, and are asked again when a third of that is used up.
     passFor(member, 1_700);
     expect(missingIn([passFor(member, 500)])).toMatchObject([{ of: ["db2", "db3"] }]);
   });
 
-  test("is nobody's while all answer, however long that goes on", () => {
+  test("is nobody's while all answer, however long that continues", () => {
     const member = holder(["db1", "db2", "db3"]);
     const steps: MemberStep[] = [];
     for (let round = 0; round < 100; round += 1) {
@@ -391,13 +391,13 @@ function promisedFor(remainingMs: number) {
 }
 
 describe("the coordinator", () => {
-  test("lets time end no reign while a member reports a promise, says so once, and goes on when it is over", () => {
+  test("lets time end no reign while a member reports a promise, says so once, and continues when it is over", () => {
     const cluster: Cluster = runningCluster();
     passWithout(cluster, WAIT_MS - 2_000, ["db1"]);
     poll(cluster, "db2", promisedFor(4_000));
     cluster.polls["db2"] = { ...cluster.polls["db2"], promises: [] } as (typeof cluster.polls)[string];
     const waiting = passWithout(cluster, 3_000, ["db1", "db2"]);
-    const told = waiting.flatMap(({ reasons }) => reasons.filter(({ kind }) => kind === "promises-outstanding"));
+    const told = waiting.flatMap(({ events }) => events.filter(({ kind }) => kind === "promises-outstanding"));
     expect(told).toEqual([{ kind: "promises-outstanding", epoch: 1, members: ["db2"] }]);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", opened: true });
     passWithout(cluster, 3_000, ["db1"]);

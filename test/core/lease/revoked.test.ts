@@ -1,7 +1,7 @@
 /**
  * While a silent primary is suspected, its replicas are frozen one after the other, and what each has said stands until
  * the proof is complete: nothing else may thaw one of them meanwhile. (Timeline: db2 is frozen and says so; a recovery
- * has it follow db1 again; db3 and db4 freeze, and with db2's word of before the reign is over; db1 goes on acknowledging
+ * has it follow db1 again; db3 and db4 freeze, and with db2's word of before the reign is over; db1 continues acknowledging
  * with db2's help.)
  * Spec: SYNC-6
  */

@@ -298,7 +298,7 @@ describe("recover", () => {
     ]);
   });
 
-  test("goes on with the others where one cannot be brought back", () => {
+  test("continues with the others where one cannot be brought back", () => {
     const cluster = severalOut();
     const { told, ended } = recover(cluster, null, {
       obey: (host, command) => (host === "db1" && command.kind === "start" ? failing(command) : undefined),
@@ -359,7 +359,7 @@ describe("a coordinator that is another one from a step on", () => {
 });
 
 describe("while a member is being recovered", () => {
-  test.each(Object.keys(recoverRows) as RecoverRow[])("clients go on, in %s", (from) => {
+  test.each(Object.keys(recoverRows) as RecoverRow[])("clients continue, in %s", (from) => {
     const cluster = recoverRows[from]();
     poll(cluster, "db2", openPatch(2));
     expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db2" } });

@@ -85,7 +85,7 @@ function leftOf(cluster: Cluster, told: Told, before: DurableState) {
   };
 }
 
-/** db2 goes on in its reign as though nothing had been; the operator is told why. */
+/** db2 continues in its reign as though nothing had been; the operator is told why. */
 function nothingBut(code: SwitchFailure): ReturnType<typeof leftOf> {
   return {
     reigns: "db2",

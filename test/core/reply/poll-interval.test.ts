@@ -29,7 +29,7 @@ function paceOf(cluster: Cluster, host: string, patch: PollPatch = {}): number {
 
 // Spec: POLL-7
 describe("the pace", () => {
-  test("is that of rest while nothing goes on", () => {
+  test("is that of rest while nothing continues", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     for (const host of ["db1", "db2", "db3", "db4", ROUTER])

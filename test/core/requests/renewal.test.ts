@@ -1,4 +1,4 @@
-/** Operators build members anew, restart servers, cancel that, and take a dataservice through `pg_upgrade`. */
+/** Operators build members again, restart servers, cancel that, and take a dataservice through `pg_upgrade`. */
 import { describe, expect, test } from "vitest";
 import { copyText, copyProgressValue, copyLeftMs, parseCopyProgress } from "#shared/domain/copy-progress.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
@@ -100,7 +100,7 @@ describe("a provision", () => {
       "not-supported",
     ],
     [
-      "of a member that is not heard",
+      "of a member that is not reporting",
       (cluster) => {
         live(cluster, 5_000, { silent: ["db4"] });
         return provision(cluster, "db4");
@@ -155,7 +155,7 @@ describe("a provision", () => {
     expect(operationOf(cluster)).toBeNull();
   });
 
-  test("goes on in a restarted coordinator", () => {
+  test("continues in a restarted coordinator", () => {
     const cluster = healthy();
     provision(cluster, "db4");
     restartCoordinator(cluster);
@@ -218,7 +218,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     return cluster;
   }
 
-  test("goes on, and is shown with the command that ends it", () => {
+  test("continues, and is shown with the command that ends it", () => {
     const cluster = interrupted();
     expect(problemsOf(cluster.state)).toContainEqual({ ...shown, remedy: "`cancel` ends that." });
     ask(cluster, { kind: "switch", to: "db2" });
@@ -230,7 +230,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
   test.each([
     ["the lease", { kind: "settings", change: { ttlMs: 6_000 } }],
     ["the hosts", { kind: "hosts", change: { kind: "add-router", name: "app9" } }],
-  ] as const)("goes on where an operator has changed %s", (_, asked) => {
+  ] as const)("continues where an operator has changed %s", (_, asked) => {
     const cluster = copying();
     const { answer, state } = step(cluster.state, { ...asked, by: "ann", at: cluster.atMs, wallMs: cluster.atMs });
     cluster.state = state;

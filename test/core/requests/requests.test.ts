@@ -75,7 +75,7 @@ const rows: Row[] = [
   },
   { title: "a host without a server", from: settled, request: db("datasource-shun", "app1"), code: "unknown-member" },
   {
-    title: "a recovery before the founding",
+    title: "a recovery before the bootstrap",
     from: createdCluster,
     request: { kind: "recover" },
     code: "not-founded",
@@ -270,7 +270,7 @@ describe("refused", () => {
     const before = cluster.state;
     const step = ask(cluster, request);
     expect(refusalOf(step)).toBe(code);
-    expect(step).toMatchObject({ effects: [], reasons: [], confirm: false });
+    expect(step).toMatchObject({ effects: [], events: [], confirm: false });
     expect(cluster.state).toBe(before);
     const forced = refusalOf(ask(cluster, request, { force: true }));
     expect([forced, cluster.state === before]).toEqual(

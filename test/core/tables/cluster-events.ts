@@ -258,7 +258,7 @@ function begin(cluster: Cluster): void {
 export interface Outcome {
   phase: Stand;
   /** Each kind once, in the order in which it first came. */
-  reasons: LogEvent["kind"][];
+  events: LogEvent["kind"][];
   answer: Answer;
 }
 
@@ -266,8 +266,8 @@ export type Carried = "lease" | "lease-ended" | "route" | Command["kind"];
 export type Answer = "none" | "accepted" | Refusal["code"] | Carried[];
 
 export function outcomeOf(cluster: Cluster, steps: readonly ClusterStep[]): Outcome {
-  const kinds = steps.flatMap((one) => one.reasons.map((reason) => reason.kind));
-  return { phase: standOf(cluster.state.durable), reasons: [...new Set(kinds)], answer: answerOf(steps.at(-1)) };
+  const kinds = steps.flatMap((one) => one.events.map((reason) => reason.kind));
+  return { phase: standOf(cluster.state.durable), events: [...new Set(kinds)], answer: answerOf(steps.at(-1)) };
 }
 
 function answerOf(last: ClusterStep | undefined): Answer {

@@ -32,11 +32,11 @@ import {
 /** The phase after the event, the reasons, the tasks begun and polls asked for, and the commands answered. */
 function to(
   phase: MemberPhaseKind,
-  reasons: MemberLogEvent["kind"][],
+  events: MemberLogEvent["kind"][],
   effects: string[],
   ...answers: string[]
 ): MemberOutcome {
-  return { phase, reasons, effects, answers };
+  return { phase, events, effects, answers };
 }
 
 const table: Record<MemberPhaseKind, Record<MemberEventKind, MemberOutcome>> = {

@@ -18,8 +18,8 @@ import {
 } from "./plan-events.ts";
 
 /** Phase and step after the event, what the last answer was or carried, and the reasons in the order they first came. */
-function to(stand: Stand, answer: Answer, ...reasons: LogEvent["kind"][]): Outcome {
-  return { phase: stand, answer, reasons };
+function to(stand: Stand, answer: Answer, ...events: LogEvent["kind"][]): Outcome {
+  return { phase: stand, answer, events };
 }
 
 const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {

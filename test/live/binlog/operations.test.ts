@@ -245,7 +245,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: RECOVER-4
   test.each([kind].filter((one) => one === "mariadb"))(
-    "a start waits for a server that recovers slowly, and not for one that stands still",
+    "a start waits for a server that recovers slowly, and not for one that hangs",
     async () => {
       const { engine, member } = db2;
       await writeLarge();
@@ -303,7 +303,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: LOGIN-2
-  test("a password file that was written for version 0.2 goes on working", async () => {
+  test("a password file that was written for version 0.2 continues working", async () => {
     await setPassword("se#cret");
     writeFileSync(db2.passwordFile, "[replicator]\npassword = se#cret\n");
     await follow(db2, db1);

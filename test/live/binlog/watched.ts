@@ -1,6 +1,6 @@
 /** MariaDB or MySQL servers whose engines are given orders and asked all the time, as by their agents. db1 is the primary. */
 import { expect, onTestFinished } from "vitest";
-import type { SyncSet, Trouble } from "#shared/domain/messages.ts";
+import type { SyncSet, ProblemReport } from "#shared/domain/messages.ts";
 import type { Engine, Observation } from "../../../agent/engine/engine.ts";
 import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import type { Database } from "../../../harness/database.ts";
@@ -52,7 +52,7 @@ export class WatchedServer {
   }
 
   /** Waits until the agent reports these troubles and no others. */
-  untilTroubles(...codes: string[]): Promise<Trouble[]> {
+  untilTroubles(...codes: string[]): Promise<ProblemReport[]> {
     return until(`${codes.join(", ") || "no trouble"} on ${this.member.name}`, LOOK, () =>
       this.#health && this.codes.toSorted().join() === codes.toSorted().join()
         ? { found: this.#health.troubles.filter(({ code }) => codes.includes(code)) }

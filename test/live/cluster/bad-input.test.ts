@@ -16,7 +16,7 @@ import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const REFUSAL_MS = 30_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 
 let cluster: RealCluster;
 let tempdir: string;
@@ -67,7 +67,7 @@ async function refusalTo(host: RealHost): Promise<{ code: string; detail: string
   const log = join(host.plan.directory, "agent.log");
   await host.startAgent();
   try {
-    return await until("a refusal", { deadlineMs: REFUSAL_MS, everyMs: LOOK_EVERY_MS }, () => {
+    return await until("a refusal", { deadlineMs: REFUSAL_MS, everyMs: POLL_EVERY_MS }, () => {
       const refusal = entriesOf(log).find(({ msg }) => msg === "coordinator refuses");
       return refusal
         ? { found: { code: String(refusal["code"]), detail: String(refusal["detail"]) } }
@@ -208,7 +208,7 @@ test("a dataservice that exists is not created again", async () => {
   expect(codeOf(ended)).toBe("dataservice-exists");
 });
 
-test("a second coordinator on one folder ends at once, and the first goes on", async () => {
+test("a second coordinator on one folder ends at once, and the first continues", async () => {
   const folder = join(cluster.directory, "coordinator", "data");
   const { status, stderr } = await changesNothing(() => runRex(["coordinator", "--data", folder, "--port", "0"]));
   expect(status).toBe(1);
@@ -216,12 +216,12 @@ test("a second coordinator on one folder ends at once, and the first goes on", a
   expect(cluster.coordinator.isRunning).toBe(true);
 });
 
-test("members of several systems are never founded", async () => {
+test("members of several systems are never bootstrapped", async () => {
   const { client, tokens } = await newDataservice("beta", ["m1", "m2"]);
   const hosts = await strangers([hostPlan("beta", "m1", tokens), hostPlan("beta", "m2", tokens)]);
   const event = await changesNothing(async () => {
     await Promise.all(hosts.map((host) => host.startAgent()));
-    return until("the obstacle is told", { deadlineMs: REFUSAL_MS, everyMs: LOOK_EVERY_MS }, async () => {
+    return until("the obstacle is told", { deadlineMs: REFUSAL_MS, everyMs: POLL_EVERY_MS }, async () => {
       const { events } = await client.events("beta", 0);
       const found = events.find(({ kind }) => kind === "founding-blocked");
       return found ? { found } : { missing: JSON.stringify(events) };
@@ -263,7 +263,7 @@ test("a data directory that another agent looks after is refused", async () => {
     try {
       const failure = await until(
         "the second agent's end",
-        { deadlineMs: REFUSAL_MS, everyMs: LOOK_EVERY_MS },
+        { deadlineMs: REFUSAL_MS, everyMs: POLL_EVERY_MS },
         async () => {
           const why = await host.agentFailure();
           return why === null ? { missing: "it looks after the same server" } : { found: why };

@@ -69,7 +69,7 @@ test("what is acknowledged from then on outlives a killed primary, and back agai
     return names.every((value) => value === "") ? { found: true } : { missing: names.join(" | ") };
   });
 
-  // No commit waits any more: with both replicas dead the primary goes on.
+  // No commit waits any more: with both replicas dead the primary continues.
   const primary = (await cluster.status()).primary;
   const replicas = cluster.servers.map(({ member }) => member).filter((member) => member !== primary);
   await Promise.all(replicas.map((name) => cluster.host(name).crash()));

@@ -15,7 +15,7 @@ import { test } from "../support/fixtures.ts";
 
 /** Long enough for an agent to be restarted in, on a busy machine. */
 const LEASE_MS = 10_000;
-const LOOK_EVERY_MS = 1;
+const POLL_EVERY_MS = 1;
 const ONLINE_MS = 30_000;
 const figures: string[] = [];
 
@@ -57,7 +57,7 @@ async function deathAfterLease(host: RealHost): Promise<number> {
   const { base, ttlMs } = keptLease(host);
   expect(host.servers.length).toBeGreaterThan(0);
   const deadlineMs = LEASE_MS * 2;
-  await until(`the end of ${host.name}'s server`, { deadlineMs, everyMs: LOOK_EVERY_MS }, () =>
+  await until(`the end of ${host.name}'s server`, { deadlineMs, everyMs: POLL_EVERY_MS }, () =>
     host.servers.length === 0 ? { found: true } : { missing: `${host.servers.length} processes are there` },
   );
   return readClocks().monoMs - base.monoMs - ttlMs;
@@ -144,11 +144,11 @@ async function isOpen(port: number): Promise<boolean> {
 }
 
 // Spec: GUARD-4
-test("a guardian that is killed is replaced at once, and the server goes on", async () => {
+test("a guardian that is killed is replaced at once, and the server continues", async () => {
   const { host, epoch } = await primary();
   const [postmaster, before] = [postmasterOf(host), host.guardianPid];
   host.killGuardian();
-  const limits = { deadlineMs: LEASE_MS, everyMs: LOOK_EVERY_MS, isExact: true };
+  const limits = { deadlineMs: LEASE_MS, everyMs: POLL_EVERY_MS, isExact: true };
   await until("another guardian", limits, () =>
     host.guardianPid !== null && host.guardianPid !== before ? { found: true } : { missing: "there is none" },
   );

@@ -1,5 +1,5 @@
 /**
- * The disk of a primary stands still while its server answers every question: another member takes over.
+ * The disk of a primary hangs while its server answers every question: another member takes over.
  * Spec: FENCE-2
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -14,7 +14,7 @@ const STEP_MS = 30_000;
 /** The least that can be set. */
 const STALL_MS = 1_000;
 
-// A disk stands still by the kernel's own command on a file system of its own, which takes root and a loop device.
+// A disk hangs by the kernel's own command on a file system of its own, which takes root and a loop device.
 describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (database) => {
   let stage: Stage;
   let cluster: RealCluster;
@@ -49,7 +49,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("another member takes over, and the old primary can be recovered once its disk goes on", async () => {
+  test("another member takes over, and the old primary can be recovered once its disk continues", async () => {
     await write(1);
     const { primary: before, epoch } = await cluster.untilOnline();
     expect(before).toBe(FIRST_PRIMARY);

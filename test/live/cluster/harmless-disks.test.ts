@@ -1,6 +1,6 @@
 /**
- * The disks of a primary stand still for longer than its lease and shorter than `stallMs`, as for the snapshot of a
- * virtual machine, or that of its agent is full: its server goes on.
+ * The disks of a primary hang for longer than its lease and shorter than `stallMs`, as for the snapshot of a
+ * virtual machine, or that of its agent is full: its server continues.
  * Spec: FENCE-2, ID-5
  */
 import { closeSync, mkdirSync, openSync, rmSync, writeSync } from "node:fs";
@@ -19,7 +19,7 @@ import { moveToDisk, run } from "../support/disks.ts";
 const STEP_MS = 30_000;
 const LEASE_MS = 5_000;
 
-// A disk stands still by the kernel's own command on a file system of its own, which takes root and a loop device.
+// A disk hangs by the kernel's own command on a file system of its own, which takes root and a loop device.
 describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (database) => {
   let stage: Stage;
   let cluster: RealCluster;

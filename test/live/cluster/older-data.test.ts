@@ -57,7 +57,7 @@ async function untilSeenAhead(name: string): Promise<void> {
   for (const _ of ["another place", "one that it has streamed"]) {
     await untilWritten();
     const before = last;
-    last = await streamed("it go on", (lsn) => lsn !== before);
+    last = await streamed("it continue", (lsn) => lsn !== before);
   }
   await untilWritten();
   await streamed("all that", (lsn) => lsn - last > BIG);

@@ -12,7 +12,7 @@ import { eventually } from "../support/eventually.ts";
 import { test } from "../support/fixtures.ts";
 import { configure, query, reload } from "../postgres/members.ts";
 
-/** The archive is empty, and does not answer while this file lies in the data directory. */
+/** The archive is empty, and does not answer while this file is in the data directory. */
 const HANGS = "archive-hangs";
 const RESTORE_COMMAND = `restore_command = 'while test -e ${HANGS}; do sleep 0.2; done; false'`;
 const WAIT_MS = 60_000;
@@ -50,7 +50,7 @@ async function watchEvents() {
 const STREAMS = "FROM pg_stat_replication WHERE application_name IN ('db1', 'db2', 'db3')";
 
 // Spec: SYNC-3, SYNC-5
-test("with `degrade`, commits go on although the WAL senders hang", async () => {
+test("with `degrade`, commits continue although the WAL senders hang", async () => {
   const primary = memberOf("db1");
   await eventually("two acknowledge", async () => (await cluster.untilSettled()).durability.members.length === 2);
   const events = await watchEvents();

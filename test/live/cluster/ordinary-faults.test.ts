@@ -1,4 +1,4 @@
-/** Habits and bad days of ordinary servers, on real ones: whoever is healthy serves, and nothing that lies on a disk is forgotten. */
+/** Habits and bad days of ordinary servers, on real ones: whoever is healthy serves, and nothing that is on a disk is forgotten. */
 import { execFile } from "node:child_process";
 import { chmodSync, copyFileSync, mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -124,7 +124,7 @@ test("after a power failure the first to boot does not succeed while another hol
     const { stdout, stderr } = await cluster.rex(["ls"]);
     const screen = (stdout + stderr).replaceAll(/\s+/g, " ");
     expect(screen).toContain("db1 and db3 may hold writes that nobody else has");
-    expect(screen).toContain("Start db1 and db3. To go on without, type `failover`.");
+    expect(screen).toContain("Start db1 and db3. To continue without, type `failover`.");
     await Promise.all([db1.startAgent(), db3.startAgent()]);
     await cluster.untilPrimary({ afterEpoch: 1 });
     expect(await ask(cluster.connectorPort, "select n from kept")).toEqual([{ n: 1 }]);

@@ -1,4 +1,4 @@
-/** Members that are built anew and restarted, while clients write. */
+/** Members that are rebuilt and restarted, while clients write. */
 import { existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect } from "vitest";
@@ -70,7 +70,7 @@ test("a new member with an empty data directory is filled from a replica, and be
 });
 
 // Spec: PROVISION-1, PROVISION-2, CANCEL-1
-test("a copy is shown with its progress, and can be cancelled and repeated; the old server goes on", async () => {
+test("a copy is shown with its progress, and can be cancelled and repeated; the old server continues", async () => {
   const { dataDirectory } = cluster.host("db4").plan.server?.member ?? { dataDirectory: "" };
   const beside = () => readdirSync(dirname(dataDirectory)).filter((name) => name.startsWith("data."));
   const started = await startOf("db4");

@@ -125,7 +125,7 @@ describe("a replica that somebody has promoted by hand, and written to,", () => 
 describe("with one acknowledgement, and `degrade`,", () => {
   // Spec: SYNC-5
   test(
-    "writes go on when no replica receives any more, though every agent is heard",
+    "writes continue when no replica receives any more, though every agent is heard",
     { timeout: TEST_MS },
     async ({ stage }) => {
       await cluster.end();

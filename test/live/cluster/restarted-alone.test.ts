@@ -27,7 +27,7 @@ async function restartAgent(cluster: RealCluster, name: string): Promise<void> {
   await host.startAgent();
 }
 
-/** Writes go on until the last right to write that the coordinator gave is long over. */
+/** Writes continue until the last right to write that the coordinator gave is long over. */
 async function untilBeyondTheLease(actors: Actors, sinceMs: number): Promise<void> {
   await until("the lease is long over", { deadlineMs: DEADLINE_MS, everyMs: 100 }, () =>
     now().atMs - sinceMs > AWAY_MS ? { found: true } : { missing: "not yet" },

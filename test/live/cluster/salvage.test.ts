@@ -13,7 +13,7 @@ import { test } from "../support/fixtures.ts";
 
 const ANSWER_MS = 20_000;
 const LOOK = { deadlineMs: 30_000, everyMs: 5 };
-/** Writes before the streams stand still, and while they do. */
+/** Writes before the streams hang, and while they do. */
 const BEFORE = 200;
 const UNSENT = 100;
 const AFTER = 50;
@@ -38,7 +38,7 @@ async function untilAcks(count: number, of: () => number): Promise<void> {
   );
 }
 
-/** The senders stand still from here on: what is acknowledged now is sent to nobody. */
+/** The senders hang from here on: what is acknowledged now is sent to nobody. */
 async function stopSenders(port: number): Promise<number> {
   return withSession({ port, deadlineMs: ANSWER_MS }, async (client) => {
     const { rows } = await client.query<{ pid: number }>(

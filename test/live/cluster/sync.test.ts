@@ -69,7 +69,7 @@ test("with both replicas acknowledging, the one that is left takes over at once"
 });
 
 // Spec: SYNC-5
-test("writes wait when nobody is left to acknowledge, and go on when somebody is back", async ({ stage }) => {
+test("writes wait when nobody is left to acknowledge, and continue when somebody is back", async ({ stage }) => {
   const cluster = await loaded(stage, { durability: "sync" });
   await Promise.all(["db2", "db3"].map((name) => cluster.host(name).crash()));
   const before = writers?.acked.size ?? 0;

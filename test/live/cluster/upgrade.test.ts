@@ -49,7 +49,7 @@ function newDirectory({ dataDirectory }: RealMember): string {
 
 // Spec: UPGRADE-1
 test(
-  "a dataservice goes on with the cluster that pg_upgrade has made of its primary's",
+  "a dataservice continues with the cluster that pg_upgrade has made of its primary's",
   { timeout: 300_000 },
   async ({ stage }) => {
     vi.stubEnv(BIN_VARIABLE, OLD);

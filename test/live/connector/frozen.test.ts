@@ -1,4 +1,4 @@
-/** A connector whose agent stands still carries nothing meanwhile, and nothing to or from the old primary when it goes on. */
+/** A connector whose agent hangs carries nothing meanwhile, and nothing to or from the old primary when it continues. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished } from "vitest";
@@ -49,7 +49,7 @@ describe.each(["quiet", "busy"])("of a %s connector", (load) => {
     await eventually("the first write is committed", async () => (await written()).length === 1);
     await server.freeze();
     await cluster.untilPrimary({ afterEpoch: epoch });
-    // The old server goes on without its agent and its guardian, and would accept writes.
+    // The old server continues without its agent and its guardian, and would accept writes.
     thawAll(server.servers);
     connector.thaw();
 

@@ -196,7 +196,7 @@ export function describeContract(name: string, lab: Lab): void {
       await follow(frozen, node(0));
     });
 
-    test("has a replica go on by itself after a restart", async () => {
+    test("has a replica continue by itself after a restart", async () => {
       expect(await node(2).engine.fence(FENCE)).toEqual({ ok: true });
       await write(node(0), 5);
       expect(await node(2).engine.start(STEP_MS)).toEqual({ ok: true });
@@ -226,7 +226,7 @@ export function describeContract(name: string, lab: Lab): void {
       await write(node(0), 20);
       await untilReceived(replica, node(0));
       await freeze(replica);
-      // An idle PostgreSQL primary goes on writing WAL now and then.
+      // An idle PostgreSQL primary continues writing WAL now and then.
       const received = await positionOf(replica);
       kill(replica);
       await untilGone(replica);
@@ -363,7 +363,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: SWITCH-1
-    test("blocks sessions: an idle one ends at once, a transaction may finish, and replication goes on", async () => {
+    test("blocks sessions: an idle one ends at once, a transaction may finish, and replication continues", async () => {
       const primary = node(1);
       const [idle, busy] = [await lab.connect(primary.member), await lab.connect(primary.member)];
       await busy.begin();

@@ -13,7 +13,7 @@ import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
 const DEADLINE_MS = 30_000;
-const LOOK_EVERY_MS = 50;
+const POLL_EVERY_MS = 50;
 
 const trial = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();
 const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
@@ -29,7 +29,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
     const members = [...cluster.hosts.values()].filter(({ plan }) => plan.server !== null);
     await until(
       `firewalls of ${names.join(", ")} alone`,
-      { deadlineMs: DEADLINE_MS, everyMs: LOOK_EVERY_MS },
+      { deadlineMs: DEADLINE_MS, everyMs: POLL_EVERY_MS },
       async () => {
         const tables = await listFirewalls();
         const found = members.filter((host) => tables.includes(tableOf(host))).map(({ name }) => name);
@@ -40,7 +40,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
     );
   }
 
-  test("a host that stood still acknowledges nothing when it goes on, and its firewall goes with its server", async ({
+  test("a host that hung acknowledges nothing when it continues, and its firewall goes with its server", async ({
     ownStage,
   }) => {
     const cluster = await ownStage.cluster({ leaseFirewall: "require" });

@@ -109,7 +109,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
   test.each([
     ["whose socket others may reach", () => chmodSync(join(directory, "run"), 0o750), "mode 700"],
     [
-      "whose socket lies in another account's directory",
+      "whose socket is in another account's directory",
       () => chownSync(join(directory, "run"), NOBODY, NOBODY),
       "mode 700",
     ],

@@ -194,7 +194,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       expect(await listed()).toContain("timeout 30s");
     });
 
-    test("does not wait for one that stands still, which can then do nothing late", async () => {
+    test("does not wait for one that hangs, which can then do nothing late", async () => {
       const pid = await untilItStays();
       process.kill(pid, "SIGSTOP");
       const script = refreshScript({ table, port }, passageOf(90_000));
@@ -353,7 +353,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing(await converse());
   });
 
-  test("that somebody has removed is made anew with the next renewal", async () => {
+  test("that somebody has removed is made again with the next renewal", async () => {
     await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
     await nft(`delete table inet ${table}\n`, { deadlineMs: DEADLINE_MS });
     const lease = leaseOf(LEASE_MS);

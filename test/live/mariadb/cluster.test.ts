@@ -25,7 +25,7 @@ import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";
 import { statementsIn } from "../binlog/watched.ts";
 
 const WRITES_MS = 60_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 const LOOK = { deadlineMs: WRITES_MS, everyMs: 100 };
 /** A server that can answer does so sooner. */
 const SILENCE_MS = 1_500;
@@ -84,7 +84,7 @@ function sequenceOf(gtid: unknown): number {
 
 async function untilWritten(): Promise<void> {
   const before = clients.ackCount;
-  await until("writes", { deadlineMs: WRITES_MS, everyMs: LOOK_EVERY_MS }, () =>
+  await until("writes", { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, () =>
     clients.ackCount > before + 50 ? { found: true } : { missing: `${clients.ackCount - before} of 50` },
   );
 }
@@ -112,7 +112,7 @@ async function untilUnanswered({ port }: RealMember, sql: string): Promise<void>
 }
 
 // Spec: OPEN-6
-test("the primary goes on through the founding, and its clients notice nothing", async () => {
+test("the primary continues through the bootstrap, and its clients notice nothing", async () => {
   const { epoch, primary } = await cluster.untilOnline();
   expect({ epoch, primary }).toEqual({ epoch: 1, primary: FIRST_PRIMARY });
   await old.query("INSERT INTO old VALUES (1)");
@@ -168,7 +168,7 @@ test("the metrics of coordinator and agent count the log in transactions", async
 test("a new member with an empty data directory is filled by a copy of another", async () => {
   const { stdout: token } = await cluster.rex(["member", "add", "db4"]);
   await cluster.addMember("db4", token.trim(), await stage.pristine(), { isEmpty: true });
-  await until("its problem", { deadlineMs: WRITES_MS, everyMs: LOOK_EVERY_MS }, async () => {
+  await until("its problem", { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, async () => {
     const { problems = [] } = await cluster.status();
     const codes = problems.flatMap(({ code, member }) => (member === "db4" ? [code] : []));
     return codes.includes("needs-provision") ? { found: true } : { missing: codes.join() };
@@ -209,7 +209,7 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
   const replica = primary === "db3" ? "db2" : "db3";
   const member = memberOf(replica);
   await run(member, `INSERT INTO ${CLIENT}.old VALUES (2)`);
-  await until(`${replica} is out`, { deadlineMs: WRITES_MS, everyMs: LOOK_EVERY_MS }, async () => {
+  await until(`${replica} is out`, { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, async () => {
     const { datasources } = await cluster.client.status(DATASERVICE);
     const state = datasources.find((each) => each.member === replica)?.state;
     return state === "failed" ? { found: true } : { missing: `it is ${state}` };

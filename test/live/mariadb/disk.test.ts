@@ -1,5 +1,5 @@
 /**
- * A MariaDB primary that answers every question while its disk stands still, and one that says nothing at all.
+ * A MariaDB primary that answers every question while its disk hangs, and one that says nothing at all.
  * Spec: FENCE-2
  */
 import { readdirSync, statfsSync } from "node:fs";
@@ -24,7 +24,7 @@ const LOOK = { deadlineMs: STEP_MS, everyMs: 100 };
 const STALL_MS = 2_500;
 /** What is left free on a full disk. */
 const LEFT_BYTES = 24 * 1_048_576;
-/** A file system of its own stands still by the kernel's command, which takes root and a loop device. */
+/** A file system of its own hangs by the kernel's command, which takes root and a loop device. */
 const isRoot = process.getuid?.() === 0;
 
 let directory: string;
@@ -79,7 +79,7 @@ const untilWell = () =>
     return report.state === "running" && health.commitWaitMs === null ? { found: true } : { missing: report.state };
   });
 
-test.runIf(isRoot)("a disk that stands still is seen by commits that do not come back", async () => {
+test.runIf(isRoot)("a disk that hangs is seen by commits that do not come back", async () => {
   await untilWell();
   const client = await connect();
   run("fsfreeze", "-f", disk);

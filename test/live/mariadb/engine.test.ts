@@ -180,7 +180,7 @@ test("a statement ends when its connection is given up, and leaves the next conn
 });
 
 // Spec: FREEZE-1
-test("transactions that lie across files of the relay log outlive a restart of the replica", async () => {
+test("transactions that are across files of the relay log outlive a restart of the replica", async () => {
   for (const step of ["STOP SLAVE", "SET GLOBAL max_relay_log_size = 4096", "START SLAVE IO_THREAD"])
     await sql(1, step);
   const large = `INSERT INTO ${CLIENT}.kept (said) SELECT REPEAT('x', 9000) FROM ${CLIENT}.seq_1_to_3`;
@@ -605,7 +605,7 @@ test("a binary log outside the data directory is kept apart when the server is r
   expect(await countOn(0)).toBe(await countOn(1));
 });
 
-test("a replica whose relay log lies in a folder of its data directory follows again after a restart", async () => {
+test("a replica whose relay log is in a folder of its data directory follows again after a restart", async () => {
   const member = members[0] as RealMember;
   const folder = join(member.dataDirectory, "logs");
   mkdirSync(folder);

@@ -1,6 +1,6 @@
 /**
  * MariaDB servers as Debian's package lays them out: option files, a unit, and an administrator whom the Unix socket
- * lets in. Everything lies in a directory of the test's own.
+ * lets in. Everything is in a directory of the test's own.
  */
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { chownSync, closeSync, existsSync, mkdirSync, openSync, writeFileSync } from "node:fs";

@@ -125,7 +125,7 @@ test("a commit waits for the members of the set, whoever else has it", async () 
   expect(await written.end).toBe("acknowledged");
 });
 
-test("a commit that waits goes on with the next set, though its members have had it before", async () => {
+test("a commit that waits continues with the next set, though its members have had it before", async () => {
   expect(await engines[1].freeze(STEP_MS)).toEqual({ ok: true });
   const written = [];
   // Each is in the log by itself.
@@ -250,11 +250,11 @@ test("more than one acknowledgement is refused, and none frees those that wait",
 });
 
 // Spec: SYNC-9
-test("writes that wait because the log has stopped go on when no replica is asked for any more", async () => {
+test("writes that wait because the log has stopped continue when no replica is asked for any more", async () => {
   await follow(engines[2]);
   await sync(engines[0], ["db3"]);
   const written = await stopLog();
-  // Neither a log that cannot be read nor another set lets them go on.
+  // Neither a log that cannot be read nor another set lets them continue.
   const index = `${members[0]?.dataDirectory}/binlog.index`;
   renameSync(index, `${index}.away`);
   await pause(WAIT_MS);

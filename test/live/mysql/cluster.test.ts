@@ -7,7 +7,7 @@ import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 
 const WRITES_MS = 60_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 
 let stage: Stage;
 let cluster: RealCluster;
@@ -30,7 +30,7 @@ afterAll(async () => {
 
 async function untilWritten(): Promise<void> {
   const before = clients.ackCount;
-  await until("writes", { deadlineMs: WRITES_MS, everyMs: LOOK_EVERY_MS }, () =>
+  await until("writes", { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, () =>
     clients.ackCount > before + 50 ? { found: true } : { missing: `${clients.ackCount - before} of 50` },
   );
 }

@@ -9,7 +9,7 @@ import { MYSQL, mysqlDirectory, mysqlEngineOf } from "../../../harness/mysql.ts"
 import { fixedPorts } from "../../../harness/ports.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
 import { until } from "../../../harness/until.ts";
-import { STOP_PATIENCE_MS } from "../../../shared/core/cluster/operations/switchover.ts";
+import { STOP_TIMEOUT_MS } from "../../../shared/core/cluster/operations/switchover.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;
@@ -60,7 +60,7 @@ test("is stopped in good order for a switch, also while administrators connect w
   await until("sessions", { deadlineMs: STEP_MS, everyMs: 10 }, () =>
     sessions >= CLIENTS ? { found: true } : { missing: `${sessions} of ${CLIENTS}` },
   );
-  const limits = fenceLimits({ patienceMs: STOP_PATIENCE_MS, deadlineMs: STOP_PATIENCE_MS });
+  const limits = fenceLimits({ patienceMs: STOP_TIMEOUT_MS, deadlineMs: STOP_TIMEOUT_MS });
   expect(await engine.fence(limits)).toEqual({ ok: true });
   ending.abort();
   await Promise.all(clients);

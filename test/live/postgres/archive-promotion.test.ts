@@ -1,4 +1,4 @@
-/** Standbys that may fetch log from an archive are promoted with what lies on their own disks. */
+/** Standbys that may fetch log from an archive are promoted with what is on their own disks. */
 import {
   chmodSync,
   copyFileSync,

@@ -24,7 +24,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
       settings: (directory) => [
         "wal_level = logical",
         "archive_mode = on",
-        // Half of it, and the rest when it may go on.
+        // Half of it, and the rest when it may continue.
         `archive_command = 'cd ${directory}/archive && head -c 1000000 "$OLDPWD/%p" > %f && until test -e go; do sleep 0.1; done && cp "$OLDPWD/%p" %f'`,
       ],
     });

@@ -49,7 +49,7 @@ function untilHealth({ engine }: Node, orders: Orders, isSo: (health: ServerHeal
   });
 }
 
-async function troubleOf(node: Node, orders: Orders, code: string) {
+async function problemReport(node: Node, orders: Orders, code: string) {
   const { troubles } = await untilHealth(node, orders, (seen) => seen.troubles.some((each) => each.code === code));
   return troubles.find((each) => each.code === code);
 }
@@ -106,7 +106,7 @@ test("in MAINTENANCE only the sync set is restored; standby.signal when that is 
     type(primary, `ALTER SYSTEM RESET ${NAMES}; ${RELOAD}`),
   );
   rmSync(signal);
-  expect(await troubleOf(primary, maintained, "standby-signal-missing")).toMatchObject({ breaks: ["G1", "G6"] });
+  expect(await problemReport(primary, maintained, "standby-signal-missing")).toMatchObject({ breaks: ["G1", "G6"] });
   expect(existsSync(signal)).toBe(false);
   await untilWell(primary, PRIMARY);
   expect(existsSync(signal)).toBe(true);
@@ -129,7 +129,7 @@ test.each([
 ])("'%s' is named, also by --check, and its remedy ends it", async (words, statements) => {
   const code = words.startsWith("fsync") ? "fsync-off" : "commits-do-not-wait";
   await type(primary, statements);
-  const trouble = await troubleOf(primary, PRIMARY, code);
+  const trouble = await problemReport(primary, PRIMARY, code);
   expect(trouble).toMatchObject({ detail: expect.stringContaining(words), breaks: expect.arrayContaining(["G2"]) });
   expect((await primary.engine.check()).find(({ name }) => name === code)).toMatchObject({ remedy: trouble?.remedy });
   await type(primary, trouble?.remedy ?? "");
@@ -146,7 +146,7 @@ test("sessions that have kept a default are named after its reset, and the remed
   };
   await type(primary, "ALTER ROLE postgres SET synchronous_commit = off;");
   const older = await open();
-  await type(primary, (await troubleOf(primary, PRIMARY, "commits-do-not-wait"))?.remedy ?? "");
+  await type(primary, (await problemReport(primary, PRIMARY, "commits-do-not-wait"))?.remedy ?? "");
   const { troubles } = await untilHealth(primary, PRIMARY, (seen) => seen.troubles[0]?.code !== "commits-do-not-wait");
   expect(troubles).toMatchObject([{ code: "sessions-do-not-wait", breaks: ["G2"] }]);
   const newer = await open();
@@ -211,6 +211,6 @@ test("a replica that was started by hand with a recovery target is named", async
   configure(replica.member, ["recovery_target_name = 'never'"]);
   await stopServer(replica.member, "fast");
   await launchServer(replica.member, stage);
-  const trouble = await troubleOf(replica, following, "recovery-target-set");
+  const trouble = await problemReport(replica, following, "recovery-target-set");
   expect(trouble?.detail).toContain("recovery_target_name is 'never'");
 });

@@ -1,4 +1,4 @@
-/** Data directories that are built anew by `pg_basebackup` from a replica, and servers that are restarted. */
+/** Data directories that are rebuilt by `pg_basebackup` from a replica, and servers that are restarted. */
 import { existsSync, readdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";

@@ -1,5 +1,5 @@
 /**
- * A primary that answers every question while its disk stands still or is full, and one that says nothing at all.
+ * A primary that answers every question while its disk hangs or is full, and one that says nothing at all.
  * Spec: FENCE-2
  */
 import { renameSync, symlinkSync } from "node:fs";
@@ -69,8 +69,8 @@ describe("a server that says nothing", () => {
   });
 });
 
-// A disk stands still by the kernel's own command on a file system of its own, which takes root and a loop device.
-describe.runIf(process.getuid?.() === 0)("a disk that stands still", () => {
+// A disk hangs by the kernel's own command on a file system of its own, which takes root and a loop device.
+describe.runIf(process.getuid?.() === 0)("a disk that hangs", () => {
   let disk: string;
 
   beforeAll(() =>

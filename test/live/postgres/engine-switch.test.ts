@@ -189,7 +189,7 @@ describe("the session block", () => {
     await client.end();
   });
 
-  test("ends idle sessions at once and lets the replica go on streaming, which confirms all that there is", async () => {
+  test("ends idle sessions at once and lets the replica continue streaming, which confirms all that there is", async () => {
     const clients = await Promise.all(Array.from({ length: 20 }, () => connect(primary)));
     const shut = () => primary.engine.blockSessions({ ...DRAIN, successor: replica.member.name });
     expect(await timed("shut, 20 idle sessions", shut)).toEqual({ ok: true, value: "20 heir-has-all" });
@@ -198,7 +198,7 @@ describe("the session block", () => {
     expect(receiver.streaming).toBe(true);
     const { report } = await primary.engine.observe();
     expect(report).toEqual({ state: "running", inRecovery: false, writable: true });
-    // The block goes on for new sessions.
+    // The block continues for new sessions.
     const sentHome = async () => {
       const client = await connect(primary).catch(() => null);
       if (client) await eventually("the newcomer is disconnected", async () => !(await isOpenTo(client)));
@@ -386,7 +386,7 @@ describe("the session block", () => {
     expect(await primary.engine.unblockSessions(STEP_MS)).toEqual({ ok: true });
   });
 
-  test("goes on after somebody has ended its own connection", async () => {
+  test("continues after somebody has ended its own connection", async () => {
     expect(await primary.engine.blockSessions(DRAIN)).toMatchObject({ ok: true });
     const admin = await connect(primary).catch(() => null);
     // From the replica's side nobody can reach in: the signal comes from the host.

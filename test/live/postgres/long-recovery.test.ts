@@ -6,7 +6,7 @@ import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "../support/servers.ts";
 
-/** Less than the held recovery takes, and more than a busy host stands still by itself. */
+/** Less than the held recovery takes, and more than a busy host hangs by itself. */
 const START_MS = 6_000;
 const HELD_MS = 2_000;
 /** So many files are held. There are more, of which a busy host may show this test only some. */
@@ -39,7 +39,7 @@ function reader(): { pid: number; title: string } | undefined {
     .find(({ title }) => / recovering [0-9A-F]{24}$/.test(title));
 }
 
-test("a start waits for a server that reads on, and tells of one that stands still", async () => {
+test("a start waits for a server that reads on, and tells of one that hangs", async () => {
   await crash();
   const beganMs = performance.now();
   const starting = node.engine.start(START_MS);
@@ -66,7 +66,7 @@ test("a start waits for a server that reads on, and tells of one that stands sti
   await cluster.eventually("the log is read", () => reader() !== undefined);
   const pid = reader()?.pid ?? 0;
   process.kill(pid, "SIGSTOP");
-  const told = expect.stringMatching(/stands still: postgres: startup recovering [0-9A-F]{24}$/) as string;
+  const told = expect.stringMatching(/hangs: postgres: startup recovering [0-9A-F]{24}$/) as string;
   expect(await again).toEqual({ ok: false, code: "not-ready", detail: told });
   process.kill(pid, "SIGCONT");
   mustBeOk(await node.engine.start(STEP_MS));

@@ -25,7 +25,7 @@ import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 
 export const STEP_MS = 30_000;
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: 20_000 };
-const LOOK_EVERY_MS = 10;
+const POLL_EVERY_MS = 10;
 
 export interface Node {
   member: RealMember;
@@ -108,7 +108,7 @@ export async function mustSucceed(outcome: Promise<{ ok: boolean }>): Promise<vo
 
 /** Looks until `isSo`; returns what was seen then. */
 export function untilSeen(engine: Engine, what: string, isSo: (seen: Observation) => boolean): Promise<Observation> {
-  return until(what, { deadlineMs: STEP_MS, everyMs: LOOK_EVERY_MS }, async () => {
+  return until(what, { deadlineMs: STEP_MS, everyMs: POLL_EVERY_MS }, async () => {
     const seen = await engine.observe();
     return isSo(seen) ? { found: seen } : { missing: JSON.stringify(seen) };
   });

@@ -49,7 +49,7 @@ test.runIf(isPossible)("a copied slot that fills the disk of the next primary is
   await mustSucceed(second.engine.fence(FENCE));
   await mustSucceed(second.engine.start(STEP_MS));
   await until("the copy", LOOK, async () => {
-    // The copy begins where the consumer has come to, and so needs one that goes on, from snapshot to snapshot.
+    // The copy begins where the consumer has come to, and so needs one that continues, from snapshot to snapshot.
     await query(first.member, "INSERT INTO kept VALUES (1)");
     await query(first.member, "SELECT pg_log_standby_snapshot()");
     await query(first.member, CONSUME_SQL);

@@ -1,6 +1,6 @@
 /**
  * A standby that is promoted between its request for a receiver and the start of that would sleep until its next attempt to
- * stream. A postmaster that stands still for a moment gets both requests at once.
+ * stream. A postmaster that hangs for a moment gets both requests at once.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";

@@ -343,7 +343,7 @@ describe("which segments hold the log from a fork on", () => {
     expect(filesFrom([second, third], "0/2000028", "0/4000000")).toEqual([second, third]);
   });
 
-  test("numbers go on over four gigabytes, whatever the segment's size", () => {
+  test("numbers continue over four gigabytes, whatever the segment's size", () => {
     const [before, after] = named("0000000200000000000000FF", "000000020000000100000000") as [Segment, Segment];
     expect(after.number - before.number).toBe(1n);
     expect(startOf(after, SEGMENT_BYTES)).toBe("1/0");

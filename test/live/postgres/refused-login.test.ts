@@ -81,7 +81,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
   });
 
   // Spec: SLOT-2
-  test("marks what it has received as archived, and is given up while its replay stands still", async () => {
+  test("marks what it has received as archived, and is given up while its replay does not advance", async () => {
     // As if its receiver had been restarted after this segment.
     const mark = markOf(holds[0]?.segment ?? "");
     rmSync(mark);

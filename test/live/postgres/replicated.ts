@@ -124,7 +124,7 @@ export class Replicated {
     await this.eventually("its end", () => serverProcesses(dataDirectory).length === 0);
   }
 
-  /** The sender stands still, so that what `statements` write is sent to nobody; then every process is killed. */
+  /** The sender hangs, so that what `statements` write is sent to nobody; then every process is killed. */
   async killWithTail({ primary, replica }: { primary: Node; replica: Node }, statements: string[]): Promise<void> {
     const [sender] = await this.sql(
       primary,

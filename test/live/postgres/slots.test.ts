@@ -146,7 +146,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   });
 });
 
-test.runIf(servers.some(({ major }) => major >= 17))("a logical slot goes on after a switch", async () => {
+test.runIf(servers.some(({ major }) => major >= 17))("a logical slot continues after a switch", async () => {
   const tested = servers.find(({ major }) => major >= 17);
   if (!tested) return;
   const stage = await setStage(tested, 2, ["wal_level = logical", "sync_replication_slots = on"]);
@@ -170,7 +170,7 @@ test.runIf(servers.some(({ major }) => major >= 17))("a logical slot goes on aft
       until("the copy", LOOK, async () => {
         await keep();
         await query(source.member, "INSERT INTO kept VALUES (1)");
-        // The copy begins where the consumer has come to, and so needs one that goes on.
+        // The copy begins where the consumer has come to, and so needs one that continues.
         await query(source.member, CONSUME_SQL);
         const rows = await query(node.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
         return rows.length === 1 ? { found: true } : { missing: "none yet" };

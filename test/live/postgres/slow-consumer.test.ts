@@ -35,7 +35,7 @@ test("a replica whose receiver hangs loses its stream, though the server's own s
   await cluster.untilSame(primary, replica);
 });
 
-test("a copy whose disk stands still for a while has the operator's own patience", async () => {
+test("a copy whose disk hangs for a while has the operator's own patience", async () => {
   const { options } = cluster.controlOf(cluster.node(1));
   const upstream = cluster.node(0).engine.endpoint;
   const order = { upstream, options, target: cluster.directory, parts: [], locations: new Map<string, string>() };

@@ -1,4 +1,4 @@
-/** A standby whose replay is slow, and never stands still for long. */
+/** A standby whose replay is slow, and never hangs for long. */
 import { setTimeout as pause } from "node:timers/promises";
 import { signal } from "../../../agent/os/processes.ts";
 import type { Node, Replicated } from "./replicated.ts";

@@ -86,7 +86,7 @@ describe.runIf(process.getuid?.() === 0).each(servers)("PostgreSQL $major", (tes
     signal(receiver, "SIGCONT");
     run("rm", join(primary.member.dataDirectory, "filler"));
     const last = await end();
-    // The log goes on by itself, with a checkpoint or a list of running transactions.
+    // The log continues by itself, with a checkpoint or a list of running transactions.
     await untilSeen(replica.engine, "it has all", ({ receiver: { streaming }, position }) => {
       return streaming && position !== null && lsnDistance(position.lsn, last) >= 0n;
     });

@@ -1,4 +1,4 @@
-/** A primary that was given more room than its replicas: they go on with its log, and can succeed it. */
+/** A primary that was given more room than its replicas: they continue with its log, and can succeed it. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
@@ -26,7 +26,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
   const hasEnded = ({ member }: Node) => serverProcesses(member.dataDirectory).length === 0;
   const postmasterOf = ({ member }: Node) => livingPostmaster(member.dataDirectory)?.pid;
 
-  /** Whether its replay stands still; version 13 has the server end instead. The engine is not asked: it would mend that. */
+  /** Whether its replay does not advance; version 13 has the server end instead. The engine is not asked: it would fix that. */
   async function hasStopped(node: Node): Promise<boolean> {
     if (hasEnded(node)) return true;
     const sql =

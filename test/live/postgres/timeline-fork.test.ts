@@ -11,7 +11,7 @@ import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
 import { readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
 import { historyFile, newestTimeline, parseHistory } from "../../../agent/engine/postgres/wal/history.ts";
 import type { TailRange } from "../../../agent/engine/engine.ts";
-import { mendFork } from "../../../agent/engine/postgres/wal/timeline-fork.ts";
+import { repairFork } from "../../../agent/engine/postgres/wal/timeline-fork.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "../support/servers.ts";
 
@@ -87,7 +87,7 @@ describe.each(servers)("a standby of version $major that is cut off near a fork"
     });
   }
 
-  /** The roles are exchanged, in good order: all that the former primary has lies before the fork. */
+  /** The roles are exchanged, in good order: all that the former primary has is before the fork. */
   async function exchange(): Promise<void> {
     await cluster.sql(first, `INSERT INTO kept SELECT generate_series(1, ${ROWS})`);
     await untilLevel(second, first);
@@ -194,19 +194,19 @@ describe.each(servers)("a standby of version $major that is cut off near a fork"
     const known = { timeline: 2, lsn: "0/1000000" };
     const path = join(dataDirectory, "pg_wal", "000000030000000000000001");
     const whole = readFileSync(path);
-    expect(mendFork(dataDirectory, known)).toBeNull();
+    expect(repairFork(dataDirectory, known)).toBeNull();
     expect(readFileSync(path).equals(whole)).toBe(true);
     // What a receiver has left that was cut off before the fork.
     const cut = Buffer.from(whole).fill(0, Number(fork % SEGMENT_BYTES) - 200_000);
     writeFileSync(path, cut);
-    expect(mendFork(dataDirectory, known)).toBeNull();
+    expect(repairFork(dataDirectory, known)).toBeNull();
     const at = Number(fork % SEGMENT_BYTES);
     expect(readFileSync(path).subarray(0, at).equals(whole.subarray(0, at))).toBe(true);
     // And a log that ends before the fork.
     writeFileSync(path, cut);
     const parent = join(dataDirectory, "pg_wal", "000000020000000000000001");
     writeFileSync(parent, readFileSync(parent).fill(0, at - 200_000));
-    expect(mendFork(dataDirectory, known)).toEqual({ unreached: 3 });
+    expect(repairFork(dataDirectory, known)).toEqual({ unreached: 3 });
   });
 
   test("tells by its control file how far its log has reached", async () => {

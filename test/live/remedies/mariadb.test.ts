@@ -91,7 +91,7 @@ const PHRASES: Phrase[] = [
   [/(SET GLOBAL [^;]+)/, sql],
   [/(?:run this )?on the primary: (.*)/, sql],
   [/let all sessions write under one gtid_domain_id/, () => {}],
-  [/purge the logs with the others/, purge],
+  [/purge the binary logs with the others/, purge],
   [/run (FLUSH .*)\(N\) on every member/, (statement) => sql(`${statement}(7)`)],
   [/(ALTER TABLE) \.\.\. (.*)/, (verb, rest) => sql(`${verb} ${CLIENT}.old ${rest}`)],
 ];

@@ -473,7 +473,7 @@ test.runIf(server.major >= 17)("a failover slot is well only when the replica ha
   await configure(db2, ["sync_replication_slots = off"]);
   await type(remedy, phrasesOn(db1));
   await until("the copy", LOOK, async () => {
-    // The copy needs a consumer that goes on.
+    // The copy needs a consumer that continues.
     psql(db1, "INSERT INTO kept VALUES (1); SELECT pg_log_standby_snapshot();");
     psql(
       db1,
@@ -489,7 +489,7 @@ test.runIf(server.major >= 17)("a failover slot is well only when the replica ha
   await expectRemedyToWork(db2, "login for copying slots", "host postgres replicator");
 });
 
-/** Has db2 follow db1 anew, and waits for a stream that has logged in since. */
+/** Has db2 follow db1 again, and waits for a stream that has logged in since. */
 async function untilStreamsAgain(): Promise<void> {
   await db2.engine.observe();
   mustBeOk(await db2.engine.follow(db1.engine.endpoint, STEP_MS));

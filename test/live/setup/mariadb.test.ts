@@ -210,7 +210,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     await write();
   });
 
-  test("go on while their agent is restarted, and so does the guardian", async () => {
+  test("continue while their agent is restarted, and so does the guardian", async () => {
     const { host, manager, server } = siteOf("db1");
     const guardian = () => readFileSync(join(host.state, "guardian.pid"), "utf8");
     const lives = [server.pid, guardian()];
@@ -238,7 +238,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     expect(settings).toEqual({ days: 10, ro: 1 });
   });
 
-  test("are their package's again after the removal, and go on", async () => {
+  test("are their package's again after the removal, and continue", async () => {
     await client.command("shop", { command: "set-policy", policy: "maintenance" });
     for (const site of sites) {
       const { host, server } = site;

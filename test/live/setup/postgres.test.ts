@@ -156,10 +156,10 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
     };
   }
 
-  test("gets an agent by its unit's own command line, and its package starts it until it is founded", async () => {
+  test("gets an agent by its unit's own command line, and its package starts it until it is bootstrapped", async () => {
     const { status, text } = await saying(() => setupMain(words(), APPLY, host));
     expect({ status, text }).toMatchObject({ status: 0 });
-    await until("the founding", PATIENCE, async () =>
+    await until("the bootstrap", PATIENCE, async () =>
       (await client.status("alpha")).primary === "db1" ? { found: true } : { missing: "no primary" },
     );
     await expectWrites();
@@ -175,7 +175,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
     await expectWrites();
   });
 
-  test("goes on while its agent is restarted, and so does the guardian", async () => {
+  test("continues while its agent is restarted, and so does the guardian", async () => {
     const lives = [postmaster(), guardian()];
     const agent = manager.mainPid(AGENT_UNIT);
     await manager.ask(["restart", AGENT_UNIT]);
@@ -228,7 +228,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
     await expectWrites();
   });
 
-  test("is its package's again after the removal, and its sessions go on", async () => {
+  test("is its package's again after the removal, and its sessions continue", async () => {
     await client.command("alpha", { command: "set-policy", policy: "maintenance" });
     await until("the agent to hear of it", PATIENCE, () => {
       const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };

@@ -20,7 +20,7 @@ export class ServiceManager {
   readonly #units: string;
   readonly #directory: string;
 
-  /** `units`: where their files lie; `directory`: where their processes work, and write their logs. */
+  /** `units`: where their files are; `directory`: where their processes work, and write their logs. */
   constructor(units: string, directory: string) {
     this.#units = units;
     this.#directory = directory;

@@ -152,7 +152,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     const server = await restore(company);
     restored = server;
     await until("the restore is done", LOOK, () =>
-      server.ask("SELECT pg_is_in_recovery()") === "f" ? { found: true } : { missing: "it goes on" },
+      server.ask("SELECT pg_is_in_recovery()") === "f" ? { found: true } : { missing: "it continues" },
     );
     const present = new Set((await askShop(server, "SELECT n FROM kept")).split("\n").map(Number));
     expect([...writers.acked].filter((n) => !present.has(n))).toEqual([]);

@@ -44,7 +44,7 @@ describe.each(ENGINES)("$title", (database) => {
   });
 });
 
-/** While db2 receives nothing, rows are written that db3 has; then the primary's server dies, and db2 goes on. */
+/** While db2 receives nothing, rows are written that db3 has; then the primary's server dies, and db2 continues. */
 async function loseDb1WithDb2Behind(story: Story, policy: string): Promise<void> {
   await story.type(`set policy ${policy}`);
   await story.sql("drop table if exists bulk");

@@ -41,7 +41,7 @@ const NUMBERS: readonly [RegExp, string][] = [
   [/token [0-9a-f]{12} /g, "token e3d5700406a1 "],
 ];
 
-/** A screen with the numbers and times of a page; rows are wrapped anew. */
+/** A screen with the numbers and times of a page; rows are wrapped again. */
 export function normalised(screen: string): string {
   const text = NUMBERS.reduce((rest, [pattern, stand]) => rest.replaceAll(pattern, stand), screen);
   const before = screen.split("\n");

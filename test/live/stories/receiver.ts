@@ -1,4 +1,4 @@
-/** A replica that is held back: its server goes on and looks healthy, and receives nothing. */
+/** A replica that is held back: its server continues and looks healthy, and receives nothing. */
 import { titleOf } from "../../../agent/os/processes.ts";
 import { freezeAll, thawAll } from "../../../harness/freeze.ts";
 import type { RealHost } from "../../../harness/host.ts";
@@ -15,7 +15,7 @@ export async function holdReceiver(host: RealHost): Promise<() => Promise<void>>
   return async () => thawAll(receiver);
 }
 
-/** Makes the process stand still that receives the log for the host's server; returns it, to be thawed. */
+/** Makes the process hang that receives the log for the host's server; returns it, to be thawed. */
 export function freezeReceiver(host: RealHost): Promise<number[]> {
   return freezeAll(`the receiver of ${host.name}`, () => {
     const receivers = host.servers.filter(isReceiver);

@@ -10,7 +10,7 @@ import { OperatorsConsole, type Typed } from "./console.ts";
 import { normalised, readPage } from "./page.ts";
 
 const SOON_MS = 30_000;
-const LOOK_EVERY_MS = 50;
+const POLL_EVERY_MS = 50;
 const SQL_MS = 20_000;
 
 /** Each story is told on both. */
@@ -96,7 +96,7 @@ export class Story {
     const { engine } = this.cluster.database;
     if (engine === "mysql") throw new Error("no story is told on MySQL");
     const sql = LEVEL_SQL[engine];
-    await until("level replicas", { deadlineMs: SOON_MS, everyMs: LOOK_EVERY_MS }, async () => {
+    await until("level replicas", { deadlineMs: SOON_MS, everyMs: POLL_EVERY_MS }, async () => {
       const [own] = await this.sqlOn(FIRST_PRIMARY, sql.own);
       if (typeof own?.["reached"] !== "string") return { missing: "the first checkpoint" };
       const others = this.cluster.servers.filter(({ member }) => member !== FIRST_PRIMARY);
@@ -122,13 +122,13 @@ export class Story {
       seen = normalised((await this.console().type(page.typed)).screen);
       return seen === page.text ? { found: true } : { missing: "the screen is another" };
     };
-    await until(`the page ${name}`, { deadlineMs, everyMs: LOOK_EVERY_MS }, look).catch(() => {});
+    await until(`the page ${name}`, { deadlineMs, everyMs: POLL_EVERY_MS }, look).catch(() => {});
     equal(seen, page.text);
   }
 
   /** Waits until the status is as it is wanted, and answers it. */
   until(what: string, isSo: (status: Status) => boolean, deadlineMs = SOON_MS): Promise<Status> {
-    return until(what, { deadlineMs, everyMs: LOOK_EVERY_MS }, async () => {
+    return until(what, { deadlineMs, everyMs: POLL_EVERY_MS }, async () => {
       const status = await this.cluster.status();
       return isSo(status) ? { found: status } : { missing: pictureOf(status) };
     });
@@ -137,7 +137,7 @@ export class Story {
   /** Looks for that long, and throws at once when it is not so. */
   async during(forMs: number, what: string, isSo: (status: Status) => boolean): Promise<void> {
     const end = performance.now() + forMs;
-    await until(what, { deadlineMs: 2 * forMs + SOON_MS, everyMs: LOOK_EVERY_MS }, async () => {
+    await until(what, { deadlineMs: 2 * forMs + SOON_MS, everyMs: POLL_EVERY_MS }, async () => {
       const status = await this.cluster.status();
       if (!isSo(status)) throw new Error(`${what}: ${pictureOf(status)}`);
       return performance.now() >= end ? { found: true } : { missing: "the time is not over" };
@@ -146,7 +146,7 @@ export class Story {
 
   /** Waits until a member's own server shows the row. */
   async untilRow(member: string, n: number): Promise<void> {
-    await until(`row ${n} on ${member}`, { deadlineMs: SOON_MS, everyMs: LOOK_EVERY_MS }, async () => {
+    await until(`row ${n} on ${member}`, { deadlineMs: SOON_MS, everyMs: POLL_EVERY_MS }, async () => {
       const rows = await this.sqlOn(member, `select n from story where n = ${n}`);
       return rows.length === 1 ? { found: true } : { missing: "it is not there" };
     });

@@ -10,7 +10,7 @@ import { freezeReceiver } from "./receiver.ts";
 import { ENGINES, progressOf, Story } from "./story.ts";
 
 const ACKS_MS = 20_000;
-const LOOK_EVERY_MS = 10;
+const POLL_EVERY_MS = 10;
 
 describe.each(ENGINES)("$title", (database) => {
   let story: Story;
@@ -103,7 +103,7 @@ describe.each(ENGINES)("$title", (database) => {
         expect(status).toBe(0);
         expect(screen).toMatch(/^PURGED A TOTAL OF [1-9]\d* ACTIVE SESSIONS ON MASTER 'db1@alpha'$/m);
         expect(performance.now() - began).toBeGreaterThan(4_500);
-        await until("the end of the session", { deadlineMs: 5_000, everyMs: LOOK_EVERY_MS }, () =>
+        await until("the end of the session", { deadlineMs: 5_000, everyMs: POLL_EVERY_MS }, () =>
           lingering.isUsable ? { missing: "it is open" } : { found: true },
         );
         expect(await story.sql("select n from story where n = 301")).toEqual([]);
@@ -113,7 +113,7 @@ describe.each(ENGINES)("$title", (database) => {
     });
 
     // Spec: SWITCH-1
-    it("is rolled back when the target stands still: db1 is still the master in the same epoch, and writes go on", async () => {
+    it("is rolled back when the target hangs: db1 is still the master in the same epoch, and writes continue", async () => {
       const before = await story.cluster.status();
       const sinceMs = performance.now();
       const typed = story.type("switch to db2");
@@ -134,7 +134,7 @@ describe.each(ENGINES)("$title", (database) => {
     });
 
     function untilAcks(count: number): Promise<true> {
-      return until("writes", { deadlineMs: ACKS_MS, everyMs: LOOK_EVERY_MS }, () =>
+      return until("writes", { deadlineMs: ACKS_MS, everyMs: POLL_EVERY_MS }, () =>
         clients.ackCount >= count ? { found: true } : { missing: `${clients.ackCount} of ${count} are acknowledged` },
       );
     }

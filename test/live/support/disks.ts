@@ -1,4 +1,4 @@
-/** Disks of a test's own. Only root may mount them, and make them stand still by the kernel's own command, `fsfreeze`. */
+/** Disks of a test's own. Only root may mount them, and make them hang by the kernel's own command, `fsfreeze`. */
 import { execFileSync } from "node:child_process";
 import { statSync } from "node:fs";
 import { join } from "node:path";

@@ -21,7 +21,7 @@ function probed(member: string, timeline: number, sentAtMs: number, ackedAtMs: n
   return { member, timeline, sentAtMs, ackedAtMs };
 }
 
-test("the outage lies between the last acknowledgement and the first of another server, whatever their order in the list", () => {
+test("the outage is between the last acknowledgement and the first of another server, whatever their order in the list", () => {
   expect(outageMs([ack(4, 2, 450), ack(1, 1, 100), ack(2, 1, 110), ack(3, 2, 430)], 1)).toBe(320);
   expect(outageMs([ack(1, 1, 100), ack(2, 1, 150), ack(3, 2, 430)], 1, 105)).toBe(330);
 });
@@ -86,7 +86,7 @@ test("a member that reigns again, on a new timeline, is no dual writer", () => {
   expect(dualWrites([probed("a", 1, 0, 1), probed("b", 2, 10, 11), probed("a", 3, 20, 21)])).toEqual([]);
 });
 
-test("the median of an even count lies between the two in the middle", () => {
+test("the median of an even count is between the two in the middle", () => {
   expect(median([4, 1, 3, 2])).toBe(2.5);
   expect(median([5, 1, 3])).toBe(3);
 });

@@ -9,7 +9,7 @@ import { until } from "../../../harness/until.ts";
 
 const EVERY_MS = 5;
 const READY_MS = 30_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 const ANSWER_MS = 20_000;
 
 /** Starts the first member writable, and the others as its replicas; waits until they stream. */
@@ -22,7 +22,7 @@ export async function startServing(members: readonly RealMember[], pristine: Pri
     appendFileSync(join(replica.dataDirectory, "postgresql.auto.conf"), `${feed}\n`);
   }
   await Promise.all(members.map((member) => launchServer(member, pristine)));
-  await until("the replicas stream", { deadlineMs: READY_MS, everyMs: LOOK_EVERY_MS }, async () => {
+  await until("the replicas stream", { deadlineMs: READY_MS, everyMs: POLL_EVERY_MS }, async () => {
     const streaming = await countStreams(primary.port).catch(() => 0);
     return streaming === replicas.length ? { found: true } : { missing: `${streaming} of ${replicas.length} do` };
   });

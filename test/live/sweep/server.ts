@@ -102,7 +102,7 @@ async function launch(member: RealMember, { database, binDirectory, account }: P
         `--port=${port}`,
         `--socket=${socketPathOf(member)}`,
       ];
-  // With another default engine it would go on without InnoDB.
+  // With another default engine it would continue without InnoDB.
   if (database.engine === "mariadb") args.push("--innodb=FORCE");
   if (database.engine === "mysql") args.push(WITH_CLONE);
   const log = openSync(logFile, "a", 0o600);

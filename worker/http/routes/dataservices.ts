@@ -53,7 +53,7 @@ const deleteDataservice = createRoute({
     params: zPath,
     query: z.object({
       confirm: zName.optional().describe("the dataservice's name once more"),
-      force: z.enum(["true", "false"]).default("false").describe("also while a primary reigns"),
+      force: z.enum(["true", "false"]).default("false").describe("also while there is a primary"),
     }),
   },
   responses: { 200: json(zDataservices.shape.deleted.element, "Deleted"), ...refused },

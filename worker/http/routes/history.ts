@@ -67,7 +67,7 @@ const listSamples = createRoute({
   method: "get",
   path: "/v1/dataservices/{s}/samples",
   summary: "Lag and growth of the log in the last hour",
-  description: "Measured every 10 seconds while agents poll. A coordinator that has restarted begins anew.",
+  description: "Measured every 10 seconds while agents poll. A coordinator that has restarted begins again.",
   security: SECURITY,
   request: { params: zPath },
   responses: { 200: json(zSamples, "Oldest first"), ...refused },
@@ -111,7 +111,7 @@ const streamEvents = createRoute({
   path: "/v1/dataservices/{s}/events/stream",
   summary: "Events as they happen",
   description:
-    "Server-sent events: `id` is the event's number, and `data` the event as in the list. To go on after an interruption, send the last number in `Last-Event-ID`. The stream ends when nothing has happened for a minute, and when the token is revoked.",
+    "Server-sent events: `id` is the event's number, and `data` the event as in the list. To continue after an interruption, send the last number in `Last-Event-ID`. The stream ends when nothing has happened for a minute, and when the token is revoked.",
   security: SECURITY,
   request: {
     params: zPath,

@@ -3,7 +3,7 @@ import type { Endpoint, Guarantee } from "#shared/domain/messages.ts";
 import type { Condition, ConditionTable } from "../../conditions.ts";
 import { type Row, textOf } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
-import type { MariadbOptions } from "../options.ts";
+import type { BinlogOptions } from "../options.ts";
 
 export type Ask = (sql: string) => Promise<Row[]>;
 
@@ -25,11 +25,11 @@ export interface Survey {
   replica: Row | undefined;
   /** `binlog_do_db` and `binlog_ignore_db`. */
   logFilters: Row;
-  /** The directories of logs that lie in memory, while the data does not. */
+  /** The directories of logs that are in memory, while the data does not. */
   volatile: string[];
   /** The replicas that may be acknowledging commits without being members; null if nobody does. */
   strangers: string[] | null;
-  options: MariadbOptions;
+  options: BinlogOptions;
 }
 
 export interface Means {

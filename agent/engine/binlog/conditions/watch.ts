@@ -4,17 +4,17 @@ import { dirname, resolve } from "node:path";
 import { checksOf, Conditions, type Orders, UNFOUNDED } from "../../conditions.ts";
 import type { EngineCheck } from "../../engine.ts";
 import type { Dialect } from "../dialect.ts";
-import type { MariadbOptions } from "../options.ts";
+import type { BinlogOptions } from "../options.ts";
 import type { Probe } from "../probe/probe.ts";
 import { replicaStatus } from "../replication/status.ts";
-import { readKept } from "../server/metadata.ts";
+import { readMetadata } from "../server/metadata.ts";
 import { type Ask, type Look, type Means, type Survey, NO_FILTERS } from "./table.ts";
 import { semiSyncStatus, strangersOf } from "./semi-sync.ts";
 import { textOf } from "../connection/connection.ts";
 
 interface Watching {
   dialect: Dialect;
-  options: MariadbOptions;
+  options: BinlogOptions;
   probe: Probe;
   means: Means;
   isAtRest: () => boolean;
@@ -36,7 +36,7 @@ export function watchConditions(watching: Watching): Conditions<Look, Survey, Me
 
 async function readChanging(
   ask: Ask,
-  { dialect, options, look }: { dialect: Dialect; options: MariadbOptions; look: Look | null },
+  { dialect, options, look }: { dialect: Dialect; options: BinlogOptions; look: Look | null },
 ): Promise<Pick<Survey, "settings" | "strangers" | "options">> {
   const settings = await readSettings(ask, dialect);
   const strangers = look?.semiSync ? await strangersOf(ask, options.replicationUser) : null;
@@ -44,7 +44,7 @@ async function readChanging(
 }
 
 /** The rows as lines of `rex agent --check`. Rejects with the server's error. */
-export async function checkConditions(ask: Ask, dialect: Dialect, options: MariadbOptions): Promise<EngineCheck[]> {
+export async function checkConditions(ask: Ask, dialect: Dialect, options: BinlogOptions): Promise<EngineCheck[]> {
   const [settings = {}] = await ask(`SELECT @@global.read_only AS read_only, ${dialect.columns}`);
   const isReadOnly = Number(settings["read_only"]) === 1;
   const semiSync = !isReadOnly && Number(settings["is_sync"]) === 1 ? await semiSyncStatus(ask) : null;
@@ -66,7 +66,7 @@ function softened(line: EngineCheck): EngineCheck {
 
 /** What the agent has noted beside the data of its orders. */
 function keptOrders(dataDirectory: string, isReadOnly: boolean): Orders {
-  const { upstream, awaited } = readKept(dataDirectory);
+  const { upstream, awaited } = readMetadata(dataDirectory);
   if (upstream === null && awaited === 0) return UNFOUNDED;
   return {
     ...UNFOUNDED,
@@ -90,7 +90,7 @@ export async function readSettings(ask: Ask, { conditions }: Dialect): Promise<S
 }
 
 /** May wait for a write to the binary log, so it is not for the probe's connection. */
-export async function readFixed(ask: Ask, dialect: Dialect, { dataDirectory }: MariadbOptions): Promise<Fixed> {
+export async function readFixed(ask: Ask, dialect: Dialect, { dataDirectory }: BinlogOptions): Promise<Fixed> {
   const [row = {}] = await ask(
     "SELECT @@version AS version, @@global.log_bin_basename AS log, @@global.relay_log_basename AS relay",
   );

@@ -2,7 +2,7 @@
 import type { PeerCertificate, TLSSocket } from "node:tls";
 import { createConnection, type Connection } from "mysql2";
 import { within } from "../../../os/deadline.ts";
-import { clientTls, strangerAt, type TlsWords } from "./tls.ts";
+import { clientTls, strangerAt, type TlsOptions } from "./tls.ts";
 
 export type Row = Record<string, unknown>;
 
@@ -15,7 +15,7 @@ export interface ConnectionTarget {
   /** Tried when the server refuses that one. */
   otherPassword?: () => string;
   /** What its operator wants of TLS, asked for at each login too; null for a connection without it. */
-  tls?: () => TlsWords | null;
+  tls?: () => TlsOptions | null;
   /**
    * Whether the server may send the key that encrypts the password where there is no TLS. MySQL needs that, and replicas
    * log in to it like that as well. A false server could read the password.
@@ -30,7 +30,7 @@ const ACCESS_DENIED = 1_045;
 export const UPSTREAM_UNREADABLE = 1_201;
 
 /** A statement counts as hanging if its caller names no shorter time. */
-const PATIENCE_MS = 30_000;
+const TIMEOUT_MS = 30_000;
 
 export class ServerConnection {
   readonly #target: ConnectionTarget;
@@ -68,7 +68,7 @@ export class ServerConnection {
   }
 
   /** Rejects with the server's error, or when no answer comes in time: the connection is then given up. */
-  async ask(sql: string, ms = PATIENCE_MS): Promise<Row[]> {
+  async ask(sql: string, ms = TIMEOUT_MS): Promise<Row[]> {
     const opening = this.#open();
     let giveUp!: (error: Error) => void;
     const answer = new Promise<Row[]>((resolve, reject) => {

@@ -14,7 +14,7 @@ export function passwordOf(file: string | null, account: string): string {
 }
 
 /**
- * The options of an account, by their names with dashes; one without a value counts as 1. Reads the file anew at each
+ * The options of an account, by their names with dashes; one without a value counts as 1. Reads the file again at each
  * call, so that a changed password needs no restart.
  */
 export function optionsOf(file: string | null, account: string): Map<string, string> {
@@ -24,7 +24,7 @@ export function optionsOf(file: string | null, account: string): Map<string, str
 
 /**
  * The password as version 0.2 read it, without comments and escapes. Files that were written for it, such as one with
- * `password = se#cret`, must go on working: this is tried when the server refuses `passwordOf`.
+ * `password = se#cret`, must continue working: this is tried when the server refuses `passwordOf`.
  */
 export function literalPasswordOf(file: string | null, account: string): string {
   let [group, password] = ["", ""];

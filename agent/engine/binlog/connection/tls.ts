@@ -5,10 +5,10 @@ import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import type { SslOptions } from "mysql2";
 
 /** The options of an account that are about TLS. */
-export type TlsWords = ReadonlyMap<string, string>;
+export type TlsOptions = ReadonlyMap<string, string>;
 
 /** Null where the operator has written nothing about TLS. */
-export function tlsIn(options: ReadonlyMap<string, string>): TlsWords | null {
+export function tlsIn(options: ReadonlyMap<string, string>): TlsOptions | null {
   const words = [...options].filter(([name]) => name === "ssl" || name.startsWith("ssl-"));
   return words.length === 0 ? null : new Map(words);
 }
@@ -16,12 +16,12 @@ export function tlsIn(options: ReadonlyMap<string, string>): TlsWords | null {
 export const VERIFY = "ssl-verify-server-cert";
 
 /** Whether a server must prove that it is the one that was called. */
-export function verifies(tls: TlsWords): boolean {
+export function verifies(tls: TlsOptions): boolean {
   return /^(?:1|on|true)$/i.test(tls.get(VERIFY) ?? "0");
 }
 
 /** For the agent's own connections. Throws the system's error when a file cannot be read. */
-export function clientTls(tls: TlsWords, host: string): SslOptions {
+export function clientTls(tls: TlsOptions, host: string): SslOptions {
   const contentOf = (option: string) => {
     const path = tls.get(option);
     return path === undefined ? undefined : readFileSync(path, "utf8");
@@ -38,6 +38,6 @@ export function clientTls(tls: TlsWords, host: string): SslOptions {
 }
 
 /** Why a certificate is not that of an address, which the client library does not look at; undefined if it is. */
-export function strangerAt(tls: TlsWords, host: string, certificate: PeerCertificate): Error | undefined {
+export function strangerAt(tls: TlsOptions, host: string, certificate: PeerCertificate): Error | undefined {
   return verifies(tls) && isIP(host) > 0 ? checkServerIdentity(host, certificate) : undefined;
 }

@@ -48,7 +48,7 @@ export class LogStart {
   }
 }
 
-/** Whether the newest file is closed: the server begins the next one, or has ceased to write the log. */
+/** Whether the newest file is closed: the server begins the next one, or has stopped writing the log. */
 export async function isLogClosed(index: string, dataDirectory: string): Promise<boolean> {
   const newest = (await logFiles(index, dataDirectory)).at(-1);
   return newest === undefined || !(await isInUse(newest));

@@ -37,7 +37,7 @@ export class LogTail {
   }
 
   /**
-   * Finds the transactions behind `after`, in as many of the log's files as hold some. None of them lies before `known`.
+   * Finds the transactions behind `after`, in as many of the log's files as hold some. None of them is before `known`.
    * Throws when the log cannot be read.
    */
   static async find(files: readonly string[], after: number, walk: Walk, known: Place | null): Promise<LogTail> {

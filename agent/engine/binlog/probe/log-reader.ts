@@ -1,9 +1,9 @@
 /** How far the log of a server reaches: by its own answers while it lives, by its files when it is dead. */
-import type { Trouble } from "#shared/domain/messages.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import { type Position } from "#shared/domain/position.ts";
 import type { NewestFile } from "../log/newest-file.ts";
 import { type Row } from "../connection/connection.ts";
-import type { Kept } from "../server/metadata.ts";
+import type { Metadata } from "../server/metadata.ts";
 
 /** What the server has answered. */
 export interface Answers {
@@ -25,11 +25,11 @@ export interface LogView {
   applied: number;
   /** The same, with transactions that have left nothing in the log. A dead server's log does not show these. */
   passed?: number;
-  troubles: Trouble[];
+  troubles: ProblemReport[];
 }
 
 /** What was kept of a dead server. */
-export type DeadServer = Kept & { dataDirectory: string; logIndex: string; systemId: string };
+export type DeadServer = Metadata & { dataDirectory: string; logIndex: string; systemId: string };
 
 export interface LogReader {
   /** What it needs to know, as columns of a SELECT. */

@@ -1,9 +1,9 @@
 /** Observes a server: by its own answers while it lives, by its files when it is dead. */
 import { dirname, resolve } from "node:path";
-import { type LogPoint, MOST_TROUBLES, NOTHING_SAID, type Trouble } from "#shared/domain/messages.ts";
+import { type LogPoint, MAX_TROUBLES, NOTHING_SAID, type ProblemReport } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/position.ts";
 import { OutOfTime, within } from "../../../os/deadline.ts";
-import { type Observation, AWAITS_ITS_DELAY, troubleOf } from "../../engine.ts";
+import { type Observation, AWAITS_ITS_DELAY, problemReport } from "../../engine.ts";
 import { diskTroubles } from "../../../os/disks.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { isLogClosed, LogStart, stateOfLog } from "../log/files.ts";
@@ -26,7 +26,7 @@ import { isLoginRefused } from "../replication/login.ts";
 import { connectionsOf, isRunning, namedTroubles } from "../replication/named-connections.ts";
 import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { DisabledEvents } from "../server/events.ts";
-import { keep, readKept, isWithoutTables } from "../server/metadata.ts";
+import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
 import type { LogReader } from "./log-reader.ts";
 
 const FACTS_SQL = `
@@ -129,7 +129,7 @@ export class Probe {
    */
   async needsNewLogFile(): Promise<boolean> {
     const { dataDirectory } = this.#options;
-    const { logIndex } = readKept(dataDirectory);
+    const { logIndex } = readMetadata(dataDirectory);
     if (logIndex === null || (await this.#log.newest.isSoonRead(logIndex, dataDirectory))) return false;
     return !diskTroubles([dirname(logIndex)]).some(({ code }) => code === "disk-full");
   }
@@ -215,7 +215,7 @@ export class Probe {
     if (isReadOnly) this.#commits.end();
     const commitWaitMs = isReadOnly ? null : await this.#commitWait(logIndex);
     const systemId = this.#systemId;
-    keep(dataDirectory, { systemId, logIndex, relayIndex, purged: textOf(facts["purged"]) });
+    updateMetadata(dataDirectory, { systemId, logIndex, relayIndex, purged: textOf(facts["purged"]) });
     const log = await this.#log.look({
       facts,
       isReadOnly,
@@ -229,15 +229,15 @@ export class Probe {
     const version = textOf(facts["version"]);
     const logsAll = Number(facts["logs_all"]) === 1;
     this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
-    if (this.#hasLogStopped && isReadOnly) keep(dataDirectory, { hasLogGap: true });
+    if (this.#hasLogStopped && isReadOnly) updateMetadata(dataDirectory, { hasLogGap: true });
     const isUnguarded = this.#hasLogStopped && !isReadOnly && Number(facts["is_sync"]) === 1;
     // An operator's own semi-synchronous replication is no promise of the dataservice.
-    this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readKept(dataDirectory).awaited > 0);
+    this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readMetadata(dataDirectory).awaited > 0);
     const isUnsteered = isReadOnly && connections.named.some(isRunning);
     const position = systemId !== null && logsAll && !this.#hasLogStopped && !isUnsteered ? log.position : null;
     missing.push(...namedTroubles(connections, this.#options.member));
-    if (this.#hasLogStopped) missing.push(troubleOf("log-stopped", "it could not begin a new file"));
-    if (!logsAll) missing.push(troubleOf("log-incomplete", "log_bin and log_slave_updates are not both on"));
+    if (this.#hasLogStopped) missing.push(problemReport("log-stopped", "the server could not rotate it"));
+    if (!logsAll) missing.push(problemReport("log-incomplete", "log_bin and log_slave_updates are not both on"));
     missing.push(...log.troubles, ...this.#applier.troubles(isReadOnly ? slave : undefined, isAtRest));
     const troubles = [...missing, ...this.#replicationTroubles(isReadOnly ? slave : undefined), ...disks, ...events];
     return {
@@ -256,14 +256,14 @@ export class Probe {
         ...NOTHING_SAID,
         commitWaitMs,
         logStart: logStart === null ? null : lsnOf(BigInt(logStart)),
-        troubles: troubles.slice(0, MOST_TROUBLES.count),
+        troubles: troubles.slice(0, MAX_TROUBLES.count),
       },
     };
   }
 
   /** A server that cannot begin a new file of its log serves on without one until it is restarted. */
   async #isLogStopped(logIndex: string, version: string): Promise<boolean> {
-    // The server's answer could wait for a disk that stands still, and is needed only here. What stops a log can
+    // The server's answer could wait for a disk that hangs, and is needed only here. What stops a log can
     // also make its files unreadable.
     const isClosed =
       this.#hasLogStopped || (await isLogClosed(logIndex, this.#options.dataDirectory).catch(() => true));
@@ -271,7 +271,7 @@ export class Probe {
   }
 
   /** Reads which cluster the server belongs to. That never changes while it runs. */
-  async #identify(): Promise<Trouble[]> {
+  async #identify(): Promise<ProblemReport[]> {
     if (this.#systemId !== null) return [];
     try {
       const [row] = await this.#connection.ask("SELECT id FROM interrex.service");
@@ -279,10 +279,10 @@ export class Probe {
     } catch (error) {
       if (codeOf(error) !== NO_SUCH_TABLE && codeOf(error) !== NO_SUCH_DATABASE) throw error;
     }
-    return this.#systemId === null ? [troubleOf("no-service-table", "there is no row in interrex.service")] : [];
+    return this.#systemId === null ? [problemReport("no-service-table", "there is no row in interrex.service")] : [];
   }
 
-  #replicationTroubles(slave: Row | undefined): Trouble[] {
+  #replicationTroubles(slave: Row | undefined): ProblemReport[] {
     const isUnreachable = slave !== undefined && UNREACHABLE.has(Number(slave["Last_IO_Errno"]));
     this.#unreachableSince = isUnreachable ? (this.#unreachableSince ?? performance.now()) : null;
     const isNew = this.#unreachableSince !== null && performance.now() - this.#unreachableSince < UNREACHABLE_MS;
@@ -334,7 +334,7 @@ export class Probe {
   /** Spec: CHOOSE-10, SWITCH-4 */
   async #readDead(): Promise<Ends> {
     const { dataDirectory } = this.#options;
-    const kept = readKept(dataDirectory);
+    const kept = readMetadata(dataDirectory);
     const { logIndex, systemId } = kept;
     if (logIndex === null || systemId === null) return { position: null, shutdownLsn: null, tail: null };
     const { position, isClosed } = await this.#log.readDead({ ...kept, dataDirectory, logIndex, systemId });
@@ -394,20 +394,20 @@ const UNREACHABLE = new Set([2_002, 2_003, 2_013]);
 /** After a change of the primary a replica is told within this time whom to follow. */
 const UNREACHABLE_MS = 3_000;
 
-function troublesOf(slave: Row): Trouble[] {
+function troublesOf(slave: Row): ProblemReport[] {
   const [ioError, sqlError] = [Number(slave["Last_IO_Errno"]), Number(slave["Last_SQL_Errno"])];
   // The error of a stream from the former primary stays when the receiver is stopped.
   const isStopped = slave["Slave_IO_Running"] === "No" && (ioError === 0 || UNREACHABLE.has(ioError));
   if (isStopped && Number(slave["SQL_Remaining_Delay"]) > 0) return [AWAITS_ITS_DELAY];
   return [
-    ...(sqlError > 0 ? [troubleOf("replay-failed", `${sqlError} ${textOf(slave["Last_SQL_Error"])}`)] : []),
-    ...(ioError > 0 ? [troubleOf("not-streaming", `${ioError} ${textOf(slave["Last_IO_Error"])}`)] : []),
+    ...(sqlError > 0 ? [problemReport("replay-failed", `${sqlError} ${textOf(slave["Last_SQL_Error"])}`)] : []),
+    ...(ioError > 0 ? [problemReport("not-streaming", `${ioError} ${textOf(slave["Last_IO_Error"])}`)] : []),
   ];
 }
 
-function refusalOf(error: unknown): Trouble | null {
+function refusalOf(error: unknown): ProblemReport | null {
   if (!isServerRefusal(error)) return null;
   const words = error instanceof Error ? error.message : String(error);
-  if (codeOf(error) === TOO_MANY_CONNECTIONS) return troubleOf("no-connection-free", words);
-  return troubleOf(codeOf(error) === ACCESS_DENIED ? "login-refused" : "question-refused", words);
+  if (codeOf(error) === TOO_MANY_CONNECTIONS) return problemReport("no-connection-free", words);
+  return problemReport(codeOf(error) === ACCESS_DENIED ? "login-refused" : "question-refused", words);
 }

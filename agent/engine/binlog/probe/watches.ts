@@ -1,10 +1,10 @@
 /** What the probe watches between its queries: the listening thread, waiting commits, the SQL thread. */
 import { connect } from "node:net";
 import { createConnection } from "mysql2";
-import type { Trouble } from "#shared/domain/messages.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import { AcceptWatch } from "../../watches.ts";
 import type { ConnectionTarget, Row } from "../connection/connection.ts";
-import { troubleOf } from "../../engine.ts";
+import { problemReport } from "../../engine.ts";
 
 /**
  * The greeting is the answer. The login follows only because the server logs a warning for a client that leaves without it.
@@ -35,7 +35,7 @@ export function watchListener({ at, user, password, takesKey = false }: Connecti
  * How long a primary's commits have been waiting for its disk. A server whose disk hangs answers every question, and
  * completes no write.
  *
- * Only commits that go on between two looks count, and only while the binary log does not grow: a very large transaction
+ * Only commits that continue between two looks count, and only while the binary log does not grow: a very large transaction
  * takes long as well. Commits that wait for a lock or for a replica are in another state.
  * Spec: FENCE-2
  */
@@ -87,10 +87,10 @@ export class StoppedApplier {
    * replica that was found so stays so when an election stops its receiver.
    * Spec: CHOOSE-4
    */
-  troubles(replica: Row | undefined, isAtRest: boolean): Trouble[] {
+  troubles(replica: Row | undefined, isAtRest: boolean): ProblemReport[] {
     if (replica?.["Slave_SQL_Running"] !== "No" || Number(replica["Last_SQL_Errno"]) !== 0) this.#isStopped = false;
     else if (isAtRest && replica["Slave_IO_Running"] !== "No") this.#isStopped = true;
-    return this.#isStopped ? [troubleOf("replay-paused", "its SQL thread is stopped")] : [];
+    return this.#isStopped ? [problemReport("replay-paused", "its SQL thread is stopped")] : [];
   }
 
   forget(): void {

@@ -4,10 +4,10 @@ import { readdir, rm, chown, copyFile, link, readFile, stat, statfs, writeFile }
 import { dirname, join, resolve, basename, relative } from "node:path";
 import type { EngineCheck } from "../../engine.ts";
 import { warning, well } from "../../check-result.ts";
-import type { MariadbOptions } from "../options.ts";
+import type { BinlogOptions } from "../options.ts";
 import { makeDirectory } from "../../../os/files.ts";
 import { logFiles } from "../log/files.ts";
-import { readKept } from "../server/metadata.ts";
+import { readMetadata } from "../server/metadata.ts";
 
 // Data files that are not in the data directory itself. A copy replaces that directory and nothing else, so a server that looks for a
 // part of its data elsewhere would mix the copy with its old files.
@@ -29,7 +29,7 @@ const DIRECTORIES: Readonly<Record<string, string>> = {
 const SYSTEM_TABLESPACE = "innodb-data-file-path";
 
 /** Why the next start of the server would not run on a copy alone, and what to do; null if it would. Spec: PROVISION-1 */
-export function filesOutside(options: MariadbOptions, defaults: Defaults): { found: string; remedy: string } | null {
+export function filesOutside(options: BinlogOptions, defaults: Defaults): { found: string; remedy: string } | null {
   const named = optionsOutside(defaults, options.dataDirectory);
   if (named.length === 0) return null;
   return {
@@ -39,7 +39,7 @@ export function filesOutside(options: MariadbOptions, defaults: Defaults): { fou
 }
 
 /** No line where the configuration allows no copy. */
-export function checkFilesOutside(options: MariadbOptions, defaults: Defaults): EngineCheck[] {
+export function checkFilesOutside(options: BinlogOptions, defaults: Defaults): EngineCheck[] {
   if (options.rebuild === null) return [];
   const name = "data files";
   const outside = filesOutside(options, defaults);
@@ -99,9 +99,9 @@ export class LogOutside {
     this.#kept = kept;
   }
 
-  /** Keeps the log in a new directory, `kept`. Null if it lies in the data directory, and is kept with that. */
+  /** Keeps the log in a new directory, `kept`. Null if it is in the data directory, and is kept with that. */
   static async keep(dataDirectory: string, kept: string): Promise<LogOutside | null> {
-    const { logIndex: index } = readKept(dataDirectory);
+    const { logIndex: index } = readMetadata(dataDirectory);
     if (index === null) return null;
     const files = (await logFiles(index, dataDirectory)).filter((file) =>
       relative(dataDirectory, file).startsWith(".."),

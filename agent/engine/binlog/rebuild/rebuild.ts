@@ -10,7 +10,7 @@ import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import { lockData } from "../../../state/lock.ts";
 import { syncDirectory } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
-import { mustNotBeFenced, assertOk, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { Copying, EngineOutcome } from "../../engine.ts";
 import { orStuck, STUCK } from "../../exchange.ts";
 import type { FenceLimits } from "../server/stop.ts";
@@ -47,7 +47,7 @@ export interface Copier {
   /** What an operator has to write down to allow it. */
   permission: string;
   program: Program;
-  /** Puts a copy into the empty directory `fresh`, and returns where the data directory lies now. */
+  /** Puts a copy into the empty directory `fresh`, and returns where the data directory is located now. */
   copy: (control: Rebuilding, fresh: string) => Promise<Copy>;
 }
 
@@ -59,7 +59,7 @@ export interface Copy {
 
 interface Places {
   data: string;
-  /** Where the copy is made, and where its data directory lies. */
+  /** Where the copy is made, and where its data directory is located. */
   fresh: string;
   copy: string;
   old: string;
@@ -73,7 +73,7 @@ interface Places {
 export async function rebuild(control: Rebuilding, copier: Copier): Promise<string> {
   const { options, allowed } = control;
   if (allowed === null) {
-    const why = "this host's configuration lets nobody give its data up";
+    const why = "rebuilds are disabled on this host";
     throw new Refusal("rebuild-not-allowed", `${why}: set ${copier.permission}`);
   }
   const moment = new Date().toISOString().replaceAll(/[-:.]/g, "");
@@ -91,7 +91,7 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     makeLike(fresh, data);
     const { directory, complete } = await copier.copy(control, fresh);
     places.copy = directory;
-    mustNotBeFenced(control);
+    assertNotCancelled(control);
     await stop(control);
     const outside = await LogOutside.keep(data, join(allowed.keepDirectory, moment));
     await assertOk(control.mayReplace());
@@ -102,7 +102,7 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
       await rm(fresh, { recursive: true, force: true, maxRetries: 5 });
     if (error instanceof Refusal && OWN_CODES.has(error.code)) throw error;
     // A fence also ends the session in which MySQL copies.
-    mustNotBeFenced(control);
+    assertNotCancelled(control);
     throw new Refusal(FAILED, error instanceof Error ? error.message : String(error));
   }
   if (places.copy !== fresh) await rm(fresh, { recursive: true, force: true });
@@ -185,7 +185,7 @@ async function tryOut(
   }
 }
 
-const LOOK_EVERY_MS = 5_000;
+const POLL_EVERY_MS = 5_000;
 
 /** Calls `onGrowth` whenever `directory` holds more than before. Returns the function that ends that. */
 export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress) => void): () => void {
@@ -203,7 +203,7 @@ export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress
     lookLater();
   };
   const lookLater = (): void => {
-    timer = setTimeout(() => void look(), LOOK_EVERY_MS);
+    timer = setTimeout(() => void look(), POLL_EVERY_MS);
   };
   lookLater();
   return () => {

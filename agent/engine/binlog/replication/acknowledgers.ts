@@ -108,7 +108,7 @@ async function definitionOf({ connection, ms }: Accounts, account: Account): Pro
 
 /**
  * Each server has accounts of its own, so these statements must not reach the log. In one statement, because a lost
- * connection would be opened anew, and log again.
+ * connection would be opened again, and log again.
  */
 async function unlogged({ connection, ms }: Accounts, statements: readonly string[]): Promise<void> {
   await connection.ask(`BEGIN NOT ATOMIC SET SESSION sql_log_bin = 0; ${statements.join("; ")}; END`, ms());

@@ -3,15 +3,15 @@
  * delay. It gets that back when it follows again.
  */
 import { setTimeout as pause } from "node:timers/promises";
-import { mustNotBeFenced } from "../../refusal.ts";
+import { assertNotCancelled } from "../../refusal.ts";
 import { ask, type Control } from "../control.ts";
-import { keep, readKept } from "../server/metadata.ts";
+import { updateMetadata, readMetadata } from "../server/metadata.ts";
 import { connectInTime } from "../server/sessions.ts";
 import { replicaStatus } from "./status.ts";
 
 /** A stop waits for the statement that is being applied. The coordinator calls the task off before this, by default. */
 const LONGEST_STOP_MS = 2 * 3_600_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 
 /**
  * Stops a delayed replica and notes its delay; false for any other. `onProgress` is called until it has stopped. The delay is not
@@ -21,12 +21,12 @@ const LOOK_EVERY_MS = 20;
 export async function stopIfDelayed(control: Control, onProgress: () => Promise<void>): Promise<boolean> {
   const endedDelayS = await delayOf(control);
   if (endedDelayS === 0) return false;
-  keep(control.options.dataDirectory, { endedDelayS });
+  updateMetadata(control.options.dataDirectory, { endedDelayS });
   await control.apart(async (connection) => {
     await connectInTime(control, connection);
     const stopped = connection.ask("STOP REPLICA", LONGEST_STOP_MS);
-    while (!(await Promise.race([stopped, pause(LOOK_EVERY_MS, null)]))) {
-      mustNotBeFenced(control);
+    while (!(await Promise.race([stopped, pause(POLL_EVERY_MS, null)]))) {
+      assertNotCancelled(control);
       await onProgress();
     }
   });
@@ -40,10 +40,10 @@ export async function stopIfDelayed(control: Control, onProgress: () => Promise<
  */
 export async function restoreDelay(control: Control, statement: string, end = ""): Promise<void> {
   const { dataDirectory } = control.options;
-  const { endedDelayS } = readKept(dataDirectory);
+  const { endedDelayS } = readMetadata(dataDirectory);
   if (endedDelayS === 0) return;
   if ((await delayOf(control)) === 0) await ask(control, `${statement} ${endedDelayS} ${end}`);
-  keep(dataDirectory, { endedDelayS: 0 });
+  updateMetadata(dataDirectory, { endedDelayS: 0 });
 }
 
 async function delayOf(control: Control): Promise<number> {

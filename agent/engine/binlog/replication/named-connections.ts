@@ -2,14 +2,14 @@
  * Replication connections that the agent does not steer: those that MariaDB's `CHANGE MASTER 'name' TO` makes, and MySQL's channels
  * where there are several. The agent never removes one, because it may be all that is left of its login.
  */
-import { type Endpoint, MOST_TROUBLES, type Trouble } from "#shared/domain/messages.ts";
-import { type EngineCheck, troubleOf } from "../../engine.ts";
+import { type Endpoint, MAX_TROUBLES, type ProblemReport } from "#shared/domain/messages.ts";
+import { type EngineCheck, problemReport } from "../../engine.ts";
 import { failing, well } from "../../check-result.ts";
 import { Refusal } from "../../refusal.ts";
 import { quoted, type Row, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
-import { masterWords, tlsOfReplica } from "./tls-clause.ts";
-import { inMariadbWords, steeredAmong } from "./status.ts";
+import { tlsClause, tlsOfReplica } from "./tls-clause.ts";
+import { withMariadbColumns, steeredAmong } from "./status.ts";
 
 type Engine = "mariadb" | "mysql";
 type Ask = (sql: string) => Promise<Row[]>;
@@ -21,7 +21,9 @@ export interface Connections {
 }
 
 export async function connectionsOf(say: Ask, engine: Engine): Promise<Connections> {
-  const rows = (await say(engine === "mariadb" ? "SHOW ALL SLAVES STATUS" : "SHOW REPLICA STATUS")).map(inMariadbWords);
+  const rows = (await say(engine === "mariadb" ? "SHOW ALL SLAVES STATUS" : "SHOW REPLICA STATUS")).map(
+    withMariadbColumns,
+  );
   const steered = steeredAmong(rows);
   return { steered, named: rows.filter((row) => row !== steered) };
 }
@@ -31,7 +33,7 @@ export function isRunning(row: Row): boolean {
   return isReceiving(row) || row["Slave_SQL_Running"] !== "No";
 }
 
-/** For a freeze: a named connection could go on acknowledging the old primary's commits. Spec: FREEZE-2 */
+/** For a freeze: a named connection could continue acknowledging the old primary's commits. Spec: FREEZE-2 */
 export async function stopNamedReceivers(control: Control, engine: Engine): Promise<void> {
   const { named } = await connectionsOf((sql) => ask(control, sql), engine);
   for (const row of named.filter(isReceiving)) await ask(control, statement("STOP", row, "IO_THREAD"));
@@ -45,7 +47,7 @@ export async function assertPromotable(control: Control, engine: Engine): Promis
 
 /**
  * Fails with `named-connection` where the server could not follow `upstream`. It then receives from no other server any more, so that
- * it does not go on following a former primary.
+ * it does not continue following a former primary.
  * Spec: FREEZE-2
  */
 export async function assertSteerable(control: Control, engine: Engine, upstream: Endpoint): Promise<void> {
@@ -61,10 +63,12 @@ export async function assertSteerable(control: Control, engine: Engine, upstream
 }
 
 /** Its remedy leaves the rest to the agent. */
-export function namedTroubles(connections: Connections, member: string): Trouble[] {
+export function namedTroubles(connections: Connections, member: string): ProblemReport[] {
   if (connections.named.length === 0) return [];
   const remedy = `Run \`${removal(connections).join("; ")}\` on ${member}. If it is a replica and FAILED, type \`datasource ${member} recover\`.`;
-  return [{ ...troubleOf("named-connection", described(connections)), remedy: remedy.slice(0, MOST_TROUBLES.detail) }];
+  return [
+    { ...problemReport("named-connection", described(connections)), remedy: remedy.slice(0, MAX_TROUBLES.detail) },
+  ];
 }
 
 /** For `--check`, and so for setup. */
@@ -96,7 +100,7 @@ function unnamed(row: Row, engine: Engine): string {
     ...(Number(row["SQL_Delay"]) > 0 && { delay: Number(row["SQL_Delay"]) }),
   };
   const settings = Object.entries(values).map(([name, value]) => `${word}_${name}=${value}`);
-  const tls = masterWords(tlsOfReplica(row)).replaceAll(", master_ssl", `, ${word}_ssl`);
+  const tls = tlsClause(tlsOfReplica(row)).replaceAll(", master_ssl", `, ${word}_ssl`);
   return engine === "mariadb"
     ? `CHANGE MASTER TO ${settings.join(", ")}, master_use_gtid=slave_pos${tls}`
     : `CHANGE REPLICATION SOURCE TO ${settings.join(", ")}, source_auto_position=1, get_source_public_key=1${tls}`;

@@ -1,7 +1,7 @@
 /** Stops a replica's receiver, and takes over a running primary. */
 import { Refusal } from "../../refusal.ts";
 import { ask, type Control, isReadOnly, mustBeReadOnly } from "../control.ts";
-import { keep } from "../server/metadata.ts";
+import { updateMetadata } from "../server/metadata.ts";
 import { replicaStatus } from "./status.ts";
 
 export const ALREADY_PRIMARY = "the server accepts writes: fence it and start it first";
@@ -9,7 +9,7 @@ export const ALREADY_PRIMARY = "the server accepts writes: fence it and start it
 /** Stops receiving, also after a restart. What was received is still applied. Spec: FREEZE-2 */
 export async function freeze(control: Control, isRunning: boolean): Promise<void> {
   if (isRunning) await mustBeReadOnly(control, "the server is a primary: it receives from nobody");
-  keep(control.options.dataDirectory, { upstream: null });
+  updateMetadata(control.options.dataDirectory, { upstream: null });
   // A server that is down receives nothing, nor when it starts.
   if (isRunning) await stopReceiving(control);
 }

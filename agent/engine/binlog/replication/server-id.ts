@@ -1,7 +1,7 @@
 /** The server ids that MariaDB members use as primary and as replica. */
 import { crc32 } from "../log/events.ts";
 
-/** No server id of a member may lie in this range. */
+/** No server id of a member may be in this range. */
 const FIRST_REIGN_ID = 0x4900_0000;
 const REIGN_IDS = 0x100_0000;
 

@@ -5,11 +5,11 @@ import { ask, type Control } from "../control.ts";
 
 /** How the server replicates, in the words of MariaDB. Undefined if it has no upstream that the agent steers. */
 export async function replicaStatus(query: (sql: string) => Promise<Row[]>): Promise<Row | undefined> {
-  return steeredAmong((await query("SHOW REPLICA STATUS")).map(inMariadbWords));
+  return steeredAmong((await query("SHOW REPLICA STATUS")).map(withMariadbColumns));
 }
 
 /** MySQL has sources and replicas where MariaDB has masters and slaves. */
-export function inMariadbWords(row: Row): Row {
+export function withMariadbColumns(row: Row): Row {
   const named = Object.entries(row).map(([name, value]) => [
     name.replace(/^Replica_/, "Slave_").replace(/(^|_)Source(?=_|$)/, "$1Master"),
     value,

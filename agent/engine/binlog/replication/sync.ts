@@ -14,14 +14,14 @@ import { Deadline } from "../../../os/deadline.ts";
 import { Refusal } from "../../refusal.ts";
 import { type ServerConnection, textOf } from "../connection/connection.ts";
 import { type Control, isReadOnly, untilNextLook } from "../control.ts";
-import { keep } from "../server/metadata.ts";
+import { updateMetadata } from "../server/metadata.ts";
 import { type Accounts, admit, dismissOthers, streamsOf } from "./acknowledgers.ts";
 
 /** How long the replicas get to offer acknowledgements, before commits wait for them. */
 const OFFER_MS = 5_000;
-const OFFER_LOOK_MS = 50;
+const OFFER_POLL_MS = 50;
 const WAKE_MS = 30_000;
-/** Ten years, in ms: after that time the server would go on without a replica. */
+/** Ten years, in ms: after that time the server would continue without a replica. */
 export const ENDLESS_MS = 315_360_000_000;
 
 export interface Syncing extends Control {
@@ -38,7 +38,7 @@ export async function applySyncSet(context: Syncing, { k, members }: SyncSet): P
   if (k > 1) throw new Refusal("not-supported", "MariaDB waits for one replica only: `set durability sync 1`");
   const { connection, deadline } = context;
   const accounts = accountsFor(context);
-  keep(context.options.dataDirectory, { awaited: k });
+  updateMetadata(context.options.dataDirectory, { awaited: k });
   const isReplica = await isReadOnly(context);
   if (k === 0 || isReplica) await stopWaiting(context);
   if (k === 0) return;
@@ -97,7 +97,7 @@ async function untilOffered(context: Syncing): Promise<void> {
   const patience = new Deadline(Math.min(OFFER_MS, context.deadline.remainingMs / 2));
   while (!patience.isOver && (await clientsOf(context)) === 0) {
     goOn(context);
-    await pause(OFFER_LOOK_MS);
+    await pause(OFFER_POLL_MS);
   }
 }
 

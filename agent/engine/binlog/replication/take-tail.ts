@@ -7,7 +7,7 @@ import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
 import { writeAll } from "../../../os/files.ts";
 import type { TailRange } from "../../engine.ts";
-import { mustNotBeFenced, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import { logFiles } from "../log/files.ts";
 import { ask, type Control, mustBeReadOnly } from "../control.ts";
 import { whileApplying } from "../server/sessions.ts";
@@ -66,7 +66,7 @@ export async function takeTail(control: Control, { receiving, own, until, fetch 
   const onProgress = whileApplying(control);
   await receiving.applyAtOnce(control, onProgress);
   // A newer command may be to follow a primary that lacks the tail.
-  mustNotBeFenced(control);
+  assertNotCancelled(control);
   await ask(control, "STOP REPLICA");
   const file = await usedRelayLog(control, receiving);
   replaceContent(file, tail);
@@ -89,7 +89,7 @@ async function fetchAll(
     pieces.push(piece);
     offset += piece.length;
     if (piece.length < PIECE_BYTES) {
-      if (offset === 0) throw new Refusal("tail-not-had", "the dead server's log has nothing more");
+      if (offset === 0) throw new Refusal("tail-not-had", "the dead server's binary log has nothing more");
       return Buffer.concat(pieces);
     }
   }

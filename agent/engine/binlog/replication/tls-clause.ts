@@ -1,6 +1,6 @@
 /** The TLS options with which a replica logs in to its primary. */
 import { textOf, type Row, quoted } from "../connection/connection.ts";
-import { VERIFY, type TlsWords, verifies } from "../connection/tls.ts";
+import { VERIFY, type TlsOptions, verifies } from "../connection/tls.ts";
 
 /** Each option of a client, its word in `CHANGE MASTER`, and its column in `SHOW SLAVE STATUS`. */
 const PLACES = [
@@ -14,14 +14,14 @@ const PLACES = [
 ] as const;
 
 /** To be added to a `CHANGE MASTER`. Where the operator has written nothing, the server keeps what it has. */
-export function masterWords(tls: TlsWords | null): string {
+export function tlsClause(tls: TlsOptions | null): string {
   if (tls === null) return "";
   const places = PLACES.map(([option, word]) => `${word}=${quoted(tls.get(option) ?? "")}`);
   return [", master_ssl=1", `master_ssl_verify_server_cert=${verifies(tls) ? 1 : 0}`, ...places].join(", ");
 }
 
 /** How a replica logs in now; null without TLS. */
-export function tlsOfReplica(slave: Row | undefined): TlsWords | null {
+export function tlsOfReplica(slave: Row | undefined): TlsOptions | null {
   if (slave?.["Master_SSL_Allowed"] !== "Yes") return null;
   const places = PLACES.map(([option, , column]) => [option, textOf(slave[column])] as const);
   const verify = [VERIFY, slave["Master_SSL_Verify_Server_Cert"] === "Yes" ? "1" : ""] as const;

@@ -3,12 +3,12 @@ import { join } from "node:path";
 import type { Deadline } from "../../../os/deadline.ts";
 import { commandAs } from "../../../os/account.ts";
 import { Refusal } from "../../refusal.ts";
-import { lastWords, run } from "../../../os/programs.ts";
-import type { MariadbOptions } from "../options.ts";
+import { lastOutput, run } from "../../../os/programs.ts";
+import type { BinlogOptions } from "../options.ts";
 
 /** Every option with its value, by its name with dashes. The last word on an option counts. Fails with `no-defaults`. */
 export async function readDefaults(
-  options: MariadbOptions,
+  options: BinlogOptions,
   deadline: Deadline,
   program = "mariadbd",
 ): Promise<Map<string, string>> {
@@ -20,7 +20,7 @@ export async function readDefaults(
     workingDirectory: "/",
     deadline,
   });
-  if (!end.ok) throw new Refusal("no-defaults", `${program} --print-defaults: ${lastWords(end)}`);
+  if (!end.ok) throw new Refusal("no-defaults", `${program} --print-defaults: ${lastOutput(end)}`);
   return parseDefaults(end.output);
 }
 

@@ -3,18 +3,18 @@
  * spite of `read_only`, and end its replication.
  */
 import { setTimeout as pause } from "node:timers/promises";
-import type { Trouble } from "#shared/domain/messages.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { Row, ServerConnection } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
-import type { MariadbOptions } from "../options.ts";
-import { troubleOf } from "../../engine.ts";
+import type { BinlogOptions } from "../options.ts";
+import { problemReport } from "../../engine.ts";
 import { isOn, readDefaults } from "./defaults.ts";
 
-const LOOK_EVERY_MS = 30_000;
+const POLL_EVERY_MS = 30_000;
 /** While there are such events, so that the problem ends soon after its remedy. */
 const LOOK_AGAIN_MS = 3_000;
-const MOST_NAMED = 3;
+const MAX_NAMED = 3;
 /** Reading the option files takes a process. The clients that have waited for a new primary come first, for this long. */
 const CLIENTS_FIRST_MS = 100;
 
@@ -25,7 +25,7 @@ export async function stopEvents(control: Control): Promise<void> {
 }
 
 /** Starts the scheduler of a new primary, if the server's option files ask for it. */
-export async function startEvents(options: MariadbOptions, connection: ServerConnection, ms: number): Promise<void> {
+export async function startEvents(options: BinlogOptions, connection: ServerConnection, ms: number): Promise<void> {
   const deadline = new Deadline(ms);
   await pause(CLIENTS_FIRST_MS);
   const defaults = await readDefaults(options, deadline);
@@ -43,9 +43,9 @@ export class DisabledEvents {
   #pause = new Deadline(0);
   #names: string[] = [];
 
-  async look(query: (sql: string) => Promise<Row[]>): Promise<Trouble[]> {
+  async look(query: (sql: string) => Promise<Row[]>): Promise<ProblemReport[]> {
     if (this.#pause.isOver) {
-      this.#pause = new Deadline(LOOK_EVERY_MS);
+      this.#pause = new Deadline(POLL_EVERY_MS);
       const rows = await query(
         "SELECT CONCAT(event_schema, '.', event_name) AS name FROM information_schema.events WHERE status IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED')",
       );
@@ -54,9 +54,9 @@ export class DisabledEvents {
     }
     const { length } = this.#names;
     if (length === 0) return [];
-    const named = this.#names.slice(0, MOST_NAMED).join(", ");
-    const detail = length > MOST_NAMED ? `${named} and ${length - MOST_NAMED} more` : named;
-    return [troubleOf("events-disabled", detail)];
+    const named = this.#names.slice(0, MAX_NAMED).join(", ");
+    const detail = length > MAX_NAMED ? `${named} and ${length - MAX_NAMED} more` : named;
+    return [problemReport("events-disabled", detail)];
   }
 
   /** To be called for a replica, where it is as it should be. */

@@ -1,5 +1,5 @@
 /**
- * What the agent keeps about a server beside its data: what it belongs to, whom it follows, and where its logs lie. MariaDB keeps its
+ * What the agent keeps about a server beside its data: what it belongs to, whom it follows, and where its logs are. MariaDB keeps its
  * upstream itself, but not that it must not follow it for now.
  */
 import { join } from "node:path";
@@ -7,7 +7,7 @@ import { statSync } from "node:fs";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { readIfThere, writeDurably } from "../../../os/files.ts";
 
-export interface Kept {
+export interface Metadata {
   /** The id in `interrex.service`, which a dead server cannot be asked for. */
   systemId: string | null;
   /** Whom the server follows when it starts; null after a freeze or a promotion. */
@@ -19,14 +19,14 @@ export interface Kept {
   relayIndex: string | null;
   /** The GTIDs that a MySQL server has and its binary log has not, as after a copy; empty on MariaDB. */
   purged: string;
-  /** Whether it went on applying after its binary log had stopped, and has not begun to follow since. */
+  /** Whether it continued applying after its binary log had stopped, and has not begun to follow since. */
   hasLogGap: boolean;
   /** The replica's delay in seconds, from when it was ended for a failover until the server follows again; else 0. */
   endedDelayS: number;
 }
 
 const FILE = "interrex.json";
-const NOTHING: Kept = {
+const NOTHING: Metadata = {
   systemId: null,
   upstream: null,
   awaited: 0,
@@ -38,17 +38,17 @@ const NOTHING: Kept = {
 };
 
 /** An unreadable file counts as none: the coordinator then says whom to follow. */
-export function readKept(dataDirectory: string): Kept {
+export function readMetadata(dataDirectory: string): Metadata {
   try {
-    return { ...NOTHING, ...(JSON.parse(readIfThere(join(dataDirectory, FILE)) ?? "{}") as Partial<Kept>) };
+    return { ...NOTHING, ...(JSON.parse(readIfThere(join(dataDirectory, FILE)) ?? "{}") as Partial<Metadata>) };
   } catch {
     return NOTHING;
   }
 }
 
 /** Writes only what has changed. Throws the system's error. Spec: FREEZE-2 */
-export function keep(dataDirectory: string, change: Partial<Kept>): void {
-  const before = readKept(dataDirectory);
+export function updateMetadata(dataDirectory: string, change: Partial<Metadata>): void {
+  const before = readMetadata(dataDirectory);
   const after = { ...before, ...change };
   if (JSON.stringify(after) !== JSON.stringify(before)) writeDurably(join(dataDirectory, FILE), JSON.stringify(after));
 }

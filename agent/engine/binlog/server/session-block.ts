@@ -1,5 +1,5 @@
 /**
- * The session block of a switch: while it lasts, the server's client sessions are ended, and replication goes on. It is
+ * The session block of a switch: while it lasts, the server's client sessions are ended, and replication continues. It is
  * a loop in the agent and leaves nothing in the server.
  */
 import { setTimeout as pause } from "node:timers/promises";
@@ -9,14 +9,14 @@ import type { BlockTask, EngineOutcome } from "../../engine.ts";
 import { codeOf, isServerRefusal, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { clientSessions, endSession, type Session, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
 
-const LOOK_EVERY_MS = 3;
+const POLL_EVERY_MS = 3;
 
-const CALLED_OFF: EngineOutcome = { ok: false, code: "called-off", detail: "a newer request came" };
+const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "a newer request came" };
 
 interface Block {
   drain: Deadline;
   deadline: Deadline;
-  isCalledOff: () => boolean;
+  isCancelled: () => boolean;
   ended: Set<number>;
   /** The sessions of the first look. Any other is new, and ended at once. */
   known: Set<number> | null;
@@ -45,14 +45,14 @@ export class SessionBlock {
   async begin({ drainMs, deadlineMs }: BlockTask): Promise<EngineOutcome> {
     this.#request += 1;
     const request = this.#request;
-    const isCalledOff = () => this.#request !== request;
+    const isCancelled = () => this.#request !== request;
     const [drain, deadline] = [new Deadline(drainMs), new Deadline(deadlineMs)];
     await within(this.#loop, deadline.remainingMs, "the last look").catch(() => {});
-    const block: Block = { drain, deadline, isCalledOff, ended: new Set(), known: null, transactions: new Deadline(0) };
+    const block: Block = { drain, deadline, isCancelled, ended: new Set(), known: null, transactions: new Deadline(0) };
     const emptying = this.#empty(block);
     this.#loop = emptying;
     const outcome = await emptying;
-    if (isCalledOff()) return CALLED_OFF;
+    if (isCancelled()) return CANCELLED;
     if (outcome.ok) this.#loop = this.#keepEmpty(block).catch(() => {});
     else this.#sessions.connection.discard();
     return outcome;
@@ -74,7 +74,7 @@ export class SessionBlock {
   async #empty(block: Block): Promise<EngineOutcome> {
     let left = 0;
     for (let emptyLooks = 0; emptyLooks < 2;) {
-      if (block.isCalledOff()) return CALLED_OFF;
+      if (block.isCancelled()) return CANCELLED;
       if (block.deadline.isOver) return { ok: false, code: "sessions-left", detail: `${left} are still there` };
       try {
         left = await this.#look(block);
@@ -86,18 +86,18 @@ export class SessionBlock {
           return { ok: false, code: "refused-by-server", detail: error instanceof Error ? error.message : "" };
         }
       }
-      await pause(LOOK_EVERY_MS);
+      await pause(POLL_EVERY_MS);
     }
     // No replica tells this server what it has, so the coordinator asks the successor itself.
     return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll: false }) };
   }
 
   async #keepEmpty(block: Block): Promise<void> {
-    while (!block.deadline.isOver && !block.isCalledOff() && !this.#isServerGone()) {
+    while (!block.deadline.isOver && !block.isCancelled() && !this.#isServerGone()) {
       await this.#look(block).catch(() => {});
-      await pause(LOOK_EVERY_MS);
+      await pause(POLL_EVERY_MS);
     }
-    if (!block.isCalledOff()) this.#sessions.connection.discard();
+    if (!block.isCancelled()) this.#sessions.connection.discard();
   }
 
   /** Ends the sessions that are due, and counts those that are left from the first look. */
@@ -110,7 +110,7 @@ export class SessionBlock {
     block.known = known;
     const isDue = ({ id, isBusy }: Session) => !known.has(id) || (asksTransactions && !isBusy) || block.drain.isOver;
     for (const { id } of found.filter(isDue)) {
-      if (block.isCalledOff()) break;
+      if (block.isCancelled()) break;
       await endSession(this.#sessions, id, block.deadline.remainingMs);
       block.ended.add(id);
     }

@@ -72,17 +72,17 @@ export async function endClients(sessions: Sessions, ms: number): Promise<void> 
 }
 
 /** How long the server may apply before its readers are suspected of holding it up, and again after each time. */
-const READERS_PATIENCE_MS = 100;
+const READERS_TIMEOUT_MS = 100;
 
 /**
- * Returns what to call while the server applies what it has received. That may take as long as it goes on, because a single transaction
- * can take minutes, and would begin anew after a restart. Readers come back, so their sessions are ended again and again.
+ * Returns what to call while the server applies what it has received. That may take as long as it continues, because a single transaction
+ * can take minutes, and would begin again after a restart. Readers come back, so their sessions are ended again and again.
  * Spec: CHOOSE-8
  */
 export function whileApplying(control: Control, connection = control.connection): () => Promise<void> {
   const { deadline } = control;
   const sessions = sessionsOf(control, connection);
-  const patience = new Deadline(READERS_PATIENCE_MS);
+  const patience = new Deadline(READERS_TIMEOUT_MS);
   return async () => {
     deadline.beginAgain();
     if (!patience.isOver) return;

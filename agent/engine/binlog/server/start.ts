@@ -9,13 +9,13 @@ import { inOrderOfMemory, stepBack } from "../../../os/priority.ts";
 import { commandAs } from "../../../os/account.ts";
 import { DiskProgress } from "../../../os/disks.ts";
 import { processSeen, serverProcesses } from "../../../os/processes.ts";
-import { mustNotBeFenced, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import { listeningSocketOf } from "../../../os/sockets.ts";
 import { isServerRefusal, type ServerConnection } from "../connection/connection.ts";
-import { type MariadbOptions, socketPathOf } from "../options.ts";
+import { type BinlogOptions, socketPathOf } from "../options.ts";
 import { readDefaults } from "./defaults.ts";
 
-const LOOK_EVERY_MS = 10;
+const POLL_EVERY_MS = 10;
 const LOG_TAIL_BYTES = 4_000;
 const DEFAULTS_MS = 2_000;
 const TOLD_LINES = 3;
@@ -25,7 +25,7 @@ export interface Program {
   name: string;
   args: readonly string[];
   /** Arguments that depend on the server's files. */
-  moreArgs?: (options: MariadbOptions, deadline: Deadline) => Promise<string[]>;
+  moreArgs?: (options: BinlogOptions, deadline: Deadline) => Promise<string[]>;
   /** Corrects what would outweigh the arguments. Throws a Refusal. */
   beforeStart?: (dataDirectory: string) => void;
 }
@@ -35,7 +35,7 @@ export function argumentsOf(settings: Readonly<Record<string, string>>): string[
 }
 
 export interface StartContext extends Task {
-  options: MariadbOptions;
+  options: BinlogOptions;
   connection: ServerConnection;
   /** Called when the server's process ends, at any time from now on. */
   onExit: () => void;
@@ -50,7 +50,7 @@ export async function startServer(context: StartContext, program: Program): Prom
   const named = (await program.moreArgs?.(options, deadline)) ?? [];
   // Nothing is awaited from here to the spawn: a fence in between would find no process, and the server would outlive it.
   if (!isGone()) return awaitRunning();
-  mustNotBeFenced({ signal });
+  assertNotCancelled({ signal });
   program.beforeStart?.(options.dataDirectory);
   const log = openSync(options.logFile, "a+", 0o600);
   try {
@@ -76,7 +76,7 @@ export async function startServer(context: StartContext, program: Program): Prom
 }
 
 /** The server gets a session of its own, because what ends the agent must not end the database. Spec: FENCE-5 */
-function spawnServer(options: MariadbOptions, program: Program, log: number) {
+function spawnServer(options: BinlogOptions, program: Program, log: number) {
   const { dataDirectory, binDirectory, socketDirectory, port, configFile, runAs } = options;
   makeSocketDirectory(options);
   const command = commandAs(runAs, {
@@ -103,7 +103,7 @@ function spawnServer(options: MariadbOptions, program: Program, log: number) {
 }
 
 /** `/run` is empty after a restart of the host, and what its package does for the server may not happen. */
-function makeSocketDirectory({ socketDirectory, runAs }: MariadbOptions): void {
+function makeSocketDirectory({ socketDirectory, runAs }: BinlogOptions): void {
   if (mkdirSync(socketDirectory, { recursive: true }) === undefined || runAs === null) return;
   chownSync(socketDirectory, runAs.uid, runAs.gid);
 }
@@ -121,7 +121,7 @@ async function untilAnswering(
   for (;;) {
     const end = ended();
     if (end !== null) throw new Refusal("exited", end);
-    mustNotBeFenced({ signal });
+    assertNotCancelled({ signal });
     try {
       await connection.ask("SELECT 1", deadline.remainingMs);
       return deadline.beginAgain();
@@ -131,12 +131,12 @@ async function untilAnswering(
       // It has started, and does not let the agent in.
       if (isServerRefusal(error)) throw error;
     }
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
 }
 
 /** What a server said last that writes its errors to a file of its own; "" if there is none. */
-async function lastLinesElsewhere(options: MariadbOptions, program: Program): Promise<string> {
+async function lastLinesElsewhere(options: BinlogOptions, program: Program): Promise<string> {
   try {
     const named = (await readDefaults(options, new Deadline(DEFAULTS_MS), program.name)).get("log-error") ?? "";
     const path = resolve(options.dataDirectory, extname(named) === "" ? `${named}.err` : named);

@@ -5,7 +5,7 @@ import type { EngineOutcome } from "../../engine.ts";
 import { DiskProgress } from "../../../os/disks.ts";
 import { CannotSeeProcesses, processState, serverProcesses, signal } from "../../../os/processes.ts";
 
-const LOOK_EVERY_MS = 3;
+const POLL_EVERY_MS = 3;
 
 export interface FenceLimits {
   /** After this time, SIGKILL. */
@@ -44,7 +44,7 @@ export async function fenceProcess(dataDirectory: string, limits: FenceLimits): 
       else if (!asked.has(pid)) signal(pid, "SIGTERM");
       asked.add(pid);
     }
-    if (pids.length > 0) await pause(LOOK_EVERY_MS);
+    if (pids.length > 0) await pause(POLL_EVERY_MS);
   }
   return { ok: true };
 }
@@ -80,7 +80,7 @@ export async function awaitOldProcess(
       if (answer === true) found = who;
     }
     if (deadline.isOver) return NOT_IN_TIME;
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
 }
 

@@ -75,7 +75,7 @@ const NEEDED = new Set([
   "relay_log",
   "rights of the agent",
 ]);
-/** The agent only warns of these, because a dataservice that has them must go on. A new one need not begin with them. */
+/** The agent only warns of these, because a dataservice that has them must continue. A new one need not begin with them. */
 const NOT_TO_BEGIN_WITH = "tables without transactions";
 
 /** `isRequired`: whether the account of replicas may log in with TLS alone. */

@@ -1,7 +1,7 @@
 /**
  * A server that starts must first read its own log. It asks the archive for each segment before it looks on its own
  * disk, so an archive that hangs or is down would keep every server down. So the agent shuts the archive until the
- * server has read its own log, and opens it earlier if the server cannot go on without it.
+ * server has read its own log, and opens it earlier if the server cannot continue without it.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { ServerConnection } from "../connection/connection.ts";
@@ -12,9 +12,9 @@ import { endLeftRestoring, isArchiveShut, markShut, openArchive } from "./restor
 
 /** A startup process that stays at one segment for this long waits for log that its disk does not have. */
 const STANDSTILL_MS = 3_000;
-const LOOK_EVERY_MS = 20;
+const POLL_EVERY_MS = 20;
 /** After this time the server reads the rest of its own log with the archive open. */
-const OWN_LOG_PATIENCE_MS = 1_000;
+const OWN_LOG_TIMEOUT_MS = 1_000;
 
 export class ArchiveAtStart {
   readonly #dataDirectory: string;
@@ -40,9 +40,9 @@ export class ArchiveAtStart {
     this.#sinceMs = performance.now();
   }
 
-  /** To be called while the server is not ready: opens the archive when the server cannot go on without it. */
+  /** To be called while the server is not ready: opens the archive when the server cannot continue without it. */
   look(): void {
-    if (!this.#isOurs || performance.now() - this.#lookedMs < LOOK_EVERY_MS) return;
+    if (!this.#isOurs || performance.now() - this.#lookedMs < POLL_EVERY_MS) return;
     this.#lookedMs = performance.now();
     const doing = recoveringProcesses(this.#dataDirectory)
       .map(({ title }) => title)
@@ -54,13 +54,13 @@ export class ArchiveAtStart {
   /** To be called when the server is ready: waits until it has read its own log, then opens the archive. */
   async untilRead(connection: ServerConnection, deadline: Deadline): Promise<void> {
     if (!this.#isOurs) return;
-    const patience = new Deadline(Math.min(OWN_LOG_PATIENCE_MS, deadline.remainingMs));
+    const patience = new Deadline(Math.min(OWN_LOG_TIMEOUT_MS, deadline.remainingMs));
     const sql = "SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'";
     try {
       while (!patience.isOver) {
         const [startup] = await connection.askWithin(sql, patience.remainingMs);
         if (waitsAtTheEnd(String(startup?.["wait_event"]))) break;
-        await pause(LOOK_EVERY_MS);
+        await pause(POLL_EVERY_MS);
       }
     } catch {
       // If the server does not answer, the archive opens without the wait.

@@ -10,7 +10,7 @@ import type { Archive, Stored } from "./command.ts";
 
 const PREFIX = "interrex.unarchived.";
 /** A crash leaves one piece. An archive whose disk is full leaves one of every segment, and archiving must wait for room. */
-const MOST_LEFT_OUT = 3;
+const MAX_LEFT_OUT = 3;
 
 /**
  * What the archive has of a segment. Another file is replaced, if the operator's command does such a thing. It is only
@@ -40,7 +40,7 @@ export async function findOrLeaveOut(options: PostgresOptions, archive: Archive,
 function keepCopy({ dataDirectory, stateDirectory = dataDirectory }: PostgresOptions, file: string): string {
   const copy = join(stateDirectory, PREFIX + file);
   const kept = readdirSync(stateDirectory).filter((name) => name.startsWith(PREFIX));
-  if (kept.length >= MOST_LEFT_OUT && !existsSync(copy))
+  if (kept.length >= MAX_LEFT_OUT && !existsSync(copy))
     throw new Error(`${kept.length} segments in ${stateDirectory} were left out already`);
   writeDurably(copy, readFileSync(join(dataDirectory, "pg_wal", file)));
   return copy;

@@ -16,7 +16,7 @@ import { segmentBytesOf } from "../wal/extent.ts";
 // the wrong size ends the server then, and a slow command delays the promotion.
 
 /** If `restore_command` takes longer, the promotion fails. The server's next start can do without the command. */
-const COMMAND_PATIENCE_MS = 2_000;
+const COMMAND_TIMEOUT_MS = 2_000;
 
 /**
  * `command`: the running server's `restore_command`. If it is the agent's wrapper, it gives up at once. Otherwise the
@@ -44,7 +44,7 @@ const STARTUP_SQL = `
 
 /** A startup process that waits for something else, or replays, reads its settings before it asks the archive again. */
 async function untilBetweenCommands(control: Control): Promise<void> {
-  const patience = new Deadline(COMMAND_PATIENCE_MS);
+  const patience = new Deadline(COMMAND_TIMEOUT_MS);
   const first = await askOne(control, STARTUP_SQL);
   for (let seen = first; ; seen = await askOne(control, STARTUP_SQL)) {
     const waitsFor = seen["waits_for"];

@@ -3,7 +3,7 @@
  * that were never archived: the archive would have a hole where the reign ended.
  *
  * The agent runs the server's own command, file by file in the server's order, while the server already streams from
- * its successor. When the server is promoted again, its own archiver goes on.
+ * its successor. When the server is promoted again, its own archiver continues.
  */
 import { existsSync, readdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +12,7 @@ import { archiveOf } from "./command.ts";
 import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { lastWords } from "../../../os/programs.ts";
+import { lastOutput } from "../../../os/programs.ts";
 
 const RETRY_MS = 10_000;
 const ALL_MS = 600_000;
@@ -54,7 +54,7 @@ async function archiveAll({ options }: Archiving, isWanted: () => boolean): Prom
     const stored = ended.ok ? "same" : await findOrLeaveOut(options, archive, file);
     if (stored !== "absent") markDone(dataDirectory, file);
     else {
-      log.warn({ file, said: lastWords(ended) }, "archive_command fails for what the former primary has left");
+      log.warn({ file, said: lastOutput(ended) }, "archive_command fails for what the former primary has left");
       await pause(RETRY_MS, undefined, { ref: false });
     }
   }

@@ -33,7 +33,7 @@ type Archiving = Pick<Control, "options" | "signal">;
 export async function archiveReceived(archiving: Archiving): Promise<void> {
   const { log } = archiving.options;
   const warn = (error: unknown) =>
-    log.warn({ error: String(error) }, "it is not known whether the archive has all of the last reign");
+    log.warn({ error: String(error) }, "it is not known whether the archive has all WAL of the last primary");
   try {
     const archive = await archiveOf(archiving.options);
     if (!archive?.find) return;
@@ -128,7 +128,7 @@ function receivedSegments(dataDirectory: string): Segment[] {
 // begins a checkpoint right after a promotion, which deletes all log that counts as archived.
 
 /** Clients wait for the promotion. On a busy disk the slot is made while the server opens. */
-const PATIENCE_MS = 20;
+const TIMEOUT_MS = 20;
 const HOLD_MS = 5_000;
 /** No member's slot has such a name (`slotOf`). */
 const SLOT = "log_for_archive";
@@ -141,5 +141,5 @@ export async function holdLog(connection: ServerConnection): Promise<void> {
   const held = connection
     .askWithin(`SELECT pg_create_physical_replication_slot('${SLOT}', true, true)`, HOLD_MS)
     .catch(() => {});
-  await Promise.race([held, pause(PATIENCE_MS)]);
+  await Promise.race([held, pause(TIMEOUT_MS)]);
 }

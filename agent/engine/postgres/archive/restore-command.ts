@@ -5,18 +5,18 @@
  * without a limit. So half a segment in the archive would make a promotion fail, and a command that hangs would block
  * it. PostgreSQL 13 cannot even change the setting while it runs.
  *
- * Therefore the agent starts a server with the command in a wrapper. While the file `interrex.archive-shut` lies in the
+ * Therefore the agent starts a server with the command in a wrapper. While the file `interrex.archive-shut` is in the
  * data directory, the wrapper reports at once that the segment is missing. On SIGUSR1 it gives up a command under way.
  * Only the process has this setting: the operator's files keep theirs.
  */
 import { closeSync, existsSync, openSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import type { Trouble } from "#shared/domain/messages.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import { syncDirectory, handToOwner } from "../../../os/files.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { isAlive, signal, parentOf } from "../../../os/processes.ts";
-import { troubleOf } from "../../engine.ts";
+import { problemReport } from "../../engine.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
 
 const SHUT = "interrex.archive-shut";
@@ -24,8 +24,8 @@ const SHUT = "interrex.archive-shut";
 const MARK = "INTERREX_RESTORES";
 /** SIGUSR1 in the signal masks of `/proc/PID/status`. */
 const USR1 = 1n << 9n;
-const WRAPPER_PATIENCE_MS = 1_000;
-const LOOK_EVERY_MS = 1;
+const WRAPPER_TIMEOUT_MS = 1_000;
+const POLL_EVERY_MS = 1;
 
 /**
  * The wrapper around `command`, for the server of `dataDirectory`. It sets the trap first: a wrapper without one has
@@ -50,8 +50,8 @@ export async function shutArchive(dataDirectory: string): Promise<void> {
   if (wrappers.length === 0) return;
   const commands = commandsFor(dataDirectory);
   for (const pid of wrappers) signal(pid, "SIGUSR1");
-  const patience = new Deadline(WRAPPER_PATIENCE_MS);
-  while (wrappers.some(isAlive) && !patience.isOver) await pause(LOOK_EVERY_MS);
+  const patience = new Deadline(WRAPPER_TIMEOUT_MS);
+  while (wrappers.some(isAlive) && !patience.isOver) await pause(POLL_EVERY_MS);
   // Only after the wrappers: they would report that a signal ended their command, and that ends the server.
   if (!wrappers.some(isAlive)) endAll(commands);
 }
@@ -142,7 +142,7 @@ export class RestoreWatch {
   }
 
   /** `mayRestore`: whether the server is in recovery, has an archive and does not stream. Never throws. */
-  after(mayRestore: boolean): Trouble | null {
+  after(mayRestore: boolean): ProblemReport | null {
     if (!mayRestore) [this.#nextCheck, this.#command] = [null, null];
     // Not at once: a stream that has just ended may be a failover, for which clients wait.
     else this.#nextCheck ??= new Deadline(CHECK_EVERY_MS);
@@ -155,7 +155,7 @@ export class RestoreWatch {
     // The command's text may hold a password.
     const detail = `it waits for its WAL archive, and does not stream meanwhile: restore_command (process ${this.#command.pid}) has been running for more than ${HANGS_MS / 1_000} s.`;
     const remedy = "Make the archive answer: the replica then continues by itself. Give the command a timeout.";
-    return { ...troubleOf("restore-command-hangs", detail), remedy };
+    return { ...problemReport("restore-command-hangs", detail), remedy };
   }
 }
 

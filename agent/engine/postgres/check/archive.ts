@@ -52,7 +52,7 @@ function checkArchiver(facts: ServerFacts, dataDirectory: string): EngineCheck {
   // The agent archives what is left over on a standby.
   if (facts.isInRecovery && mode !== "always") return well(name, `archive_mode is ${mode}, for when it is the primary`);
   const { count, sinceMs } = waitingSegments(dataDirectory);
-  const remedy = "see the server's log for what the command says, and run it by hand as the server's account";
+  const remedy = "see the server's error log for what the command says, and run it by hand as the server's account";
   const cost = "pg_wal grows, and no backup can be restored beyond this point";
   if (facts.unarchived !== null) {
     const { segment, failures, since } = facts.unarchived;

@@ -20,7 +20,7 @@ import { settingChecks } from "./settings.ts";
 import { unanswered } from "./unanswered.ts";
 import { unitChecks } from "./units.ts";
 import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
-import { endpointOfConninfo, operatorsWords } from "../connection/conninfo.ts";
+import { endpointOfConninfo, operatorsOptions } from "../connection/conninfo.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { uselessLines, whyIgnored } from "../files/password-file.ts";
 import { isInterruptible } from "../archive/restore-command.ts";
@@ -127,7 +127,7 @@ async function checkPasswordFile({ passwordFile, runAs, dataDirectory }: Postgre
   const ignored = whyIgnored(passwordFile, runAs?.uid ?? process.getuid?.() ?? 0);
   if (ignored !== null) return [failing(name, `${passwordFile} ${ignored.found}`, ignored.remedy)];
   if ((await unreadable({ dataDirectory, runAs }, [passwordFile])).length > 0) {
-    const found = `the server's account cannot get to ${passwordFile}, and libpq goes on without`;
+    const found = `the server's account cannot get to ${passwordFile}, and libpq continues without`;
     return [failing(name, found, "move it into that account's home, and name that in server.password_file")];
   }
   const useless = uselessLines(passwordFile);
@@ -158,7 +158,7 @@ async function checkRunningServer(
 async function judge(facts: ServerFacts, options: PostgresOptions, among: Surroundings | null): Promise<EngineCheck[]> {
   const others = membersFor(facts, among);
   // The other members stream with the same role as this server.
-  const words = operatorsWords(options.dataDirectory, facts.settings["primary_conninfo"] ?? "");
+  const words = operatorsOptions(options.dataDirectory, facts.settings["primary_conninfo"] ?? "");
   const replicationUser = words.get("user") ?? options.replicationUser;
   const targetOf = (server: Endpoint) => streamTarget(facts, options, server);
   const parts: Record<string, () => EngineCheck[] | Promise<EngineCheck[]>> = {
@@ -195,7 +195,7 @@ function membersFor({ settings, isInRecovery }: ServerFacts, among: Surroundings
 /** How this server's own stream, and its agent's questions, connect to another server. */
 function streamTarget({ settings }: ServerFacts, options: PostgresOptions, server: Endpoint): ConnectionTarget {
   const { dataDirectory, runAs, applicationName } = options;
-  const words = operatorsWords(dataDirectory, settings["primary_conninfo"] ?? "");
+  const words = operatorsOptions(dataDirectory, settings["primary_conninfo"] ?? "");
   const { user, password, passwordFile, others } = loginTo(server, options, words);
   return {
     ...server,

@@ -7,7 +7,7 @@ import { setting } from "./remedies.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { operatorArguments } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
-import { lastWords } from "../../../os/programs.ts";
+import { lastOutput } from "../../../os/programs.ts";
 import { runProgram } from "../host/programs.ts";
 import { majorOfCluster } from "../server/version.ts";
 import { checksOf, UNFOUNDED } from "../../conditions.ts";
@@ -92,7 +92,7 @@ export async function startChecks(options: PostgresOptions): Promise<EngineCheck
   const name = "start by the agent";
   if (said.ok) return [well(name, `with ${said.output.trim()}`)];
   // The first complaint names the cause. Each line begins with the prefix of the server's log.
-  const cause = /^.*?\b(?:LOG|ERROR|FATAL): +(.+)$/m.exec(said.output)?.[1] ?? lastWords(said);
+  const cause = /^.*?\b(?:LOG|ERROR|FATAL): +(.+)$/m.exec(said.output)?.[1] ?? lastOutput(said);
   return [failing(name, cause, "correct that, or name the right postgresql.conf in server.config_file")];
 }
 

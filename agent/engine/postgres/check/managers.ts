@@ -26,7 +26,7 @@ const MANAGERS: readonly Manager[] = [
     files: ["patroni.dynamic.json", "postgresql.base.conf"],
     library: null,
     remedy:
-      "`patronictl pause --wait`, then `systemctl disable --now UNIT` on every host: so the servers go on. Leave postgresql.base.conf where it is, because postgresql.conf includes it",
+      "`patronictl pause --wait`, then `systemctl disable --now UNIT` on every host: so the servers continue. Leave postgresql.base.conf where it is, because postgresql.conf includes it",
   },
   {
     title: "pg_auto_failover",
@@ -43,7 +43,7 @@ const MANAGERS: readonly Manager[] = [
     service: "repmgr",
     files: [],
     library: "repmgr",
-    remedy: "`systemctl disable --now UNIT` on every host: the servers go on",
+    remedy: "`systemctl disable --now UNIT` on every host: the servers continue",
   },
 ];
 

@@ -58,7 +58,7 @@ export async function amongChecks(among: Among): Promise<EngineCheck[]> {
     ...inDatabases.flat(),
     ...(met.length > 0 ? compare(met, facts) : []),
     ...(unknown.length > 0
-      ? [well("other members", `${unknown.join(", ")}: not heard yet; check again when their agents run`)]
+      ? [well("other members", `${unknown.join(", ")}: no report yet; check again when their agents run`)]
       : []),
   ];
 }

@@ -70,7 +70,7 @@ function checkExchange(options: PostgresOptions): EngineCheck {
   }
 }
 
-/** The clone lies beside the old data directory until it is whole. */
+/** The clone is beside the old data directory until it is whole. */
 function checkRoom({ databaseBytes }: ServerFacts, { dataDirectory }: PostgresOptions): EngineCheck {
   const name = "room for a clone";
   if (databaseBytes === null) return well(name, "not known: the databases were not counted in time");

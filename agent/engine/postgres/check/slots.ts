@@ -46,7 +46,7 @@ function checkRoom(
 function checkHeld({ name, isActive, heldBytes, walStatus }: Slot): EngineCheck[] {
   const drop = `SELECT pg_drop_replication_slot('${name}');`;
   if (walStatus === "lost") {
-    return [warning(`slot ${name}`, "the WAL that it needs is gone: its consumer must start anew", drop)];
+    return [warning(`slot ${name}`, "the WAL that it needs is gone: its consumer must start again", drop)];
   }
   if (isActive || (heldBytes ?? 0) < MUCH_BYTES) return [];
   const held = Math.round((heldBytes ?? 0) / MIB);
@@ -59,7 +59,7 @@ function checkLogical({ name, survivesFailover }: Slot, { major }: ServerFacts):
   const what = `logical slot ${name}`;
   if (major < FIRST_TO_SYNCHRONISE_SLOTS) {
     const found = `it does not survive a failover on PostgreSQL ${major}: the next primary has none`;
-    return [warning(what, found, "have its consumer copy its tables anew after a failover, or upgrade to 17")];
+    return [warning(what, found, "have its consumer copy its tables again after a failover, or upgrade to 17")];
   }
   if (survivesFailover === true) return [well(what, "its replicas are to keep a copy of it")];
   const found = "it is not copied to the replicas: the next primary has none";

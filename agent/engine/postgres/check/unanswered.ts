@@ -48,7 +48,7 @@ export async function unanswered(error: unknown, options: PostgresOptions): Prom
     );
   // A missing password is an error of the driver, which has no code.
   const isLogin = codeOf(error).startsWith("28") || (codeOf(error) === "" && /password/i.test(words));
-  if (!isLogin) return failing(name, found, "see the server's log, and check again");
+  if (!isLogin) return failing(name, found, "see the server's error log, and check again");
   return failing(name, found, words.includes("does not exist") ? OTHER_USER : await letIn(options, postmaster));
 }
 

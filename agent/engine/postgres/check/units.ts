@@ -61,8 +61,8 @@ async function checkStart(dataDirectory: string): Promise<EngineCheck[]> {
   return [
     warning(
       name,
-      `${unit} still starts PostgreSQL at boot and in package upgrades. After the founding only the agent may`,
-      `systemctl mask ${unit}, when the dataservice is founded`,
+      `${unit} still starts PostgreSQL at boot and in package upgrades. After the bootstrap only the agent may`,
+      `systemctl mask ${unit}, when the dataservice is bootstrapped`,
     ),
   ];
 }

@@ -32,8 +32,8 @@ export function primaryConninfo(
 }
 
 /**
- * The same for a program that copies `upstream`. Its disk may stand still for longer than a replica may be silent, and
- * the copy would have to begin anew.
+ * The same for a program that copies `upstream`. Its disk may hang for longer than a replica may be silent, and
+ * the copy would have to begin again.
  */
 export function copyConninfo(upstream: Endpoint, identity: StreamIdentity): string {
   return renderWords(wordsFor(upstream, identity));
@@ -82,7 +82,7 @@ export function keepConninfo(dataDirectory: string, conninfo: string): void {
  * The operator's words for other members' servers: those in `conninfo`, which the server has now, or else the saved
  * ones.
  */
-export function operatorsWords(dataDirectory: string, conninfo: string): Words {
+export function operatorsOptions(dataDirectory: string, conninfo: string): Words {
   const words = parseWords(conninfo);
   return isOperators(words, dataDirectory) ? words : keptWords(dataDirectory);
 }

@@ -6,7 +6,7 @@ import { livingPostmaster } from "../host/postmaster.ts";
 import { Refusal } from "../../refusal.ts";
 import type { PostgresOptions } from "../options.ts";
 
-const LOOK_EVERY_MS = 4;
+const POLL_EVERY_MS = 4;
 
 export interface Control extends Task {
   options: PostgresOptions;
@@ -25,7 +25,7 @@ export async function askOne(control: Control, sql: string): Promise<Row> {
 
 export async function pauseUntilNextLook({ deadline }: Control, awaited: string): Promise<void> {
   if (deadline.isOver) throw new Refusal("not-in-time", `${awaited} did not come in time`);
-  await pause(LOOK_EVERY_MS);
+  await pause(POLL_EVERY_MS);
 }
 
 /** Waits for a server that is just starting. Throws every other error. */

@@ -3,7 +3,7 @@
  *
  * They have no include file of their own, because the server reads `postgresql.auto.conf` last, so that it overrides
  * `postgresql.conf` and all includes. An include would also lose against a `primary_conninfo` that pg_basebackup has
- * left there. `ALTER SYSTEM` for another setting keeps these lines. And the file lies in the data directory even where
+ * left there. `ALTER SYSTEM` for another setting keeps these lines. And the file is in the data directory even where
  * the rest of the configuration does not.
  */
 import { join } from "node:path";

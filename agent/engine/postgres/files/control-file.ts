@@ -42,7 +42,7 @@ export function readControlFile(dataDirectory: string): ControlFile | null {
   }
 }
 
-/** The newest checkpoint or restartpoint: where it lies, when it began, and which transaction came next. */
+/** The newest checkpoint or restartpoint: where it is located, when it began, and which transaction came next. */
 export interface Checkpoint {
   lsn: string;
   wallMs: number;

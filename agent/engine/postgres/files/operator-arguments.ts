@@ -127,7 +127,7 @@ function placeDirectory(settings: Settings, directory: string, dataDirectory: st
 
 /**
  * The server looks for `pg_hba.conf` and `pg_ident.conf` in the directory of `-D`. The agent passes the data directory
- * there, so it must name files that lie beside `postgresql.conf`.
+ * there, so it must name files that are beside `postgresql.conf`.
  */
 function placeConfiguration(settings: Settings, file: string): void {
   settings.set("config_file", file);

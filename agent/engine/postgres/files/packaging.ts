@@ -19,7 +19,7 @@ export interface PackagedCluster {
   environmentFile: string | null;
 }
 
-/** The packaged cluster whose data lies in `dataDirectory`; null when there is none. Only reads files. */
+/** The packaged cluster whose data is in `dataDirectory`; null when there is none. Only reads files. */
 export function packagedCluster(dataDirectory: string, places = DEBIAN): PackagedCluster | null {
   for (const version of namesIn(places.clusters)) {
     for (const name of namesIn(join(places.clusters, version))) {

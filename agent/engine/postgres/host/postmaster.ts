@@ -58,7 +58,7 @@ export function livingPostmaster(dataDirectory: string): LockFile | null {
   }
 }
 
-/** The same, for callers that can go on without it: null also when this is unclear. */
+/** The same, for callers that can continue without it: null also when this is unclear. */
 export function postmasterSeen(dataDirectory: string): LockFile | null {
   try {
     return livingPostmaster(dataDirectory);

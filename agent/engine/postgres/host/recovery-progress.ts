@@ -6,7 +6,7 @@ import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import type { Deadline } from "../../../os/deadline.ts";
 import { serverProcesses, titleOf } from "../../../os/processes.ts";
 
-const LOOK_EVERY_MS = 250;
+const POLL_EVERY_MS = 250;
 
 export class RecoveryProgress {
   readonly #dataDirectory: string;
@@ -25,7 +25,7 @@ export class RecoveryProgress {
 
   /** Restarts `deadline` whenever something has moved since the last look. */
   look(deadline: Deadline): void {
-    if (performance.now() - this.#lookedMs < LOOK_EVERY_MS) return;
+    if (performance.now() - this.#lookedMs < POLL_EVERY_MS) return;
     this.#lookedMs = performance.now();
     // A receiver without an upstream starts and ends again and again. That is no progress.
     const moving = recoveringProcesses(this.#dataDirectory).filter(({ title }) => !/ walreceiver *$/.test(title));

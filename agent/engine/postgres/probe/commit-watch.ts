@@ -16,7 +16,7 @@ import { readLockFile } from "../host/postmaster.ts";
 const COMMIT_SQL = "SELECT pg_logical_emit_message(false, 'interrex', ''), pg_current_xact_id()";
 /** How long log may wait for the disk before that is suspicious. */
 const SUSPICIOUS_MS = 1_000;
-/** After a full page, the insert position already lies behind the next page's header, although no log waits. */
+/** After a full page, the insert position already is behind the next page's header, although no log waits. */
 const LONGEST_HEADER_BYTES = 40;
 
 /** What a look at the server has shown. */

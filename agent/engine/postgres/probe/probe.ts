@@ -1,8 +1,8 @@
 /** Observes the server over a persistent connection, one query at a time. */
 import { join } from "node:path";
-import type { Endpoint, ServerHealth, ServerReport, Trouble } from "#shared/domain/messages.ts";
+import type { Endpoint, ServerHealth, ServerReport, ProblemReport } from "#shared/domain/messages.ts";
 import { lsnBytes, type Position } from "#shared/domain/position.ts";
-import { type Observation, troubleOf } from "../../engine.ts";
+import { type Observation, problemReport } from "../../engine.ts";
 import { configuredConninfo } from "../files/configuration.ts";
 import type { AcceptWatch } from "../../watches.ts";
 import { socketPathOf } from "../options.ts";
@@ -309,7 +309,7 @@ export class Probe {
           this.#certificate.trouble(row),
           this.#loaded.pending === ""
             ? null
-            : troubleOf("restart-pending", this.#loaded.pending, this.#loaded.pending.split(", ")),
+            : problemReport("restart-pending", this.#loaded.pending, this.#loaded.pending.split(", ")),
         ]),
         commitWaitMs: this.#commits.after(writtenOf(row) ?? "none"),
       },
@@ -320,7 +320,7 @@ export class Probe {
     return { engine: "postgres", systemId, timeline, lsn, history: this.#histories.before(timeline) };
   }
 
-  #healthOf(position: Position | null, seen: (Trouble | null)[]): Omit<ServerHealth, "commitWaitMs"> {
+  #healthOf(position: Position | null, seen: (ProblemReport | null)[]): Omit<ServerHealth, "commitWaitMs"> {
     const troubles = [
       ...[...seen, stoppingTrouble(this.#dataDirectory)].filter((trouble) => trouble !== null),
       ...diskTroubles([this.#dataDirectory, join(this.#dataDirectory, "pg_wal"), this.#stateDirectory]),
@@ -400,7 +400,7 @@ export class Probe {
 
   /** The log of a primary that was shut down cleanly ends with its shutdown checkpoint. */
   #stoppedCleanly({ systemId, checkpoint }: ControlFile): Partial<Observation> {
-    // Read anew, because the directory may have been rebuilt while the server was down.
+    // Read again, because the directory may have been rebuilt while the server was down.
     const history = new TimelineHistories(this.#dataDirectory).before(checkpoint.timeline);
     return {
       systemId,

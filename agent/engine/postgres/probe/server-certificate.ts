@@ -2,9 +2,9 @@
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
-import type { Trouble } from "#shared/domain/messages.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import type { Row } from "../connection/connection.ts";
-import { troubleOf } from "../../engine.ts";
+import { problemReport } from "../../engine.ts";
 
 const DAY_MS = 86_400_000;
 const NEAR_DAYS = 14;
@@ -13,14 +13,14 @@ const READ_EVERY_MS = 600_000;
 
 export class ServerCertificate {
   readonly #dataDirectory: string;
-  #read: { path: string; loaded: unknown; atMs: number; trouble: Trouble | null } | null = null;
+  #read: { path: string; loaded: unknown; atMs: number; trouble: ProblemReport | null } | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
   }
 
   /** Reports a certificate that ends soon, or has ended. `row` is the server's answer. */
-  trouble({ ssl, ssl_cert_file: file, loaded }: Row): Trouble | null {
+  trouble({ ssl, ssl_cert_file: file, loaded }: Row): ProblemReport | null {
     if (ssl !== "on" || typeof file !== "string" || file === "") return null;
     const path = resolve(this.#dataDirectory, file);
     const nowMs = Date.now();
@@ -31,12 +31,12 @@ export class ServerCertificate {
 }
 
 /** Null also if the file cannot be read: `rex agent --check` looks at that. */
-function certificateTrouble(path: string, nowMs: number): Trouble | null {
+function certificateTrouble(path: string, nowMs: number): ProblemReport | null {
   try {
     const { validTo } = new X509Certificate(readFileSync(path));
     const days = Math.floor((Date.parse(validTo) - nowMs) / DAY_MS);
     if (days >= NEAR_DAYS) return null;
-    return troubleOf("certificate-ends", `${path} ${days < 0 ? "has ended" : `ends in ${days} days`} (${validTo})`);
+    return problemReport("certificate-ends", `${path} ${days < 0 ? "has ended" : `ends in ${days} days`} (${validTo})`);
   } catch {
     return null;
   }

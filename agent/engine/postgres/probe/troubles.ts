@@ -1,8 +1,8 @@
 /** The troubles of a server that its agent finds without another query. */
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import type { Trouble } from "#shared/domain/messages.ts";
-import { troubleOf } from "../../engine.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
+import { problemReport } from "../../engine.ts";
 import { codeOf, isServerRefusal, type Row } from "../connection/connection.ts";
 import { configuredSetting } from "../files/configuration.ts";
 import { requiredSettings } from "../files/required-settings.ts";
@@ -15,28 +15,28 @@ export interface Login {
   /** The directory of the Unix socket. */
   host: string;
   port: number;
-  /** Where `pg_hba.conf` lies, as the server said when it last answered. */
+  /** Where `pg_hba.conf` is located, as the server said when it last answered. */
   hbaFile: string | null;
 }
 
 /** Why a living server refuses the agent; null when it said nothing, or is starting or stopping. */
-export function refusalTrouble(error: unknown, login: Login, dataDirectory: string): Trouble | null {
+export function refusalTrouble(error: unknown, login: Login, dataDirectory: string): ProblemReport | null {
   const code = codeOf(error);
   const words = error instanceof Error ? error.message : String(error);
-  if (code === TOO_MANY_CONNECTIONS) return troubleOf("no-connection-free", words);
+  if (code === TOO_MANY_CONNECTIONS) return problemReport("no-connection-free", words);
   if (code.startsWith("57") || !isRefusal(error)) return null;
-  if (!/^(28|3D|$)/.test(code)) return troubleOf("question-refused", `${code} ${words}`);
+  if (!/^(28|3D|$)/.test(code)) return problemReport("question-refused", `${code} ${words}`);
   const rules = login.hbaFile ?? hbaFileOf(dataDirectory);
   const socket = `${login.host}/.s.PGSQL.${login.port}`;
-  return troubleOf("login-refused", `${words} (role ${login.user} at ${socket}; the rules are in ${rules})`);
+  return problemReport("login-refused", `${words} (role ${login.user} at ${socket}; the rules are in ${rules})`);
 }
 
-/** A server that is being stopped refuses clients, and goes on answering sessions for replication until its last checkpoint. */
-export function stoppingTrouble(dataDirectory: string): Trouble | null {
+/** A server that is being stopped refuses clients, and continues answering sessions for replication until its last checkpoint. */
+export function stoppingTrouble(dataDirectory: string): ProblemReport | null {
   try {
     // The file first: to look at the process costs more, and this is asked with every poll.
     const isStopping = readLockFile(dataDirectory)?.status === "stopping" && livingPostmaster(dataDirectory) !== null;
-    return isStopping ? troubleOf("server-stopping", "it writes its last checkpoint") : null;
+    return isStopping ? problemReport("server-stopping", "it writes its last checkpoint") : null;
   } catch {
     return null;
   }
@@ -64,29 +64,29 @@ function hbaFileOf(dataDirectory: string): string {
 }
 
 /** Clients are refused, though the agent still gets a connection. */
-export function fullTrouble(row: Row): Trouble | null {
+export function fullTrouble(row: Row): ProblemReport | null {
   const [clients, most, reserved] = [row["clients"], row["max_connections"], row["reserved_connections"]].map(Number);
   if (clients === undefined || most === undefined || reserved === undefined || clients < most - reserved) return null;
   const detail = `${clients} of ${most} connections are taken, ${reserved} are reserved`;
-  return troubleOf("no-connection-free", detail);
+  return problemReport("no-connection-free", detail);
 }
 
 /** Commits wait for standbys that an operator has named instead of the dataservice. */
-export function standbyNamesTrouble(row: Row, dataDirectory: string): Trouble | null {
+export function standbyNamesTrouble(row: Row, dataDirectory: string): ProblemReport | null {
   const names = row["standby_names"];
   if (typeof names !== "string" || names === "") return null;
   return configuredSetting(dataDirectory, "synchronous_standby_names") === names && /^ANY \d+ \("/.test(names)
     ? null
-    : troubleOf("own-standby-names", names, names.match(/[\w*.-]+/g) ?? []);
+    : problemReport("own-standby-names", names, names.match(/[\w*.-]+/g) ?? []);
 }
 
-/** The replay stands still, because `pg_wal_replay_pause()` was called or a setting is lower than the primary's. */
-export function pauseTrouble(row: Row, dataDirectory: string): Trouble | null {
+/** The replay does not advance, because `pg_wal_replay_pause()` was called or a setting is lower than the primary's. */
+export function pauseTrouble(row: Row, dataDirectory: string): ProblemReport | null {
   if (row["startup_waits_for"] !== "RecoveryPause") return null;
   const needed = Object.entries(requiredSettings(dataDirectory) ?? {});
   const lower = needed.filter(([name, value]) => Number(row[name]) < value);
   const detail = lower.map(([name, value]) => `${name} is ${String(row[name])}, the primary's is ${value}`).join("; ");
-  return troubleOf(
+  return problemReport(
     "replay-paused",
     detail || "pg_wal_replay_pause() was called",
     lower.map(([name]) => name),

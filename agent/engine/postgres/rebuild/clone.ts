@@ -20,7 +20,7 @@ import type { Copying, Fault } from "../../engine.ts";
 import { cloneVariables, copiedIn } from "./clone-command.ts";
 import { codeOf } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
-import { lastWords } from "../../../os/programs.ts";
+import { lastOutput } from "../../../os/programs.ts";
 import { runProgram } from "../host/programs.ts";
 import { likeDirectory } from "./files.ts";
 import {
@@ -36,7 +36,7 @@ import {
 } from "./parts.ts";
 import { tablespacesOf } from "./source.ts";
 import { beforeTrial, stopServer, tryOut } from "./trial.ts";
-import { assertOk, mustNotBeFenced, Refusal } from "../../refusal.ts";
+import { assertOk, assertNotCancelled, Refusal } from "../../refusal.ts";
 import { orStuck, STUCK } from "../../exchange.ts";
 import type { Control } from "../connection/control.ts";
 import { syncDirectory } from "../../../os/files.ts";
@@ -111,13 +111,13 @@ export async function clone(control: Clone): Promise<string> {
     mustBeTheSame(directories);
     await placeParts(control, directories);
     await prepare(control, directories);
-    mustNotBeFenced(control);
+    assertNotCancelled(control);
     await stopServer(control, FAILED);
     await assertOk(control.mayReplace());
     await exchange(directories);
     await tryOutOrReturn(control, directories);
   } catch (error) {
-    // The next clone removes what cannot be removed now. After `clone-stuck` the copy may lie in the data directory's
+    // The next clone removes what cannot be removed now. After `clone-stuck` the copy may be in the data directory's
     // place.
     if (!(error instanceof Refusal && error.code === STUCK)) await removeCopy(directories).catch(() => {});
     if (error instanceof Refusal) throw error;
@@ -200,13 +200,13 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
     onOutput,
     signal,
   });
-  mustNotBeFenced(control);
+  assertNotCancelled(control);
   if (ended.ok) return;
   const isOccupied = /exists but is not empty/.test(ended.output) && parts.length > 0;
   const remedy = isOccupied
     ? `: give pg_basebackup $INTERREX_BASEBACKUP_OPTIONS, or leave server.clone_command out`
     : "";
-  throw new Refusal(FAILED, `clone_command: ${lastWords(ended)}${remedy}`);
+  throw new Refusal(FAILED, `clone_command: ${lastOutput(ended)}${remedy}`);
 }
 
 /**
@@ -226,7 +226,7 @@ async function placeParts({ options, deadline }: Clone, { fresh, parts }: Direct
     workingDirectory: fresh,
     deadline,
   });
-  if (!copied.ok) throw new Refusal(FAILED, `the log could not be brought to ${log.next}: ${lastWords(copied)}`);
+  if (!copied.ok) throw new Refusal(FAILED, `the WAL could not be moved to ${log.next}: ${lastOutput(copied)}`);
   await linkLog(fresh, log);
 }
 
@@ -263,7 +263,7 @@ async function prepare({ options, deadline, configure }: Clone, { fresh, data }:
     workingDirectory: fresh,
     deadline,
   });
-  if (!synced.ok) throw new Refusal(FAILED, `the clone could not be brought to the disk: ${lastWords(synced)}`);
+  if (!synced.ok) throw new Refusal(FAILED, `the clone could not be brought to the disk: ${lastOutput(synced)}`);
 }
 
 /** A crash between the two renames leaves both directories under names that tell them apart, and no data directory. */

@@ -2,7 +2,7 @@
  * Marks a data directory that pg_rewind has begun to change and not finished. It looks like any other, but neither a
  * server nor pg_rewind can use it, and its log proves nothing.
  *
- * The mark lies beside the kept log, because pg_rewind removes files from the data directory that its source does not
+ * The mark is beside the kept log, because pg_rewind removes files from the data directory that its source does not
  * have. It names the inode of the control file, which pg_rewind writes in place. So it does not apply to a data
  * directory that an operator has put there since.
  */

@@ -93,14 +93,14 @@ async function choose({ dataDirectory, fork, end }: LogToKeep): Promise<Chosen> 
     first ??= head;
     written.push(segment);
   }
-  if (!first) throw new Refusal("log-not-kept", `${wal} holds no segment of the log: put the server's own back there`);
+  if (!first) throw new Refusal("log-not-kept", `${wal} holds no WAL segment: put the server's own back there`);
   const { segmentBytes, systemId } = first;
   const range = segmentsFrom(written, { fork, end: end?.lsn ?? null, segmentBytes });
   if ("found" in range) return { segments: range.found, segmentBytes, systemId };
   const missing = startOf({ file: "", timeline: fork.timeline, number: range.missing }, segmentBytes);
   throw new Refusal(
     "log-not-kept",
-    `the segment of the log that begins at ${missing} is not in ${wal}: put it back there, from the archive, and try again`,
+    `the WAL segment that begins at ${missing} is not in ${wal}: put it back there, from the archive, and try again`,
   );
 }
 
@@ -123,7 +123,7 @@ async function copyAll({ dataDirectory, deadline }: LogToKeep, { segments }: Cho
     if (deadline.isOver) {
       throw new Refusal(
         "log-not-kept",
-        `copying the log to ${directory} took longer than recover_ms, which cannot be changed later: set server.keep_directory to a faster disk, restart the agent, and recover the member again`,
+        `copying WAL to ${directory} took longer than recover_ms, which cannot be changed later: set server.keep_directory to a faster disk, restart the agent, and recover the member again`,
       );
     }
     await copyDurably(join(wal, file), join(directory, "wal", file));
@@ -133,7 +133,7 @@ async function copyAll({ dataDirectory, deadline }: LogToKeep, { segments }: Cho
   await keepConfiguration(dataDirectory, configurationOf(directory));
 }
 
-/** Where the server's configuration lies in the directory of a kept log. */
+/** Where the server's configuration is located in the directory of a kept log. */
 export function configurationOf(directory: string): string {
   return join(directory, "configuration");
 }

@@ -1,5 +1,5 @@
 /**
- * The parts of a server that lie outside its data directory, behind links: a log on a disk of its own, and tablespaces.
+ * The parts of a server that are outside its data directory, behind links: a log on a disk of its own, and tablespaces.
  * A copy gets directories of its own on the same disks, so that the old server stays whole.
  */
 import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";

@@ -1,5 +1,5 @@
 /**
- * Builds a data directory anew as a copy of another server, whatever it holds. An operator has asked for that, so the
+ * Rebuilds a data directory as a copy of another server, whatever it holds. An operator has asked for that, so the
  * host's configuration need not allow it. Nothing is given up: the old directory is kept beside the new one.
  */
 import { existsSync, rmSync } from "node:fs";

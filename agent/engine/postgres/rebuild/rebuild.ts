@@ -55,14 +55,14 @@ export async function rebuild(control: Rebuilding): Promise<string> {
   if (unfinished !== null && allowed.kind === "rewind") {
     throw new Refusal(
       way.refusal,
-      `an earlier pg_rewind has left the data directory half done (its log is kept in ${unfinished}): set server.rebuild = "clone"`,
+      `an earlier pg_rewind has left the data directory half done (its WAL is kept in ${unfinished}): set server.rebuild = "clone"`,
     );
   }
   await orRefuse(way, way.mayBegin);
   const kept = unfinished ?? (await keepLog({ ...options, ...allowed, ...control, isTooOld, end: reachOf(control) }));
   try {
     const how = await orRefuse(way, () => way.carryOut(kept));
-    const what = isTooOld ? "its configuration" : `the log beyond ${control.fork.lsn}`;
+    const what = isTooOld ? "its configuration" : `the WAL beyond ${control.fork.lsn}`;
     return `${how}; ${what} is kept in ${kept}`;
   } catch (error) {
     if (unfinished === null && leavesAll(error)) await discardLog(kept);
@@ -76,8 +76,8 @@ function mustBeAllowed({ options, fork }: Rebuilding, isTooOld: boolean): Rebuil
   throw new Refusal(
     "rebuild-not-allowed",
     isTooOld
-      ? `its log ends at ${fork.lsn}, and what comes next is gone from the primary: set server.rebuild to "clone", because pg_rewind cannot help there`
-      : `its log has diverged, and this host's configuration lets nobody give that up: set server.rebuild to "rewind" or "clone"`,
+      ? `its WAL ends at ${fork.lsn}, and what comes next is gone from the primary: set server.rebuild to "clone", because pg_rewind cannot help there`
+      : `its WAL has diverged, and this host's configuration lets nobody give that up: set server.rebuild to "rewind" or "clone"`,
   );
 }
 

@@ -9,7 +9,7 @@ import { readControlFile } from "../files/control-file.ts";
 import { pauseUntilNextLook } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { isAlive, serverProcesses } from "../../../os/processes.ts";
-import { lastWords, type ProgramEnd } from "../../../os/programs.ts";
+import { lastOutput, type ProgramEnd } from "../../../os/programs.ts";
 import { runProgram } from "../host/programs.ts";
 import { markBegun, markEnded } from "./damage.ts";
 import { restoreConfiguration } from "./files.ts";
@@ -17,7 +17,7 @@ import { configurationOf } from "./log.ts";
 import { prepareSource, sourceConninfo, tablespacesOf } from "./source.ts";
 import { beforeTrial, stopServer, tryOut } from "./trial.ts";
 import { startServer } from "../server/start.ts";
-import { mustNotBeFenced, assertOk, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { Copying } from "../../engine.ts";
 import type { Control } from "../connection/control.ts";
 import { possibleWriters } from "../server/stopping.ts";
@@ -25,7 +25,7 @@ import { possibleWriters } from "../server/stopping.ts";
 const IMPOSSIBLE = "rewind-not-possible";
 const FAILED = "rewind-failed";
 const LOOK_MS = 5_000;
-const ARCHIVER_PATIENCE_MS = 10_000;
+const ARCHIVER_TIMEOUT_MS = 10_000;
 
 export interface Rewind extends Control, Pick<Copying, "mayReplace"> {
   upstream: Endpoint;
@@ -70,7 +70,7 @@ async function mustTrackHints(options: Control["options"]): Promise<void> {
     workingDirectory: options.dataDirectory,
     deadline: new Deadline(LOOK_MS),
   });
-  if (!said.ok) throw impossible(`pg_controldata does not read ${options.dataDirectory}: ${lastWords(said)}`);
+  if (!said.ok) throw impossible(`pg_controldata does not read ${options.dataDirectory}: ${lastOutput(said)}`);
   const hasHints = /^wal_log_hints setting:\s+on$/m.test(said.output);
   const hasChecksums = /^Data page checksum version:\s+[1-9]/m.test(said.output);
   if (hasHints || hasChecksums) return;
@@ -87,14 +87,14 @@ async function mustTrackHints(options: Control["options"]): Promise<void> {
 export async function rewind(control: Rewind, kept: string): Promise<string> {
   await stopInGoodOrder(control);
   mustPermit(await runRewind(control, ["--dry-run"]));
-  mustNotBeFenced(control);
+  assertNotCancelled(control);
   const { dataDirectory } = control.options;
   await untilArchiverEnds(control);
   if (serverProcesses(dataDirectory).length > 0) throw impossible("somebody has started the server meanwhile: end it");
   await assertOk(control.mayReplace());
   markBegun(kept, dataDirectory);
   const ended = await runRewind(control, []);
-  if (!ended.ok) throw new Refusal(FAILED, `${lastWords(ended)}: only a clone makes the data directory of use again`);
+  if (!ended.ok) throw new Refusal(FAILED, `${lastOutput(ended)}: only a clone makes the data directory of use again`);
   try {
     await restoreConfiguration(configurationOf(kept), dataDirectory);
     rmSync(join(dataDirectory, "recovery.signal"), { force: true });
@@ -124,7 +124,7 @@ async function stopInGoodOrder(control: Rewind): Promise<void> {
 /** An archiver that finishes its last copy reads a segment that pg_rewind may replace. */
 async function untilArchiverEnds(control: Rewind): Promise<void> {
   const { dataDirectory } = control.options;
-  const patience = { ...control, deadline: new Deadline(Math.min(ARCHIVER_PATIENCE_MS, control.deadline.remainingMs)) };
+  const patience = { ...control, deadline: new Deadline(Math.min(ARCHIVER_TIMEOUT_MS, control.deadline.remainingMs)) };
   while (serverProcesses(dataDirectory).length > 0 && possibleWriters(dataDirectory).length === 0)
     await pauseUntilNextLook(patience, "the end of the archiver's last copy");
 }
@@ -152,7 +152,7 @@ function runRewind({ options, upstream, deadline }: Rewind, words: string[]): Pr
 
 /** Up to version 15, pg_rewind sees no difference while the source's control file does not show its promotion. */
 function mustPermit(tried: ProgramEnd): void {
-  if (!tried.ok) throw impossible(`a dry run of pg_rewind says: ${lastWords(tried)}${remedyFor(tried.output)}`);
+  if (!tried.ok) throw impossible(`a dry run of pg_rewind says: ${lastOutput(tried)}${remedyFor(tried.output)}`);
   if (!/no rewind required/.test(tried.output)) return;
   throw impossible("pg_rewind sees no difference yet: run CHECKPOINT on the primary and try again");
 }
@@ -164,7 +164,7 @@ function mustPermit(tried: ProgramEnd): void {
 function remedyFor(output: string): string {
   const isBeforeCheckpoint = /could not find previous WAL record/.test(output);
   return isBeforeCheckpoint
-    ? `; a server that crashed before the first checkpoint of its reign needs server.rebuild = "clone"`
+    ? `; a server that crashed before the first checkpoint after its promotion needs server.rebuild = "clone"`
     : "";
 }
 

@@ -17,7 +17,7 @@ import { isAlive } from "../../../os/processes.ts";
 import { isInterruptible, openArchive, shutArchive } from "../archive/restore-command.ts";
 
 /** A receiver that has not ended by itself after this time is terminated. */
-const RECEIVER_PATIENCE_MS = 30;
+const RECEIVER_TIMEOUT_MS = 30;
 /** While the startup process is busy, the receiver must have been absent for this long. */
 const ABSENCE_MS = 100;
 
@@ -122,7 +122,7 @@ async function untilNoReceiver(control: Control): Promise<void> {
     if (receiver > 0 || row["has_row"] === true) {
       lastSeenMs = nowMs;
       // A startup process with a backlog keeps its receiver until it has applied the backlog.
-      if (receiver > 0 && nowMs - beganMs > RECEIVER_PATIENCE_MS) endReceiver(receiver);
+      if (receiver > 0 && nowMs - beganMs > RECEIVER_TIMEOUT_MS) endReceiver(receiver);
     } else {
       if (row["startup_waits_for"] === "RecoveryRetrieveRetryInterval") return;
       if (row["has_received"] === true && nowMs - lastSeenMs >= ABSENCE_MS) return;

@@ -6,15 +6,15 @@ import { Deadline } from "../../../os/deadline.ts";
 import type { MayOpen } from "../../engine.ts";
 import { markReceived, leaveArchive } from "../archive/promotion.ts";
 import { leaveArchiving } from "../archive/ready.ts";
-import { mustNotBeFenced, assertOk, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import { askOne, pauseUntilNextLook, type Control } from "../connection/control.ts";
-import { mendFork } from "../wal/timeline-fork.ts";
+import { repairFork } from "../wal/timeline-fork.ts";
 import { archiveReservedTimelines, reserveTimelines } from "../wal/history.ts";
 import { goAhead } from "../../../os/priority.ts";
 import { isServerOf, signal } from "../../../os/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
 import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
-import { lackingRoom } from "./standby-limits.ts";
+import { standbyLimitsTooLow } from "./standby-limits.ts";
 import { isNotLetIn, isOpenByFile, promoteByFile, standbyFromFiles } from "./promote-by-file.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
 import { shutArchive } from "../archive/restore-command.ts";
@@ -62,17 +62,17 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   if (!hasStandbySignal(dataDirectory)) {
     throw new Refusal(
       "not-a-standby",
-      "the server recovers without standby.signal: let the recovery end, then start it anew",
+      "the server recovers without standby.signal: let the recovery end, then start it again",
     );
   }
   if (standby["paused"] === true) {
-    const lacking = isLetIn ? await lackingRoom(control) : "";
+    const lacking = isLetIn ? await standbyLimitsTooLow(control) : "";
     const remedy = lacking === "" ? "run pg_wal_replay_resume() first" : `${lacking}: its next start raises that`;
-    throw new Refusal("replay-paused", `the log is not applied: ${remedy}`);
+    throw new Refusal("replay-paused", `WAL is not replayed: ${remedy}`);
   }
-  const missed = known && mendFork(dataDirectory, known);
+  const missed = known && repairFork(dataDirectory, known);
   if (missed) {
-    const detail = `its log ends before the fork of timeline ${missed.unreached}, which it knows of: its next start forgets it`;
+    const detail = `its WAL ends before the fork of timeline ${missed.unreached}, which it knows of: its next start forgets it`;
     throw new Refusal("fork-not-reached", detail);
   }
   const held = standby["archive_mode"] === "on" ? holdLog?.() : null;
@@ -87,7 +87,7 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   withStartup(dataDirectory, startup, goAhead);
   await held;
   await assertOk(mayOpen());
-  mustNotBeFenced(control);
+  assertNotCancelled(control);
   if (isLetIn) await trigger(control);
   else promoteByFile(dataDirectory);
   leaveArchiving(dataDirectory);
@@ -157,7 +157,7 @@ async function untilOpen(control: Control, isLetIn: boolean): Promise<void> {
     ensureStandbySignal(dataDirectory);
     if (isOpen) return;
     if (standby) await conflicts.look();
-    // A replay may take as long as it goes on. After a restart it would begin anew.
+    // A replay may take as long as it continues. After a restart it would begin again.
     if (!standby) progress.look(control.deadline);
     else if (standby["replayed"] !== replayed) control.deadline.beginAgain();
     replayed = standby?.["replayed"] ?? null;

@@ -1,6 +1,6 @@
 /**
  * Terminates readers of a standby that delay its promotion. A promotion first applies all log. With
- * `max_standby_streaming_delay = -1`, that waits for conflicting readers for as long as they go on.
+ * `max_standby_streaming_delay = -1`, that waits for conflicting readers for as long as they continue.
  *
  * A shorter delay would make the server end them itself, but it does not read its settings during such a wait. So the
  * agent terminates the sessions that are in the way, and no others as far as it can tell: for a lock its holders; for
@@ -10,10 +10,10 @@ import { ask, type Control } from "../connection/control.ts";
 import { isAlive, signal } from "../../../os/processes.ts";
 
 /** The first look comes this late, because most promotions are over by then, and it takes time from them. */
-const FIRST_LOOK_MS = 50;
-const LOOK_EVERY_MS = 20;
-/** How long the replay has to go on after a session has ended, before the next one is terminated. Halved each time. */
-const PATIENCE_MS = 100;
+const FIRST_POLL_MS = 50;
+const POLL_EVERY_MS = 20;
+/** How long the replay has to continue after a session has ended, before the next one is terminated. Halved each time. */
+const TIMEOUT_MS = 100;
 
 /**
  * The startup process, and the sessions that it waits for; null where it waits for none. No row when recovery is over.
@@ -42,8 +42,8 @@ const CONFLICT_SQL = `
 /** Terminates the sessions that delay one promotion or one tail, step by step with each `look`. Spec: CHOOSE-8, CHOOSE-10 */
 export class ReplayConflicts {
   readonly #control: Control;
-  #nextLookMs = performance.now() + FIRST_LOOK_MS;
-  #patienceMs = PATIENCE_MS;
+  #nextLookMs = performance.now() + FIRST_POLL_MS;
+  #patienceMs = TIMEOUT_MS;
   #ending: number[] = [];
 
   constructor(control: Control) {
@@ -52,7 +52,7 @@ export class ReplayConflicts {
 
   async look(): Promise<void> {
     if (performance.now() < this.#nextLookMs) return;
-    this.#nextLookMs = performance.now() + LOOK_EVERY_MS;
+    this.#nextLookMs = performance.now() + POLL_EVERY_MS;
     if (this.#ending.some(isAlive)) return;
     const [conflict] = await ask(this.#control, CONFLICT_SQL);
     if (!Array.isArray(conflict?.["in_the_way"])) return;

@@ -11,14 +11,14 @@ import { createHash } from "node:crypto";
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import type { LogNeed, Trouble } from "#shared/domain/messages.ts";
+import type { LogNeed, ProblemReport } from "#shared/domain/messages.ts";
 import { lsnDistance } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { codeOf, type Row, type ServerConnection } from "../connection/connection.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import { readIfThere, writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
-import { troubleOf } from "../../engine.ts";
+import { problemReport } from "../../engine.ts";
 import { KeptRows } from "./kept-rows.ts";
 
 const PREFIX = "interrex_";
@@ -38,7 +38,7 @@ export const FORMER = "interrex.slots.conf";
 const STANDBY_SLOTS = "synchronized_standby_slots";
 
 /** The longest name of a slot. */
-const MOST_LETTERS = 63;
+const MAX_LETTERS = 63;
 const HASH_LETTERS = 16;
 
 /**
@@ -47,9 +47,9 @@ const HASH_LETTERS = 16;
  */
 export function slotOf(member: string): string {
   const plain = `${PREFIX}${member.replaceAll(/[.-]/g, "_")}`;
-  if (!member.includes(".") && plain.length <= MOST_LETTERS) return plain;
+  if (!member.includes(".") && plain.length <= MAX_LETTERS) return plain;
   const hash = createHash("sha256").update(member).digest("hex").slice(0, HASH_LETTERS);
-  return `${plain.slice(0, MOST_LETTERS - HASH_LETTERS - 1)}_${hash}`;
+  return `${plain.slice(0, MAX_LETTERS - HASH_LETTERS - 1)}_${hash}`;
 }
 
 export function isMemberSlot(name: string): boolean {
@@ -117,14 +117,14 @@ export class SlotKeeper {
   /** The member of each slot that was looked after. */
   readonly #members = new Map<string, string>();
   readonly #keptRows: KeptRows;
-  #troubles: Trouble[] = [];
+  #troubles: ProblemReport[] = [];
 
   constructor(context: SlotKeeperOptions) {
     this.#context = context;
     this.#keptRows = new KeptRows(context.options.log);
   }
 
-  get troubles(): Trouble[] {
+  get troubles(): ProblemReport[] {
     return this.#troubles;
   }
 
@@ -168,7 +168,7 @@ export class SlotKeeper {
     for (const { name, isActive } of round.slots) {
       if (isMemberSlot(name) && !names.has(name) && !isActive) await this.#drop(ask, name);
     }
-    const own: (Trouble | null)[] = [];
+    const own: (ProblemReport | null)[] = [];
     // A failure for one member is no reason to leave out the next.
     for (const need of wanted) own.push(await this.#keepFor(need, round).catch(() => null));
     await this.#releaseRows(round);
@@ -181,7 +181,7 @@ export class SlotKeeper {
     const [row] = await server.ask(LOOK_SQL);
     if (!row) return;
     const round = { ...roundOf(row, this.#context.options.dataDirectory), ...server };
-    const added: Trouble[] = [];
+    const added: ProblemReport[] = [];
     for (const { name } of round.slots.filter((slot) => isMemberSlot(slot.name))) {
       const member = this.#members.get(name) ?? name.slice(PREFIX.length).replaceAll("_", "-");
       const trouble = await this.#keepFor({ member, from: null }, round, name).catch(() => null);
@@ -196,7 +196,7 @@ export class SlotKeeper {
     return this.#keptRows.release(own, { inRecovery, replication });
   }
 
-  async #keepFor({ member, from }: LogNeed, round: Round, name = slotOf(member)): Promise<Trouble | null> {
+  async #keepFor({ member, from }: LogNeed, round: Round, name = slotOf(member)): Promise<ProblemReport | null> {
     const { ask, slots, endLsn, mostBytes } = round;
     this.#members.set(name, member);
     const slot = slots.find((each) => each.name === name);
@@ -212,7 +212,7 @@ export class SlotKeeper {
     const heldBytes = Math.min(slot.heldBytes, lackedBytes);
     if (slot.isLost) {
       await this.#drop(ask, name);
-      this.#droppedSlots.set(member, `${member} lacks more of the log than max_slot_wal_keep_size allows`);
+      this.#droppedSlots.set(member, `${member} lacks more WAL than max_slot_wal_keep_size allows`);
     } else if (heldBytes > mostBytes) {
       await (slot.isActive ? this.#dropActive(ask, name) : this.#drop(ask, name));
       const [held, free] = [heldBytes, round.freeBytes].map(inMib);
@@ -227,24 +227,24 @@ export class SlotKeeper {
   }
 
   /** The trouble with a member whose slot was dropped, until a slot has all the log that the member lacks. */
-  #letGo(member: string): Trouble | null {
+  #letGo(member: string): ProblemReport | null {
     const reason = this.#droppedSlots.get(member);
-    return reason === undefined ? null : troubleOf("slot-let-go", reason);
+    return reason === undefined ? null : problemReport("slot-let-go", reason);
   }
 
-  async #create(ask: Ask, name: string): Promise<Trouble | null> {
+  async #create(ask: Ask, name: string): Promise<ProblemReport | null> {
     try {
       await ask(`SELECT pg_create_physical_replication_slot('${name}', true)`);
       return null;
     } catch (error) {
       // The member itself has created it meanwhile.
       if (codeOf(error) === "42710") return null;
-      return troubleOf("slot-refused", `${name}: ${error instanceof Error ? error.message : String(error)}`);
+      return problemReport("slot-refused", `${name}: ${error instanceof Error ? error.message : String(error)}`);
     }
   }
 
   /** Looks after foreign slots, such as those of a backup tool or a logical consumer. */
-  async #keepForeign({ ask, inRecovery, copiesSlots, slots, freeBytes }: Round): Promise<Trouble[]> {
+  async #keepForeign({ ask, inRecovery, copiesSlots, slots, freeBytes }: Round): Promise<ProblemReport[]> {
     const { dataDirectory, foreignSlots } = this.#context.options;
     const foreign = slots.filter(({ name, isSynced }) => !isMemberSlot(name) && !isSynced);
     const path = join(dataDirectory, FORMER);
@@ -253,14 +253,14 @@ export class SlotKeeper {
       if ((readIfThere(path) ?? "") !== names) writeDurably(path, names);
     }
     const former = new Set(inRecovery ? (readIfThere(path) ?? "").split("\n") : []);
-    const troubles: Trouble[] = [];
+    const troubles: ProblemReport[] = [];
     for (const { name, isActive, isLogical, isForFailover, heldBytes } of foreign) {
       // The server copies the new primary's slot of that name only when its own is gone.
       const isInTheWay = copiesSlots && isForFailover;
       if (!isActive && former.has(name) && (foreignSlots === "drop" || isInTheWay)) await this.#drop(ask, name);
       else if (!isActive && heldBytes >= (inRecovery ? SEGMENT_BYTES : Math.max(SEGMENT_BYTES, freeBytes))) {
         const what = `${isLogical ? "logical" : "physical"} slot ${name} holds back ${inMib(heldBytes)} MiB of the log`;
-        troubles.push(troubleOf("slot-holds-log", what, [name]));
+        troubles.push(problemReport("slot-holds-log", what, [name]));
       }
     }
     return troubles;

@@ -17,20 +17,20 @@ const STOP_IDLE_MS = 10_000;
  * Restarts such a standby, which raises its settings to the primary's. Leaves every other server alone. Throws a
  * Refusal.
  */
-export async function makeRoom(control: Control & { onExit: () => void }): Promise<void> {
-  const lacking = await lackingRoom(control);
+export async function raiseStandbyLimits(control: Control & { onExit: () => void }): Promise<void> {
+  const lacking = await standbyLimitsTooLow(control);
   if (lacking === "") return;
   const { options, deadline } = control;
   assertStartable(options);
-  options.log.warn({ lacking }, "the server is restarted with more: it does not apply its primary's log");
+  options.log.warn({ lacking }, "the server is restarted with more: it does not replay its primary's WAL");
   const stopped = await stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
   if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
   const started = await startServer(control);
   if (!started.ok) throw new Refusal(started.code, started.detail);
 }
 
-/** These settings with both values, for people; empty where they are not why the replay stands still. */
-export async function lackingRoom(control: Control): Promise<string> {
+/** These settings with both values, for people; empty where they are not why the replay does not advance. */
+export async function standbyLimitsTooLow(control: Control): Promise<string> {
   const required = Object.entries(requiredSettings(control.options.dataDirectory) ?? {});
   const columns = required.map(([name]) => `current_setting('${name}')::int AS ${name}`);
   const own = await askOne(control, `SELECT ${["pg_is_in_recovery() AS in_recovery", ...columns].join(", ")}`);

@@ -2,15 +2,15 @@
  * Finds out why a standby does not stream. Its receiver starts and fails every few seconds, and only the server's log
  * says why. So the agent requests the same stream from the upstream, and ends it when it comes.
  */
-import { type Endpoint, isStandby, type Trouble } from "#shared/domain/messages.ts";
+import { type Endpoint, isStandby, type ProblemReport } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
-import { type Observation, AWAITS_ITS_DELAY, troubleOf } from "../../engine.ts";
+import { type Observation, AWAITS_ITS_DELAY, problemReport } from "../../engine.ts";
 import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { pointOf } from "../probe/query.ts";
 
 /** A receiver that merely restarts is back by then. */
-const PATIENCE_MS = 3_000;
+const TIMEOUT_MS = 3_000;
 const ASK_EVERY_MS = 10_000;
 const ASK_MS = 2_000;
 /** An upstream that refuses a stream says so within this time. */
@@ -35,7 +35,7 @@ export class StreamCheck {
   #sinceMs: number | null = null;
   #askedMs = Number.NEGATIVE_INFINITY;
   #connection: ServerConnection | null = null;
-  #found: Trouble | null = null;
+  #found: ProblemReport | null = null;
   #wasInUse = false;
 
   constructor(options: StreamCheckOptions) {
@@ -43,13 +43,13 @@ export class StreamCheck {
   }
 
   /** Takes in a look at the server. Returns why it does not stream, once that is known; never waits. */
-  after({ report, receiver, position }: Observation, slot: string): Trouble | null {
+  after({ report, receiver, position }: Observation, slot: string): ProblemReport | null {
     const { configured, streaming } = receiver;
     if (!isStandby(report) || streaming || !configured || !position) return this.#forget();
     const nowMs = performance.now();
     this.#sinceMs ??= nowMs;
     const isDue =
-      nowMs - this.#sinceMs >= PATIENCE_MS && nowMs - this.#askedMs >= (this.#wasInUse ? PATIENCE_MS : ASK_EVERY_MS);
+      nowMs - this.#sinceMs >= TIMEOUT_MS && nowMs - this.#askedMs >= (this.#wasInUse ? TIMEOUT_MS : ASK_EVERY_MS);
     if (isDue && !this.#connection) {
       this.#askedMs = nowMs;
       void this.#ask(configured, { position, slot });
@@ -87,8 +87,8 @@ export class StreamCheck {
       return;
     }
     const from = `${upstream.host}:${upstream.port}`;
-    const detail = why ?? `${from} would let it stream; its own log says why it does not: ${this.#options.logFile}`;
-    this.#found = why === "" ? null : troubleOf("not-streaming", why === null ? detail : `${from}: ${detail}`);
+    const detail = why ?? `${from} would let it stream; its error log says why it does not: ${this.#options.logFile}`;
+    this.#found = why === "" ? null : problemReport("not-streaming", why === null ? detail : `${from}: ${detail}`);
   }
 }
 

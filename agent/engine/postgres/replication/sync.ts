@@ -23,7 +23,7 @@ import { Deadline } from "../../../os/deadline.ts";
 import { Refusal } from "../../refusal.ts";
 import { untilReloaded } from "./follow.ts";
 
-const LOOK_EVERY_MS = 5;
+const POLL_EVERY_MS = 5;
 /** A walsender that has not read its settings after this time hangs. */
 const SENDER_TIMEOUT_MS = 2_000;
 export const STANDBY_NAMES = "synchronous_standby_names";
@@ -63,7 +63,7 @@ export function renderStandbyNames({ k, members }: Pick<SyncSet, "k" | "members"
   return `ANY ${k} (${names.join(", ")})`;
 }
 
-/** Other streams, such as base backups and logical consumers, go on. */
+/** Other streams, such as base backups and logical consumers, continue. */
 function endStreamsSql(members: readonly string[]): string {
   const names = members.map((name) => `'${name.replaceAll("'", "''")}'`);
   return `SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name IN (${names.join(", ")})`;
@@ -100,7 +100,7 @@ async function untilSendersAgree(context: SyncContext, members: Set<string>): Pr
 async function look(context: SyncContext, awaited: string): Promise<void> {
   goOn(context);
   if (context.deadline.isOver) throw new Refusal("not-in-time", `${awaited} did not come in time`);
-  await pause(LOOK_EVERY_MS);
+  await pause(POLL_EVERY_MS);
 }
 
 function goOn({ isSuperseded }: SyncContext): void {

@@ -14,7 +14,7 @@ import { writeAll, syncDirectory, handToOwner } from "../../../os/files.ts";
 import type { TailRange } from "../../engine.ts";
 import { endDelay } from "../files/configuration.ts";
 import { LogPages, segmentFile } from "../wal/pages.ts";
-import { mustNotBeFenced, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
 
@@ -22,7 +22,7 @@ import { ReplayConflicts } from "./replay-conflicts.ts";
 const PIECE_BYTES = 4 * 1_024 * 1_024;
 /** A longer tail is refused: it could not be had within moments. */
 const LONGEST_TAIL_BYTES = 256 * 1_024 * 1_024;
-const LOOK_EVERY_MS = 2;
+const POLL_EVERY_MS = 2;
 /** The startup process may go to sleep right after a reload, so the reload is repeated after this time. */
 const TELL_EVERY_MS = 25;
 /** The server deletes files with this prefix when it starts. */
@@ -65,7 +65,7 @@ export async function takeTail(control: Control, { own, until, fetch }: Tail): P
     const tail = await fetchAll(control, { timeline: own.timeline, from: from - overlap, end, fetch });
     // Two logs can differ at the same position, so the bytes before it are compared.
     if (!pages.raw(from - overlap, from).equals(tail.subarray(0, overlap))) {
-      throw new Refusal("tail-differs", `what lies before ${own.lsn} is not the same in both logs`);
+      throw new Refusal("tail-differs", `what is before ${own.lsn} differs between the two servers' WAL`);
     }
     writeLog(control.options.dataDirectory, pages, { at: from, bytes: tail.subarray(overlap) });
   } finally {
@@ -85,7 +85,7 @@ async function mustTake({ connection, deadline }: Control): Promise<{ isDelayed:
   return { isDelayed: row["delayed"] === true };
 }
 
-/** The time begins anew with each piece: over a slow link the tail may take as long as it keeps coming. */
+/** The time begins again with each piece: over a slow link the tail may take as long as it keeps coming. */
 async function fetchAll(
   { deadline, signal }: Control,
   { timeline, from, end, fetch }: { timeline: number; from: number; end: number; fetch: Tail["fetch"] },
@@ -93,7 +93,7 @@ async function fetchAll(
   const pieces: Buffer[] = [];
   for (let at = from; at < end;) {
     if (deadline.isOver) throw new Refusal("not-in-time", "the tail did not come in time");
-    mustNotBeFenced({ signal });
+    assertNotCancelled({ signal });
     const bytes = Math.min(PIECE_BYTES, end - at);
     const piece = await had(fetch({ timeline, from: lsnOf(BigInt(at)), bytes, withinMs: deadline.remainingMs }));
     if (piece.length !== bytes) throw new Refusal("tail-not-had", `${piece.length} of ${bytes} bytes came`);
@@ -157,7 +157,7 @@ function writePart(
 }
 
 /**
- * The time begins anew while the replay advances, because a promotion would wait for that as well. Readers that hold the replay up
+ * The time begins again while the replay advances, because a promotion would wait for that as well. Readers that hold the replay up
  * are terminated, as by a promotion.
  */
 async function untilReplayed(control: Control, until: Lsn): Promise<void> {
@@ -169,7 +169,7 @@ async function untilReplayed(control: Control, until: Lsn): Promise<void> {
     const [row] = await connection.askWithin(REPLAY_SQL, deadline.remainingMs);
     const replayed = String(row?.["replayed"]);
     if (lsnBytes(replayed) >= lsnBytes(until)) return;
-    mustNotBeFenced({ signal });
+    assertNotCancelled({ signal });
     if (before !== null && replayed !== before) deadline.beginAgain();
     before = replayed;
     if (deadline.isOver) throw new Refusal("not-in-time", `${replayed} of ${until} is replayed`);
@@ -178,6 +178,6 @@ async function untilReplayed(control: Control, until: Lsn): Promise<void> {
       await connection.askWithin("SELECT pg_reload_conf()", deadline.remainingMs);
     }
     await conflicts.look();
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
 }

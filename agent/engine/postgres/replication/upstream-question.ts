@@ -33,7 +33,7 @@ export async function askUpstream(connection: ServerConnection, deadlineMs: numb
   }
 }
 
-/** Whether `error` came from a server that goes on. One that has begun to answer and is slow counts, too. */
+/** Whether `error` came from a server that continues. One that has begun to answer and is slow counts, too. */
 function livesOn(error: unknown, hasSpoken: boolean): boolean {
   if (isServerRefusal(error)) return !ABOUT_TO_CHANGE.test(codeOf(error));
   return hasSpoken && !isBroken(error);

@@ -10,7 +10,7 @@ const TRIES = 60;
 const EXISTS = "42710";
 const UNKNOWN = "42704";
 
-/** Creates the member's slot. False where that fails: the stream then goes on without one. Never rejects. */
+/** Creates the member's slot. False where that fails: the stream then continues without one. Never rejects. */
 export async function makeSlot(connection: ServerConnection, member: string): Promise<boolean> {
   try {
     await connection.askOnce(`CREATE_REPLICATION_SLOT ${slotOf(member)} PHYSICAL RESERVE_WAL`, MAKE_MS);

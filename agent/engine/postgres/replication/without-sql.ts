@@ -21,7 +21,7 @@ import { renderStandbyNames, STANDBY_NAMES } from "./sync.ts";
 type Restartable = Control & { onExit: () => void };
 
 /** The upstream's log lets the server open. `slot`: null for the operator's own, undefined for none. Spec: OPEN-12 */
-export async function followUnasked(
+export async function followWithoutSql(
   control: Control,
   upstream: Endpoint,
   slot: string | null | undefined,
@@ -42,7 +42,7 @@ export async function followUnasked(
 }
 
 /** Spec: FREEZE-2 */
-export async function freezeUnasked(control: Restartable): Promise<void> {
+export async function freezeWithoutSql(control: Restartable): Promise<void> {
   const { dataDirectory } = control.options;
   const isChanged = writeConfiguration(dataDirectory, { kind: "none" });
   await shutArchive(dataDirectory);
@@ -51,7 +51,7 @@ export async function freezeUnasked(control: Restartable): Promise<void> {
 }
 
 /** Spec: SYNC-3 */
-export async function syncUnasked(control: Restartable, set: SyncSet): Promise<void> {
+export async function syncWithoutSql(control: Restartable, set: SyncSet): Promise<void> {
   const { dataDirectory } = control.options;
   const isChanged = writeSetting(dataDirectory, { name: STANDBY_NAMES, value: renderStandbyNames(set) });
   if (isChanged || !hasReadFile(dataDirectory)) await restart(control);

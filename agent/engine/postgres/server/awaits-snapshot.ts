@@ -16,9 +16,9 @@ import { DeadLog } from "../wal/dead-log.ts";
 import { segmentBytesOf } from "../wal/extent.ts";
 import { parseSegment, segmentAt, startOf } from "../wal/segments.ts";
 
-const LOOK_EVERY_MS = 100;
+const POLL_EVERY_MS = 100;
 /** For this long a server that has just started may find its upstream, whose log lets it open. */
-const PATIENCE_MS = 500;
+const TIMEOUT_MS = 500;
 
 /** For a start: whether it is over, although the server admits nobody. */
 export class SnapshotWait {
@@ -35,11 +35,11 @@ export class SnapshotWait {
   /** To be called again and again. */
   hasLasted(): boolean {
     const nowMs = performance.now();
-    if (nowMs - this.#lookedMs < LOOK_EVERY_MS) return false;
+    if (nowMs - this.#lookedMs < POLL_EVERY_MS) return false;
     this.#lookedMs = nowMs;
     if (endAwaitingSnapshot(this.#dataDirectory, this.#log) === null) this.#sinceMs = null;
     else this.#sinceMs ??= nowMs;
-    return this.#sinceMs !== null && nowMs - this.#sinceMs >= PATIENCE_MS;
+    return this.#sinceMs !== null && nowMs - this.#sinceMs >= TIMEOUT_MS;
   }
 }
 
@@ -77,7 +77,7 @@ function segmentAtRest(dataDirectory: string): string | null {
   }
 }
 
-/** Whether the log ends in `segment`, or with it. What an archive has delivered lies behind the end of the own log. */
+/** Whether the log ends in `segment`, or with it. What an archive has delivered is behind the end of the own log. */
 function isEndOf(segment: string, { lsn }: LogPoint, segmentBytes: number | null): boolean {
   const read = segmentBytes === null ? null : parseSegment(segment, segmentBytes);
   if (segmentBytes === null || read === null) return false;

@@ -9,9 +9,9 @@ import { isArchiving, possibleWriters, servesNoReplica, isSender } from "./stopp
 import { CannotSeeProcesses, isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 
-const LOOK_EVERY_MS = 3;
+const POLL_EVERY_MS = 3;
 const LOOK_AT_ALL_EVERY_MS = 60;
-const MOST_HURRIED = 32;
+const MAX_HURRIED = 32;
 
 export interface FenceLimits {
   /** After this time, an immediate stop. */
@@ -62,7 +62,7 @@ export async function fenceServer(
       }
       const stage = stageAt(elapsedMs, { ...limits, fastMs });
       signalled = press(dataDirectory, { pids, stage, signalled });
-      await pause(LOOK_EVERY_MS);
+      await pause(POLL_EVERY_MS);
     }
   } while (!deadline.isOver);
   return { ok: false, code: "processes-left", detail: `still there after ${limits.deadlineMs} ms: ${pids.join(", ")}` };
@@ -82,7 +82,7 @@ function stopFast(dataDirectory: string): Stage | null {
 function hurryOthers(dataDirectory: string): void {
   try {
     const pids = serverProcesses(dataDirectory);
-    if (pids.length <= MOST_HURRIED) for (const pid of pids) goAhead(pid);
+    if (pids.length <= MAX_HURRIED) for (const pid of pids) goAhead(pid);
   } catch {
     // The next scan reports what cannot be seen.
   }
@@ -92,7 +92,7 @@ async function untilPostmasterEnds(dataDirectory: string, patienceMs: number): P
   const pid = postmasterSeen(dataDirectory)?.pid ?? null;
   if (pid === null) return;
   const deadline = new Deadline(patienceMs);
-  while (isAlive(pid) && !deadline.isOver) await pause(LOOK_EVERY_MS);
+  while (isAlive(pid) && !deadline.isOver) await pause(POLL_EVERY_MS);
 }
 
 /** Whether the shutdown checkpoint is written. After it the server only sends the rest of its log. */
@@ -140,7 +140,7 @@ export function killAll(pids: number[], postmaster: number | null): void {
   if (postmaster !== null) signal(postmaster, "SIGKILL");
 }
 
-// How long the streams to replicas may go on after a stopping primary has written its shutdown checkpoint. Much may be
+// How long the streams to replicas may continue after a stopping primary has written its shutdown checkpoint. Much may be
 // left to send: with `archive_mode` the server first fills its WAL segment with zeros, 16 MB by default.
 
 /** A replica that hangs delays a fence by no more than this. */

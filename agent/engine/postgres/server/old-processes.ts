@@ -1,4 +1,4 @@
-/** Waits until a server's old processes have ended, kills orphans, and leaves a server alone that starts anew. */
+/** Waits until a server's old processes have ended, kills orphans, and leaves a server alone that starts again. */
 import { setTimeout as pause } from "node:timers/promises";
 import type { EngineOutcome } from "../../engine.ts";
 import type { Deadline } from "../../../os/deadline.ts";
@@ -8,7 +8,7 @@ import { hasTitle, livingPostmaster, type LockFile } from "../host/postmaster.ts
 import { awaitsSnapshot } from "./awaits-snapshot.ts";
 import { possibleWriters } from "./stopping.ts";
 
-const LOOK_EVERY_MS = 5;
+const POLL_EVERY_MS = 5;
 
 export interface OldProcessesContext {
   dataDirectory: string;
@@ -53,7 +53,7 @@ export async function awaitOldProcesses(context: OldProcessesContext): Promise<E
       }
       found = nature === "read-only" ? postmaster.pid : null;
     }
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   } while (!deadline.isOver);
   return {
     ok: false,

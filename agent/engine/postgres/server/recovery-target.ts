@@ -16,7 +16,7 @@ const TARGETS = ["recovery_target", ...["time", "lsn", "xid", "name"].map((kind)
 
 /**
  * The target of an unfinished restore; null if there is none. The server deletes `recovery.signal` when a restore ends.
- * Without that file a target counts if it lies after the last checkpoint: a base backup of a member holds
+ * Without that file a target counts if it is after the last checkpoint: a base backup of a member holds
  * `standby.signal`, with which a restore works, too.
  * Spec: OPEN-4
  */
@@ -31,7 +31,7 @@ export function pendingTarget(server: Pick<PostgresOptions, "dataDirectory" | "c
   return targets.find((target) => checkpoint !== null && isAfter(target, checkpoint, timezone)) ?? null;
 }
 
-/** Where a restore point or `immediate` lies is not known. */
+/** Where a restore point or `immediate` is located is not known. */
 function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: string): boolean {
   switch (name) {
     case "recovery_target_time":

@@ -1,5 +1,5 @@
 /** Restarts a read-only server for an operator: for a new minor version, or for settings that wait for a restart. */
-import { mustNotBeFenced, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { stopInOrder } from "./stop.ts";
 import { assertStartable } from "./start-refusal.ts";
@@ -20,7 +20,7 @@ export async function restart(control: Control & { onExit: () => void }): Promis
   assertStartable(options);
   // The stop is then short. Without it the stop only takes longer.
   await connection.askWithin("CHECKPOINT", Math.min(CHECKPOINT_MS, deadline.remainingMs)).catch(() => {});
-  mustNotBeFenced(control);
+  assertNotCancelled(control);
   const stopped = await stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
   if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
   const started = await startServer(control);

@@ -1,5 +1,5 @@
 /**
- * The session block of a switch: while it lasts, the server's client sessions are terminated, and replication goes on.
+ * The session block of a switch: while it lasts, the server's client sessions are terminated, and replication continues.
  *
  * It is a loop in the agent and leaves nothing in the server: a rule in a file or a catalog would outlive an agent that
  * dies, or reach the replicas. No query is ever cancelled, because a cancelled wait for a synchronous replica reports
@@ -11,17 +11,17 @@ import type { EngineOutcome, BlockTask } from "../../engine.ts";
 import { codeOf, isServerRefusal, type ServerConnection } from "../connection/connection.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
 
-const LOOK_EVERY_MS = 2;
+const POLL_EVERY_MS = 2;
 /** How long the successor's stream is watched. What it has not confirmed by then, the coordinator waits for. */
-const SUCCESSOR_PATIENCE_MS = 150;
+const SUCCESSOR_TIMEOUT_MS = 150;
 /** Until this age, a session that began during the block does not count as left: it is being terminated. */
 const NEW_SESSION_MS = 100;
 /**
  * A client that opens a connection for each of its tasks soon closes it again, so a young session that was active a moment
- * ago is given as long again as it has lasted, and `LEAST_GRACE_S` at least. A session of a pool is older.
+ * ago is given as long again as it has lasted, and `MIN_GRACE_S` at least. A session of a pool is older.
  */
 const YOUNG_S = 0.5;
-const LEAST_GRACE_S = 0.1;
+const MIN_GRACE_S = 0.1;
 const IDLE_S = 0.1;
 
 export interface SessionBlockOptions {
@@ -40,7 +40,7 @@ interface Block {
   postmaster: number;
   drain: Deadline;
   deadline: Deadline;
-  isCalledOff: () => boolean;
+  isCancelled: () => boolean;
   /** When the block began, by the server's clock. A session that began later may be terminated at any time. */
   sinceSeconds: number;
   ended: Set<number>;
@@ -82,18 +82,18 @@ export class SessionBlock {
    * Spec: SWITCH-1
    */
   async begin({ drainMs, successor, deadlineMs }: BlockTask): Promise<EngineOutcome> {
-    const isCalledOff = this.#newRequest();
+    const isCancelled = this.#newRequest();
     const [drain, deadline] = [new Deadline(drainMs), new Deadline(deadlineMs)];
     await this.#lastLook(deadline.remainingMs);
     const postmaster = this.#options.postmaster();
     if (postmaster === null) return STOPPED;
-    const block = { postmaster, drain, deadline, isCalledOff, sinceSeconds: 0, ended: new Set<number>() };
+    const block = { postmaster, drain, deadline, isCancelled, sinceSeconds: 0, ended: new Set<number>() };
     const emptying = this.#empty(block, successor);
     this.#loop = emptying;
     const outcome = await emptying;
-    if (isCalledOff()) return CALLED_OFF;
+    if (isCancelled()) return CANCELLED;
     // An error in the loop ends the block.
-    const broken = () => (isCalledOff() ? undefined : this.abandon());
+    const broken = () => (isCancelled() ? undefined : this.abandon());
     if (outcome.ok) this.#loop = this.#keepEmpty(block).catch(broken);
     else this.#options.connection.discard();
     return outcome;
@@ -134,7 +134,7 @@ export class SessionBlock {
   async #empty(block: Block, successor: string): Promise<EngineOutcome> {
     let detail = "the server did not answer";
     let emptyLooks = 0;
-    while (!block.deadline.isOver && !block.isCalledOff()) {
+    while (!block.deadline.isOver && !block.isCancelled()) {
       const look = await this.#lookOnce(block);
       if (look.kind === "over") return look.failure;
       if (look.kind === "unanswered") ({ detail } = look);
@@ -144,7 +144,7 @@ export class SessionBlock {
         const hasSuccessorAll = await this.#watchSuccessor(block, successor);
         return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll }) };
       }
-      await pause(LOOK_EVERY_MS);
+      await pause(POLL_EVERY_MS);
     }
     return { ok: false, code: "sessions-left", detail };
   }
@@ -154,8 +154,8 @@ export class SessionBlock {
    * meanwhile.
    */
   async #watchSuccessor(block: Block, successor: string): Promise<boolean> {
-    const patience = new Deadline(Math.min(SUCCESSOR_PATIENCE_MS, block.deadline.remainingMs));
-    while (!patience.isOver && !block.isCalledOff()) {
+    const patience = new Deadline(Math.min(SUCCESSOR_TIMEOUT_MS, block.deadline.remainingMs));
+    while (!patience.isOver && !block.isCancelled()) {
       try {
         const [row] = await this.#options.connection.askWithin(successorSql(successor), patience.remainingMs);
         this.#successorPid = row ? Number(row["pid"]) : null;
@@ -164,17 +164,17 @@ export class SessionBlock {
         return false;
       }
       await this.#lookOnce(block);
-      await pause(LOOK_EVERY_MS);
+      await pause(POLL_EVERY_MS);
     }
     return false;
   }
 
   async #keepEmpty(block: Block): Promise<void> {
-    while (!block.deadline.isOver && !block.isCalledOff()) {
+    while (!block.deadline.isOver && !block.isCancelled()) {
       if ((await this.#lookOnce(block)).kind === "over") break;
-      await pause(LOOK_EVERY_MS);
+      await pause(POLL_EVERY_MS);
     }
-    if (!block.isCalledOff()) this.#options.connection.discard();
+    if (!block.isCancelled()) this.#options.connection.discard();
   }
 
   #lookOnce(block: Block): Promise<Look> {
@@ -206,7 +206,7 @@ export class SessionBlock {
 }
 
 const STOPPED: Failure = { ok: false, code: "stopped", detail: "the server has no clients: it has ended" };
-const CALLED_OFF: Failure = { ok: false, code: "called-off", detail: "a newer request came" };
+const CANCELLED: Failure = { ok: false, code: "called-off", detail: "a newer request came" };
 
 /** The agent's own connection was terminated, or none is free: the next look may succeed. */
 const PASSING = /^(57|53)/;
@@ -236,7 +236,7 @@ function sessionsSql(own: ServerConnection[], at: { sinceSeconds: number; isDrai
         THEN pg_terminate_backend(pid) END AS ended
     FROM (SELECT pid, state, client_port, began > ${since.toFixed(6)} AS is_new, (now - began) * 1000 AS age_ms,
         began BETWEEN ${(since - YOUNG_S).toFixed(6)} AND ${since.toFixed(6)}
-          AND now < ${since.toFixed(6)} + greatest(${since.toFixed(6)} - began, ${LEAST_GRACE_S})
+          AND now < ${since.toFixed(6)} + greatest(${since.toFixed(6)} - began, ${MIN_GRACE_S})
           AND now - coalesce(changed, now) < ${IDLE_S} AS has_grace
       FROM (SELECT *, extract(epoch FROM backend_start) AS began, extract(epoch FROM state_change) AS changed,
           extract(epoch FROM clock_timestamp()) AS now

@@ -1,10 +1,10 @@
 /** Starts that the agent refuses, because they would ruin a restore or never end. */
 import { join } from "node:path";
-import type { ServerReport, Trouble } from "#shared/domain/messages.ts";
+import type { ServerReport, ProblemReport } from "#shared/domain/messages.ts";
 import { START_REFUSED } from "#shared/domain/engines.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal } from "../../refusal.ts";
-import { troubleOf } from "../../engine.ts";
+import { problemReport } from "../../engine.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isLabelInDoubt, LABEL_ASIDE, labelIdentity, recordLabel } from "./backup-label.ts";
 import { endRestore, pendingTarget } from "./recovery-target.ts";
@@ -49,7 +49,7 @@ export class StartWatch {
   }
 
   /** Never throws: a start reports what cannot be read. */
-  after(report: ServerReport): Trouble | null {
+  after(report: ServerReport): ProblemReport | null {
     try {
       const isPrimary = report.state === "running" && report.writable;
       // Earlier versions have adopted servers without this.
@@ -61,7 +61,7 @@ export class StartWatch {
       this.#firstCheck = report.state === "stopped" ? (this.#firstCheck ?? new Deadline(FIRST_CHECK_MS)) : null;
       const why = this.#firstCheck?.isOver === true ? whyNoStart(this.#options) : null;
       if (why === null) return null;
-      return { ...troubleOf("start-refused", `its server is not started: ${why.detail}.`), remedy: why.remedy };
+      return { ...problemReport("start-refused", `its server is not started: ${why.detail}.`), remedy: why.remedy };
     } catch {
       return null;
     }

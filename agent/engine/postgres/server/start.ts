@@ -11,7 +11,7 @@ import { ArchiveAtStart } from "../archive/at-start.ts";
 import { hidesRestoreCommand, writeConfiguration, ensureStandbySignal } from "../files/configuration.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { mendForksAtRest } from "../wal/timeline-fork.ts";
+import { repairForksAtRest } from "../wal/timeline-fork.ts";
 import { deleteReservedTimelines } from "../wal/history.ts";
 import { operatorArguments, FIRST_OWN_SETTING, operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -27,10 +27,10 @@ import { assertStartable } from "./start-refusal.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { requiredSettings } from "../files/required-settings.ts";
 
-const LOOK_EVERY_MS = 5;
+const POLL_EVERY_MS = 5;
 const RETRY_EVERY_MS = 100;
 /** How long a start waits for the last copy of the previous server's archiver. */
-const ARCHIVER_PATIENCE_MS = 10_000;
+const ARCHIVER_TIMEOUT_MS = 10_000;
 const LOG_TAIL_BYTES = 2_000;
 
 export interface StartContext extends Task {
@@ -41,7 +41,7 @@ export interface StartContext extends Task {
   onExit: () => void;
 }
 
-const CALLED_OFF: EngineOutcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
+const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
 /**
  * ok when the server reports that it is ready, or awaits a snapshot (`awaits-snapshot.ts`). The caller checks whether it
@@ -55,9 +55,9 @@ export async function startServer(context: StartContext): Promise<EngineOutcome>
     return untilReady(context, { hasEnded: () => livingPostmaster(options.dataDirectory) === null, look: () => {} });
   let refusal: EngineOutcome = { ok: false, code: "predecessor-lives", detail: "no start was tried in time" };
   let raised: string[] = [];
-  const archiver = new Deadline(ARCHIVER_PATIENCE_MS);
+  const archiver = new Deadline(ARCHIVER_TIMEOUT_MS);
   while (!deadline.isOver) {
-    if (context.signal.aborted) return CALLED_OFF;
+    if (context.signal.aborted) return CANCELLED;
     if (archiver.isOver) endLeftArchiver(options.dataDirectory);
     const predecessor = predecessorOf(options.dataDirectory);
     if (predecessor === null) {
@@ -103,7 +103,7 @@ async function startOnce(context: StartContext, raised: string[]): Promise<{ out
     prepare(options);
     const settings = [...startArguments(options), ...raised, ...listeningArguments(options)];
     archive.shut(settings);
-    if (context.signal.aborted) return { outcome: CALLED_OFF, retry: false };
+    if (context.signal.aborted) return { outcome: CANCELLED, retry: false };
     const beforeBytes = fstatSync(log).size;
     const child = spawnServer(options, settings, log);
     let hasEnded = false;
@@ -148,7 +148,7 @@ function prepare(options: PostgresOptions): void {
   if (hidesRestoreCommand(dataDirectory)) markShut(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "unchanged" });
   // This may forget a timeline, and leave reserved numbers above all real ones. So those are deleted after it.
-  tryTo(options, "forks cannot be mended", () => mendForksAtRest(dataDirectory));
+  tryTo(options, "forks cannot be fixed", () => repairForksAtRest(dataDirectory));
   deleteReservedTimelines(dataDirectory);
   ensureStandbySignal(dataDirectory);
 }
@@ -184,18 +184,18 @@ async function untilReady(
       return { ok: false, code: "stopping", detail: "the server is shutting down" };
     if (hasEnded()) return { ok: false, code: "exited", detail: "the server's process ended" };
     if (snapshot.hasLasted()) {
-      log.info("the server has read its log, and admits nobody before it is promoted or streams");
+      log.info("the server has replayed its WAL, and admits nobody before it is promoted or streams");
       return { ok: true };
     }
     progress.look(deadline);
-    await pause(LOOK_EVERY_MS);
+    await pause(POLL_EVERY_MS);
   }
   const isBackup = readControlFile(dataDirectory)?.isBackup === true;
   const cause = isBackup ? "; it lacks the WAL up to the end of the backup that backup_label.old describes" : "";
   return {
     ok: false,
     code: "not-ready",
-    detail: `the server accepts no connections and stands still: ${progress.doing}${cause}`,
+    detail: `the server accepts no connections and hangs: ${progress.doing}${cause}`,
   };
 }
 

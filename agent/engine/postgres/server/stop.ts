@@ -8,7 +8,7 @@ import { workOf } from "../host/recovery-progress.ts";
 import { fenceServer } from "./fence.ts";
 import { Refusal } from "../../refusal.ts";
 
-const LOOK_EVERY_MS = 5;
+const POLL_EVERY_MS = 5;
 const PROGRESS_EVERY_MS = 200;
 const FORCE = { fastMs: 0, killMs: 5_000, deadlineMs: 10_000 };
 
@@ -28,7 +28,7 @@ export async function stopInOrder(
     const [idle, nextCheck] = [new Deadline(idleMs), new Deadline(PROGRESS_EVERY_MS)];
     let before: string | null = null;
     while (isAlive(postmaster) && !idle.isOver) {
-      await pause(LOOK_EVERY_MS);
+      await pause(POLL_EVERY_MS);
       if (!nextCheck.isOver) continue;
       nextCheck.beginAgain();
       const work = serverProcesses(dataDirectory).filter(isWriter).map(workOf).join("\n");

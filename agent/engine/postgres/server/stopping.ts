@@ -9,7 +9,7 @@ import { readdirSync, readlinkSync } from "node:fs";
 import { join } from "node:path";
 import { parentOf, serverProcesses, titleOf } from "../../../os/processes.ts";
 
-/** The title ends with the name of a file. No session's title does, because it goes on with the client's address. */
+/** The title ends with the name of a file. No session's title does, because it continues with the client's address. */
 const ARCHIVING = /^postgres: (?:.*: )?archiver archiving [0-9A-F]{8}(?:[0-9A-F]{16})?(?:\.[0-9A-Za-z]+)*$/;
 const SENDER = /^postgres: (?:.*: )?walsender (.+?)(?: \S+\(\d+\)| \[local\]) (\S.*)$/;
 

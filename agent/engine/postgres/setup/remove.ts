@@ -19,7 +19,7 @@ export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: b
   // This restores the operator's own `restore_command` from where a freeze has put it.
   const settled = settle(now, { kind: "unchanged" });
   const ours = new Set([...Object.keys(FIXED_SETTINGS), ...OF_A_PRIMARY]);
-  // A replica must go on streaming. An empty `primary_conninfo` is that of a primary.
+  // A replica must continue streaming. An empty `primary_conninfo` is that of a primary.
   const hasFeed = !isPrimary && settled.some(({ name, value }) => name === "primary_conninfo" && value !== "");
   if (!hasFeed) ours.add("primary_conninfo");
   return [...settled.filter(({ name }) => !ours.has(name)), ...before.filter(({ name }) => ours.has(name))];

@@ -20,7 +20,7 @@ export class DeadLog {
   /**
    * Where the log ends now. `known`: a position in it, as near to its end as is known; null for its newest checkpoint.
    * Each look continues where the last one ended, so that it finds what a leftover process has written since. Null
-   * until the end is reached, and where the log cannot be read or goes on in a newer timeline.
+   * until the end is reached, and where the log cannot be read or continues in a newer timeline.
    */
   end(known: LogPoint | null): LogPoint | null {
     try {

@@ -47,7 +47,7 @@ export function hasReadItsLog({ inRecovery, received, startupWaitsFor }: LogFact
 
 /**
  * Whether `end` is certainly the end of a server's log, and no earlier place in it. False for a standby whose replay
- * was paused before the end of its own log, even if it has gone on since; for one whose receiver has brought log of a
+ * was paused before the end of its own log, even if it has continued since; for one whose receiver has brought log of a
  * later timeline than it replays; and for one that grants no replication connection. `hasReachedTheEnd`: whether the
  * standby was seen waiting for more log since the agent connected to it.
  */

@@ -16,9 +16,9 @@ const BARE_RECORD_BYTES = 24;
 /** The offset at which a record names the beginning of the previous one. */
 const PREVIOUS_AT = 8;
 /** How many segments' padding is added up at most. Each costs a read while the agent waits. */
-const MOST_SEGMENTS = 8;
-/** How many bytes of records may lie between them. A loss is overstated by that much at most. */
-const MOST_BETWEEN_BYTES = 128 * 1_024;
+const MAX_SEGMENTS = 8;
+/** How many bytes of records may be between them. A loss is overstated by that much at most. */
+const MAX_BETWEEN_BYTES = 128 * 1_024;
 
 /**
  * The padding of consecutive segments, and the records between the first padding and the last.
@@ -97,9 +97,9 @@ export class LogExtent {
   #addUp(end: Position, boundary: number, segmentBytes: number): Paddings {
     const last = boundary / segmentBytes - 1;
     let sum = { bytes: last < 0 ? 0 : this.#measure(end, boundary), betweenBytes: 0 };
-    for (let count = 1; count < MOST_SEGMENTS; count += 1) {
+    for (let count = 1; count < MAX_SEGMENTS; count += 1) {
       const betweenBytes = count * segmentBytes - sum.bytes;
-      if (betweenBytes > MOST_BETWEEN_BYTES || !this.#isThere(end, last - count, segmentBytes)) break;
+      if (betweenBytes > MAX_BETWEEN_BYTES || !this.#isThere(end, last - count, segmentBytes)) break;
       const bytes = this.#measure(end, boundary - count * segmentBytes);
       if (bytes === 0) break;
       sum = { bytes: sum.bytes + bytes, betweenBytes };
@@ -111,7 +111,7 @@ export class LogExtent {
     return number >= 0 && existsSync(join(this.#dataDirectory, "pg_wal", fileOf(end, number, segmentBytes)));
   }
 
-  /** How much of the segment before `boundary` lies behind a log switch; 0 when no switch ended it. */
+  /** How much of the segment before `boundary` is behind a log switch; 0 when no switch ended it. */
   #measure(end: Position, boundary: number): number {
     const pages = LogPages.open(this.#dataDirectory, timelineAt(end, boundary));
     if (!pages) return 0;
@@ -143,7 +143,7 @@ export function segmentBytesOf(dataDirectory: string, timeline: number): number 
  */
 function recordBefore(pages: LogPages, boundary: number): number | null {
   const next = pages.page(boundary);
-  // A record that goes on in the next segment is no log switch.
+  // A record that continues in the next segment is no log switch.
   if (next && next.continuedBytes > 0) return null;
   if (next && next.bytes.readUInt32LE(next.headerBytes) > 0) {
     return Number(next.bytes.readBigUInt64LE(next.headerBytes + PREVIOUS_AT));

@@ -39,7 +39,7 @@ export class TimelineHistories {
 }
 
 /** Each number costs a file on the disk before the promotion. A coordinator that asks for more is at fault. */
-const MOST_RESERVED = 10_000;
+const MAX_RESERVED = 10_000;
 
 /**
  * Takes the timeline numbers between the server's own and `below` out of use, by history files without entries: a
@@ -50,7 +50,7 @@ const MOST_RESERVED = 10_000;
 export function reserveTimelines(dataDirectory: string, { above, below }: { above: number; below: number }): void {
   const directory = join(dataDirectory, "pg_wal");
   const own = Math.max(above, ...knownTimelines(directory).map(({ timeline }) => timeline));
-  if (below - own > MOST_RESERVED)
+  if (below - own > MAX_RESERVED)
     throw new Error(`timeline ${below} is out of reach for a server that knows of ${own}`);
   for (let timeline = own + 1; timeline < below; timeline += 1)
     writeDurably(join(directory, historyFile(timeline)), "");

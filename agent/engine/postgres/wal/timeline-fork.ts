@@ -1,10 +1,10 @@
 /**
- * Mends the log of a standby that was cut off from its stream while it changed to another timeline.
+ * Fixes the log of a standby that was cut off from its stream while it changed to another timeline.
  *
  * Its receiver asks for the new timeline from the beginning of the segment that holds the fork, although the standby
  * has everything before the fork, under the old timeline's name. PostgreSQL reads each position of the log from the newest
  * timeline that has a file for it. So until that part has come again, the server cannot be promoted (PANIC: invalid
- * magic number 0000 in WAL segment) and cannot be started without a stream. What lies before a fork is the same on both
+ * magic number 0000 in WAL segment) and cannot be started without a stream. What is before a fork is the same on both
  * timelines, so it is copied.
  *
  * Also, a server knows of a timeline as soon as its history has come, however far its own log is from the fork. If it
@@ -41,13 +41,13 @@ interface Fork {
  * beyond the log's end; else null.
  * Spec: OPEN-10
  */
-export function mendFork(dataDirectory: string, known: LogPoint): { unreached: number } | null {
+export function repairFork(dataDirectory: string, known: LogPoint): { unreached: number } | null {
   const fork = newestFork(dataDirectory, known);
   if (!fork || (endNear(dataDirectory, fork.timeline, fork.at) ?? 0) >= fork.at) return null;
   const isThere = Number(lsnBytes(known.lsn)) === fork.at;
   const end = isThere ? fork.at : (endNear(dataDirectory, fork.parent, fork.at) ?? 0);
   if (end < fork.at) return { unreached: fork.timeline };
-  // A log that goes on beyond the fork has diverged. The server will not change timelines by itself, so nothing is
+  // A log that continues beyond the fork has diverged. The server will not change timelines by itself, so nothing is
   // copied.
   if (end === fork.at) for (const timeline of [...fork.between, fork.timeline]) complete(dataDirectory, fork, timeline);
   return null;
@@ -57,11 +57,11 @@ export function mendFork(dataDirectory: string, known: LogPoint): { unreached: n
  * The same for a server that is down. It also hides the histories of timelines whose forks are beyond the log's end.
  * Spec: OPEN-10
  */
-export function mendForksAtRest(dataDirectory: string): void {
+export function repairForksAtRest(dataDirectory: string): void {
   const known = reachedAtRest(dataDirectory);
   if (!known) return;
   const directory = join(dataDirectory, "pg_wal");
-  for (let left = mendFork(dataDirectory, known); left !== null; left = mendFork(dataDirectory, known)) {
+  for (let left = repairFork(dataDirectory, known); left !== null; left = repairFork(dataDirectory, known)) {
     const path = join(directory, historyFile(left.unreached));
     renameSync(path, path + SET_ASIDE);
     syncDirectory(directory);
@@ -94,7 +94,7 @@ function leadsThrough(history: readonly TimelineEnd[], known: number, timeline: 
   return known === timeline || history.some((entry) => entry.timeline === known);
 }
 
-/** How far a timeline's files go on without a gap from around `address`, in bytes; null when they have nothing there. */
+/** How far a timeline's files continue without a gap from around `address`, in bytes; null when they have nothing there. */
 function endNear(dataDirectory: string, timeline: number, address: number): number | null {
   return withPages(dataDirectory, timeline, (pages) => {
     const start = walkFrom(pages, lsnOf(BigInt(address)));
@@ -102,7 +102,7 @@ function endNear(dataDirectory: string, timeline: number, address: number): numb
   });
 }
 
-/** Copies what lies before the fork into the segment of `timeline` that holds the fork, if that segment exists. */
+/** Copies what is before the fork into the segment of `timeline` that holds the fork, if that segment exists. */
 function complete(dataDirectory: string, { parent, at }: Fork, timeline: number): void {
   withPages(dataDirectory, parent, (pages) => {
     const { segmentBytes } = pages;

@@ -31,41 +31,41 @@ const CHANGE_MS = 120_000;
  * It replaces a change under way.
  * Spec: SYNC-8
  */
-export function setDurability(work: StepContext, sync: SyncPolicy | null, tellOf: () => void): Answer {
-  const primary = livingPrimary(work);
-  if (primary === null) return noPrimary(work);
-  const refusal = sync === null ? null : (whyUnable(work, primary, sync) ?? whyTooFew(work, primary, sync));
+export function setDurability(ctx: StepContext, sync: SyncPolicy | null, tellOf: () => void): Answer {
+  const primary = livingPrimary(ctx);
+  if (primary === null) return noPrimary(ctx);
+  const refusal = sync === null ? null : (whyUnable(ctx, primary, sync) ?? whyTooFew(ctx, primary, sync));
   if (refusal !== null) return refusal;
-  const breach = sync === null ? null : whyBroken(work, primary, sync);
+  const breach = sync === null ? null : whyBroken(ctx, primary, sync);
   if (breach !== null) return breach;
   tellOf();
-  interruptDurability(work, "durability-superseded");
-  const { durability: from, syncPolicy } = work.durable;
-  const op = nextOp(work);
-  beginOperation(work, op, "set-durability", true);
+  interruptDurability(ctx, "durability-superseded");
+  const { durability: from, syncPolicy } = ctx.durable;
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "set-durability", true);
   const to = sync === null ? "async" : "sync";
-  emit(work, { kind: "durability-changing", op, from, to, k: sync?.k ?? 0 }, op);
-  work.durable = { ...work.durable, syncPolicy: sync ?? syncPolicy };
+  emit(ctx, { kind: "durability-changing", op, from, to, k: sync?.k ?? 0 }, op);
+  ctx.durable = { ...ctx.durable, syncPolicy: sync ?? syncPolicy };
   // Less is promised from here on. That is stored before any server hears of it.
-  if (sync === null) work.durable = { ...work.durable, durability: "async" };
+  if (sync === null) ctx.durable = { ...ctx.durable, durability: "async" };
   const step = sync === null ? "relaxing" : from === "sync" ? "adjusting" : "preparing";
-  setStep(work, { op, step: { kind: step } });
-  work.live = { ...work.live, planAt: work.live.at };
+  setStep(ctx, { op, step: { kind: step } });
+  ctx.live = { ...ctx.live, planAt: ctx.live.at };
   return { kind: "accepted", op };
 }
 
 function whyUnable({ durable, live }: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
-  const { mostToWaitFor, title } = factsOfEngine({ live }, primary);
-  if (k <= mostToWaitFor) return null;
+  const { maxAcknowledgements, title } = factsOfEngine({ live }, primary);
+  if (k <= maxAcknowledgements) return null;
   const most =
-    mostToWaitFor === 0
+    maxAcknowledgements === 0
       ? "where Interrex does not support synchronous durability: leave it at `async`"
       : "where a commit can wait for one replica only: `set durability sync 1`";
   return refused("not-supported", `'${durable.dataservice}' runs ${title}, ${most}`);
 }
 
-function whyTooFew(work: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
-  const { dataservice, members, durability, syncPolicy } = work.durable;
+function whyTooFew(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
+  const { dataservice, members, durability, syncPolicy } = ctx.durable;
   // Fewer acknowledgements need no further replica.
   if (durability === "sync" && k <= syncPolicy.k) return null;
   const replicas = Object.keys(members).length - 1;
@@ -75,7 +75,7 @@ function whyTooFew(work: StepContext, primary: MemberName, { k }: SyncPolicy): A
       `'${dataservice}' has ${replicas} replica${replicas === 1 ? "" : "s"}: ${k} cannot acknowledge; ask for fewer`,
     );
   }
-  const fit = membersFit(work, primary, []);
+  const fit = membersFit(ctx, primary, []);
   if (fit.length >= k) return null;
   const others = Object.keys(members).filter((name) => name !== primary && !fit.includes(name));
   return refused(
@@ -85,11 +85,11 @@ function whyTooFew(work: StepContext, primary: MemberName, { k }: SyncPolicy): A
 }
 
 /** Spec: WATCH-3 */
-function whyBroken(work: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
-  const { dataservice, durability, syncPolicy } = work.durable;
+function whyBroken(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
+  const { dataservice, durability, syncPolicy } = ctx.durable;
   // An operator must be able to ask for less, whatever else is wrong.
   if (durability === "sync" && k < syncPolicy.k) return null;
-  const breach = breachOf(work, [primary, ...membersFit(work, primary, [])]);
+  const breach = breachOf(ctx, [primary, ...membersFit(ctx, primary, [])]);
   if (breach === null) return null;
   const { member, detail, remedy = "" } = breach;
   return refused(
@@ -99,91 +99,86 @@ function whyBroken(work: StepContext, primary: MemberName, { k }: SyncPolicy): A
 }
 
 /** Continues the change under way, and the end of a gap in durability, as far as the members' reports allow. */
-export function advanceDurability(work: StepContext): void {
-  advanceGap(work);
-  const { durabilityChange: change } = work.durable;
-  const primary = livingPrimary(work);
+export function advanceDurability(ctx: StepContext): void {
+  advanceGap(ctx);
+  const { durabilityChange: change } = ctx.durable;
+  const primary = livingPrimary(ctx);
   if (change === null || primary === null) return;
-  if (change.step.kind !== "relaxing" && breachOf(work, [primary, ...membersFit(work, primary, [])]) !== null)
-    return fail(work, change, "condition-broken");
+  if (change.step.kind !== "relaxing" && breachOf(ctx, [primary, ...membersFit(ctx, primary, [])]) !== null)
+    return fail(ctx, change, "condition-broken");
   switch (change.step.kind) {
     case "preparing":
-      return prepare(work, change, primary);
+      return prepare(ctx, change, primary);
     case "arming":
-      return arm(work, change, change.step.set);
+      return arm(ctx, change, change.step.set);
     case "covering":
-      return cover(work, change, change.step.set);
+      return cover(ctx, change, change.step.set);
     case "adjusting":
-      return isAdjusted(work) ? succeed(work, change, "sync") : watchTime(work, change);
+      return isAdjusted(ctx) ? succeed(ctx, change, "sync") : watchTime(ctx, change);
     case "relaxing":
-      return isRelaxed(work, primary) ? succeed(work, change, "async") : watchTime(work, change);
+      return isRelaxed(ctx, primary) ? succeed(ctx, change, "async") : watchTime(ctx, change);
   }
 }
 
 /** Each server that could be opened must first use a sync set: after the promise, no server without one is opened. */
-function prepare(work: StepContext, change: DurabilityChange, primary: MemberName): void {
-  const fit = membersFit(work, primary, []);
-  if (fit.length < work.durable.syncPolicy.k) return fail(work, change, "too-few-replicas");
-  if (!fit.every((name) => isSettled(work, name))) return watchTime(work, change);
-  assignToPrimary(work, change, primary, fit);
+function prepare(ctx: StepContext, change: DurabilityChange, primary: MemberName): void {
+  const fit = membersFit(ctx, primary, []);
+  if (fit.length < ctx.durable.syncPolicy.k) return fail(ctx, change, "too-few-replicas");
+  if (!fit.every((name) => isSettled(ctx, name))) return watchTime(ctx, change);
+  assignToPrimary(ctx, change, primary, fit);
 }
 
 /** Waits until the primary's whole server uses the set, and notes a position that was read after that. Spec: SYNC-8 */
-function arm(work: StepContext, change: DurabilityChange, set: OpenSyncSet): void {
-  if (replaceOutdated(work, change, set)) return;
-  const poll = work.live.hosts[set.primary]?.poll;
+function arm(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void {
+  if (replaceOutdated(ctx, change, set)) return;
+  const poll = ctx.live.hosts[set.primary]?.poll;
   const server = poll?.server;
   const isTaken = server?.phase === "open" && server.sync?.version === set.version && poll?.attempted === set.epoch;
-  if (!isTaken || !server.position) return watchTime(work, change);
+  if (!isTaken || !server.position) return watchTime(ctx, change);
   const { op } = change;
-  emit(work, { kind: "sync-set-taken", member: set.primary, version: set.version }, op);
+  emit(ctx, { kind: "sync-set-taken", member: set.primary, version: set.version }, op);
   const taken = { ...set, from: server.position };
-  setStep(work, { op, step: { kind: "covering", set: taken } });
-  cover(work, { op, step: { kind: "covering", set: taken } }, taken);
+  setStep(ctx, { op, step: { kind: "covering", set: taken } });
+  cover(ctx, { op, step: { kind: "covering", set: taken } }, taken);
 }
 
 /**
  * Waits until `k` members of the set hold all that was written before. This set alone then shows where each commit is.
  * Spec: SYNC-8
  */
-function cover(work: StepContext, change: DurabilityChange, set: OpenSyncSet): void {
-  if (replaceOutdated(work, change, set)) return;
-  if (holdersOf(work, set).length < set.k) return watchTime(work, change);
-  const retired = work.durable.syncSets.map(({ version }) => version);
-  emit(work, { kind: "sync-sets-covered", version: set.version, retired }, change.op);
-  work.durable = { ...work.durable, durability: "sync", syncSets: [set] };
-  succeed(work, change, "sync");
+function cover(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void {
+  if (replaceOutdated(ctx, change, set)) return;
+  if (holdersOf(ctx, set).length < set.k) return watchTime(ctx, change);
+  const retired = ctx.durable.syncSets.map(({ version }) => version);
+  emit(ctx, { kind: "sync-sets-covered", version: set.version, retired }, change.op);
+  ctx.durable = { ...ctx.durable, durability: "sync", syncSets: [set] };
+  succeed(ctx, change, "sync");
 }
 
 /**
  * Gives the primary another set if other replicas should acknowledge. Returns true if `set` is obsolete. With too few
  * replicas the change fails: clients would wait without any guarantee. A replica joins once its own server uses a set.
  */
-function replaceOutdated(work: StepContext, change: DurabilityChange, set: OpenSyncSet): boolean {
+function replaceOutdated(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): boolean {
   const before = set.members.map(({ name }) => name);
-  const fit = membersFit(work, set.primary, before);
-  if (fit.length < work.durable.syncPolicy.k) {
-    fail(work, change, "too-few-replicas");
+  const fit = membersFit(ctx, set.primary, before);
+  if (fit.length < ctx.durable.syncPolicy.k) {
+    fail(ctx, change, "too-few-replicas");
     return true;
   }
-  const ready = fit.filter((name) => before.includes(name) || isSettled(work, name));
-  if (isCurrent(work, set, { k: set.k, members: ready })) return false;
-  assignToPrimary(work, change, set.primary, ready);
+  const ready = fit.filter((name) => before.includes(name) || isSettled(ctx, name));
+  if (isCurrent(ctx, set, { k: set.k, members: ready })) return false;
+  assignToPrimary(ctx, change, set.primary, ready);
   return true;
 }
 
-function assignToPrimary(
-  work: StepContext,
-  { op }: DurabilityChange,
-  primary: MemberName,
-  members: MemberName[],
-): void {
-  const { epoch, syncPolicy } = work.durable;
-  const assigned = assignSyncSet(work, primary, { k: syncPolicy.k, members });
-  const set: OpenSyncSet = { ...assigned, epoch, primary, members: incarnated(work, members), from: null };
-  setStep(work, { op, step: { kind: "arming", set } });
+function assignToPrimary(ctx: StepContext, { op }: DurabilityChange, primary: MemberName, members: MemberName[]): void {
+  const { epoch, syncPolicy } = ctx.durable;
+  const assigned = assignSyncSet(ctx, primary, { k: syncPolicy.k, members });
+  const set: OpenSyncSet = { ...assigned, epoch, primary, members: incarnated(ctx, members), from: null };
+  setStep(ctx, { op, step: { kind: "arming", set } });
   const { version, k } = assigned;
-  emit(work, { kind: "sync-set-told", member: primary, version, k, members }, op);
+  emit(ctx, { kind: "sync-set-told", member: primary, version, k, members }, op);
 }
 
 /** Whether there is only one set, in force, and it asks for the wanted number of acknowledgements. */
@@ -194,15 +189,15 @@ function isAdjusted({ durable: { syncSets, syncPolicy, syncGap } }: StepContext)
 }
 
 /** Whether the primary's whole server was seen to wait for no replica. */
-function isRelaxed(work: StepContext, primary: MemberName): boolean {
-  const { syncTold, syncSets } = work.durable;
+function isRelaxed(ctx: StepContext, primary: MemberName): boolean {
+  const { syncTold, syncSets } = ctx.durable;
   const assigned = syncTold[primary];
   if (assigned === undefined) return syncSets.length === 0;
-  return assigned.k === 0 && isSettled(work, primary) && syncSets.at(-1)?.from !== null;
+  return assigned.k === 0 && isSettled(ctx, primary) && syncSets.at(-1)?.from !== null;
 }
 
-function watchTime(work: StepContext, change: DurabilityChange): void {
-  if (work.live.at - work.live.planAt >= CHANGE_MS) fail(work, change, "durability-timed-out");
+function watchTime(ctx: StepContext, change: DurabilityChange): void {
+  if (ctx.live.at - ctx.live.planAt >= CHANGE_MS) fail(ctx, change, "durability-timed-out");
 }
 
 /** When the change under way times out, in `at`; null if there is none. */
@@ -211,30 +206,30 @@ export function durabilityDeadline({ durable, live }: ClusterState): number | nu
 }
 
 /** Gives up the change under way, because the reign has ended or the operator asks for another one. */
-export function interruptDurability(work: StepContext, code: DurabilityFailure): void {
-  const { durabilityChange: change } = work.durable;
-  if (change !== null) fail(work, change, code);
+export function interruptDurability(ctx: StepContext, code: DurabilityFailure): void {
+  const { durabilityChange: change } = ctx.durable;
+  if (change !== null) fail(ctx, change, code);
 }
 
-function succeed(work: StepContext, { op }: DurabilityChange, to: Durability): void {
-  emit(work, { kind: "durability-changed", op, to }, op);
-  work.durable = { ...work.durable, durabilityChange: null };
-  endOperation(work, "");
+function succeed(ctx: StepContext, { op }: DurabilityChange, to: Durability): void {
+  emit(ctx, { kind: "durability-changed", op, to }, op);
+  ctx.durable = { ...ctx.durable, durabilityChange: null };
+  endOperation(ctx, "");
 }
 
 /** Ends the operation with a code. A change to synchronous is given up; one that is stored already completes later. */
-function fail(work: StepContext, { op, step }: DurabilityChange, code: DurabilityFailure): void {
+function fail(ctx: StepContext, { op, step }: DurabilityChange, code: DurabilityFailure): void {
   const to = step.kind === "relaxing" ? "async" : "sync";
-  if (hasBegun(step)) emit(work, { kind: "durability-awaited", op, to, code }, op);
-  else emit(work, { kind: "durability-unchanged", op, code }, op);
-  work.durable = { ...work.durable, durabilityChange: null };
-  endOperation(work, code);
+  if (hasBegun(step)) emit(ctx, { kind: "durability-awaited", op, to, code }, op);
+  else emit(ctx, { kind: "durability-unchanged", op, code }, op);
+  ctx.durable = { ...ctx.durable, durabilityChange: null };
+  endOperation(ctx, code);
 }
 
 function hasBegun({ kind }: DurabilityStep): boolean {
   return kind === "relaxing" || kind === "adjusting";
 }
 
-function setStep(work: StepContext, change: DurabilityChange): void {
-  work.durable = { ...work.durable, durabilityChange: change };
+function setStep(ctx: StepContext, change: DurabilityChange): void {
+  ctx.durable = { ...ctx.durable, durabilityChange: change };
 }

@@ -2,7 +2,7 @@
  * Whether commits wait as promised, by what the agents see in their servers (Spec: WATCH-3, WATCH-4). Sync sets say what was
  * ordered; a person can undo that behind an agent's back.
  */
-import type { Poll, Trouble } from "../../../domain/messages.ts";
+import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
 import { emit, identity, setIdentity, type StepContext } from "../context.ts";
@@ -21,17 +21,20 @@ export interface Doubt {
   detail: string;
 }
 
-function breaksDurability({ breaks }: Pick<Trouble, "breaks">): boolean {
+function breaksDurability({ breaks }: Pick<ProblemReport, "breaks">): boolean {
   return breaks?.includes("G2") === true;
 }
 
 /** Whether a trouble matters only where commits are to wait. */
-export function isOnlyOfDurability({ breaks = [] }: Trouble): boolean {
+export function isOnlyOfDurability({ breaks = [] }: ProblemReport): boolean {
   return breaks.length > 0 && breaks.every((each) => each === "G2");
 }
 
 /** What stands against synchronous durability on the primary, or on a replica that acknowledges or is to. */
-export function breachOf(state: ClusterState, names: readonly MemberName[]): (Trouble & { member: MemberName }) | null {
+export function breachOf(
+  state: ClusterState,
+  names: readonly MemberName[],
+): (ProblemReport & { member: MemberName }) | null {
   for (const member of names) {
     const trouble = state.live.hosts[member]?.poll.server?.health.troubles.find(breaksDurability);
     if (trouble && isHeard(state, member)) return { ...trouble, member };
@@ -56,7 +59,7 @@ export function doubtOf(state: ClusterState): Doubt | null {
 
 function whyUnseen(state: ClusterState, primary: MemberName): string | null {
   const poll = state.live.hosts[primary]?.poll;
-  if (!poll?.server || !isHeard(state, primary)) return `the agent of ${primary} is not heard`;
+  if (!poll?.server || !isHeard(state, primary)) return `the agent of ${primary} is not reporting`;
   if (poll.server.report.state !== "running") return `the server of ${primary} does not answer its agent`;
   if (poll.protocol < COMPARES_SINCE) return `the agent of ${primary} is too old to read its settings back`;
   const sets = state.durable.syncSets.filter(({ epoch }) => epoch === state.durable.epoch);
@@ -67,43 +70,43 @@ function whyUnseen(state: ClusterState, primary: MemberName): string | null {
 }
 
 /** Logs each repair once, and notes a gap in the primary's durability. Spec: WATCH-1, WATCH-4 */
-export function noteRepairs(work: StepContext, { host: member, startCount, server }: Poll): void {
+export function noteRepairs(ctx: StepContext, { host: member, startCount, server }: Poll): void {
   if (!server) return;
-  const { repaired } = identity(work, member);
+  const { repaired } = identity(ctx, member);
   const known = repaired?.startCount === startCount ? repaired.seq : 0;
   const repairs = (server.health.repairs ?? []).filter(({ seq }) => seq > known);
   for (const { seq, code, detail, breaks, gapMs } of repairs) {
-    emit(work, { kind: "condition-restored", member, code, detail, breaks, gapMs });
-    setIdentity(work, member, { repaired: { startCount, seq } });
+    emit(ctx, { kind: "condition-restored", member, code, detail, breaks, gapMs });
+    setIdentity(ctx, member, { repaired: { startCount, seq } });
   }
-  const { durability, phase, syncGap } = work.durable;
+  const { durability, phase, syncGap } = ctx.durable;
   if (durability !== "sync" || phase.kind === "founding") return;
   // A primary that was cut off reports its gap only after its reign has ended.
   if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return;
   const trouble = server.health.troubles.find(breaksDurability);
   const cause = trouble ?? repairs.find(breaksDurability);
   if (!cause || (syncGap?.until === null && syncGap.epoch === phase.epoch)) return;
-  if (!syncGap) emit(work, { kind: "durability-broken", member, code: cause.code, detail: cause.detail });
-  setGap(work, { member, epoch: phase.epoch, until: null });
+  if (!syncGap) emit(ctx, { kind: "durability-broken", member, code: cause.code, detail: cause.detail });
+  setGap(ctx, { member, epoch: phase.epoch, until: null });
 }
 
 /**
  * Notes where the log ended when commits waited again, and ends the gap once enough replicas hold that.
  * Spec: WATCH-4
  */
-export function advanceGap(work: StepContext): void {
-  const { durability, phase, syncGap, syncSets } = work.durable;
+export function advanceGap(ctx: StepContext): void {
+  const { durability, phase, syncGap, syncSets } = ctx.durable;
   if (!syncGap) return;
-  if (durability !== "sync") return setGap(work, undefined);
+  if (durability !== "sync") return setGap(ctx, undefined);
   if (phase.kind !== "reigning" || !phase.opened) return;
-  const until = syncGap.epoch === phase.epoch && syncGap.until !== null ? syncGap.until : mendedAt(work, phase);
+  const until = syncGap.epoch === phase.epoch && syncGap.until !== null ? syncGap.until : mendedAt(ctx, phase);
   if (until === null) return;
   const newest = syncSets.at(-1);
-  if (newest && newest.k > 0 && holdersOf(work, { ...newest, from: until }).length >= newest.k) {
-    emit(work, { kind: "durability-regained", member: phase.primary });
-    return setGap(work, undefined);
+  if (newest && newest.k > 0 && holdersOf(ctx, { ...newest, from: until }).length >= newest.k) {
+    emit(ctx, { kind: "durability-regained", member: phase.primary });
+    return setGap(ctx, undefined);
   }
-  if (until !== syncGap.until) setGap(work, { ...syncGap, epoch: phase.epoch, until });
+  if (until !== syncGap.until) setGap(ctx, { ...syncGap, epoch: phase.epoch, until });
 }
 
 function mendedAt({ live }: StepContext, { primary }: PhaseOf<"reigning">): Position | null {
@@ -114,14 +117,14 @@ function mendedAt({ live }: StepContext, { primary }: PhaseOf<"reigning">): Posi
 
 /** Says in a failover that its winner may lack commits which were acknowledged during a gap. Spec: WATCH-4 */
 export function emitUnprotected(
-  work: StepContext,
+  ctx: StepContext,
   op: number,
   winner: { member: MemberName; position: Position },
 ): void {
-  const { syncGap } = work.durable;
+  const { syncGap } = ctx.durable;
   if (!syncGap || syncGap.member === winner.member) return;
   if (syncGap.until !== null && coversPosition(winner.position, syncGap.until)) return;
-  emit(work, { kind: "commits-unprotected", op, member: winner.member, deposed: syncGap.member }, op);
+  emit(ctx, { kind: "commits-unprotected", op, member: winner.member, deposed: syncGap.member }, op);
 }
 
 /** A server that does not answer its agent may still serve its clients. What it does after its reign is of no interest. */
@@ -134,19 +137,19 @@ export function unansweredAfter(known: LiveHost | undefined, { server }: Poll, a
 
 /** Says in a failover that nobody saw whether the last commits of the old primary waited. Spec: WATCH-4 */
 export function emitUnobserved(
-  work: StepContext,
+  ctx: StepContext,
   { op, deposed }: PhaseOf<"collecting">,
   winner: { member: MemberName; position: Position },
 ): void {
-  const host = work.live.hosts[deposed];
+  const host = ctx.live.hosts[deposed];
   const forMs = host?.unanswered ? Math.round(host.unanswered.to - host.unanswered.from) : 0;
-  if (work.durable.durability !== "sync" || forMs < MIN_UNOBSERVED_MS || winner.member === deposed) return;
+  if (ctx.durable.durability !== "sync" || forMs < MIN_UNOBSERVED_MS || winner.member === deposed) return;
   const server = host?.poll.server;
   const end = server?.report.state === "stopped" && server.isWhole ? server.position : null;
   if (end !== null && coversPosition(winner.position, end)) return;
-  emit(work, { kind: "durability-unobserved", op, member: winner.member, deposed, forMs }, op);
+  emit(ctx, { kind: "durability-unobserved", op, member: winner.member, deposed, forMs }, op);
 }
 
-function setGap(work: StepContext, syncGap: SyncGap | undefined): void {
-  work.durable = { ...work.durable, syncGap };
+function setGap(ctx: StepContext, syncGap: SyncGap | undefined): void {
+  ctx.durable = { ...ctx.durable, syncGap };
 }

@@ -9,15 +9,15 @@ const KEY = '{"kind":"sync-degraded"';
  * while they do.
  * Spec: SYNC-5
  */
-export function reportShortage(work: StepContext, { primary, proof }: PhaseOf<"reigning">, available: number): void {
-  const { syncPolicy, settings } = work.durable;
+export function reportShortage(ctx: StepContext, { primary, proof }: PhaseOf<"reigning">, available: number): void {
+  const { syncPolicy, settings } = ctx.durable;
   const { k, onLoss } = syncPolicy;
-  if (available >= k) return forgetShortage(work);
-  if (proof === "founded" && work.live.at - work.live.phaseAt < settings.silentMs) return;
-  emitOnce(work, { kind: "sync-degraded", member: primary, k, available, onLoss });
+  if (available >= k) return forgetShortage(ctx);
+  if (proof === "founded" && ctx.live.at - ctx.live.phaseAt < settings.silentMs) return;
+  emitOnce(ctx, { kind: "sync-degraded", member: primary, k, available, onLoss });
 }
 
-function forgetShortage(work: StepContext): void {
-  const reported = work.live.reported.filter((key) => !key.startsWith(KEY));
-  if (reported.length < work.live.reported.length) work.live = { ...work.live, reported };
+function forgetShortage(ctx: StepContext): void {
+  const reported = ctx.live.reported.filter((key) => !key.startsWith(KEY));
+  if (reported.length < ctx.live.reported.length) ctx.live = { ...ctx.live, reported };
 }

@@ -35,20 +35,20 @@ type Wanted = Pick<SyncSet, "k" | "members">;
 const NOBODY: Wanted = { k: 0, members: [] };
 
 /** Advances the sync sets as far as the members' reports allow: assigned, in force, covered. */
-export function advanceSync(work: StepContext): void {
-  const { phase } = work.durable;
+export function advanceSync(ctx: StepContext): void {
+  const { phase } = ctx.durable;
   if (phase.kind === "founding") return;
-  const asked = askedFor(work.durable);
-  assignToReplicas(work, phase.kind === "reigning" ? phase.primary : null, asked);
+  const asked = askedFor(ctx.durable);
+  assignToReplicas(ctx, phase.kind === "reigning" ? phase.primary : null, asked);
   if (phase.kind !== "reigning" || !phase.opened) return;
-  takeNote(work, phase);
+  takeNote(ctx, phase);
   if (asked === null) {
-    retireHeld(work);
-    return relax(work, phase);
+    retireHeld(ctx);
+    return relax(ctx, phase);
   }
-  retireCovered(work);
+  retireCovered(ctx);
   // Until the change to synchronous completes, failover ignores its sync set, and change.ts assigns it to the primary.
-  if (work.durable.durability === "sync") updatePrimarySet(work, phase);
+  if (ctx.durable.durability === "sync") updatePrimarySet(ctx, phase);
 }
 
 /** How many must acknowledge, also while a change to synchronous is under way; null if commits wait for no replica. */
@@ -69,15 +69,15 @@ export function isSettled({ durable, live }: ClusterState, name: MemberName): bo
 }
 
 /** Stores the set of a member whose epoch is being started: the one that its server uses from its first write. */
-export function openSet(work: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
-  if (work.durable.durability !== "sync") return openBehind(work, { epoch, member: name });
-  const assigned = work.durable.syncTold[name];
+export function openSet(ctx: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
+  if (ctx.durable.durability !== "sync") return openBehind(ctx, { epoch, member: name });
+  const assigned = ctx.durable.syncTold[name];
   // A founding primary, and one that is opened by force, may acknowledge alone until it gets a set.
-  const { version, k, members } = assigned && isSettled(work, name) ? assigned : { version: 0, k: 0, members: [] };
-  keep(work, { version, epoch, primary: name, k, members: incarnated(work, members), from: null });
+  const { version, k, members } = assigned && isSettled(ctx, name) ? assigned : { version: 0, k: 0, members: [] };
+  keep(ctx, { version, epoch, primary: name, k, members: incarnated(ctx, members), from: null });
   // An assigned set that the server was not seen to use yet may come into force at any time.
   if (assigned && version !== assigned.version) {
-    keep(work, { ...assigned, epoch, primary: name, members: incarnated(work, assigned.members), from: null });
+    keep(ctx, { ...assigned, epoch, primary: name, members: incarnated(ctx, assigned.members), from: null });
   }
 }
 
@@ -85,16 +85,16 @@ export function openSet(work: StepContext, { epoch, member: name }: { epoch: num
  * For an opening in asynchronous mode while older sets still count. This epoch adds nothing to them. Once the server is
  * seen to use the empty set, its log answers for all sets before.
  */
-function openBehind(work: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
-  const { syncSets, syncTold } = work.durable;
+function openBehind(ctx: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
+  const { syncSets, syncTold } = ctx.durable;
   if (syncSets.length === 0) return;
   // Each reign adds an empty set, and a member may be away for many reigns. The first and the newest suffice.
   const places = syncSets.filter(({ k, from }) => k === 0 && from !== null);
   const telling = new Set([places[0], places.at(-1), syncSets.at(-1)]);
-  work.durable = { ...work.durable, syncSets: syncSets.filter((set) => set.k > 0 || telling.has(set)) };
+  ctx.durable = { ...ctx.durable, syncSets: syncSets.filter((set) => set.k > 0 || telling.has(set)) };
   const assigned = syncTold[name];
   const version = assigned?.k === 0 ? assigned.version : 0;
-  keep(work, { version, epoch, primary: name, ...NOBODY, members: [], from: null });
+  keep(ctx, { version, epoch, primary: name, ...NOBODY, members: [], from: null });
 }
 
 /**
@@ -102,14 +102,14 @@ function openBehind(work: StepContext, { epoch, member: name }: { epoch: number;
  * epochs. What it acknowledged itself may be on any single other member. So all others must be read until a known set
  * covers that. The assumed set has version 0, and each server gets a new one.
  */
-export function forgetSets(work: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
-  const others = Object.keys(work.durable.members).filter((name) => name !== primary);
-  const seen = Object.values(work.live.hosts).map((host) => host.poll.syncSeen);
-  const syncVersion = Math.max(work.durable.syncVersion, ...seen);
+export function forgetSets(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
+  const others = Object.keys(ctx.durable.members).filter((name) => name !== primary);
+  const seen = Object.values(ctx.live.hosts).map((host) => host.poll.syncSeen);
+  const syncVersion = Math.max(ctx.durable.syncVersion, ...seen);
   // Asynchronous mode needs no assumption if no member ever had a set. One that had may still have waited for others.
-  if (work.durable.durability !== "sync" && syncVersion === 0) return;
-  work.durable = { ...work.durable, syncVersion, syncTold: {}, syncSets: [] };
-  keep(work, { version: 0, epoch, primary, k: 1, members: incarnated(work, others), from: null });
+  if (ctx.durable.durability !== "sync" && syncVersion === 0) return;
+  ctx.durable = { ...ctx.durable, syncVersion, syncTold: {}, syncSets: [] };
+  keep(ctx, { version: 0, epoch, primary, k: 1, members: incarnated(ctx, others), from: null });
 }
 
 interface Reigned {
@@ -121,29 +121,29 @@ interface Reigned {
  * Drops the set of an epoch for which no lease was granted, or which its member has released without attempting it:
  * nothing was acknowledged there.
  */
-export function dropUnopened(work: StepContext, reigned: Reigned): void {
+export function dropUnopened(ctx: StepContext, reigned: Reigned): void {
   const { epoch, primary } = reigned;
-  const poll = work.live.hosts[primary]?.poll;
+  const poll = ctx.live.hosts[primary]?.poll;
   const wasRefused = poll !== undefined && poll.released >= epoch && poll.attempted < epoch;
-  if (work.lease?.epoch !== epoch || wasRefused) drop(work, reigned);
+  if (ctx.lease?.epoch !== epoch || wasRefused) drop(ctx, reigned);
 }
 
 /**
  * Drops the set of an ended epoch if its member reports after the end that it never attempted it: its lease no longer
  * lets it open. An agent that has lost its state is assumed to have attempted it.
  */
-export function dropNeverBegun(work: StepContext, reigned: Reigned): void {
+export function dropNeverBegun(ctx: StepContext, reigned: Reigned): void {
   const { epoch, primary } = reigned;
-  const host = work.live.hosts[primary];
-  if (host === undefined || host.handledAt < work.live.phaseAt || work.lease?.epoch !== epoch) return;
+  const host = ctx.live.hosts[primary];
+  if (host === undefined || host.handledAt < ctx.live.phaseAt || ctx.lease?.epoch !== epoch) return;
   // After a restore the last known writer need not be the member that was given this epoch.
-  if (work.lease.member !== primary) return;
-  if (host.poll.attempted < epoch && ownEpochOf(work, primary) < epoch) drop(work, reigned);
+  if (ctx.lease.member !== primary) return;
+  if (host.poll.attempted < epoch && ownEpochOf(ctx, primary) < epoch) drop(ctx, reigned);
 }
 
-function drop(work: StepContext, { epoch, primary }: Reigned): void {
-  const syncSets = work.durable.syncSets.filter((set) => set.epoch !== epoch || set.primary !== primary);
-  if (syncSets.length < work.durable.syncSets.length) work.durable = { ...work.durable, syncSets };
+function drop(ctx: StepContext, { epoch, primary }: Reigned): void {
+  const syncSets = ctx.durable.syncSets.filter((set) => set.epoch !== epoch || set.primary !== primary);
+  if (syncSets.length < ctx.durable.syncSets.length) ctx.durable = { ...ctx.durable, syncSets };
 }
 
 /** A set without a read quorum, with the members that could not be read. */
@@ -180,7 +180,7 @@ function isIntactSince({ identities }: DurableState, { primary, epoch }: Reigned
 
 /**
  * Whether one of `ready` holds the position from which a later set was in force. All that was acknowledged under this
- * set lies before it. The elected member will hold all that `ready` holds.
+ * set is before it. The elected member will hold all that `ready` holds.
  */
 function isOvertaken({ durable, live }: ClusterState, index: number, ready: readonly MemberName[]): boolean {
   const held = ready.flatMap((name) => live.hosts[name]?.poll.server?.position ?? []);
@@ -205,23 +205,23 @@ function readQuorum({ k, members }: OpenSyncSet): number {
  * are there to make that certain. The lease may still run, and the server may serve, but it cannot complete a commit.
  * Spec: SYNC-6
  */
-export function suspect(work: StepContext, phase: Reigning): void {
-  const { durable, live } = work;
+export function suspect(ctx: StepContext, phase: Reigning): void {
+  const { durable, live } = ctx;
   const isAsked = durable.durability === "sync";
   if (!isAsked && !phase.isSuspected) return;
   // A primary that has promises is alive, and only cannot reach the coordinator.
-  const isSilent = live.at >= silentFrom(work, phase) && promisedUntil(work) === null;
+  const isSilent = live.at >= silentFrom(ctx, phase) && promisedUntil(ctx) === null;
   if (phase.isSuspected) {
     if (isSilent && isAsked && durable.policy === "automatic") return;
-    const op = nextOp(work);
-    emit(work, { kind: "suspicion-over", op, epoch: phase.epoch, member: phase.primary });
-    return setPhase(work, { ...phase, op, isSuspected: false });
+    const op = nextOp(ctx);
+    emit(ctx, { kind: "suspicion-over", op, epoch: phase.epoch, member: phase.primary });
+    return setPhase(ctx, { ...phase, op, isSuspected: false });
   }
   const mayAct = durable.policy === "automatic" && durable.plan === null && durable.operation === null;
-  if (!isSilent || !mayAct || hasNoExpiry(work) || !canRevoke(work, phase)) return;
-  const op = nextOp(work);
-  emit(work, { kind: "primary-suspected", op, epoch: phase.epoch, member: phase.primary });
-  setPhase(work, { ...phase, op, isSuspected: true });
+  if (!isSilent || !mayAct || hasNoExpiry(ctx) || !canRevoke(ctx, phase)) return;
+  const op = nextOp(ctx);
+  emit(ctx, { kind: "primary-suspected", op, epoch: phase.epoch, member: phase.primary });
+  setPhase(ctx, { ...phase, op, isSuspected: true });
 }
 
 /** When a suspicion can begin, in `at`; null if it cannot. */
@@ -246,24 +246,24 @@ function silentFrom(state: ClusterState, { primary }: Reigning): number {
  * this suspicion. The remaining members are too few to acknowledge a commit.
  * Spec: SYNC-6
  */
-export function isRevoked(work: StepContext, phase: Reigning): boolean {
+export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
   if (!phase.isSuspected) return false;
-  return isBeyondReach(work, phase, (name) => {
-    const receiver = work.live.hosts[name]?.poll.server?.receiver;
+  return isBeyondReach(ctx, phase, (name) => {
+    const receiver = ctx.live.hosts[name]?.poll.server?.receiver;
     return receiver?.state === "frozen" && receiver.op === phase.op;
   });
 }
 
 /** Spec: SYNC-6 */
-function canRevoke(work: StepContext, phase: Reigning): boolean {
-  return isBeyondReach(work, phase, (name) => {
-    const isUp = work.live.hosts[name]?.poll.server?.report.state === "running";
-    return isUp && isHeard(work, name) && isElectable(work, name) && isOnline(work, name);
+function canRevoke(ctx: StepContext, phase: Reigning): boolean {
+  return isBeyondReach(ctx, phase, (name) => {
+    const isUp = ctx.live.hosts[name]?.poll.server?.report.state === "running";
+    return isUp && isHeard(ctx, name) && isElectable(ctx, name) && isOnline(ctx, name);
   });
 }
 
 function isBeyondReach(state: ClusterState, { epoch }: Reigning, isFrozen: (name: MemberName) => boolean): boolean {
-  // A primary that does not wait for its replicas goes on acknowledging when they are frozen. Spec: WATCH-4
+  // A primary that does not wait for its replicas continues acknowledging when they are frozen. Spec: WATCH-4
   if (state.durable.syncGap?.until === null) return false;
   const sets = state.durable.syncSets.filter((set) => set.epoch === epoch);
   return (
@@ -280,82 +280,82 @@ function isBeyondReach(state: ClusterState, { epoch }: Reigning, isFrozen: (name
  * Each replica's server is assigned all other members that can be elected: any of them can acknowledge when it is opened.
  * Spec: SYNC-3, HOSTS-1
  */
-function assignToReplicas(work: StepContext, reigns: MemberName | null, asked: SyncPolicy | null): void {
-  const { members } = work.durable;
+function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: SyncPolicy | null): void {
+  const { members } = ctx.durable;
   for (const { name, role } of Object.values(members)) {
     if (name === reigns) continue;
     if (asked === null) {
-      assignEmptySet(work, name);
+      assignEmptySet(ctx, name);
       continue;
     }
     // The last primary keeps the set of its reign, unless that is empty although `onLoss` is `block`.
-    const assigned = syncFor(work, name);
+    const assigned = syncFor(ctx, name);
     if (role === "primary" && assigned !== null && (assigned.k > 0 || asked.onLoss === "degrade")) continue;
     const others = Object.values(members)
       .filter((other) => other.name !== name && !other.neverPrimary)
       .map(nameOf);
     const k = Math.min(asked.k, others.length);
-    if (!isAssigned(work, name, { k, members: others })) assignSyncSet(work, name, { k, members: others });
+    if (!isAssigned(ctx, name, { k, members: others })) assignSyncSet(ctx, name, { k, members: others });
   }
 }
 
 /** Empties the sync set of a server that ever had one. Its agent remembers it if a restored coordinator does not. */
-function assignEmptySet(work: StepContext, name: MemberName): void {
-  const wasAssigned = syncFor(work, name) !== null || (work.live.hosts[name]?.poll.syncSeen ?? 0) > 0;
-  if (wasAssigned && !isAssigned(work, name, NOBODY)) assignSyncSet(work, name, NOBODY);
+function assignEmptySet(ctx: StepContext, name: MemberName): void {
+  const wasAssigned = syncFor(ctx, name) !== null || (ctx.live.hosts[name]?.poll.syncSeen ?? 0) > 0;
+  if (wasAssigned && !isAssigned(ctx, name, NOBODY)) assignSyncSet(ctx, name, NOBODY);
 }
 
 /** Notes from which position a set is in force: one that was read after the primary's whole server used the set. */
-function takeNote(work: StepContext, { primary, epoch }: Reigning): void {
-  const server = work.live.hosts[primary]?.poll.server;
+function takeNote(ctx: StepContext, { primary, epoch }: Reigning): void {
+  const server = ctx.live.hosts[primary]?.poll.server;
   const taken = server?.phase === "open" ? server.sync : null;
   const position = server?.position;
-  if (!taken || !position || work.live.hosts[primary]?.poll.attempted !== epoch) return;
-  const set = work.durable.syncSets.find((entry) => entry.version === taken.version && entry.epoch === epoch);
+  if (!taken || !position || ctx.live.hosts[primary]?.poll.attempted !== epoch) return;
+  const set = ctx.durable.syncSets.find((entry) => entry.version === taken.version && entry.epoch === epoch);
   if (!set || set.from !== null) return;
-  const syncSets = work.durable.syncSets.map((entry) => (entry === set ? { ...entry, from: position } : entry));
-  work.durable = { ...work.durable, syncSets };
-  emit(work, { kind: "sync-set-taken", member: primary, version: set.version }, work.durable.durabilityChange?.op);
+  const syncSets = ctx.durable.syncSets.map((entry) => (entry === set ? { ...entry, from: position } : entry));
+  ctx.durable = { ...ctx.durable, syncSets };
+  emit(ctx, { kind: "sync-set-taken", member: primary, version: set.version }, ctx.durable.durabilityChange?.op);
 }
 
 /** Drops the older sets once `k` members of the newest hold all that was acknowledged before it. Spec: SYNC-1 */
-function retireCovered(work: StepContext): void {
-  const { syncSets } = work.durable;
+function retireCovered(ctx: StepContext): void {
+  const { syncSets } = ctx.durable;
   const newest = syncSets.at(-1);
   const until = newest?.from;
   // A set with `k` = 0 covers nothing: for earlier commits their own sets still count.
   if (syncSets.length < 2 || !newest || newest.k === 0 || !until) return;
-  if (holdersOf(work, newest).length < newest.k) return;
+  if (holdersOf(ctx, newest).length < newest.k) return;
   const retired = syncSets.slice(0, -1).map(({ version }) => version);
-  emit(work, { kind: "sync-sets-covered", version: newest.version, retired });
-  work.durable = { ...work.durable, syncSets: [newest] };
+  emit(ctx, { kind: "sync-sets-covered", version: newest.version, retired });
+  ctx.durable = { ...ctx.durable, syncSets: [newest] };
 }
 
 /** The members of a set that stream from its primary and hold the position from which it was in force. */
-export function holdersOf(work: StepContext, { members, primary, from }: OpenSyncSet): MemberName[] {
+export function holdersOf(ctx: StepContext, { members, primary, from }: OpenSyncSet): MemberName[] {
   if (from === null) return [];
-  return members.filter((entry) => isSame(work, entry) && holds(work, entry.name, { primary, from })).map(nameOf);
+  return members.filter((entry) => isSame(ctx, entry) && holds(ctx, entry.name, { primary, from })).map(nameOf);
 }
 
 function holds(
-  work: StepContext,
+  ctx: StepContext,
   name: MemberName,
   { primary, from }: { primary: MemberName; from: Position },
 ): boolean {
-  const position = work.live.hosts[name]?.poll.server?.position ?? null;
-  return position !== null && streamsFrom(work, name, primary) && coversPosition(position, from);
+  const position = ctx.live.hosts[name]?.poll.server?.position ?? null;
+  return position !== null && streamsFrom(ctx, name, primary) && coversPosition(position, from);
 }
 
 /** In asynchronous mode, drops all sets once every member, electable or not, holds what they cover. Spec: SYNC-9 */
-function retireHeld(work: StepContext): void {
-  const { syncSets, members } = work.durable;
+function retireHeld(ctx: StepContext): void {
+  const { syncSets, members } = ctx.durable;
   const newest = syncSets.at(-1);
   if (!newest || newest.k > 0 || newest.from === null) return;
   const { primary, from, version } = newest;
   const others = Object.keys(members).filter((name) => name !== primary);
-  if (!others.every((name) => holds(work, name, { primary, from }))) return;
-  emit(work, { kind: "sync-sets-covered", version, retired: syncSets.map((set) => set.version) });
-  work.durable = { ...work.durable, syncSets: [] };
+  if (!others.every((name) => holds(ctx, name, { primary, from }))) return;
+  emit(ctx, { kind: "sync-sets-covered", version, retired: syncSets.map((set) => set.version) });
+  ctx.durable = { ...ctx.durable, syncSets: [] };
 }
 
 /**
@@ -363,17 +363,17 @@ function retireHeld(work: StepContext): void {
  * well, for the position from which it is in force.
  * Spec: SYNC-9
  */
-function relax(work: StepContext, { primary, epoch }: Reigning): void {
-  const { plan, syncSets, durabilityChange } = work.durable;
+function relax(ctx: StepContext, { primary, epoch }: Reigning): void {
+  const { plan, syncSets, durabilityChange } = ctx.durable;
   const newest = syncSets.at(-1);
   if (plan?.kind === "switch") return;
-  if (!newest) return assignEmptySet(work, primary);
+  if (!newest) return assignEmptySet(ctx, primary);
   const isTheirs = newest.epoch === epoch && newest.version > 0 && newest.k === 0;
-  if (isTheirs && isAssigned(work, primary, NOBODY)) return;
-  const assigned = assignSyncSet(work, primary, NOBODY);
-  keep(work, { ...assigned, epoch, primary, members: [], from: null });
+  if (isTheirs && isAssigned(ctx, primary, NOBODY)) return;
+  const assigned = assignSyncSet(ctx, primary, NOBODY);
+  keep(ctx, { ...assigned, epoch, primary, members: [], from: null });
   const { version } = assigned;
-  emit(work, { kind: "sync-set-told", member: primary, version, k: 0, members: [] }, durabilityChange?.op);
+  emit(ctx, { kind: "sync-set-told", member: primary, version, k: 0, members: [] }, durabilityChange?.op);
 }
 
 /**
@@ -381,22 +381,22 @@ function relax(work: StepContext, { primary, epoch }: Reigning): void {
  * not wait for that, because commits hang meanwhile.
  * Spec: SYNC-2, SYNC-5
  */
-function updatePrimarySet(work: StepContext, phase: Reigning): void {
+function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   const { primary, epoch } = phase;
-  const { plan, durabilityChange } = work.durable;
+  const { plan, durabilityChange } = ctx.durable;
   if (phase.isSuspected || plan?.kind === "switch") return;
-  const newest = work.durable.syncSets.at(-1);
-  const fit = membersFit(work, primary, newest?.members.map(nameOf) ?? []);
-  reportShortage(work, phase, fit.length);
-  const wanted = wantedSet(work.durable.syncPolicy, fit);
-  if (wanted === null || isCurrent(work, newest, wanted)) return;
+  const newest = ctx.durable.syncSets.at(-1);
+  const fit = membersFit(ctx, primary, newest?.members.map(nameOf) ?? []);
+  reportShortage(ctx, phase, fit.length);
+  const wanted = wantedSet(ctx.durable.syncPolicy, fit);
+  if (wanted === null || isCurrent(ctx, newest, wanted)) return;
   const isUnderWay = newest !== undefined && newest.version > 0 && newest.from === null;
   if (isUnderWay && wanted.k >= newest.k) return;
   // Stored in the same step that assigns it: failover counts every set that a server uses.
-  const assigned = assignSyncSet(work, primary, wanted);
-  keep(work, { ...assigned, epoch, primary, members: incarnated(work, assigned.members), from: null });
+  const assigned = assignSyncSet(ctx, primary, wanted);
+  keep(ctx, { ...assigned, epoch, primary, members: incarnated(ctx, assigned.members), from: null });
   const { version, k } = assigned;
-  emit(work, { kind: "sync-set-told", member: primary, version, k, members: assigned.members }, durabilityChange?.op);
+  emit(ctx, { kind: "sync-set-told", member: primary, version, k, members: assigned.members }, durabilityChange?.op);
 }
 
 /**
@@ -410,15 +410,15 @@ function wantedSet({ k, onLoss }: SyncPolicy, fit: MemberName[]): Wanted | null 
 }
 
 /** The replicas that may acknowledge commits; `before` are the members of the present set. Spec: SYNC-5 */
-export function membersFit(work: StepContext, primary: MemberName, before: readonly MemberName[]): MemberName[] {
+export function membersFit(ctx: StepContext, primary: MemberName, before: readonly MemberName[]): MemberName[] {
   return (
-    Object.values(work.durable.members)
-      .filter(({ name, role }) => role === "replica" && name !== primary && isPossibleSuccessor(work, name))
+    Object.values(ctx.durable.members)
+      .filter(({ name, role }) => role === "replica" && name !== primary && isPossibleSuccessor(ctx, name))
       // A member of the set stays in it until it has received nothing for `silentMs`. A new one must stream and be
       // electable: a failover could not use the acknowledgements of any other.
-      .filter(({ name }) => before.includes(name) || (streamsFrom(work, name, primary) && isElectable(work, name)))
+      .filter(({ name }) => before.includes(name) || (streamsFrom(ctx, name, primary) && isElectable(ctx, name)))
       // Checked here too: in MAINTENANCE the member's state does not show it, but commits would wait for it.
-      .filter(({ name }) => !standsStill(work, name))
+      .filter(({ name }) => !standsStill(ctx, name))
       .map(nameOf)
   );
 }
@@ -428,10 +428,10 @@ function nameOf({ name }: { name: MemberName }): MemberName {
 }
 
 /** Whether the newest set is the wanted one, and its members still have the same data directories. */
-export function isCurrent(work: StepContext, newest: OpenSyncSet | undefined, wanted: Wanted): boolean {
+export function isCurrent(ctx: StepContext, newest: OpenSyncSet | undefined, wanted: Wanted): boolean {
   if (!newest || newest.version === 0 || newest.k !== wanted.k) return false;
   const names = newest.members.map(({ name }) => name);
-  return sameNames(names, wanted.members) && newest.members.every((entry) => isSame(work, entry));
+  return sameNames(names, wanted.members) && newest.members.every((entry) => isSame(ctx, entry));
 }
 
 function isAssigned({ durable }: StepContext, name: MemberName, { k, members }: Wanted): boolean {
@@ -444,19 +444,19 @@ function sameNames(a: readonly MemberName[], b: readonly MemberName[]): boolean 
 }
 
 /** Assigns a new set to a member's server. For a primary the caller must store it as well. Spec: SYNC-2 */
-export function assignSyncSet(work: StepContext, name: MemberName, { k, members }: Wanted): SyncSet {
-  const version = work.durable.syncVersion + 1;
+export function assignSyncSet(ctx: StepContext, name: MemberName, { k, members }: Wanted): SyncSet {
+  const version = ctx.durable.syncVersion + 1;
   const assigned = { version, k, members };
-  work.durable = {
-    ...work.durable,
+  ctx.durable = {
+    ...ctx.durable,
     syncVersion: version,
-    syncTold: { ...work.durable.syncTold, [name]: assigned },
+    syncTold: { ...ctx.durable.syncTold, [name]: assigned },
   };
   return assigned;
 }
 
-function keep(work: StepContext, set: OpenSyncSet): void {
-  work.durable = { ...work.durable, syncSets: [...work.durable.syncSets, set] };
+function keep(ctx: StepContext, set: OpenSyncSet): void {
+  ctx.durable = { ...ctx.durable, syncSets: [...ctx.durable.syncSets, set] };
 }
 
 /** Spec: SYNC-4 */

@@ -6,14 +6,14 @@ import { type Answer, refused } from "../responses.ts";
 import { membersFit } from "./sync-sets.ts";
 
 /** Why synchronous commits would wait without `name`; null when enough replicas are left that can acknowledge them. */
-export function refuseFewer(work: StepContext, name: MemberName): Answer | null {
-  const { dataservice, durability, members, syncPolicy } = work.durable;
+export function refuseFewer(ctx: StepContext, name: MemberName): Answer | null {
+  const { dataservice, durability, members, syncPolicy } = ctx.durable;
   if (durability !== "sync") return null;
-  const primary = livingPrimary(work);
+  const primary = livingPrimary(ctx);
   const left =
     primary === null
       ? Object.values(members).filter((other) => other.name !== name && !other.neverPrimary).length - 1
-      : membersFit(work, primary, []).filter((other) => other !== name).length;
+      : membersFit(ctx, primary, []).filter((other) => other !== name).length;
   if (left >= syncPolicy.k) return null;
   return refused(
     "wrong-state",

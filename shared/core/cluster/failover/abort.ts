@@ -6,20 +6,20 @@ import type { PhaseOf } from "../state.ts";
 import { type StepContext, emit, endOperation, endPlan, member, setPhase, setState } from "../context.ts";
 
 /** Spec: STATE-5 */
-export function abort(work: StepContext, phase: PhaseOf<"collecting">, code: AbortCode, members: MemberName[]): void {
+export function abort(ctx: StepContext, phase: PhaseOf<"collecting">, code: AbortCode, members: MemberName[]): void {
   const { op, epoch, deposed, proof, cause } = phase;
-  emit(work, { kind: "failover-aborted", op, deposed, code, members }, op);
-  if (code !== "not-automatic" && isMarkedByAbort(work, deposed))
-    setState(work, deposed, "shunned", { kind: "failover-aborted" });
-  if (work.durable.plan) endPlan(work, code);
-  else endOperation(work, code);
-  setPhase(work, { kind: "vacant", epoch, deposed, op, proof, cause, code, welcomed: null });
+  emit(ctx, { kind: "failover-aborted", op, deposed, code, members }, op);
+  if (code !== "not-automatic" && isMarkedByAbort(ctx, deposed))
+    setState(ctx, deposed, "shunned", { kind: "failover-aborted" });
+  if (ctx.durable.plan) endPlan(ctx, code);
+  else endOperation(ctx, code);
+  setPhase(ctx, { kind: "vacant", epoch, deposed, op, proof, cause, code, welcomed: null });
 }
 
 /** An operator's decision stands. Outside AUTOMATIC the return of a primary that lost its lease is still awaited. */
-function isMarkedByAbort(work: StepContext, deposed: MemberName): boolean {
-  const { reason } = member(work, deposed);
-  const { policy } = work.durable;
+function isMarkedByAbort(ctx: StepContext, deposed: MemberName): boolean {
+  const { reason } = member(ctx, deposed);
+  const { policy } = ctx.durable;
   if (isSetByOperator(reason) || policy === "maintenance") return false;
   // `log-lost` says more about the remedy.
   if (reason.kind === "log-lost") return false;

@@ -16,7 +16,7 @@ export type BootstrapVerdict =
   | { kind: "ready"; how: "adopt" | "promote" };
 
 /**
- * Judges by the members' reports whether the dataservice can be founded with the named primary.
+ * Judges by the members' reports whether the dataservice can be bootstrapped with the named primary.
  * Spec: FOUND-2, FOUND-10
  */
 export function judgeBootstrap(state: ClusterState, { primary, isForced }: PhaseOf<"founding">): BootstrapVerdict {
@@ -37,7 +37,7 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
     ({ name, server }) => name !== primary && server?.report.state === "running" && server.report.writable,
   );
   if (writable.length > 0) return { kind: "blocked", why: "another-member-is-writable", members: writable };
-  // A server that does not answer may still accept writes, and no agent fences before the founding.
+  // A server that does not answer may still accept writes, and no agent fences before the bootstrap.
   const unclear = namesOf(
     ({ name, server }) => name !== primary && server?.report.state !== "running" && server?.report.state !== "stopped",
   );
@@ -47,7 +47,7 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   if (waiting.length > 0) return { kind: "blocked", why: "commits-would-wait", members: waiting };
   const { durability, syncPolicy } = state.durable;
   const unable = namesOf(
-    ({ name }) => durability === "sync" && syncPolicy.k > factsOfEngine(state, name).mostToWaitFor,
+    ({ name }) => durability === "sync" && syncPolicy.k > factsOfEngine(state, name).maxAcknowledgements,
   );
   if (unable.length > 0) return { kind: "blocked", why: "not-synchronous", members: unable };
   const first = servers.find(({ name }) => name === primary)?.server;

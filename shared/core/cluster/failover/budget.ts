@@ -21,9 +21,9 @@ export function heldBackMs(state: ClusterState, phase: Electing): number {
 }
 
 /** Counts a failover whose winner is chosen. Spec: CHOOSE-7 */
-export function countFailover(work: StepContext, phase: Electing): void {
+export function countFailover(ctx: StepContext, phase: Electing): void {
   if (!isBudgeted(phase)) return;
-  work.durable = { ...work.durable, failoversWallMs: [...recentFailovers(work), work.live.wallMs] };
+  ctx.durable = { ...ctx.durable, failoversWallMs: [...recentFailovers(ctx), ctx.live.wallMs] };
 }
 
 /** The automatic failovers inside the budget's window. */

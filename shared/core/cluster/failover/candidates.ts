@@ -265,8 +265,8 @@ export function advantageOf(winner: Candidate, other: Candidate): Preference | "
 }
 
 const TEXTS: Record<Ineligible, string> = {
-  "no-report": "not heard",
-  silent: "not heard",
+  "no-report": "not reporting",
+  silent: "not reporting",
   "server-down": "its server is stopped",
   shunned: "SHUNNED",
   offline: "OFFLINE",
@@ -274,16 +274,16 @@ const TEXTS: Record<Ineligible, string> = {
   "identity-forked": "two agents report as this member",
   "of-another-life": "its agent has seen newer commands than this coordinator has given",
   damaged: "a rebuild of it failed",
-  "no-position": "its server has not said how far its log reaches",
-  "not-on-lineage": "its log has diverged from the last primary's",
+  "no-position": "its server has not reported its position",
+  "not-on-lineage": "it has diverged from the last primary's",
   "log-lost": "its data directory is an older copy",
-  "log-unread": "its server still reads its log",
+  "log-unread": "its server is still recovering",
   "server-writable": "its server may still accept writes",
   "sync-unsettled": "its server has not applied its sync settings yet",
   "not-in-electorate": "it was away or excluded when the last primary reported last",
   "never-primary": "set never to be the primary",
-  "still-receiving": "it still receives log",
-  "not-frozen": "it has not stopped receiving log yet",
+  "still-receiving": "its replication still receives",
+  "not-frozen": "it has not stopped receiving yet",
   "not-seen-since": "its agent has not looked at its server since the primary ended",
 };
 

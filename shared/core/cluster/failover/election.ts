@@ -39,91 +39,99 @@ import { whyNobodySucceeds } from "./policy.ts";
 import { beginSalvage, hasLostFetcher, isFetcherAtWork, isFetching, emitTailOutcome } from "./salvage.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
-import { judgeHandover, resultOf, STOP_PATIENCE_MS } from "../operations/switchover.ts";
+import { judgeHandover, resultOf, STOP_TIMEOUT_MS } from "../operations/switchover.ts";
 import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease/promises.ts";
 import { emitFailoverSteps, type StepContext, emit, emitOnce, member, setPhase, setStep } from "../context.ts";
 import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { isProtected, type Missing, missingQuorums } from "../durability/sync-sets.ts";
 
-export function emitCandidates(work: StepContext): void {
-  const { phase } = work.durable;
+export function emitCandidates(ctx: StepContext): void {
+  const { phase } = ctx.durable;
   if (phase.kind !== "collecting") return;
-  const verdicts = Object.keys(work.durable.members).map((name) => ({ name, why: ineligible(work, phase, name) }));
+  const verdicts = Object.keys(ctx.durable.members).map((name) => ({ name, why: ineligible(ctx, phase, name) }));
   const candidates = verdicts.filter(({ why }) => why === null).map(({ name }) => name);
-  emit(work, { kind: "positions-collecting", op: phase.op, mode: freezeMode(phase), candidates }, phase.op);
+  emit(ctx, { kind: "positions-collecting", op: phase.op, mode: freezeMode(phase), candidates }, phase.op);
   for (const { name, why } of verdicts) {
-    if (why !== null) emit(work, { kind: "candidate-passed-over", op: phase.op, member: name, why }, phase.op);
+    if (why !== null) emit(ctx, { kind: "candidate-passed-over", op: phase.op, member: name, why }, phase.op);
   }
 }
 
 /** Spec: CHOOSE-3 */
-export function collect(work: StepContext, given: PhaseOf<"collecting">): void {
-  const phase = allowEveryCandidate(work, given);
-  if (isStoodDown(work, phase)) return abort(work, phase, "not-automatic", []);
-  if (isOfTime(phase.proof) && awaitPromises(work, phase.epoch)) return noteRelease(work, phase);
-  if (phase.proof !== "asserted" && awaitForgottenReign(work, phase.epoch)) return;
-  if (awaitMembers(work, phase)) return;
-  if (phase.inquiry.kind === "asking") return inquire(work, phase);
-  if (phase.cause === "switch") return handOver(work, phase);
-  if (abortIfRefused(work, phase)) return;
-  if (hasLostFetcher(work, phase)) return setPhase(work, { ...phase, salvage: { kind: "none" } });
-  if (isFetcherAtWork(work, phase)) work.live = { ...work.live, phaseAt: work.live.at };
-  if (isFetching(work, phase)) return;
-  const eligible = eligibleMembers(work, phase);
-  const ready = eligible.filter((name) => notFinal(work, phase, name) === null);
-  const waited = work.live.at - work.live.phaseAt;
-  const { failsafeReturnMs, failoverMs } = work.durable.settings;
-  const holder = returningHolder(work, phase);
+export function collect(ctx: StepContext, given: PhaseOf<"collecting">): void {
+  const phase = allowEveryCandidate(ctx, given);
+  // First, nothing may leave it open whether the old primary still writes, or who may hold its last commits.
+  if (isStoodDown(ctx, phase)) return abort(ctx, phase, "not-automatic", []);
+  if (isOfTime(phase.proof) && awaitPromises(ctx, phase.epoch)) return noteRelease(ctx, phase);
+  if (phase.proof !== "asserted" && awaitForgottenReign(ctx, phase.epoch)) return;
+  if (awaitMembers(ctx, phase)) return;
+  if (phase.inquiry.kind === "asking") return inquire(ctx, phase);
+  if (phase.cause === "switch") return handOver(ctx, phase);
+  if (abortIfRefused(ctx, phase)) return;
+  // A winner that fetches the old primary's tail is waited for.
+  if (hasLostFetcher(ctx, phase)) return setPhase(ctx, { ...phase, salvage: { kind: "none" } });
+  if (isFetcherAtWork(ctx, phase)) ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+  if (isFetching(ctx, phase)) return;
+  awaitCandidates(ctx, phase);
+}
+
+/** Waits for the old primary, if it may return, and for the candidates' final positions. Then decides. */
+function awaitCandidates(ctx: StepContext, phase: PhaseOf<"collecting">): void {
+  const eligible = eligibleMembers(ctx, phase);
+  const ready = eligible.filter((name) => notFinal(ctx, phase, name) === null);
+  const waited = ctx.live.at - ctx.live.phaseAt;
+  const { failsafeReturnMs, failoverMs } = ctx.durable.settings;
+  const holder = returningHolder(ctx, phase);
   const { awaitsHolder } = CONSEQUENCES[phase.cause];
   // A primary that a switch or a power loss has stopped holds every write. It is worth a longer wait.
-  const returnMs = awaitsHolder === "of-switch" || isLastAwaited(work, phase) ? failoverMs : failsafeReturnMs;
+  const returnMs = awaitsHolder === "of-switch" || isLastAwaited(ctx, phase) ? failoverMs : failsafeReturnMs;
   const isHolderReady = holder !== null && ready.includes(holder);
-  if (awaitBudget(work, phase, { waited, ready })) return;
+  if (awaitBudget(ctx, phase, { waited, ready })) return;
   if (holder !== null && !isHolderReady && awaitsHolder !== "while-held-back" && waited < returnMs) return;
-  const complete = ready.length > 0 && ready.length === eligible.length && !isUnheardAwaited(work, phase);
-  const mayDecide = complete || (ready.length > 0 && waited >= patienceMs(work, phase));
-  const isAwaitingTarget = phase.target !== null && (!ready.includes(phase.target) || awaitCatchUp(work, phase));
-  const unread = missingQuorums(work, ready);
-  if (mayDecide && !isAwaitingTarget && !awaitReadQuorums(work, phase, unread)) {
-    if (!beginSalvage(work, phase, ready)) decide(work, phase, ready, eligible);
+  const complete = ready.length > 0 && ready.length === eligible.length && !isUnheardAwaited(ctx, phase);
+  const mayDecide = complete || (ready.length > 0 && waited >= patienceMs(ctx, phase));
+  const isAwaitingTarget = phase.target !== null && (!ready.includes(phase.target) || awaitCatchUp(ctx, phase));
+  const unread = missingQuorums(ctx, ready);
+  if (mayDecide && !isAwaitingTarget && !awaitReadQuorums(ctx, phase, unread)) {
+    if (!beginSalvage(ctx, phase, ready)) decide(ctx, phase, ready, eligible);
     return;
   }
   if (waited < failoverMs) return;
-  if (unread.length > 0 && !goesOnUnread(phase)) return abort(work, phase, "read-quorum-missing", missingIn(unread));
-  if (phase.target === null || ready.length === 0) return abort(work, phase, "no-candidate", []);
+  // The failover has timed out.
+  if (unread.length > 0 && !goesOnUnread(phase)) return abort(ctx, phase, "read-quorum-missing", missingIn(unread));
+  if (phase.target === null || ready.length === 0) return abort(ctx, phase, "no-candidate", []);
   const code = ready.includes(phase.target) ? "target-behind" : "target-not-eligible";
-  abort(work, phase, code, [phase.target]);
+  abort(ctx, phase, code, [phase.target]);
 }
 
 /** Aborts the election, with the agent's own reason, if its target's start was refused. Spec: OPEN-4 */
-function abortIfRefused(work: StepContext, phase: PhaseOf<"collecting">): boolean {
+function abortIfRefused(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
   const { op, target } = phase;
-  const started = target === null ? null : resultOf(work, target, { kind: "start", op });
+  const started = target === null ? null : resultOf(ctx, target, { kind: "start", op });
   if (target === null || started?.code !== START_REFUSED) return false;
   const { id, code, detail } = started;
-  emitOnce(work, { kind: "command-result", member: target, id, outcome: "failed", code, detail }, op);
-  abort(work, phase, "target-not-eligible", [target]);
+  emitOnce(ctx, { kind: "command-result", member: target, id, outcome: "failed", code, detail }, op);
+  abort(ctx, phase, "target-not-eligible", [target]);
   return true;
 }
 
 /** In AUTOMATIC every member can be elected, even if another policy had reserved this election for the last primary. */
-function allowEveryCandidate(work: StepContext, phase: PhaseOf<"collecting">): PhaseOf<"collecting"> {
+function allowEveryCandidate(ctx: StepContext, phase: PhaseOf<"collecting">): PhaseOf<"collecting"> {
   const { target, byOperator, isForced } = phase;
-  if (target === null || byOperator || isForced || work.durable.policy !== "automatic") return phase;
+  if (target === null || byOperator || isForced || ctx.durable.policy !== "automatic") return phase;
   const opened = { ...phase, target: null };
-  work.durable = { ...work.durable, phase: opened };
+  ctx.durable = { ...ctx.durable, phase: opened };
   return opened;
 }
 
 /**
- * Waits for members that alone may hold acknowledged commits, unless an operator goes on without them. Reports it once.
+ * Waits for members that alone may hold acknowledged commits, unless an operator continues without them. Reports it once.
  * Spec: SYNC-1, SYNC-7
  */
-function awaitReadQuorums(work: StepContext, phase: PhaseOf<"collecting">, unread: Missing[]): boolean {
+function awaitReadQuorums(ctx: StepContext, phase: PhaseOf<"collecting">, unread: Missing[]): boolean {
   if (unread.length === 0 || goesOnUnread(phase)) return false;
   const { op } = phase;
   const sets = unread.map(({ version }) => version);
-  emitOnce(work, { kind: "read-quorum-awaited", op, sets, missing: missingIn(unread) }, op);
+  emitOnce(ctx, { kind: "read-quorum-awaited", op, sets, missing: missingIn(unread) }, op);
   return true;
 }
 
@@ -137,30 +145,30 @@ function missingIn(unread: Missing[]): MemberName[] {
 }
 
 /** If the old primary has released its epoch after time had ended it, promises no longer hold up the election. */
-function noteRelease(work: StepContext, phase: PhaseOf<"collecting">): void {
-  if (!hasReleased(work, { epoch: phase.epoch, primary: phase.deposed })) return;
-  if (provenBy(work, phase.epoch, "released") !== "released") return;
-  work.durable = { ...work.durable, phase: { ...phase, proof: "released", inquiry: { kind: "clear" } } };
+function noteRelease(ctx: StepContext, phase: PhaseOf<"collecting">): void {
+  if (!hasReleased(ctx, { epoch: phase.epoch, primary: phase.deposed })) return;
+  if (provenBy(ctx, phase.epoch, "released") !== "released") return;
+  ctx.durable = { ...ctx.durable, phase: { ...phase, proof: "released", inquiry: { kind: "clear" } } };
 }
 
 /** Whether a change of policy has withdrawn the decision from the coordinator during the search. */
 function isStoodDown(
-  work: StepContext,
+  ctx: StepContext,
   { cause, target, deposed, byOperator, isForced }: PhaseOf<"collecting">,
 ): boolean {
-  if (byOperator || isForced || work.durable.policy === "automatic") return false;
+  if (byOperator || isForced || ctx.durable.policy === "automatic") return false;
   // The election was for the last primary alone, until AUTOMATIC opened it to all. Under another policy it ends.
-  return whyNobodySucceeds(work, cause) !== null || (CONSEQUENCES[cause].isForHolder && target !== deposed);
+  return whyNobodySucceeds(ctx, cause) !== null || (CONSEQUENCES[cause].isForHolder && target !== deposed);
 }
 
 /**
  * A named target that lacks log first fetches it from the most advanced candidate (Slony-I's rule).
  * Spec: CHOOSE-5
  */
-function awaitCatchUp(work: StepContext, phase: PhaseOf<"collecting">): boolean {
-  const upstream = catchUpFrom(work, phase);
+function awaitCatchUp(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
+  const upstream = catchUpFrom(ctx, phase);
   if (upstream === null || phase.target === null) return false;
-  emitOnce(work, { kind: "catching-up", op: phase.op, member: phase.target, upstream }, phase.op);
+  emitOnce(ctx, { kind: "catching-up", op: phase.op, member: phase.target, upstream }, phase.op);
   return true;
 }
 
@@ -168,51 +176,51 @@ function awaitCatchUp(work: StepContext, phase: PhaseOf<"collecting">): boolean 
  * Elects the switch's target if it has all that the stopped primary wrote. Otherwise the old primary is opened again.
  * Spec: SWITCH-4
  */
-function handOver(work: StepContext, phase: PhaseOf<"collecting">): void {
-  const { plan } = work.durable;
+function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
+  const { plan } = ctx.durable;
   if (plan?.kind !== "switch") throw new Error("a handover without its plan");
-  const verdict = judgeHandover(work, plan);
-  const isFinal = ineligible(work, phase, plan.target) === null && notFinal(work, phase, plan.target) === null;
-  if (verdict === "complete" && isFinal) return succeed(work, phase, plan.target);
-  const waited = work.live.at - work.live.phaseAt;
-  const isLost = !isHeard(work, plan.primary);
-  if (verdict === "unread" && !isLost && waited < STOP_PATIENCE_MS) return;
+  const verdict = judgeHandover(ctx, plan);
+  const isFinal = ineligible(ctx, phase, plan.target) === null && notFinal(ctx, phase, plan.target) === null;
+  if (verdict === "complete" && isFinal) return succeed(ctx, phase, plan.target);
+  const waited = ctx.live.at - ctx.live.phaseAt;
+  const isLost = !isHeard(ctx, plan.primary);
+  if (verdict === "unread" && !isLost && waited < STOP_TIMEOUT_MS) return;
   const isBehind = verdict === "waiting" || verdict === "complete";
-  if (isBehind && waited < patienceMs(work, phase)) return;
+  if (isBehind && waited < patienceMs(ctx, phase)) return;
   const { op } = plan;
   const found = isBehind ? "target-incomplete" : verdict === "unread" ? "stop-not-clean" : verdict;
   const code = isLost ? "primary-lost" : found;
-  emit(work, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
-  setStep(work, { ...plan, step: { kind: "undoing", code } });
-  setPhase(work, { ...phase, cause: "switch-undone" });
+  emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
+  setStep(ctx, { ...plan, step: { kind: "undoing", code } });
+  setPhase(ctx, { ...phase, cause: "switch-undone" });
 }
 
 /** The last primary, if the election waits for its return: after a lost lease or an undone switch, for example. */
-function returningHolder(work: StepContext, phase: PhaseOf<"collecting">): MemberName | null {
-  const { plan } = work.durable;
+function returningHolder(ctx: StepContext, phase: PhaseOf<"collecting">): MemberName | null {
+  const { plan } = ctx.durable;
   const { awaitsHolder } = CONSEQUENCES[phase.cause];
   if (awaitsHolder === "of-switch" && plan?.kind === "switch") {
-    return isHeard(work, plan.primary) ? plan.primary : null;
+    return isHeard(ctx, plan.primary) ? plan.primary : null;
   }
   if (awaitsHolder === "always") return phase.deposed;
   // While a failover is held back, the last primary's server is started again, and may be reopened.
-  if (heldBackMs(work, phase) > 0 && awaitsHolder === "while-held-back") return phase.deposed;
-  if (isLastAwaited(work, phase)) return phase.deposed;
-  return awaitsHolder === "while-failsafe" && !mayNotReturn(work, phase.deposed) ? phase.deposed : null;
+  if (heldBackMs(ctx, phase) > 0 && awaitsHolder === "while-held-back") return phase.deposed;
+  if (isLastAwaited(ctx, phase)) return phase.deposed;
+  return awaitsHolder === "while-failsafe" && !mayNotReturn(ctx, phase.deposed) ? phase.deposed : null;
 }
 
 /** Waits while the budget holds this failover back. Reports that once. Spec: CHOOSE-7 */
 function awaitBudget(
-  work: StepContext,
+  ctx: StepContext,
   phase: PhaseOf<"collecting">,
   { waited, ready }: { waited: number; ready: readonly MemberName[] },
 ): boolean {
-  const forMs = heldBackMs(work, phase);
+  const forMs = heldBackMs(ctx, phase);
   // The wait is over once the winner fetches log that only the old primary's disk holds.
   if (waited >= forMs || phase.salvage.kind !== "none") return false;
-  const wasOpen = work.durable.reigns.some(({ epoch, opened }) => epoch === phase.epoch && opened);
+  const wasOpen = ctx.durable.reigns.some(({ epoch, opened }) => epoch === phase.epoch && opened);
   if (wasOpen && ready.includes(phase.deposed)) return false;
-  emitOnce(work, { kind: "failover-held-back", op: phase.op, forMs }, phase.op);
+  emitOnce(ctx, { kind: "failover-held-back", op: phase.op, forMs }, phase.op);
   return true;
 }
 
@@ -234,87 +242,82 @@ function isUnheardAwaited(state: ClusterState, phase: PhaseOf<"collecting">): bo
 }
 
 /** Whether the last primary cannot return by itself, so that waiting for it is pointless. */
-function mayNotReturn(work: StepContext, holder: MemberName): boolean {
-  return member(work, holder).reason.kind !== "failsafe-shun";
+function mayNotReturn(ctx: StepContext, holder: MemberName): boolean {
+  return member(ctx, holder).reason.kind !== "failsafe-shun";
 }
 
 /** Spec: ALONE-3 */
-function decide(work: StepContext, phase: PhaseOf<"collecting">, ready: MemberName[], eligible: MemberName[]): void {
+function decide(ctx: StepContext, phase: PhaseOf<"collecting">, ready: MemberName[], eligible: MemberName[]): void {
   const { op } = phase;
   for (const name of eligible.filter((other) => !ready.includes(other))) {
-    emit(
-      work,
-      { kind: "candidate-passed-over", op, member: name, why: notFinal(work, phase, name) ?? "no-report" },
-      op,
-    );
+    emit(ctx, { kind: "candidate-passed-over", op, member: name, why: notFinal(ctx, phase, name) ?? "no-report" }, op);
   }
-  const candidates = candidatesOf(work, ready, returningHolder(work, phase));
-  emitPositions(work, op, ready);
+  const candidates = candidatesOf(ctx, ready, returningHolder(ctx, phase));
+  emitPositions(ctx, op, ready);
   const choice = choose(candidates);
   const chosenByForce = phase.isForced ? candidates.find((candidate) => candidate.member === phase.target) : undefined;
-  if (chosenByForce) return electWinner(work, phase, chosenByForce, candidates);
+  if (chosenByForce) return electWinner(ctx, phase, chosenByForce, candidates);
   switch (choice.kind) {
     case "none":
-      return abort(work, phase, "no-candidate", []);
+      return abort(ctx, phase, "no-candidate", []);
     case "diverged":
-      return abort(work, phase, "candidates-diverged", choice.members);
+      return abort(ctx, phase, "candidates-diverged", choice.members);
     case "chosen":
-      return electWinner(work, phase, choice.winner, candidates);
+      return electWinner(ctx, phase, choice.winner, candidates);
   }
 }
 
 /** Reports the members' positions, as last heard. */
-export function emitPositions(work: StepContext, op: number, names: readonly MemberName[]): void {
+export function emitPositions(ctx: StepContext, op: number, names: readonly MemberName[]): void {
   for (const name of names) {
-    const server = work.live.hosts[name]?.poll.server;
+    const server = ctx.live.hosts[name]?.poll.server;
     if (!server?.position) continue;
     const { lsn, timeline } = server.position;
     const { applied, latencyMs } = server;
-    emit(work, { kind: "candidate-position", op, member: name, lsn, timeline, applied, latencyMs }, op);
+    emit(ctx, { kind: "candidate-position", op, member: name, lsn, timeline, applied, latencyMs }, op);
   }
 }
 
 /** Spec: CHOOSE-6 */
-function electWinner(work: StepContext, phase: PhaseOf<"collecting">, best: Candidate, candidates: Candidate[]): void {
+function electWinner(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candidate, candidates: Candidate[]): void {
   const { op } = phase;
   const winner = phase.target === null ? best : candidates.find((candidate) => candidate.member === phase.target);
-  if (!winner) return abort(work, phase, "target-not-eligible", [phase.target ?? best.member]);
+  if (!winner) return abort(ctx, phase, "target-not-eligible", [phase.target ?? best.member]);
   // Naming a target bypasses nothing: it needs everything that the most advanced candidate has.
-  if (!coversPosition(winner.position, best.position)) return abort(work, phase, "target-behind", [best.member]);
-  emitTailOutcome(work, phase, winner.member);
+  if (!coversPosition(winner.position, best.position)) return abort(ctx, phase, "target-behind", [best.member]);
+  emitTailOutcome(ctx, phase, winner.member);
   const missing = missingIn(
     missingQuorums(
-      work,
+      ctx,
       candidates.map((candidate) => candidate.member),
     ),
   );
-  if (missing.length > 0) emit(work, { kind: "read-quorum-overridden", op, member: winner.member, missing }, op);
-  const lost = logLost(work, winner, { candidates, deposed: phase.deposed });
-  if (lost > 0)
-    emit(work, { kind: "possible-loss", op, member: winner.member, ...amountOf(winner.position, lost) }, op);
+  if (missing.length > 0) emit(ctx, { kind: "read-quorum-overridden", op, member: winner.member, missing }, op);
+  const lost = logLost(ctx, winner, { candidates, deposed: phase.deposed });
+  if (lost > 0) emit(ctx, { kind: "possible-loss", op, member: winner.member, ...amountOf(winner.position, lost) }, op);
   // With sync sets in force the missing log was never acknowledged, so no limit applies.
-  const isLimited = !phase.byOperator && !isProtected(work);
-  if (isBeyondLimit(work, winner.position, lost) && isLimited) {
-    return abort(work, phase, "loss-exceeds-limit", [winner.member]);
+  const isLimited = !phase.byOperator && !isProtected(ctx);
+  if (isBeyondLimit(ctx, winner.position, lost) && isLimited) {
+    return abort(ctx, phase, "loss-exceeds-limit", [winner.member]);
   }
-  emitUnprotected(work, op, winner);
-  emitUnobserved(work, phase, winner);
-  countFailover(work, phase);
+  emitUnprotected(ctx, op, winner);
+  emitUnobserved(ctx, phase, winner);
+  countFailover(ctx, phase);
   const { lsn, timeline } = winner.position;
-  emit(work, { kind: "candidate-chosen", op, member: winner.member, lsn, timeline }, op);
-  if (phase.byOperator && work.durable.operation?.kind === "failover") {
+  emit(ctx, { kind: "candidate-chosen", op, member: winner.member, lsn, timeline }, op);
+  if (phase.byOperator && ctx.durable.operation?.kind === "failover") {
     const names = candidates.map((candidate) => candidate.member);
-    emitFailoverSteps(work, phase, { winner: winner.member, candidates: names });
+    emitFailoverSteps(ctx, phase, { winner: winner.member, candidates: names });
   }
-  succeed(work, phase, winner.member);
+  succeed(ctx, phase, winner.member);
 }
 
-function succeed(work: StepContext, phase: PhaseOf<"collecting">, winner: MemberName): void {
+function succeed(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberName): void {
   const { deposed } = phase;
-  if (winner !== deposed && member(work, deposed).state === "online") markFailed(work, deposed, phase);
-  startEpoch(work, {
+  if (winner !== deposed && member(ctx, deposed).state === "online") markFailed(ctx, deposed, phase);
+  startEpoch(ctx, {
     member: winner,
-    parent: parentOf(work, phase, winner),
+    parent: parentOf(ctx, phase, winner),
     op: phase.op,
     how: "promote",
     proof: phase.proof,
@@ -322,9 +325,9 @@ function succeed(work: StepContext, phase: PhaseOf<"collecting">, winner: Member
 }
 
 /** The epoch whose log the winner continues. Spec: CHOOSE-2 */
-function parentOf(work: StepContext, { epoch, isForced }: PhaseOf<"collecting">, winner: MemberName): number {
-  const { reigns } = work.durable;
-  const ownEpoch = ownEpochOf(work, winner);
+function parentOf(ctx: StepContext, { epoch, isForced }: PhaseOf<"collecting">, winner: MemberName): number {
+  const { reigns } = ctx.durable;
+  const ownEpoch = ownEpochOf(ctx, winner);
   // A member that an operator opens by force continues its own log, whatever line that belongs to.
   const isOwn = unseenEpochs(reigns, epoch).includes(ownEpoch) || (isForced && ownEpoch > 0);
   return isOwn ? ownEpoch : lastOpenedEpoch(reigns, epoch);
@@ -337,15 +340,15 @@ function parentOf(work: StepContext, { epoch, isForced }: PhaseOf<"collecting">,
  * Spec: CHOOSE-6
  */
 export function logLost(
-  work: StepContext,
+  ctx: StepContext,
   winner: Candidate,
   { candidates, deposed }: { candidates: Candidate[]; deposed: MemberName },
 ): number {
-  const heard = deposed === winner.member ? undefined : work.live.hosts[deposed]?.poll.server;
+  const heard = deposed === winner.member ? undefined : ctx.live.hosts[deposed]?.poll.server;
   const known: LogEnd[] = [
     { position: heard?.position ?? null, ...paddingOf(heard?.health) },
-    { position: work.lease?.position ?? null, ...paddingOf(work.lease) },
-    ...Object.values(work.durable.identities).map(({ lost }) => ({ position: lost, paddingBytes: 0 })),
+    { position: ctx.lease?.position ?? null, ...paddingOf(ctx.lease) },
+    ...Object.values(ctx.durable.identities).map(({ lost }) => ({ position: lost, paddingBytes: 0 })),
   ];
   const others = candidates.map(({ position }) => logLacking(winner.position, position));
   return Math.max(0, ...known.map((end) => recordsLacking(winner.position, end)), ...others);
@@ -367,7 +370,7 @@ function recordsLacking(own: Position, { position, paddingBytes, paddingEnd }: L
   return lackingUpTo(position.lsn) - Math.min(paddingBytes, lackingUpTo(paddingEnd ?? position.lsn));
 }
 
-/** How much of `other` lies beyond what both logs have in common. */
+/** How much of `other` is beyond what both logs have in common. */
 function logLacking(own: Position, other: Position): number {
   const common = commonPoint(own, other);
   return common === null ? 0 : logBeyond(other, common);

@@ -27,66 +27,66 @@ import {
 
 /** Has the living primary fenced, and grants it no more. The end of its reign must then be proved. Spec: FENCE-2 */
 export function fencePrimary(
-  work: StepContext,
+  ctx: StepContext,
   { epoch, primary }: { epoch: number; primary: MemberName },
   cause: FailoverCause,
 ): void {
-  const op = nextOp(work);
-  emit(work, { kind: "primary-fencing", op, epoch, member: primary, cause });
-  setPhase(work, { kind: "deposing", epoch, primary, op, cause });
+  const op = nextOp(ctx);
+  emit(ctx, { kind: "primary-fencing", op, epoch, member: primary, cause });
+  setPhase(ctx, { kind: "deposing", epoch, primary, op, cause });
 }
 
 /** Ends a reign whose end is proved. The search for a successor begins, or waits for an operator. Spec: PROOF-1 */
 export function endReign(
-  work: StepContext,
+  ctx: StepContext,
   reigned: { epoch: number; primary: MemberName; op: number },
   proof: EndProof,
   given: FailoverCause,
 ): void {
   const { epoch, primary } = reigned;
-  const inquiry = { kind: mustAsk(work, reigned, proof) ? "asking" : "clear" } as const;
-  interruptDurability(work, "primary-lost");
-  const cause = causeWithin(work, primary, given);
+  const inquiry = { kind: mustAsk(ctx, reigned, proof) ? "asking" : "clear" } as const;
+  interruptDurability(ctx, "primary-lost");
+  const cause = causeWithin(ctx, primary, given);
   // After `revoked` the replicas are already frozen, under this operation's number.
-  const op = proof === "revoked" ? Math.max(reigned.op, work.durable.plan?.op ?? 0) : nextOp(work);
-  dropUnopened(work, { epoch, primary });
-  const host = work.live.hosts[primary];
-  emit(work, {
+  const op = proof === "revoked" ? Math.max(reigned.op, ctx.durable.plan?.op ?? 0) : nextOp(ctx);
+  dropUnopened(ctx, { epoch, primary });
+  const host = ctx.live.hosts[primary];
+  emit(ctx, {
     kind: "reign-ended",
     epoch,
     member: primary,
     proof,
     cause: proof === "released" ? (host?.poll.releaseCause ?? "none") : "none",
-    ...(host && { silentMs: work.live.at - host.handledAt }),
+    ...(host && { silentMs: ctx.live.at - host.handledAt }),
   });
-  tellMissingPromise(work, { epoch, primary });
-  keepLastPosition(work, { epoch, primary });
-  markOldPrimary(work, primary, cause, proof);
-  const byOperator = isOperatorsFailover(work, cause);
-  const refusal = whyNobodySucceeds(work, cause) ?? whyWait(work, { epoch, deposed: primary, cause, byOperator });
+  tellMissingPromise(ctx, { epoch, primary });
+  keepLastPosition(ctx, { epoch, primary });
+  markOldPrimary(ctx, primary, cause, proof);
+  const byOperator = isOperatorsFailover(ctx, cause);
+  const refusal = whyNobodySucceeds(ctx, cause) ?? whyWait(ctx, { epoch, deposed: primary, cause, byOperator });
   if (refusal !== null) {
-    if (work.durable.plan?.kind === "recover") abandonRecovery(work, work.durable.plan);
-    else endOperation(work, "");
-    return setPhase(work, {
+    if (ctx.durable.plan?.kind === "recover") abandonRecovery(ctx, ctx.durable.plan);
+    else endOperation(ctx, "");
+    return setPhase(ctx, {
       kind: "vacant",
       epoch,
       deposed: primary,
       op,
-      proof: provenBy(work, epoch, proof),
+      proof: provenBy(ctx, epoch, proof),
       cause,
       code: refusal,
       welcomed: null,
     });
   }
-  carryOperationOn(work, op, { cause, byOperator });
-  emit(work, { kind: "failover-started", op, epoch, deposed: primary, cause }, op);
-  const { policy } = work.durable;
-  setPhase(work, {
+  carryOperationOn(ctx, op, { cause, byOperator });
+  emit(ctx, { kind: "failover-started", op, epoch, deposed: primary, cause }, op);
+  const { policy } = ctx.durable;
+  setPhase(ctx, {
     kind: "collecting",
     epoch,
     deposed: primary,
     op,
-    proof: provenBy(work, epoch, proof),
+    proof: provenBy(ctx, epoch, proof),
     cause,
     salvage: { kind: "none" },
     inquiry,
@@ -96,24 +96,24 @@ export function endReign(
     isForced: false,
     mayLose: false,
   });
-  emitCandidates(work);
+  emitCandidates(ctx);
 }
 
 /** Stores the old primary's last position with its lease, to measure a successor's loss even after restarts. */
-function keepLastPosition(work: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
-  const server = work.live.hosts[primary]?.poll.server;
-  const { lease } = work;
+function keepLastPosition(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
+  const server = ctx.live.hosts[primary]?.poll.server;
+  const { lease } = ctx;
   if (!server?.position || lease?.epoch !== epoch || lease.member !== primary) return;
   if (lease.position !== null && comparePositions(server.position, lease.position) !== "covers") return;
   const { paddingEnd: _, ...granted } = lease;
-  work.lease = { ...granted, position: server.position, ...paddingOf(server.health) };
+  ctx.lease = { ...granted, position: server.position, ...paddingOf(server.health) };
 }
 
 /** Spec: ALONE-7 */
-function tellMissingPromise(work: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
-  const troubles = work.live.hosts[primary]?.poll.server?.health.troubles ?? [];
+function tellMissingPromise(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
+  const troubles = ctx.live.hosts[primary]?.poll.server?.health.troubles ?? [];
   const missing = troubles.find(({ code }) => code === "promise-missing");
-  if (missing) emit(work, { kind: "promise-missing", epoch, member: primary, detail: missing.detail });
+  if (missing) emit(ctx, { kind: "promise-missing", epoch, member: primary, detail: missing.detail });
 }
 
 /**
@@ -121,13 +121,13 @@ function tellMissingPromise(work: StepContext, { epoch, primary }: { epoch: numb
  * Spec: CHOOSE-11
  */
 function whyWait(
-  work: StepContext,
+  ctx: StepContext,
   ended: { epoch: number; deposed: MemberName; cause: FailoverCause; byOperator: boolean },
 ): AbortCode | null {
   const isAsked = ended.byOperator || CONSEQUENCES[ended.cause].isPlanned;
-  const awaited = isAsked ? [] : membersAwaited(work, ended);
+  const awaited = isAsked ? [] : membersAwaited(ctx, ended);
   if (awaited.length === 0) return null;
-  emit(work, { kind: "members-awaited", members: awaited, forMs: work.durable.settings.bootWaitMs });
+  emit(ctx, { kind: "members-awaited", members: awaited, forMs: ctx.durable.settings.bootWaitMs });
   return "members-awaited";
 }
 
@@ -138,30 +138,26 @@ function isOperatorsFailover({ durable: { operation } }: StepContext, cause: Fai
 }
 
 /**
- * Returns the cause to go on with. A switch under way continues, is undone, or is overtaken by a failover.
+ * Returns the cause to continue with. A switch under way continues, is undone, or is overtaken by a failover.
  * Spec: SWITCH-6
  */
-function causeWithin(work: StepContext, primary: MemberName, cause: FailoverCause): FailoverCause {
-  const { plan } = work.durable;
+function causeWithin(ctx: StepContext, primary: MemberName, cause: FailoverCause): FailoverCause {
+  const { plan } = ctx.durable;
   if (plan?.kind !== "switch" || cause === "switch") return cause;
   const { op } = plan;
   if (plan.step.kind === "stopping") {
     // The target's reign ended before it was seen open: the old primary has the whole log.
     const code = primary === plan.target ? "target-lost" : "stop-not-clean";
-    emit(work, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
-    setStep(work, { ...plan, step: { kind: "undoing", code } });
+    emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
+    setStep(ctx, { ...plan, step: { kind: "undoing", code } });
     return "switch-undone";
   }
   if (plan.step.kind === "undoing" && cause === "switch-undone") return cause;
-  if (plan.step.kind === "returning") emit(work, { kind: "switch-completed", op, member: plan.target }, op);
+  if (plan.step.kind === "returning") emit(ctx, { kind: "switch-completed", op, member: plan.target }, op);
   else if (plan.step.kind !== "undoing") {
-    emit(
-      work,
-      { kind: "switch-rolled-back", op, member: plan.primary, step: plan.step.kind, code: "primary-lost" },
-      op,
-    );
+    emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: plan.step.kind, code: "primary-lost" }, op);
   }
-  endPlan(work, plan.step.kind === "returning" ? "" : plan.step.kind === "undoing" ? plan.step.code : "primary-lost");
+  endPlan(ctx, plan.step.kind === "returning" ? "" : plan.step.kind === "undoing" ? plan.step.code : "primary-lost");
   return cause;
 }
 
@@ -170,13 +166,13 @@ function causeWithin(work: StepContext, primary: MemberName, cause: FailoverCaus
  * invalidates earlier commands.
  * Spec: POLICY-7, SWITCH-6
  */
-function carryOperationOn(work: StepContext, op: number, by: { cause: FailoverCause; byOperator: boolean }): void {
-  const { operation, plan } = work.durable;
+function carryOperationOn(ctx: StepContext, op: number, by: { cause: FailoverCause; byOperator: boolean }): void {
+  const { operation, plan } = ctx.durable;
   const { cause, byOperator } = by;
   const next = CONSEQUENCES[cause].operation;
   if (plan?.kind === "switch" && next === "switch") return;
   if (cause === "operator-asserted" && operation?.kind === "failover") return;
-  if (plan?.kind === "recover") abandonRecovery(work, plan);
-  else if (operation) endOperation(work, cause === "operator-failed" ? "" : "promotion-failed");
-  beginOperation(work, op, next === "switch" ? "failover" : next, byOperator);
+  if (plan?.kind === "recover") abandonRecovery(ctx, plan);
+  else if (operation) endOperation(ctx, cause === "operator-failed" ? "" : "promotion-failed");
+  beginOperation(ctx, op, next === "switch" ? "failover" : next, byOperator);
 }

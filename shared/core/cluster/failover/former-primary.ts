@@ -20,20 +20,20 @@ const MERELY_GONE: ReadonlySet<StateReason["kind"]> = new Set([
 ]);
 
 /** `successor` was just seen open. Spec: STATE-4 */
-export function retire(work: StepContext, name: MemberName, successor: MemberName): void {
-  if (!mayReturnByItself(work, name)) return setState(work, name, "shunned", { kind: "failed-over-to", to: successor });
-  setMember(work, name, { role: "replica" });
-  setState(work, name, "offline", { kind: "none" });
+export function retire(ctx: StepContext, name: MemberName, successor: MemberName): void {
+  if (!mayReturnByItself(ctx, name)) return setState(ctx, name, "shunned", { kind: "failed-over-to", to: successor });
+  setMember(ctx, name, { role: "replica" });
+  setState(ctx, name, "offline", { kind: "none" });
 }
 
-function mayReturnByItself(work: StepContext, name: MemberName): boolean {
-  const { policy, reigns } = work.durable;
-  const host = work.live.hosts[name];
+function mayReturnByItself(ctx: StepContext, name: MemberName): boolean {
+  const { policy, reigns } = ctx.durable;
+  const host = ctx.live.hosts[name];
   const server = host?.poll.server;
-  if (policy !== "automatic" || !MERELY_GONE.has(member(work, name).reason.kind) || !isHeard(work, name)) return false;
-  if (!server?.position || server.isDamaged || hasDuplicateAgent(work, name) || hasLostLog(work, name)) return false;
+  if (policy !== "automatic" || !MERELY_GONE.has(member(ctx, name).reason.kind) || !isHeard(ctx, name)) return false;
+  if (!server?.position || server.isDamaged || hasDuplicateAgent(ctx, name) || hasLostLog(ctx, name)) return false;
   // The shutdown record begins at this position: only a log that continues beyond it has that record, too.
   const fork = reigns.at(-1)?.fork ?? null;
   if (server.shutdownLsn !== null) return fork !== null && comparePositions(fork, server.position) === "covers";
-  return isStandby(server.report) && host?.poll.releaseCause === "found-in-recovery" && !hasDiverged(work, name);
+  return isStandby(server.report) && host?.poll.releaseCause === "found-in-recovery" && !hasDiverged(ctx, name);
 }

@@ -23,21 +23,21 @@ const DRY_MS = 1_000;
  * Whether a reign that has ended by `proof` calls for the question. If the old primary has a duplicate agent, both may
  * still live on promises: the freeze ends those.
  */
-export function needsInquiry(work: StepContext, primary: MemberName, proof: EndProof): boolean {
-  return proof === "expired" && !hasDuplicateAgent(work, primary);
+export function needsInquiry(ctx: StepContext, primary: MemberName, proof: EndProof): boolean {
+  return proof === "expired" && !hasDuplicateAgent(ctx, primary);
 }
 
 /** Whether the replicas must be asked when a reign ends. Not if they have answered while the margin ran. */
-export function mustAsk(work: StepContext, ended: { epoch: number; primary: MemberName }, proof: EndProof): boolean {
+export function mustAsk(ctx: StepContext, ended: { epoch: number; primary: MemberName }, proof: EndProof): boolean {
   const { epoch, primary } = ended;
-  if (!needsInquiry(work, primary, proof)) return false;
-  const asked = eligibleMembers(work, { epoch }).filter((name) => name !== primary);
-  const { marginMs, pollMs } = work.durable.settings;
+  if (!needsInquiry(ctx, primary, proof)) return false;
+  const asked = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary);
+  const { marginMs, pollMs } = ctx.durable.settings;
   const isClear = (name: MemberName): boolean => {
-    const answer = earlyAnswer(work, name);
-    const isFresh = answer !== null && work.live.at - answer.askedAt <= marginMs + pollMs;
+    const answer = earlyAnswer(ctx, name);
+    const isFresh = answer !== null && ctx.live.at - answer.askedAt <= marginMs + pollMs;
     return (
-      isFresh && answer.value !== "writable" && (answer.value === "read-only" || !receivesStill(work, name, primary))
+      isFresh && answer.value !== "writable" && (answer.value === "read-only" || !receivesStill(ctx, name, primary))
     );
   };
   return asked.length === 0 || !asked.every(isClear);
@@ -70,29 +70,29 @@ function earlyAnswer(state: ClusterState, name: MemberName): { value: string; as
 }
 
 /** One `writable` stops the failover. So does log that is still arriving after `failoverMs`; until then it is waited for. */
-export function inquire(work: StepContext, phase: PhaseOf<"collecting">): void {
+export function inquire(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const { op, deposed } = phase;
-  const asked = eligibleMembers(work, phase).filter((name) => name !== deposed);
-  const answers = asked.map((name) => ({ name, result: resultOf(work, name, { kind: "ask-upstream", op }) }));
-  const waited = work.live.at - work.live.phaseAt;
+  const asked = eligibleMembers(ctx, phase).filter((name) => name !== deposed);
+  const answers = asked.map((name) => ({ name, result: resultOf(ctx, name, { kind: "ask-upstream", op }) }));
+  const waited = ctx.live.at - ctx.live.phaseAt;
   // What a read-only server still sends, it has written in time.
   const unsure = answers.filter(({ result }) => result?.value !== "read-only").map(({ name }) => name);
-  const receiving = unsure.filter((name) => receivesStill(work, name, deposed));
+  const receiving = unsure.filter((name) => receivesStill(ctx, name, deposed));
   const writable = answers.filter(({ result }) => result?.outcome === "done" && result.value === "writable");
-  const isFlowing = writable.length === 0 && waited >= work.durable.settings.failoverMs;
+  const isFlowing = writable.length === 0 && waited >= ctx.durable.settings.failoverMs;
   const alarmed = isFlowing ? receiving : writable.map(({ name }) => name);
   if (alarmed.length > 0) {
-    for (const name of alarmed) emit(work, { kind: "upstream-asked", op, member: name, answer: "writable" }, op);
-    return abort(work, phase, "upstream-writable", alarmed);
+    for (const name of alarmed) emit(ctx, { kind: "upstream-asked", op, member: name, answer: "writable" }, op);
+    return abort(ctx, phase, "upstream-writable", alarmed);
   }
   // A replica that refuses the question has not asked.
   const isAnswered = answers.every(({ result }) => isOver(result) && result.outcome !== "refused");
-  if (receiving.length > 0 || (waited < inquiryMs(work) && (asked.length === 0 || !isAnswered))) return;
+  if (receiving.length > 0 || (waited < inquiryMs(ctx) && (asked.length === 0 || !isAnswered))) return;
   for (const { name, result } of answers) {
     const answer = isOver(result) ? result.value || result.code : "no-answer";
-    emit(work, { kind: "upstream-asked", op, member: name, answer }, op);
+    emit(ctx, { kind: "upstream-asked", op, member: name, answer }, op);
   }
-  setPhase(work, { ...phase, inquiry: { kind: "clear" } });
+  setPhase(ctx, { ...phase, inquiry: { kind: "clear" } });
 }
 
 /** How long the question may take: each replica polls for it, asks, and polls again with the answer. */

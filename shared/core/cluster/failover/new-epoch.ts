@@ -19,28 +19,27 @@ function timelineSeen({ durable, live }: StepContext): number {
 }
 
 /** Spec: OPEN-1, OPEN-9, PROOF-1 */
-export function startEpoch(work: StepContext, next: NewEpoch): void {
-  const epoch = work.durable.epoch + 1;
+export function startEpoch(ctx: StepContext, next: NewEpoch): void {
+  const epoch = ctx.durable.epoch + 1;
   const { op, how, proof, parent } = next;
-  const position = work.live.hosts[next.member]?.poll.server?.position;
+  const position = ctx.live.hosts[next.member]?.poll.server?.position;
   if (!position) throw new Error(`no position of ${next.member} to start an epoch from`);
-  const timeline =
-    how === "adopt" ? position.timeline : nextTimeline(work.durable.reigns, position, timelineSeen(work));
+  const timeline = how === "adopt" ? position.timeline : nextTimeline(ctx.durable.reigns, position, timelineSeen(ctx));
   const reignEntry = {
     epoch,
     member: next.member,
     parent,
     proof,
-    // What somebody wrote on this replica is part of the new reign, and the fork lies before it.
+    // What somebody wrote on this replica is part of the new reign, and the fork is before it.
     fork: how === "adopt" ? null : withoutOwn(position),
     timeline,
     opened: false,
-    mintedWallMs: work.live.wallMs,
+    mintedWallMs: ctx.live.wallMs,
   };
-  work.durable = { ...work.durable, epoch, reigns: [...work.durable.reigns, reignEntry] };
-  openSet(work, { epoch, member: next.member });
-  emit(work, { kind: "epoch-minted", epoch, member: next.member, parent, proof, op }, op);
-  setPhase(work, {
+  ctx.durable = { ...ctx.durable, epoch, reigns: [...ctx.durable.reigns, reignEntry] };
+  openSet(ctx, { epoch, member: next.member });
+  emit(ctx, { kind: "epoch-minted", epoch, member: next.member, parent, proof, op }, op);
+  setPhase(ctx, {
     kind: "reigning",
     epoch,
     primary: next.member,

@@ -17,11 +17,11 @@ import { type StepContext, emit, beginOperation, member, nextOp, setPhase } from
  * Restarts the search for a successor as soon as a member can be elected and no operator has to decide first.
  * Spec: STATE-5
  */
-export function watchNoPrimary(work: StepContext, phase: PhaseOf<"vacant">): void {
+export function watchNoPrimary(ctx: StepContext, phase: PhaseOf<"vacant">): void {
   // MAINTENANCE changes no state. The old primary gets its state when that policy is over.
-  if (member(work, phase.deposed).state === "online") markFailedUnlessMaintenance(work, phase.deposed, phase);
-  const next = nextAttempt(work, phase);
-  if (next) retrySuccession(work, phase, { kind: "failover", byOperator: false, isForced: false, ...next });
+  if (member(ctx, phase.deposed).state === "online") markFailedUnlessMaintenance(ctx, phase.deposed, phase);
+  const next = nextAttempt(ctx, phase);
+  if (next) retrySuccession(ctx, phase, { kind: "failover", byOperator: false, isForced: false, ...next });
 }
 
 interface Attempt {
@@ -35,20 +35,20 @@ interface Attempt {
 
 /** Spec: UPSTREAM-1, POLICY-4 */
 function nextAttempt(
-  work: StepContext,
+  ctx: StepContext,
   phase: PhaseOf<"vacant">,
 ): (Pick<Attempt, "target" | "cause"> & Partial<Attempt>) | null {
-  const { policy } = work.durable;
+  const { policy } = ctx.durable;
   const { deposed, welcomed } = phase;
-  if (welcomed !== null && !isSetByOperator(member(work, welcomed).reason)) {
-    const isReady = ineligible(work, { ...phase, target: welcomed, isForced: true }, welcomed) === null;
+  if (welcomed !== null && !isSetByOperator(member(ctx, welcomed).reason)) {
+    const isReady = ineligible(ctx, { ...phase, target: welcomed, isForced: true }, welcomed) === null;
     const byForce = { target: welcomed, cause: "retry", byOperator: true, isForced: true } as const;
     return policy === "automatic" && isReady ? byForce : null;
   }
-  if (policy !== "automatic") return holdersReturn(work, phase);
-  const nowReleased = hasReleased(work, { epoch: phase.epoch, primary: deposed }) && phase.proof !== "released";
-  if (needsPerson(work, phase) && !(phase.code === "upstream-writable" && nowReleased)) return null;
-  return eligibleMembers(work, phase).length > 0 ? { target: null, cause: "retry" } : null;
+  if (policy !== "automatic") return holdersReturn(ctx, phase);
+  const nowReleased = hasReleased(ctx, { epoch: phase.epoch, primary: deposed }) && phase.proof !== "released";
+  if (needsPerson(ctx, phase) && !(phase.code === "upstream-writable" && nowReleased)) return null;
+  return eligibleMembers(ctx, phase).length > 0 ? { target: null, cause: "retry" } : null;
 }
 
 /**
@@ -56,15 +56,15 @@ function nextAttempt(
  * server, in MANUAL when it had given up its lease in good order.
  * Spec: POLICY-5, ALONE-3
  */
-function holdersReturn(work: StepContext, phase: PhaseOf<"vacant">): Pick<Attempt, "target" | "cause" | "kind"> | null {
+function holdersReturn(ctx: StepContext, phase: PhaseOf<"vacant">): Pick<Attempt, "target" | "cause" | "kind"> | null {
   const { deposed, code } = phase;
-  const { state, reason } = member(work, deposed);
-  const isRestart = work.durable.policy === "maintenance" && state === "online" && code !== "operators-word";
-  const isReturn = work.durable.policy === "manual" && reason.kind === "failsafe-shun";
+  const { state, reason } = member(ctx, deposed);
+  const isRestart = ctx.durable.policy === "maintenance" && state === "online" && code !== "operators-word";
+  const isReturn = ctx.durable.policy === "manual" && reason.kind === "failsafe-shun";
   if (!isRestart && !isReturn) return null;
   // Any other obstacle would stop it again. This code may only mean that it was not back in time.
-  if (code !== "target-not-eligible" && needsPerson(work, phase)) return null;
-  if (ineligible(work, { ...phase, target: deposed }, deposed) !== null) return null;
+  if (code !== "target-not-eligible" && needsPerson(ctx, phase)) return null;
+  if (ineligible(ctx, { ...phase, target: deposed }, deposed) !== null) return null;
   return { kind: "reopening", target: deposed, cause: isRestart ? "operator-restart" : "lease-lost" };
 }
 
@@ -72,19 +72,19 @@ function holdersReturn(work: StepContext, phase: PhaseOf<"vacant">): Pick<Attemp
  * Whether an operator must decide first, or members are awaited. The return of a member with everything ends the wait.
  * Spec: CHOOSE-11, STATE-5
  */
-function needsPerson(work: StepContext, phase: PhaseOf<"vacant">): boolean {
+function needsPerson(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
   switch (phase.code) {
     case "members-awaited":
-      return isAwaiting(work, phase);
+      return isAwaiting(ctx, phase);
     case "loss-exceeds-limit":
-      return isLossBeyondLimit(work, phase);
+      return isLossBeyondLimit(ctx, phase);
     // Only earlier versions have stored this code: a spent budget merely delays failovers.
     case "failover-budget-spent":
     case "no-candidate":
     case "not-automatic":
       return false;
     case "read-quorum-missing":
-      return missingQuorums(work, eligibleMembers(work, phase)).length > 0;
+      return missingQuorums(ctx, eligibleMembers(ctx, phase)).length > 0;
     // After `lease-lost` outside AUTOMATIC the last primary was the only target, and no operator had named it.
     case "target-not-eligible":
       return phase.cause !== "lease-lost";
@@ -98,30 +98,30 @@ function needsPerson(work: StepContext, phase: PhaseOf<"vacant">): boolean {
   }
 }
 
-function isAwaiting(work: StepContext, phase: PhaseOf<"vacant">): boolean {
-  const isInTime = work.live.at - work.live.phaseAt < work.durable.settings.bootWaitMs;
-  return isInTime && membersAwaited(work, phase).length > 0;
+function isAwaiting(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
+  const isInTime = ctx.live.at - ctx.live.phaseAt < ctx.durable.settings.bootWaitMs;
+  return isInTime && membersAwaited(ctx, phase).length > 0;
 }
 
 /** Whether the likely successor lacks more log than the limit allows. */
-export function isLossBeyondLimit(work: StepContext, phase: Pick<PhaseOf<"vacant">, "epoch" | "deposed">): boolean {
-  const candidates = candidatesOf(work, eligibleMembers(work, phase), null);
+export function isLossBeyondLimit(ctx: StepContext, phase: Pick<PhaseOf<"vacant">, "epoch" | "deposed">): boolean {
+  const candidates = candidatesOf(ctx, eligibleMembers(ctx, phase), null);
   const choice = choose(candidates);
   if (choice.kind !== "chosen") return true;
-  const lost = logLost(work, choice.winner, { candidates, deposed: phase.deposed });
-  return isBeyondLimit(work, choice.winner.position, lost);
+  const lost = logLost(ctx, choice.winner, { candidates, deposed: phase.deposed });
+  return isBeyondLimit(ctx, choice.winner.position, lost);
 }
 
 /** Searches again for the successor of a reign whose end is already proved. Spec: STATE-5 */
-export function retrySuccession(work: StepContext, phase: PhaseOf<"vacant">, attempt: Attempt): number {
-  const op = nextOp(work);
+export function retrySuccession(ctx: StepContext, phase: PhaseOf<"vacant">, attempt: Attempt): number {
+  const op = nextOp(ctx);
   const { epoch, deposed } = phase;
   const { kind, cause, target, byOperator, isForced, mayLose = false } = attempt;
-  const proof = bestProof(work, phase);
-  if (!work.durable.operation) beginOperation(work, op, kind, byOperator);
-  emit(work, { kind: "failover-started", op, epoch, deposed, cause }, op);
-  const inquiry = { kind: !isForced && needsInquiry(work, deposed, proof) ? "asking" : "clear" } as const;
-  setPhase(work, {
+  const proof = bestProof(ctx, phase);
+  if (!ctx.durable.operation) beginOperation(ctx, op, kind, byOperator);
+  emit(ctx, { kind: "failover-started", op, epoch, deposed, cause }, op);
+  const inquiry = { kind: !isForced && needsInquiry(ctx, deposed, proof) ? "asking" : "clear" } as const;
+  setPhase(ctx, {
     kind: "collecting",
     epoch,
     deposed,
@@ -135,7 +135,7 @@ export function retrySuccession(work: StepContext, phase: PhaseOf<"vacant">, att
     isForced,
     mayLose,
   });
-  emitCandidates(work);
+  emitCandidates(ctx);
   return op;
 }
 
@@ -143,9 +143,9 @@ export function retrySuccession(work: StepContext, phase: PhaseOf<"vacant">, att
  * A later release by the old primary replaces the stored proof. One exception: if its epoch never opened, the release
  * says nothing about the reign before, and an operator's assertion that this one is over stands.
  */
-function bestProof(work: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
-  if (!hasReleased(work, { epoch, primary: deposed })) return proof;
-  const vouched = provenBy(work, epoch, "released");
+function bestProof(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
+  if (!hasReleased(ctx, { epoch, primary: deposed })) return proof;
+  const vouched = provenBy(ctx, epoch, "released");
   return isOfTime(vouched) && proof === "asserted" ? proof : vouched;
 }
 
@@ -154,8 +154,8 @@ function bestProof(work: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant
  * stands against that.
  * Spec: SYNC-7, POLICY-3
  */
-export function assertOver(work: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
+export function assertOver(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
   if (!isOfTime(proof)) return proof;
-  emit(work, { kind: "reign-ended", epoch, member: deposed, proof: "asserted", cause: "none" });
+  emit(ctx, { kind: "reign-ended", epoch, member: deposed, proof: "asserted", cause: "none" });
   return "asserted";
 }

@@ -7,36 +7,32 @@ import type { EndProof } from "../state.ts";
 import { type StepContext, member, setState } from "../context.ts";
 
 /** Spec: STATE-1 */
-export function markOldPrimary(work: StepContext, primary: MemberName, cause: FailoverCause, proof: EndProof): void {
-  const { reason } = member(work, primary);
+export function markOldPrimary(ctx: StepContext, primary: MemberName, cause: FailoverCause, proof: EndProof): void {
+  const { reason } = member(ctx, primary);
   if (isSetByOperator(reason)) return;
   const { leaves } = CONSEQUENCES[cause];
-  if (leaves === null) markFailedUnlessMaintenance(work, primary, { cause, proof });
-  else setState(work, primary, leaves.state, leaves.reason);
+  if (leaves === null) markFailedUnlessMaintenance(ctx, primary, { cause, proof });
+  else setState(ctx, primary, leaves.state, leaves.reason);
 }
 
 /** Gives a member the state that an operator asked for. */
-export function excludeMember(work: StepContext, name: MemberName, cause: keyof typeof EXCLUSIONS): void {
+export function excludeMember(ctx: StepContext, name: MemberName, cause: keyof typeof EXCLUSIONS): void {
   const { state, reason } = EXCLUSIONS[cause];
-  setState(work, name, state, reason);
+  setState(ctx, name, state, reason);
 }
 
 /** Marks a primary that failed by itself. In MAINTENANCE that changes no state. Spec: POLICY-1 */
 export function markFailedUnlessMaintenance(
-  work: StepContext,
+  ctx: StepContext,
   primary: MemberName,
   by: { cause: FailoverCause; proof: EndProof },
 ): void {
-  if (work.durable.policy !== "maintenance") markFailed(work, primary, by);
+  if (ctx.durable.policy !== "maintenance") markFailed(ctx, primary, by);
 }
 
-export function markFailed(
-  work: StepContext,
-  primary: MemberName,
-  by: { cause: FailoverCause; proof: EndProof },
-): void {
+export function markFailed(ctx: StepContext, primary: MemberName, by: { cause: FailoverCause; proof: EndProof }): void {
   const { failsAs } = CONSEQUENCES[by.cause];
   // Its server reported nothing: it is the agent that is gone.
   const { state, reason } = by.proof === "expired" && failsAs.state === "failed" ? AGENT_GONE : failsAs;
-  setState(work, primary, state, reason);
+  setState(ctx, primary, state, reason);
 }

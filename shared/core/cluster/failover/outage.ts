@@ -1,6 +1,6 @@
 /**
  * After all members were down at once, as when their rack has lost its power, the first one that is back may lack
- * acknowledged commits. They may lie on the disk of a host that still boots. So the failover waits for members that may
+ * acknowledged commits. They may be on the disk of a host that still boots. So the failover waits for members that may
  * have more log, as long as a boot takes (`bootWaitMs`). An operator's `failover` ends the wait.
  */
 import type { MemberName } from "../../../domain/names.ts";
@@ -48,16 +48,16 @@ export function membersAwaited(state: ClusterState, ended: Ended): MemberName[] 
  * has witnessed the end of the lease, or the old primary's agent was back first. True if it was given up.
  * Spec: CHOOSE-11
  */
-export function awaitMembers(work: StepContext, phase: PhaseOf<"collecting">): boolean {
+export function awaitMembers(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
   const { epoch, deposed, op, proof, cause } = phase;
   const isAsked = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
-  if (isAsked || phase.salvage.kind !== "none" || work.durable.plan !== null) return false;
+  if (isAsked || phase.salvage.kind !== "none" || ctx.durable.plan !== null) return false;
   const ended = { epoch, deposed, proof };
-  const members = membersAwaited(work, ended);
-  if (members.length === 0 || !isBooting(work)) return false;
-  emit(work, { kind: "members-awaited", members, forMs: work.durable.settings.bootWaitMs });
-  endOperation(work, "members-awaited");
-  setPhase(work, { kind: "vacant", ...ended, op, cause, code: "members-awaited", welcomed: null });
+  const members = membersAwaited(ctx, ended);
+  if (members.length === 0 || !isBooting(ctx)) return false;
+  emit(ctx, { kind: "members-awaited", members, forMs: ctx.durable.settings.bootWaitMs });
+  endOperation(ctx, "members-awaited");
+  setPhase(ctx, { kind: "vacant", ...ended, op, cause, code: "members-awaited", welcomed: null });
   return true;
 }
 
@@ -81,7 +81,7 @@ export function isLastAwaited(state: ClusterState, ended: Ended): boolean {
 
 /**
  * Whether every agent that is heard now has started since the last primary's lease was last granted or extended. An outage
- * that was noticed goes on while nobody is heard.
+ * that was noticed continues while nobody is heard.
  */
 function wereAllAway(state: ClusterState, { epoch, code }: Ended): boolean {
   const { durable, lease } = state;

@@ -51,89 +51,88 @@ import {
 } from "../context.ts";
 
 /** Advances the phase, and the plan that goes with it, as far as what is known allows. */
-export function advance(work: StepContext): void {
+export function advance(ctx: StepContext): void {
   // Each turn starts an epoch, ends a reign or waits. The bound catches rules that would loop.
   for (let turn = 0; turn < 16; turn += 1) {
-    const { phase, plan, electorate } = work.durable;
-    advanceOnce(work);
-    advancePlan(work);
-    tendElectorate(work);
-    const { durable: now } = work;
-    if (now.phase === phase && now.plan === plan && now.electorate === electorate) return advanceAcknowledging(work);
+    const { phase, plan, electorate } = ctx.durable;
+    advanceOnce(ctx);
+    advancePlan(ctx);
+    tendElectorate(ctx);
+    const { durable: now } = ctx;
+    if (now.phase === phase && now.plan === plan && now.electorate === electorate) return advanceAcknowledging(ctx);
   }
-  throw new Error(`the phase does not settle: ${work.durable.phase.kind}`);
+  throw new Error(`the phase does not settle: ${ctx.durable.phase.kind}`);
 }
 
 /** Advances the sync sets and a change of durability. The result of that change decides what servers are told. */
-function advanceAcknowledging(work: StepContext): void {
-  advanceSync(work);
-  const { durabilityChange } = work.durable;
-  advanceDurability(work);
-  if (work.durable.durabilityChange !== durabilityChange) advanceSync(work);
+function advanceAcknowledging(ctx: StepContext): void {
+  advanceSync(ctx);
+  const { durabilityChange } = ctx.durable;
+  advanceDurability(ctx);
+  if (ctx.durable.durabilityChange !== durabilityChange) advanceSync(ctx);
 }
 
-function advancePlan(work: StepContext): void {
-  const { plan } = work.durable;
-  if (!plan) return considerRejoin(work);
-  if (plan.kind === "switch") advanceSwitch(work, plan);
-  else advanceRecovery(work, plan);
+function advancePlan(ctx: StepContext): void {
+  const { plan } = ctx.durable;
+  if (!plan) return considerRejoin(ctx);
+  if (plan.kind === "switch") advanceSwitch(ctx, plan);
+  else advanceRecovery(ctx, plan);
 }
 
-function advanceOnce(work: StepContext): void {
-  const { phase } = work.durable;
+function advanceOnce(ctx: StepContext): void {
+  const { phase } = ctx.durable;
   switch (phase.kind) {
     case "founding":
-      return bootstrap(work, phase);
+      return bootstrap(ctx, phase);
     case "reigning":
-      return reign(work, phase);
+      return reign(ctx, phase);
     case "deposing":
-      return demote(work, phase);
+      return demote(ctx, phase);
     case "collecting":
-      dropNeverBegun(work, { epoch: phase.epoch, primary: phase.deposed });
-      return collect(work, phase);
+      dropNeverBegun(ctx, { epoch: phase.epoch, primary: phase.deposed });
+      return collect(ctx, phase);
     case "vacant":
-      dropNeverBegun(work, { epoch: phase.epoch, primary: phase.deposed });
-      return watchNoPrimary(work, phase);
+      dropNeverBegun(ctx, { epoch: phase.epoch, primary: phase.deposed });
+      return watchNoPrimary(ctx, phase);
   }
 }
 
 /** Spec: FOUND-2 */
-function bootstrap(work: StepContext, phase: PhaseOf<"founding">): void {
-  const verdict = judgeBootstrap(work, phase);
+function bootstrap(ctx: StepContext, phase: PhaseOf<"founding">): void {
+  const verdict = judgeBootstrap(ctx, phase);
   if (verdict.kind === "waiting") return;
   if (verdict.kind === "blocked") {
-    emitOnce(work, { kind: "founding-blocked", why: verdict.why, members: verdict.members });
+    emitOnce(ctx, { kind: "founding-blocked", why: verdict.why, members: verdict.members });
     return;
   }
-  const op = nextOp(work);
-  beginOperation(work, op, "founding", false);
-  emit(work, { kind: "founded", primary: phase.primary, how: verdict.how }, op);
-  startEpoch(work, { member: phase.primary, parent: 0, op, how: verdict.how, proof: "founded" });
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "founding", false);
+  emit(ctx, { kind: "founded", primary: phase.primary, how: verdict.how }, op);
+  startEpoch(ctx, { member: phase.primary, parent: 0, op, how: verdict.how, proof: "founded" });
 }
 
 /** Spec: OPEN-8, FOUND-3, PROOF-4, PROOF-5 */
-function reign(work: StepContext, phase: PhaseOf<"reigning">): void {
-  const host = work.live.hosts[phase.primary];
-  if (hasReleased(work, phase)) {
-    return endReign(work, phase, "released", causeOfRelease(work, phase));
+function reign(ctx: StepContext, phase: PhaseOf<"reigning">): void {
+  const host = ctx.live.hosts[phase.primary];
+  if (hasReleased(ctx, phase)) {
+    return endReign(ctx, phase, "released", causeOfRelease(ctx, phase));
   }
   // A server that was serving already stays writable until its agent takes it over. No timeout ends that.
   const mayTimeOut = phase.opened || phase.how === "promote";
-  if (phase.opened && work.durable.policy !== "maintenance" && hasNoExpiry(work) && isSilent(work, phase.primary)) {
-    emitOnce(work, { kind: "lease-without-end", member: phase.primary, epoch: phase.epoch });
+  if (phase.opened && ctx.durable.policy !== "maintenance" && hasNoExpiry(ctx) && isSilent(ctx, phase.primary)) {
+    emitOnce(ctx, { kind: "lease-without-end", member: phase.primary, epoch: phase.epoch });
   }
-  const mayHaveEnded = mayTimeOut && isExpired(work, phase.epoch) && !saysItHolds(work, phase);
-  if (mayHaveEnded) emitEmptyElectorate(work, phase);
-  const isTimedOut = mayHaveEnded && needsPromises(work, phase);
-  if (isTimedOut && !awaitPromises(work, phase.epoch)) {
-    return endReign(work, phase, "expired", causeOfExpiry(work, phase));
+  const mayHaveEnded = mayTimeOut && isExpired(ctx, phase.epoch) && !saysItHolds(ctx, phase);
+  if (mayHaveEnded) emitEmptyElectorate(ctx, phase);
+  const isTimedOut = mayHaveEnded && needsPromises(ctx, phase);
+  if (isTimedOut && !awaitPromises(ctx, phase.epoch)) {
+    return endReign(ctx, phase, "expired", causeOfExpiry(ctx, phase));
   }
-  if (isRevoked(work, phase) && !awaitPromises(work, phase.epoch))
-    return endReign(work, phase, "revoked", "agent-silent");
+  if (isRevoked(ctx, phase) && !awaitPromises(ctx, phase.epoch)) return endReign(ctx, phase, "revoked", "agent-silent");
   if (phase.opened) {
-    // No primary goes on with a log that is shorter than what it may have acknowledged, whoever opened its server.
-    if (hasLostLog(work, phase.primary)) return fencePrimary(work, phase, "log-lost");
-    return isStalled(work, phase) ? fencePrimary(work, phase, stallCause(work, phase)) : suspect(work, phase);
+    // No primary continues with a log that is shorter than what it may have acknowledged, whoever opened its server.
+    if (hasLostLog(ctx, phase.primary)) return fencePrimary(ctx, phase, "log-lost");
+    return isStalled(ctx, phase) ? fencePrimary(ctx, phase, stallCause(ctx, phase)) : suspect(ctx, phase);
   }
   const server = host?.poll.server;
   const isOpen =
@@ -141,22 +140,22 @@ function reign(work: StepContext, phase: PhaseOf<"reigning">): void {
     server.report.state === "running" &&
     server.report.writable &&
     host?.poll.attempted === phase.epoch;
-  if (isOpen) return opened(work, phase);
-  if (hasFallenBack(work, phase)) return fencePrimary(work, phase, "promotion-failed");
+  if (isOpen) return opened(ctx, phase);
+  if (hasFallenBack(ctx, phase)) return fencePrimary(ctx, phase, "promotion-failed");
   // The server was restarted read-only before its agent could take it over: it is promoted like any other.
   const isReadOnly = isStandby(server?.report) && server?.phase === "observing";
   if (phase.how === "adopt" && isReadOnly) {
-    return promoteInstead(work, phase);
+    return promoteInstead(ctx, phase);
   }
-  if (isApplying(work, phase)) {
-    work.live = { ...work.live, phaseAt: work.live.at };
+  if (isApplying(ctx, phase)) {
+    ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
     return;
   }
-  if (mayTimeOut && work.live.at - work.live.phaseAt >= work.durable.settings.promoteMs) {
+  if (mayTimeOut && ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.promoteMs) {
     const { epoch, primary, op } = phase;
     const cause = "promotion-timed-out";
-    emit(work, { kind: "primary-fencing", op, epoch, member: primary, cause }, op);
-    setPhase(work, { kind: "deposing", epoch, primary, op, cause });
+    emit(ctx, { kind: "primary-fencing", op, epoch, member: primary, cause }, op);
+    setPhase(ctx, { kind: "deposing", epoch, primary, op, cause });
   }
 }
 
@@ -196,7 +195,7 @@ function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<
   const server = host?.poll.server;
   if (host?.handledAt !== live.at || host.poll.attempted !== epoch || server?.phase !== "opening") return false;
   const sinceMs = live.wallMs - (durable.reigns.at(-1)?.mintedWallMs ?? 0);
-  // An agent that is not let in knows no position. It watches the replay's process, and gives up if that stands still.
+  // An agent that is not let in knows no position. It watches the replay's process, and gives up if that hangs.
   const mayHaveMore = isStandby(server.report)
     ? hasToApply(server)
     : server.report.state === "unresponsive" && refusesAgent(server);
@@ -204,16 +203,16 @@ function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<
 }
 
 /** Spec: OPEN-8 */
-function opened(work: StepContext, phase: PhaseOf<"reigning">): void {
+function opened(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   const { epoch, primary, op } = phase;
-  const position = work.live.hosts[primary]?.poll.server?.position ?? null;
-  emit(work, { kind: "primary-opened", epoch, member: primary, op }, op);
-  work.durable = {
-    ...work.durable,
-    reigns: work.durable.reigns.map((entry) => (entry.epoch === epoch ? seenOpen(entry, position) : entry)),
+  const position = ctx.live.hosts[primary]?.poll.server?.position ?? null;
+  emit(ctx, { kind: "primary-opened", epoch, member: primary, op }, op);
+  ctx.durable = {
+    ...ctx.durable,
+    reigns: ctx.durable.reigns.map((entry) => (entry.epoch === epoch ? seenOpen(entry, position) : entry)),
   };
-  const plan = switchInto(work, primary);
-  const deposed = Object.values(work.durable.members).filter(
+  const plan = switchInto(ctx, primary);
+  const deposed = Object.values(ctx.durable.members).filter(
     (other) =>
       other.name !== primary &&
       other.name !== plan?.primary &&
@@ -221,51 +220,51 @@ function opened(work: StepContext, phase: PhaseOf<"reigning">): void {
       other.reason.kind !== "failed-over-to" &&
       other.reason.kind !== "manually-shunned",
   );
-  // The member may have been ONLINE before, but as a replica: its time in this state starts anew.
-  if (member(work, primary).role !== "primary")
-    setMember(work, primary, { role: "primary", sinceWallMs: work.live.wallMs });
-  setState(work, primary, "online", { kind: "none" });
-  for (const other of deposed) retire(work, other.name, primary);
-  const parent = work.durable.reigns.find((entry) => entry.epoch === epoch)?.parent ?? 0;
-  const previous = work.durable.reigns.find((entry) => entry.epoch === parent)?.member;
-  setPhase(work, { ...phase, opened: true });
-  if (plan) return bringPriorBack(work, plan);
+  // The member may have been ONLINE before, but as a replica: its time in this state starts again.
+  if (member(ctx, primary).role !== "primary")
+    setMember(ctx, primary, { role: "primary", sinceWallMs: ctx.live.wallMs });
+  setState(ctx, primary, "online", { kind: "none" });
+  for (const other of deposed) retire(ctx, other.name, primary);
+  const parent = ctx.durable.reigns.find((entry) => entry.epoch === epoch)?.parent ?? 0;
+  const previous = ctx.durable.reigns.find((entry) => entry.epoch === parent)?.member;
+  setPhase(ctx, { ...phase, opened: true });
+  if (plan) return bringPriorBack(ctx, plan);
   if (previous && previous !== primary)
-    emit(work, { kind: "failover-completed", op, member: primary, deposed: previous, epoch }, op);
-  tellOfCommand(work, primary, op);
+    emit(ctx, { kind: "failover-completed", op, member: primary, deposed: previous, epoch }, op);
+  tellOfCommand(ctx, primary, op);
   // An undone switch ends its operation itself.
-  if (!work.durable.plan) endOperation(work, "");
+  if (!ctx.durable.plan) endOperation(ctx, "");
 }
 
 /** The switch that has just opened its target, if any. */
-function switchInto(work: StepContext, primary: MemberName): SwitchPlan | null {
-  const { plan } = work.durable;
+function switchInto(ctx: StepContext, primary: MemberName): SwitchPlan | null {
+  const { plan } = ctx.durable;
   return plan?.kind === "switch" && plan.target === primary && plan.step.kind === "stopping" ? plan : null;
 }
 
 /** The switch has succeeded: the old primary becomes a replica, and its server is started again. Spec: SWITCH-7 */
-function bringPriorBack(work: StepContext, plan: SwitchPlan): void {
+function bringPriorBack(ctx: StepContext, plan: SwitchPlan): void {
   const { op, primary } = plan;
-  emit(work, { kind: "prior-primary-returning", op, member: primary }, op);
-  setMember(work, primary, { role: "replica", sinceWallMs: work.live.wallMs });
-  setState(work, primary, "offline", { kind: "none" });
-  setStep(work, { ...plan, step: { kind: "returning" } });
+  emit(ctx, { kind: "prior-primary-returning", op, member: primary }, op);
+  setMember(ctx, primary, { role: "replica", sinceWallMs: ctx.live.wallMs });
+  setState(ctx, primary, "offline", { kind: "none" });
+  setStep(ctx, { ...plan, step: { kind: "returning" } });
 }
 
 /** `datasource M online` and `recover` of the last primary are done when it is open again. */
-function tellOfCommand(work: StepContext, primary: MemberName, op: number): void {
-  const kind = work.durable.operation?.kind;
-  if (kind === "datasource-recover") emit(work, { kind: "recovery-completed", op, member: primary }, op);
+function tellOfCommand(ctx: StepContext, primary: MemberName, op: number): void {
+  const kind = ctx.durable.operation?.kind;
+  if (kind === "datasource-recover") emit(ctx, { kind: "recovery-completed", op, member: primary }, op);
   if (kind !== "datasource-online") return;
-  emit(work, { kind: "datasource-set", op, member: primary, to: "online" }, op);
+  emit(ctx, { kind: "datasource-set", op, member: primary, to: "online" }, op);
 }
 
 /** Promotes the member in the same epoch, on a new timeline: its server leaves the one on which it was found. */
-function promoteInstead(work: StepContext, phase: PhaseOf<"reigning">): void {
+function promoteInstead(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   const timeline = phase.timeline + 1;
-  const reigns = work.durable.reigns.map((entry) => (entry.epoch === phase.epoch ? { ...entry, timeline } : entry));
-  work.durable = { ...work.durable, reigns };
-  setPhase(work, { ...phase, how: "promote", timeline });
+  const reigns = ctx.durable.reigns.map((entry) => (entry.epoch === phase.epoch ? { ...entry, timeline } : entry));
+  ctx.durable = { ...ctx.durable, reigns };
+  setPhase(ctx, { ...phase, how: "promote", timeline });
 }
 
 /**
@@ -273,18 +272,18 @@ function promoteInstead(work: StepContext, phase: PhaseOf<"reigning">): void {
  * was away: the primary gave up its lease in good order, and will return. If others were heard, it has failed.
  * Spec: ALONE-3
  */
-function causeOfExpiry(work: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
+function causeOfExpiry(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
   if (!phase.opened) return "promotion-timed-out";
-  const { awayUntil, hosts } = work.live;
+  const { awayUntil, hosts } = ctx.live;
   const lastHeardAt = hosts[phase.primary]?.handledAt ?? 0;
   const wasAway = awayUntil !== null && lastHeardAt <= awayUntil;
-  const isRecent = awayUntil !== null && work.live.at - awayUntil < work.durable.settings.ttlMs;
+  const isRecent = awayUntil !== null && ctx.live.at - awayUntil < ctx.durable.settings.ttlMs;
   return wasAway && isRecent ? "lease-lost" : "agent-silent";
 }
 
-function causeOfRelease(work: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
+function causeOfRelease(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
   if (!phase.opened) return "promotion-failed";
-  const cause = work.live.hosts[phase.primary]?.poll.releaseCause ?? "none";
+  const cause = ctx.live.hosts[phase.primary]?.poll.releaseCause ?? "none";
   switch (cause) {
     case "server-died":
     case "found-in-recovery":
@@ -296,7 +295,7 @@ function causeOfRelease(work: StepContext, phase: PhaseOf<"reigning">): Failover
     case "log-lost":
       return "log-lost";
     case "commanded":
-      return commandedCause(work);
+      return commandedCause(ctx);
     case "unexpectedly-writable":
     case "none":
       return "release-unexplained";
@@ -304,20 +303,20 @@ function causeOfRelease(work: StepContext, phase: PhaseOf<"reigning">): Failover
 }
 
 /** The fence was commanded before this coordinator instance started, or its operation has been given up since. */
-function commandedCause(work: StepContext): FailoverCause {
-  return work.durable.plan?.kind === "switch" ? "switch-undone" : "release-unexplained";
+function commandedCause(ctx: StepContext): FailoverCause {
+  return ctx.durable.plan?.kind === "switch" ? "switch-undone" : "release-unexplained";
 }
 
 /** Spec: PROOF-4, PROOF-5 */
-function demote(work: StepContext, phase: PhaseOf<"deposing">): void {
-  if (hasReleased(work, phase)) return endReign(work, phase, "released", phase.cause);
+function demote(ctx: StepContext, phase: PhaseOf<"deposing">): void {
+  if (hasReleased(ctx, phase)) return endReign(ctx, phase, "released", phase.cause);
   // A promotion always carries its lease. If none was granted in this epoch, no member was told to open in it.
-  const wasGranted = work.lease?.epoch === phase.epoch;
-  if (wasGranted && isExpired(work, phase.epoch)) emitEmptyElectorate(work, phase);
-  const isTimedOut = !wasGranted || (isExpired(work, phase.epoch) && needsPromises(work, phase));
+  const wasGranted = ctx.lease?.epoch === phase.epoch;
+  if (wasGranted && isExpired(ctx, phase.epoch)) emitEmptyElectorate(ctx, phase);
+  const isTimedOut = !wasGranted || (isExpired(ctx, phase.epoch) && needsPromises(ctx, phase));
   // The original and its copy may both live on promises. Members stop promising when they are frozen.
-  const mayEnd = hasDuplicateAgent(work, phase.primary) || !awaitPromises(work, phase.epoch);
-  if (isTimedOut && mayEnd) endReign(work, phase, "expired", phase.cause);
+  const mayEnd = hasDuplicateAgent(ctx, phase.primary) || !awaitPromises(ctx, phase.epoch);
+  if (isTimedOut && mayEnd) endReign(ctx, phase, "expired", phase.cause);
 }
 
 /** When the phase must be looked at again without an event, in `at`; null when only events can change it. */

@@ -13,7 +13,7 @@ import { type Poll, paddingOf } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Position, withoutOwn } from "../../../domain/position.ts";
 import { type Epoch, type Reign, seenOpen } from "../../../domain/reign.ts";
-import { expiryWaitMs, MOST_PROMISE_MS } from "../../../domain/settings.ts";
+import { expiryWaitMs, MAX_PROMISE_MS } from "../../../domain/settings.ts";
 import type { Exclusion, Voucher } from "../../../domain/voucher.ts";
 import { type Answer, refused, setAtOnce } from "../responses.ts";
 import { isHeard, livingPrimary, recordReports, streamsFrom } from "../datasources.ts";
@@ -45,13 +45,13 @@ import {
   setState,
 } from "../context.ts";
 
-/** Takes in a poll's voucher, and rebuilds the reign of a primary whose lease must go on. */
-export function noteVoucher(work: StepContext, poll: Poll, voucher: Voucher | null): void {
-  if (voucher && isOfLateRouter(work, poll, voucher)) return;
-  if (voucher && isBeyond(work.durable, voucher)) learn(work, poll, voucher);
-  if (!isRestoring(work) || !isHolder(work, poll) || isOpenedByAnother(work, poll)) return;
+/** Takes in a poll's voucher, and rebuilds the reign of a primary whose lease must continue. */
+export function noteVoucher(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
+  if (voucher && isOfLateRouter(ctx, poll, voucher)) return;
+  if (voucher && isBeyond(ctx.durable, voucher)) learn(ctx, poll, voucher);
+  if (!isRestoring(ctx) || !isHolder(ctx, poll) || isOpenedByAnother(ctx, poll)) return;
   // The agent's claim alone is not enough: a voucher or this coordinator's own table must know the epoch.
-  if (poll.attempted <= (voucher?.epoch ?? 0) || isOwnReign(work, poll)) rebuildReign(work, poll);
+  if (poll.attempted <= (voucher?.epoch ?? 0) || isOwnReign(ctx, poll)) rebuildReign(ctx, poll);
 }
 
 /**
@@ -59,13 +59,12 @@ export function noteVoucher(work: StepContext, poll: Poll, voucher: Voucher | nu
  * coordinator may decide again.
  * Spec: ID-9
  */
-export function restoreFromMembers(work: StepContext): boolean {
-  recordReports(work);
-  adoptNewerVersion(work);
-  const names = Object.keys(work.durable.members);
-  const haveAll =
-    names.every((name) => hasReported(work, name) && isAtRest(work, name)) && strangers(work).length === 0;
-  if (haveAll) rebuildFromMembers(work, []);
+export function restoreFromMembers(ctx: StepContext): boolean {
+  recordReports(ctx);
+  adoptNewerVersion(ctx);
+  const names = Object.keys(ctx.durable.members);
+  const haveAll = names.every((name) => hasReported(ctx, name) && isAtRest(ctx, name)) && strangers(ctx).length === 0;
+  if (haveAll) rebuildFromMembers(ctx, []);
   return haveAll;
 }
 
@@ -79,29 +78,29 @@ function strangers({ durable, live }: StepContext): MemberName[] {
 }
 
 /** An operator says that this storage is old, or, while the coordinator waits for reports, that no more will come. */
-export function coordinatorRestored(work: StepContext, { force, tell }: { force: boolean; tell: () => void }): Answer {
-  const { durable, live } = work;
-  if (!isRestoring(work)) {
+export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: boolean; tell: () => void }): Answer {
+  const { durable, live } = ctx;
+  if (!isRestoring(ctx)) {
     tell();
-    return setAtOnce(work, "coordinator-restored", () => beginReporting(work));
+    return setAtOnce(ctx, "coordinator-restored", () => beginReporting(ctx));
   }
-  const silent = Object.keys(durable.members).filter((name) => !hasReported(work, name) || !isHeard(work, name));
+  const silent = Object.keys(durable.members).filter((name) => !hasReported(ctx, name) || !isHeard(ctx, name));
   if (!force) {
     return refused(
       "needs-force",
-      `'${durable.dataservice}' waits for ${[...silent, ...strangers(work)].join(", ") || "members that are being opened or fenced"}: start their agents, or \`set force true\` to vouch that their servers are dead`,
+      `'${durable.dataservice}' waits for ${[...silent, ...strangers(ctx)].join(", ") || "members that are being opened or fenced"}: start their agents, or \`set force true\` to vouch that their servers are dead`,
     );
   }
-  const waitMs = expiryWaitMs(work.lease ?? durable.settings, durable.settings) - live.at;
-  const unsettled = Object.keys(durable.members).filter((name) => !silent.includes(name) && !isSettled(work, name));
+  const waitMs = expiryWaitMs(ctx.lease ?? durable.settings, durable.settings) - live.at;
+  const unsettled = Object.keys(durable.members).filter((name) => !silent.includes(name) && !isSettled(ctx, name));
   if (waitMs > 0 || unsettled.length > 0) {
     const why = unsettled.length > 0 ? `${unsettled.join(", ")} is being opened or fenced` : "leases may still run";
     return refused("coordinator-restoring", `${why}: try again in ${Math.max(1, Math.ceil(waitMs / 1_000))} s`);
   }
   tell();
-  return setAtOnce(work, "coordinator-restored", () => {
-    for (const name of Object.keys(durable.members)) believe(work, name);
-    rebuildFromMembers(work, silent);
+  return setAtOnce(ctx, "coordinator-restored", () => {
+    for (const name of Object.keys(durable.members)) believe(ctx, name);
+    rebuildFromMembers(ctx, silent);
   });
 }
 
@@ -110,74 +109,74 @@ function isOfLateRouter({ durable: { installation } }: StepContext, { server }: 
   return server === null && installation.standing === "confirmed" && voucher.installation < installation.number;
 }
 
-function learn(work: StepContext, { host }: Poll, voucher: Voucher): void {
+function learn(ctx: StepContext, { host }: Poll, voucher: Voucher): void {
   const { epoch: epochSeen, op: opSeen, version } = voucher;
-  emitOnce(work, { kind: "coordinator-behind-members", host, epochSeen, opSeen, version });
-  if (isOfAnother(work.durable, voucher) && Object.hasOwn(work.durable.members, host))
-    markForReclone(work, host, voucher.epoch);
-  if (!isRestoring(work)) beginReporting(work);
-  raise(work, voucher);
-  work.durable = withLearnt(work.durable, voucher);
+  emitOnce(ctx, { kind: "coordinator-behind-members", host, epochSeen, opSeen, version });
+  if (isOfAnother(ctx.durable, voucher) && Object.hasOwn(ctx.durable.members, host))
+    markForReclone(ctx, host, voucher.epoch);
+  if (!isRestoring(ctx)) beginReporting(ctx);
+  raise(ctx, voucher);
+  ctx.durable = withLearnt(ctx.durable, voucher);
 }
 
-function markForReclone(work: StepContext, name: MemberName, epoch: Epoch): void {
-  if (identity(work, name).isStray) return;
-  setIdentity(work, name, { isStray: true });
-  emit(work, { kind: "member-strayed", member: name, epoch });
+function markForReclone(ctx: StepContext, name: MemberName, epoch: Epoch): void {
+  if (identity(ctx, name).isStray) return;
+  setIdentity(ctx, name, { isStray: true });
+  emit(ctx, { kind: "member-strayed", member: name, epoch });
 }
 
-/** Drops the operation under way: the members have gone on without this coordinator. */
-function beginReporting(work: StepContext): void {
-  const known = lastVouchedFor(work.durable);
-  endOperation(work, "coordinator-restored");
-  work.durable = {
-    ...work.durable,
+/** Drops the operation under way: the members have continued without this coordinator. */
+function beginReporting(ctx: StepContext): void {
+  const known = lastVouchedFor(ctx.durable);
+  endOperation(ctx, "coordinator-restored");
+  ctx.durable = {
+    ...ctx.durable,
     plan: null,
     durabilityChange: null,
     commands: {},
     restoration: { kind: "reporting", ownVersion: known.version, known },
   };
   // A report counts only if its member has heard this coordinator since. Until then an earlier reply may reach it.
-  const hosts = Object.entries(work.live.hosts).map(([name, host]): [string, LiveHost] => [
+  const hosts = Object.entries(ctx.live.hosts).map(([name, host]): [string, LiveHost] => [
     name,
     { ...host, issued: [] },
   ]);
-  work.live = { ...work.live, hosts: Object.fromEntries(hosts) };
+  ctx.live = { ...ctx.live, hosts: Object.fromEntries(hosts) };
 }
 
-function raise(work: StepContext, voucher: Voucher): void {
-  const { restoration } = work.durable;
+function raise(ctx: StepContext, voucher: Voucher): void {
+  const { restoration } = ctx.durable;
   if (restoration?.kind !== "reporting") return;
   const known = merged(restoration.known, voucher);
-  work.durable = {
-    ...work.durable,
-    version: Math.max(work.durable.version, voucher.version),
-    op: Math.max(work.durable.op, known.op),
+  ctx.durable = {
+    ...ctx.durable,
+    version: Math.max(ctx.durable.version, voucher.version),
+    op: Math.max(ctx.durable.op, known.op),
     restoration: { ...restoration, known },
   };
 }
 
 /** No dataservice gets further than this between a backup and its restore. Each epoch adds a row to the reign table. */
-const MOST_EPOCHS_FORGOTTEN = 10_000;
-const MOST_FORGOTTEN = 2 ** 32;
+const MAX_EPOCHS_FORGOTTEN = 10_000;
+const MAX_FORGOTTEN = 2 ** 32;
 
 /**
  * Accepts the numbers that a member claims without a voucher, within reason. Only an operator's force makes them count.
  * Spec: ID-12
  */
-function believe(work: StepContext, name: MemberName): void {
-  const poll = work.live.hosts[name]?.poll;
-  if (!poll || !hasReported(work, name)) return;
+function believe(ctx: StepContext, name: MemberName): void {
+  const poll = ctx.live.hosts[name]?.poll;
+  if (!poll || !hasReported(ctx, name)) return;
   const epoch = Math.max(poll.epochSeen, poll.attempted, poll.ownEpoch, poll.released);
-  const own = voucherOf(work.durable);
+  const own = voucherOf(ctx.durable);
   const isLie =
-    epoch > own.epoch + MOST_EPOCHS_FORGOTTEN ||
-    Math.max(poll.version - own.version, poll.opSeen - own.op) > MOST_FORGOTTEN ||
-    Math.max(poll.policyVersion - own.policyVersion, poll.electorateVersion - own.electorateVersion) > MOST_FORGOTTEN;
+    epoch > own.epoch + MAX_EPOCHS_FORGOTTEN ||
+    Math.max(poll.version - own.version, poll.opSeen - own.op) > MAX_FORGOTTEN ||
+    Math.max(poll.policyVersion - own.policyVersion, poll.electorateVersion - own.electorateVersion) > MAX_FORGOTTEN;
   if (isLie) return;
   const { version, opSeen: op, policyVersion, electorateVersion } = poll;
   const claim = { ...own, version, op, policyVersion, electorateVersion };
-  raise(work, { ...claim, epoch, mintedWallMs: 0 });
+  raise(ctx, { ...claim, epoch, mintedWallMs: 0 });
 }
 
 /**
@@ -199,31 +198,31 @@ function hasReported({ live }: StepContext, name: MemberName): boolean {
 }
 
 /** Whether a member is settled, and claims no number above those that are known. */
-function isAtRest(work: StepContext, name: MemberName): boolean {
-  const poll = work.live.hosts[name]?.poll;
-  const known = voucherOf(work.durable);
-  if (!poll || !isSettled(work, name)) return false;
+function isAtRest(ctx: StepContext, name: MemberName): boolean {
+  const poll = ctx.live.hosts[name]?.poll;
+  const known = voucherOf(ctx.durable);
+  if (!poll || !isSettled(ctx, name)) return false;
   return Math.max(poll.epochSeen, poll.attempted) <= known.epoch && poll.opSeen <= known.op;
 }
 
 /** Whether a member is the primary of the rebuilt reign, or has released every epoch that it attempted. */
-function isSettled(work: StepContext, name: MemberName): boolean {
-  const poll = work.live.hosts[name]?.poll;
+function isSettled(ctx: StepContext, name: MemberName): boolean {
+  const poll = ctx.live.hosts[name]?.poll;
   if (!poll?.server) return false;
-  if (isHolder(work, poll)) return livingPrimary(work) === name;
+  if (isHolder(ctx, poll)) return livingPrimary(ctx) === name;
   const isShut = poll.server.phase === "closed" || poll.server.phase === "observing";
   return isShut && poll.released >= poll.attempted;
 }
 
-/** Rebuilds a reign from its primary's own report, so that its lease goes on, whatever was forgotten. */
-function rebuildReign(work: StepContext, poll: Poll): void {
+/** Rebuilds a reign from its primary's own report, so that its lease continues, whatever was forgotten. */
+function rebuildReign(ctx: StepContext, poll: Poll): void {
   const { attempted: epoch, host: primary, server } = poll;
-  const { phase, settings, op } = work.durable;
+  const { phase, settings, op } = ctx.durable;
   if (phase.kind === "reigning" && phase.opened && phase.epoch === epoch && phase.primary === primary) return;
-  fillReigns(work, epoch);
-  noteOpened(work, { epoch, member: primary, position: server?.position ?? null });
-  const timeline = work.durable.reigns.find((reign) => reign.epoch === epoch)?.timeline ?? 0;
-  setPhase(work, {
+  fillReigns(ctx, epoch);
+  noteOpened(ctx, { epoch, member: primary, position: server?.position ?? null });
+  const timeline = ctx.durable.reigns.find((reign) => reign.epoch === epoch)?.timeline ?? 0;
+  setPhase(ctx, {
     kind: "reigning",
     epoch,
     primary,
@@ -235,20 +234,20 @@ function rebuildReign(work: StepContext, poll: Poll): void {
     isSuspected: false,
   });
   // Leases may have been longer in the time that was lost.
-  const ttlMs = Math.max(settings.ttlMs, Math.min(Math.ceil(poll.leaseRemainingMs ?? 0), MOST_PROMISE_MS));
+  const ttlMs = Math.max(settings.ttlMs, Math.min(Math.ceil(poll.leaseRemainingMs ?? 0), MAX_PROMISE_MS));
   const fenceMs = Math.max(settings.fenceMs, poll.fenceMs);
-  const serial = work.lease?.serial ?? 0;
-  for (const { name, role, reason } of Object.values(work.durable.members)) {
+  const serial = ctx.lease?.serial ?? 0;
+  for (const { name, role, reason } of Object.values(ctx.durable.members)) {
     if (role === "primary" && name !== primary && !isSetByOperator(reason))
-      setState(work, name, "shunned", { kind: "failed-over-to", to: primary });
+      setState(ctx, name, "shunned", { kind: "failed-over-to", to: primary });
   }
-  setMember(work, primary, { role: "primary" });
+  setMember(ctx, primary, { role: "primary" });
   const position = server?.position ?? null;
   // Whether a lease firewall came with the lease is not known, so the wait includes the fence bound.
   const { place } = poll;
   const log = { position, ...paddingOf(server?.health) };
   const { marginMs } = settings;
-  restartExpiryWait(work, {
+  restartExpiryWait(ctx, {
     member: primary,
     epoch,
     ttlMs,
@@ -257,16 +256,16 @@ function rebuildReign(work: StepContext, poll: Poll): void {
     hasLeaseDoor: false,
     place,
     serial,
-    grantedWallMs: work.live.wallMs,
+    grantedWallMs: ctx.live.wallMs,
     ...log,
   });
 }
 
 /** Adds a row for every epoch up to `epoch` that this coordinator does not know. */
-function fillReigns(work: StepContext, epoch: Epoch): void {
-  const known = voucherOf(work.durable);
+function fillReigns(ctx: StepContext, epoch: Epoch): void {
+  const known = voucherOf(ctx.durable);
   const rows: Reign[] = [];
-  for (let next = work.durable.epoch + 1; next <= epoch; next += 1) {
+  for (let next = ctx.durable.epoch + 1; next <= epoch; next += 1) {
     const isNewest = next === known.epoch;
     rows.push({
       epoch: next,
@@ -279,16 +278,16 @@ function fillReigns(work: StepContext, epoch: Epoch): void {
       mintedWallMs: isNewest ? known.mintedWallMs : 0,
     });
   }
-  if (rows.length > 0) work.durable = { ...work.durable, epoch, reigns: [...work.durable.reigns, ...rows] };
+  if (rows.length > 0) ctx.durable = { ...ctx.durable, epoch, reigns: [...ctx.durable.reigns, ...rows] };
 }
 
 /**
  * Marks a reign as opened. If its row was lost, or is of another history that had given the epoch to another member,
  * the history of its member's log shows the fork and the parent.
  */
-function noteOpened(work: StepContext, seen: { epoch: Epoch; member: MemberName; position: Position | null }): void {
+function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; position: Position | null }): void {
   const { epoch, member: name, position } = seen;
-  const before = work.durable.reigns;
+  const before = ctx.durable.reigns;
   const restated = (reign: Reign): Reign => {
     if (reign.epoch !== epoch) return reign;
     if (reign.proof !== "restated" && reign.member === name) {
@@ -307,23 +306,23 @@ function noteOpened(work: StepContext, seen: { epoch: Epoch; member: MemberName;
     );
     return { ...known, parent: parent?.epoch ?? 0, fork, timeline: position.timeline };
   };
-  work.durable = { ...work.durable, reigns: before.map(restated) };
+  ctx.durable = { ...ctx.durable, reigns: before.map(restated) };
 }
 
 /** Rebuilds everything that can be known. Spec: ID-9 */
-function rebuildFromMembers(work: StepContext, waived: MemberName[]): void {
-  const known = voucherOf(work.durable);
-  const holder = holderFromMembers(work, waived);
-  if (known.epoch > 0 && holder === null) vacate(work, known.epoch, waived);
-  for (const name of Object.keys(work.durable.members)) restoreMember(work, name, { holder, aside: known.aside });
-  if (holder !== null) demoteByOperator(work, holder);
+function rebuildFromMembers(ctx: StepContext, waived: MemberName[]): void {
+  const known = voucherOf(ctx.durable);
+  const holder = holderFromMembers(ctx, waived);
+  if (known.epoch > 0 && holder === null) vacate(ctx, known.epoch, waived);
+  for (const name of Object.keys(ctx.durable.members)) restoreMember(ctx, name, { holder, aside: known.aside });
+  if (holder !== null) demoteByOperator(ctx, holder);
   for (const name of waived)
-    emit(work, { kind: "reign-ended", epoch: known.epoch, member: name, proof: "asserted", cause: "none" });
+    emit(ctx, { kind: "reign-ended", epoch: known.epoch, member: name, proof: "asserted", cause: "none" });
   const policyVersion = known.policyVersion + 1;
   const policy = known.policy === "maintenance" ? "maintenance" : "manual";
-  const { electorate, syncVersion } = work.durable;
-  work.durable = {
-    ...work.durable,
+  const { electorate, syncVersion } = ctx.durable;
+  ctx.durable = {
+    ...ctx.durable,
     restoration: { kind: "unconfirmed" },
     policy,
     policyVersion,
@@ -331,28 +330,27 @@ function rebuildFromMembers(work: StepContext, waived: MemberName[]): void {
     endlessBelow: policyVersion,
     electorate: { ...electorate, version: Math.max(electorate.version, known.electorateVersion) + 1 },
     syncVersion: Math.max(syncVersion, known.syncVersion),
-    ...durabilityFromMembers(work, known),
+    ...durabilityFromMembers(ctx, known),
   };
-  raisePhaseOp(work);
-  const { epoch, op, phase } = work.durable;
-  if (phase.kind === "reigning" || phase.kind === "deposing") forgetSets(work, phase);
+  raisePhaseOp(ctx);
+  const { epoch, op, phase } = ctx.durable;
+  if (phase.kind === "reigning" || phase.kind === "deposing") forgetSets(ctx, phase);
   // If the newest writer was given up, no older log answers for what it acknowledged.
   if (phase.kind === "vacant") {
-    const isNewest = lastWritten(work, phase.deposed) >= known.epoch;
-    forgetSets(work, { epoch: isNewest ? lastWritten(work, phase.deposed) : known.epoch, primary: phase.deposed });
+    const isNewest = lastWritten(ctx, phase.deposed) >= known.epoch;
+    forgetSets(ctx, { epoch: isNewest ? lastWritten(ctx, phase.deposed) : known.epoch, primary: phase.deposed });
   }
   const aside = known.aside.map((entry) => entry.member);
-  emit(work, { kind: "coordinator-restated", epoch, op, primary: livingPrimary(work), policy, aside, waived });
+  emit(ctx, { kind: "coordinator-restated", epoch, op, primary: livingPrimary(ctx), policy, aside, waived });
 }
 
 /**
  * Members have obeyed the number of an operation that is forgotten. No command may carry a lower one.
  * Spec: POLICY-7
  */
-function raisePhaseOp(work: StepContext): void {
-  const { phase, op } = work.durable;
-  if (phase.kind === "reigning" || phase.kind === "deposing")
-    work.durable = { ...work.durable, phase: { ...phase, op } };
+function raisePhaseOp(ctx: StepContext): void {
+  const { phase, op } = ctx.durable;
+  if (phase.kind === "reigning" || phase.kind === "deposing") ctx.durable = { ...ctx.durable, phase: { ...phase, op } };
 }
 
 /** The durability that was promised last. Which sync sets were in force is not known (`forgetSets`). Spec: SYNC-9 */
@@ -365,30 +363,30 @@ function durabilityFromMembers(
 }
 
 /** The primary of the newest epoch, by its own report; null if there is none, or an operator has given it up. */
-function holderFromMembers(work: StepContext, waived: readonly MemberName[]): MemberName | null {
-  const primary = livingPrimary(work);
+function holderFromMembers(ctx: StepContext, waived: readonly MemberName[]): MemberName | null {
+  const primary = livingPrimary(ctx);
   if (primary !== null && waived.includes(primary)) return null;
-  const poll = primary === null ? undefined : work.live.hosts[primary]?.poll;
-  return poll && isHolder(work, poll) ? primary : null;
+  const poll = primary === null ? undefined : ctx.live.hosts[primary]?.poll;
+  return poll && isHolder(ctx, poll) ? primary : null;
 }
 
 /** Records that no member reigns. The member that wrote last counts as the last primary. */
-function vacate(work: StepContext, epoch: Epoch, waived: MemberName[]): void {
-  fillReigns(work, epoch);
-  const polls = Object.keys(work.durable.members).flatMap((name) => work.live.hosts[name]?.poll ?? []);
+function vacate(ctx: StepContext, epoch: Epoch, waived: MemberName[]): void {
+  fillReigns(ctx, epoch);
+  const polls = Object.keys(ctx.durable.members).flatMap((name) => ctx.live.hosts[name]?.poll ?? []);
   const last = polls
-    .filter(({ host, ownEpoch }) => ownEpoch > 0 && !identity(work, host).isStray)
+    .filter(({ host, ownEpoch }) => ownEpoch > 0 && !identity(ctx, host).isStray)
     .toSorted((a, b) => b.ownEpoch - a.ownEpoch || (a.host < b.host ? -1 : 1))[0];
-  if (last) noteOpened(work, { epoch: last.ownEpoch, member: last.host, position: last.server?.position ?? null });
-  const deposed = last?.host ?? subjectOf(work);
+  if (last) noteOpened(ctx, { epoch: last.ownEpoch, member: last.host, position: last.server?.position ?? null });
+  const deposed = last?.host ?? subjectOf(ctx);
   // An operator decides who comes next if a member was not heard (it may have more log), if a log has strayed, if no
   // member remembers the newest epoch, or if none has ever written: a server may then still belong to its owner.
   const isOlder = !last || last.ownEpoch < epoch;
-  const mustAsk = waived.length > 0 || isOlder || polls.some(({ host }) => identity(work, host).isStray);
+  const mustAsk = waived.length > 0 || isOlder || polls.some(({ host }) => identity(ctx, host).isStray);
   const code = mustAsk ? "coordinator-restored" : "not-automatic";
   const proof = waived.length > 0 ? "asserted" : "released";
-  const op = nextOp(work);
-  setPhase(work, { kind: "vacant", epoch, deposed, op, proof, cause: "lease-lost", code, welcomed: null });
+  const op = nextOp(ctx);
+  setPhase(ctx, { kind: "vacant", epoch, deposed, op, proof, cause: "lease-lost", code, welcomed: null });
 }
 
 function lastWritten({ live }: StepContext, name: MemberName): Epoch {
@@ -401,36 +399,36 @@ function subjectOf({ durable: { phase } }: StepContext): MemberName {
 }
 
 /** Deposes a primary that an operator had failed or shunned before the storage was restored. */
-function demoteByOperator(work: StepContext, primary: MemberName): void {
-  const { reason } = member(work, primary);
-  const { epoch } = work.durable;
+function demoteByOperator(ctx: StepContext, primary: MemberName): void {
+  const { reason } = member(ctx, primary);
+  const { epoch } = ctx.durable;
   if (!isSetByOperator(reason)) return;
   const cause = reason.kind === "manually-failed" ? "operator-failed" : "operator-shunned";
-  const op = nextOp(work);
-  emit(work, { kind: "primary-fencing", op, epoch, member: primary, cause });
-  setPhase(work, { kind: "deposing", epoch, primary, op, cause });
+  const op = nextOp(ctx);
+  emit(ctx, { kind: "primary-fencing", op, epoch, member: primary, cause });
+  setPhase(ctx, { kind: "deposing", epoch, primary, op, cause });
 }
 
 function restoreMember(
-  work: StepContext,
+  ctx: StepContext,
   name: MemberName,
   { holder, aside }: { holder: MemberName | null; aside: Exclusion[] },
 ): void {
-  const { phase } = work.durable;
-  const { role, reason } = member(work, name);
+  const { phase } = ctx.durable;
+  const { role, reason } = member(ctx, name);
   const word = aside.find((entry) => entry.member === name)?.as;
   const isFirst = name === holder || (phase.kind === "vacant" && phase.deposed === name);
-  if (isFirst && role !== "primary") setMember(work, name, { role: "primary" });
-  if (word) return setState(work, name, word === "manually-failed" ? "failed" : "shunned", { kind: word });
+  if (isFirst && role !== "primary") setMember(ctx, name, { role: "primary" });
+  if (word) return setState(ctx, name, word === "manually-failed" ? "failed" : "shunned", { kind: word });
   if (phase.kind === "founding") return;
   // The newest voucher does not exclude this member: an operator has lifted that since.
-  if (isSetByOperator(reason)) setState(work, name, "offline", { kind: "none" });
-  if (name === holder) return setState(work, name, "online", { kind: "none" });
-  if (isFirst) return setState(work, name, "shunned", { kind: "failsafe-shun" });
-  if (holder !== null && streamsFrom(work, name, holder)) {
-    setMember(work, name, { role: "replica" });
-    return setState(work, name, "online", { kind: "none" });
+  if (isSetByOperator(reason)) setState(ctx, name, "offline", { kind: "none" });
+  if (name === holder) return setState(ctx, name, "online", { kind: "none" });
+  if (isFirst) return setState(ctx, name, "shunned", { kind: "failsafe-shun" });
+  if (holder !== null && streamsFrom(ctx, name, holder)) {
+    setMember(ctx, name, { role: "replica" });
+    return setState(ctx, name, "online", { kind: "none" });
   }
   const to = holder ?? (phase.kind === "vacant" ? phase.deposed : null);
-  if (role === "primary" && to !== null) setState(work, name, "shunned", { kind: "failed-over-to", to });
+  if (role === "primary" && to !== null) setState(ctx, name, "shunned", { kind: "failed-over-to", to });
 }

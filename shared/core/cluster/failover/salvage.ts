@@ -1,5 +1,5 @@
 /**
- * The tail of a dead primary's log: acknowledged commits that were sent to no replica. They lie on its disk, and its
+ * The tail of a dead primary's log: acknowledged commits that were sent to no replica. They are on its disk, and its
  * agent lives. The likely winner fetches them before it is promoted. No client can write meanwhile, so it is
  * given up after `salvageMs` without progress.
  */
@@ -14,13 +14,13 @@ type Electing = PhaseOf<"collecting">;
 type Fetching = Extract<Salvage, { kind: "fetching" }>;
 
 /** Begins to fetch the tail, if the likely winner lacks some of it and it is available. Spec: CHOOSE-10 */
-export function beginSalvage(work: StepContext, phase: Electing, ready: readonly MemberName[]): boolean {
-  const salvage = tailFor(work, phase, ready);
+export function beginSalvage(ctx: StepContext, phase: Electing, ready: readonly MemberName[]): boolean {
+  const salvage = tailFor(ctx, phase, ready);
   if (!salvage) return false;
   const { winner, from, bytes, unit } = salvage;
   const amount = { bytes, ...(unit && { unit }) };
-  emit(work, { kind: "tail-fetching", op: phase.op, member: winner, from: from.host, ...amount }, phase.op);
-  setPhase(work, { ...phase, salvage });
+  emit(ctx, { kind: "tail-fetching", op: phase.op, member: winner, from: from.host, ...amount }, phase.op);
+  setPhase(ctx, { ...phase, salvage });
   return true;
 }
 
@@ -52,16 +52,16 @@ function isUnanswered(state: ClusterState, { salvage, op }: Electing): boolean {
 }
 
 /** Reports what became of the tail when a winner is chosen. */
-export function emitTailOutcome(work: StepContext, { salvage, op }: Electing, winner: MemberName): void {
+export function emitTailOutcome(ctx: StepContext, { salvage, op }: Electing, winner: MemberName): void {
   if (salvage.kind !== "fetching") return;
   const { from, until, bytes, unit } = salvage;
-  const position = work.live.hosts[winner]?.poll.server?.position;
+  const position = ctx.live.hosts[winner]?.poll.server?.position;
   const details = { op, member: winner, from: from.host, ...(unit && { unit }) };
   const isHad = position?.timeline === until.timeline && lsnDistance(until.lsn, position.lsn) <= 0n;
-  if (isHad) return emit(work, { kind: "tail-salvaged", ...details, bytes }, op);
-  const result = resultOf(work, salvage.winner, { kind: "fetch-tail", op });
+  if (isHad) return emit(ctx, { kind: "tail-salvaged", ...details, bytes }, op);
+  const result = resultOf(ctx, salvage.winner, { kind: "fetch-tail", op });
   const lackedBytes = position?.timeline === until.timeline ? Number(lsnDistance(until.lsn, position.lsn)) : bytes;
-  emit(work, { kind: "tail-lost", ...details, bytes: lackedBytes, code: result?.code || "not-in-time" }, op);
+  emit(ctx, { kind: "tail-lost", ...details, bytes: lackedBytes, code: result?.code || "not-in-time" }, op);
 }
 
 /**

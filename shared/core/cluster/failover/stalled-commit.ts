@@ -13,17 +13,17 @@ import type { StepContext } from "../context.ts";
 type Reigning = PhaseOf<"reigning">;
 
 /** Whether the living primary answers no commit or no new connection, and another member can take over. Spec: FENCE-2, FENCE-8 */
-export function isStalled(work: StepContext, { primary, epoch }: Reigning): boolean {
-  const { policy, settings, plan } = work.durable;
-  const host = work.live.hosts[primary];
+export function isStalled(ctx: StepContext, { primary, epoch }: Reigning): boolean {
+  const { policy, settings, plan } = ctx.durable;
+  const host = ctx.live.hosts[primary];
   // An older report says nothing about the disk now. A switch ends, or is undone, by itself.
-  if (policy !== "automatic" || plan?.kind === "switch" || host?.handledAt !== work.live.at) return false;
+  if (policy !== "automatic" || plan?.kind === "switch" || host?.handledAt !== ctx.live.at) return false;
   const { commitWaitMs, acceptWaitMs } = host.poll.server?.health ?? {};
   if (Math.max(commitWaitMs ?? 0, acceptWaitMs ?? 0) < settings.stallMs) return false;
-  const others = eligibleMembers(work, { epoch }).filter((name) => name !== primary && isHeard(work, name));
-  if (others.length === 0 || missingQuorums(work, others).length > 0) return false;
+  const others = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary && isHeard(ctx, name));
+  if (others.length === 0 || missingQuorums(ctx, others).length > 0) return false;
   // If only an operator could allow the successor, the disk is waited for.
-  return isProtected(work) || !isLossBeyondLimit(work, { epoch, deposed: primary });
+  return isProtected(ctx) || !isLossBeyondLimit(ctx, { epoch, deposed: primary });
 }
 
 /** Which of the two ends the reign of a stalled primary. A disk that hangs may cause both. */

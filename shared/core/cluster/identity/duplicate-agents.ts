@@ -129,21 +129,21 @@ function hasShrunkWhileOpen(before: Poll, now: Poll): boolean {
  * counts. If the member reigns, time ends its reign. In MAINTENANCE an operator must assert the end.
  * Spec: ID-10
  */
-export function quarantine(work: StepContext, poll: Poll, evidence: DuplicateEvidence): void {
+export function quarantine(ctx: StepContext, poll: Poll, evidence: DuplicateEvidence): void {
   const { host, startCount } = poll;
-  emit(work, { kind: "identity-forked", host, startCount, evidence });
-  const { forks, assumedEpoch } = identity(work, host);
-  setIdentity(work, host, {
+  emit(ctx, { kind: "identity-forked", host, startCount, evidence });
+  const { forks, assumedEpoch } = identity(ctx, host);
+  setIdentity(ctx, host, {
     isForked: true,
     forks: forks + 1,
-    forkedEpoch: work.durable.epoch,
+    forkedEpoch: ctx.durable.epoch,
     // The agent that is left may be a copy from before the original's last reign.
-    assumedEpoch: Math.max(assumedEpoch, poll.ownEpoch, work.live.hosts[host]?.poll.ownEpoch ?? 0),
+    assumedEpoch: Math.max(assumedEpoch, poll.ownEpoch, ctx.live.hosts[host]?.poll.ownEpoch ?? 0),
   });
-  forgetReports(work, host);
-  const { state, reason } = member(work, host);
-  if (state !== "shunned" && !isSetByOperator(reason)) setState(work, host, "failed", { kind: "identity-forked" });
-  demote(work, host);
+  forgetReports(ctx, host);
+  const { state, reason } = member(ctx, host);
+  if (state !== "shunned" && !isSetByOperator(reason)) setState(ctx, host, "failed", { kind: "identity-forked" });
+  demote(ctx, host);
 }
 
 /** Only an operator can say which of the two agents is the member's. */
@@ -162,10 +162,10 @@ export function hasReleased({ durable }: Pick<ClusterState, "durable">, { epoch,
 }
 
 /** Forgets what a host has reported: no position, freeze, promise or acknowledgement of it counts. */
-export function forgetReports(work: StepContext, host: HostName): void {
-  const { [host]: _, ...hosts } = work.live.hosts;
-  const { [host]: __, ...replacedStarts } = work.live.replacedStarts;
-  work.live = { ...work.live, hosts, replacedStarts };
+export function forgetReports(ctx: StepContext, host: HostName): void {
+  const { [host]: _, ...hosts } = ctx.live.hosts;
+  const { [host]: __, ...replacedStarts } = ctx.live.replacedStarts;
+  ctx.live = { ...ctx.live, hosts, replacedStarts };
 }
 
 interface Reigned {
@@ -173,9 +173,9 @@ interface Reigned {
   primary: HostName;
 }
 
-function demote(work: StepContext, host: HostName): void {
-  const { phase, policy } = work.durable;
-  if (isRestoring(work)) return;
+function demote(ctx: StepContext, host: HostName): void {
+  const { phase, policy } = ctx.durable;
+  if (isRestoring(ctx)) return;
   // One agent has released the reign, but the other may hold the same lease. Time or an operator must prove the end.
   if (
     (phase.kind === "collecting" || phase.kind === "vacant") &&
@@ -183,26 +183,26 @@ function demote(work: StepContext, host: HostName): void {
     phase.proof === "released"
   ) {
     const { epoch } = phase;
-    return setPhase(work, { kind: "deposing", epoch, primary: host, op: nextOp(work), cause: "identity-forked" });
+    return setPhase(ctx, { kind: "deposing", epoch, primary: host, op: nextOp(ctx), cause: "identity-forked" });
   }
   if (phase.kind !== "reigning" || phase.primary !== host || policy === "maintenance") return;
   const { epoch, primary } = phase;
-  const op = nextOp(work);
-  emit(work, { kind: "primary-fencing", op, epoch, member: primary, cause: "identity-forked" });
-  setPhase(work, { kind: "deposing", epoch, primary, op, cause: "identity-forked" });
+  const op = nextOp(ctx);
+  emit(ctx, { kind: "primary-fencing", op, epoch, member: primary, cause: "identity-forked" });
+  setPhase(ctx, { kind: "deposing", epoch, primary, op, cause: "identity-forked" });
 }
 
 /**
  * Ends the quarantine when an operator says that one of the agents is gone. The other may be the copy, which does not
  * know what the original has promised. No number tells apart what either wrote by itself in its last reign.
  */
-export function settleDuplicate(work: StepContext, name: MemberName): void {
-  const { isStray, forkedEpoch } = identity(work, name);
-  const own = work.durable.reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
-  const wasSucceeded = own > 0 && own === forkedEpoch && work.durable.epoch > own;
+export function settleDuplicate(ctx: StepContext, name: MemberName): void {
+  const { isStray, forkedEpoch } = identity(ctx, name);
+  const own = ctx.durable.reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
+  const wasSucceeded = own > 0 && own === forkedEpoch && ctx.durable.epoch > own;
   // The next agent that polls is the member. It may have been started less often than the other.
-  setIdentity(work, name, { isForked: false, isStray: isStray || wasSucceeded, startCount: 0, place: null });
-  emit(work, { kind: "identity-settled", host: name });
+  setIdentity(ctx, name, { isForked: false, isStray: isStray || wasSucceeded, startCount: 0, place: null });
+  emit(ctx, { kind: "identity-settled", host: name });
 }
 
 /**

@@ -33,30 +33,30 @@ export function isDeciding({ durable: { installation } }: Pick<ClusterState, "du
  * A dataservice that was created again over its members takes over too: their earlier coordinator may still run.
  * Spec: ONE-1
  */
-export function notePlace(work: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
-  const { installation, restoration } = work.durable;
+export function notePlace(ctx: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
+  const { installation, restoration } = ctx.durable;
   const isMoved = installation.place !== null && installation.place !== place;
   const isRecreated = installation.number === 0 && restoration?.kind === "reporting" && restoration.ownVersion === 0;
-  if (isMoved || isRecreated) beginTakeover(work, { random, cause: isMoved ? "moved" : "created" });
-  if (installation.place !== place) setInstallation(work, { place });
+  if (isMoved || isRecreated) beginTakeover(ctx, { random, cause: isMoved ? "moved" : "created" });
+  if (installation.place !== place) setInstallation(ctx, { place });
 }
 
 /** An operator's `takeover`. With `force` the operator vouches that no other coordinator runs. Spec: ONE-4 */
-export function takeOver(work: StepContext, asked: { random: number; force: boolean; tell: () => void }): Answer {
+export function takeOver(ctx: StepContext, asked: { random: number; force: boolean; tell: () => void }): Answer {
   const { random, force, tell } = asked;
-  const { standing, supersededBy } = work.durable.installation;
+  const { standing, supersededBy } = ctx.durable.installation;
   const isUnderWay = standing === "unconfirmed" && supersededBy === null;
-  if (isDeciding(work) && work.durable.operation !== null) return underWay(work);
+  if (isDeciding(ctx) && ctx.durable.operation !== null) return underWay(ctx);
   if (isUnderWay && !force) {
     return refused(
       "needs-force",
-      `the coordinator of '${work.durable.dataservice}' waits for ${awaitedMembers(work).join(", ")}: give their agents its address, or \`set force true\` to vouch that no other coordinator runs`,
+      `the coordinator of '${ctx.durable.dataservice}' waits for ${awaitedMembers(ctx).join(", ")}: give their agents its address, or \`set force true\` to vouch that no other coordinator runs`,
     );
   }
   tell();
-  return setAtOnce(work, "coordinator-takeover", () => {
-    if (!isUnderWay) beginTakeover(work, { random, cause: "operator" });
-    if (force) beginToDecide(work, awaitedMembers(work));
+  return setAtOnce(ctx, "coordinator-takeover", () => {
+    if (!isUnderWay) beginTakeover(ctx, { random, cause: "operator" });
+    if (force) beginToDecide(ctx, awaitedMembers(ctx));
   });
 }
 
@@ -64,54 +64,54 @@ export function takeOver(work: StepContext, asked: { random: number; force: bool
  * Lets `restore` run while a takeover waits. Members that an operator gives up in it can be opened by no other coordinator
  * either. Agents of earlier versions have had no reply yet, and would be given up although they run.
  */
-export function restoreDuringTakeover(work: StepContext, restore: () => Answer): Answer {
-  const isOlderHeard = Object.values(work.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
-  if (work.durable.installation.supersededBy !== null || isOlderHeard) return notDeciding(work);
-  const waived = awaitedMembers(work);
+export function restoreDuringTakeover(ctx: StepContext, restore: () => Answer): Answer {
+  const isOlderHeard = Object.values(ctx.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
+  if (ctx.durable.installation.supersededBy !== null || isOlderHeard) return notDeciding(ctx);
+  const waived = awaitedMembers(ctx);
   const answer = restore();
-  if (answer.kind === "accepted" && !isRestoring(work)) beginToDecide(work, waived);
+  if (answer.kind === "accepted" && !isRestoring(ctx)) beginToDecide(ctx, waived);
   return answer;
 }
 
-function beginTakeover(work: StepContext, by: { random: number; cause: "moved" | "created" | "operator" }): void {
-  const { version, installation } = work.durable;
+function beginTakeover(ctx: StepContext, by: { random: number; cause: "moved" | "created" | "operator" }): void {
+  const { version, installation } = ctx.durable;
   const highest = Math.max(installation.number, installation.supersededBy ?? 0);
-  const second = Math.max(Math.floor(highest / NUMBERS_A_SECOND) + 1, Math.floor(work.live.wallMs / 1_000));
+  const second = Math.max(Math.floor(highest / NUMBERS_A_SECOND) + 1, Math.floor(ctx.live.wallMs / 1_000));
   const number = second * NUMBERS_A_SECOND + Math.floor(by.random * NUMBERS_A_SECOND);
   // An installation that never decided has signed no voucher.
   const left = installation.standing === "unconfirmed" ? [] : [{ number: installation.number, version }];
   const past = [...installation.past, ...left].slice(-PAST_KEPT);
-  setInstallation(work, { number, standing: "unconfirmed", supersededBy: null, past });
+  setInstallation(ctx, { number, standing: "unconfirmed", supersededBy: null, past });
   // What members have reported so far, they may have told an earlier installation.
-  work.live = { ...work.live, hosts: {} };
-  emit(work, { kind: "coordinator-taking-over", installation: number, cause: by.cause });
+  ctx.live = { ...ctx.live, hosts: {} };
+  emit(ctx, { kind: "coordinator-taking-over", installation: number, cause: by.cause });
 }
 
 /** Stops deciding, for good, if a host has heard a coordinator with a higher number. Spec: ONE-2 */
-export function noteHigherNumber(work: StepContext, { host }: Poll, signed: number): void {
-  const { number, supersededBy } = work.durable.installation;
+export function noteHigherNumber(ctx: StepContext, { host }: Poll, signed: number): void {
+  const { number, supersededBy } = ctx.durable.installation;
   if (signed <= (supersededBy ?? number)) return;
-  setInstallation(work, { supersededBy: signed });
-  emit(work, { kind: "coordinator-superseded", installation: signed, host });
+  setInstallation(ctx, { supersededBy: signed });
+  emit(ctx, { kind: "coordinator-superseded", installation: signed, host });
 }
 
 /** Ends a takeover that members have confirmed. Returns whether the coordinator begins to decide by that. Spec: ONE-3 */
-export function confirmTakeover(work: StepContext): boolean {
-  const { standing } = work.durable.installation;
-  if (standing === "confirmed" || awaitedMembers(work).length > 0) return false;
-  if (standing === "forced") setInstallation(work, { standing: "confirmed" });
-  else beginToDecide(work, []);
+export function confirmTakeover(ctx: StepContext): boolean {
+  const { standing } = ctx.durable.installation;
+  if (standing === "confirmed" || awaitedMembers(ctx).length > 0) return false;
+  if (standing === "forced") setInstallation(ctx, { standing: "confirmed" });
+  else beginToDecide(ctx, []);
   return standing === "unconfirmed";
 }
 
 /** The coordinator starts like a restarted one, with all its waits: another may have extended the lease until now. */
-function beginToDecide(work: StepContext, waived: MemberName[]): void {
-  const { generation, wallMs, at, originAt, nonceCounter, timelineSeen } = work.live;
+function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
+  const { generation, wallMs, at, originAt, nonceCounter, timelineSeen } = ctx.live;
   const fresh = freshLive(generation, wallMs);
   const nonces = Math.max(fresh.nonceCounter, nonceCounter);
-  work.live = { ...fresh, originAt: originAt + at, nonceCounter: nonces, endNonce: nonces, timelineSeen };
-  setInstallation(work, { standing: waived.length > 0 ? "forced" : "confirmed" });
-  emit(work, { kind: "coordinator-took-over", installation: work.durable.installation.number, waived });
+  ctx.live = { ...fresh, originAt: originAt + at, nonceCounter: nonces, endNonce: nonces, timelineSeen };
+  setInstallation(ctx, { standing: waived.length > 0 ? "forced" : "confirmed" });
+  emit(ctx, { kind: "coordinator-took-over", installation: ctx.durable.installation.number, waived });
 }
 
 /** The members that must still confirm the number of this installation. Spec: ONE-3 */
@@ -157,6 +157,6 @@ export function superseded({ durable }: Pick<ClusterState, "durable">): Answer {
   );
 }
 
-function setInstallation(work: StepContext, patch: Partial<Installation>): void {
-  work.durable = { ...work.durable, installation: { ...work.durable.installation, ...patch } };
+function setInstallation(ctx: StepContext, patch: Partial<Installation>): void {
+  ctx.durable = { ...ctx.durable, installation: { ...ctx.durable.installation, ...patch } };
 }

@@ -16,22 +16,22 @@ import type { ClusterState } from "../state.ts";
 import { type StepContext, emit, identity, member, setHost, setIdentity, setState } from "../context.ts";
 
 /** Takes in how far the log of an admitted poll reaches. `before` is what was known of the same data directory. */
-export function noteHighestPosition(work: StepContext, { host, server }: Poll, before: Position | null): void {
-  if (!server || server.isDamaged || work.durable.phase.kind === "founding") return;
+export function noteHighestPosition(ctx: StepContext, { host, server }: Poll, before: Position | null): void {
+  if (!server || server.isDamaged || ctx.durable.phase.kind === "founding") return;
   const { position, applied, report, furthest } = server;
   // After `pg_upgrade` the agent may still remember the log of the cluster before it.
-  const isOfBefore = furthest !== null && furthest.systemId !== identity(work, host).systemId;
+  const isOfBefore = furthest !== null && furthest.systemId !== identity(ctx, host).systemId;
   const said = furthest === null || isOfBefore ? before : furtherPosition(before, furthest);
   // The end of a dead server's log may not be flushed, and can be lost with its host.
   const synced = position === null || report.state === "stopped" ? null : syncedPosition(position, applied);
   const mark = synced === null ? said : furtherPosition(said, synced);
-  setHost(work, host, { furthest: mark });
+  setHost(ctx, host, { furthest: mark });
   if (position === null) return;
-  const { lost } = identity(work, host);
-  if (lost !== null && hasReached(position, lost)) return regain(work, host, { had: lost, has: position });
+  const { lost } = identity(ctx, host);
+  if (lost !== null && hasReached(position, lost)) return regain(ctx, host, { had: lost, has: position });
   // A server that has not read all of its log may still find the missing part.
   const isShort = mark !== null && !hasReached(position, mark);
-  if (isShort && lost === null && server.isWhole) lose(work, host, { had: mark, has: position });
+  if (isShort && lost === null && server.isWhole) lose(ctx, host, { had: mark, has: position });
 }
 
 /** Why a member cannot be elected with its present log; null when nothing is known against it. Spec: ID-14 */
@@ -52,25 +52,25 @@ interface Ends {
   has: Position;
 }
 
-function lose(work: StepContext, name: MemberName, { had, has }: Ends): void {
-  const { losses } = identity(work, name);
-  setIdentity(work, name, { lost: had, losses: losses + 1, lostEpoch: work.durable.epoch });
-  emit(work, { kind: "log-lost", member: name, had: pointOf(had), has: pointOf(has) });
-  markLast(work, name);
+function lose(ctx: StepContext, name: MemberName, { had, has }: Ends): void {
+  const { losses } = identity(ctx, name);
+  setIdentity(ctx, name, { lost: had, losses: losses + 1, lostEpoch: ctx.durable.epoch });
+  emit(ctx, { kind: "log-lost", member: name, had: pointOf(had), has: pointOf(has) });
+  markLast(ctx, name);
 }
 
-function regain(work: StepContext, name: MemberName, { had, has }: Ends): void {
-  setIdentity(work, name, { lost: null });
-  emit(work, { kind: "log-regained", member: name, had: pointOf(had), has: pointOf(has) });
+function regain(ctx: StepContext, name: MemberName, { had, has }: Ends): void {
+  setIdentity(ctx, name, { lost: null });
+  emit(ctx, { kind: "log-regained", member: name, had: pointOf(had), has: pointOf(has) });
 }
 
 /** Only this marks the last primary. The state of a replica follows from its reports. */
-function markLast(work: StepContext, name: MemberName): void {
-  const { phase, policy } = work.durable;
+function markLast(ctx: StepContext, name: MemberName): void {
+  const { phase, policy } = ctx.durable;
   if ((phase.kind !== "collecting" && phase.kind !== "vacant") || phase.deposed !== name) return;
-  const { reason } = member(work, name);
+  const { reason } = member(ctx, name);
   const isOut = isSetByOperator(reason) || reason.kind === "failed-over-to";
-  if (policy !== "maintenance" && !isOut && !isRestoring(work)) setState(work, name, "shunned", { kind: "log-lost" });
+  if (policy !== "maintenance" && !isOut && !isRestoring(ctx)) setState(ctx, name, "shunned", { kind: "log-lost" });
 }
 
 function pointOf({ timeline, lsn }: Position): LogPoint {

@@ -29,13 +29,13 @@ export function installing(engine: EngineName): string {
 export function engineNeeded(state: ClusterState, { host, server }: Poll): EngineName | null {
   const { identities, phase } = state.durable;
   const ownId = identities[host]?.systemId ?? null;
-  // Once the dataservice is founded, a server with the identifier that is known for it belongs here, whatever others say.
+  // Once the dataservice is bootstrapped, a server with the identifier that is known for it belongs here, whatever others say.
   const isKnown = phase.kind !== "founding" && ownId !== null && server?.systemId === ownId;
   const needed = server === null || isKnown ? null : engineOfOthers(state, host);
   return needed === server?.engine ? null : needed;
 }
 
-/** Until the founding that of the designated primary. A server without an identity may not be of this dataservice. */
+/** Until the bootstrap that of the designated primary. A server without an identity may not be of this dataservice. */
 function engineOfOthers({ durable: { phase, members }, live }: ClusterState, host: HostName): EngineName | null {
   const names = phase.kind === "founding" ? [phase.primary] : Object.keys(members);
   const servers = names.filter((name) => name !== host).map((name) => live.hosts[name]?.poll.server);

@@ -1,6 +1,6 @@
 /**
  * Agents that are refused: a copied machine, one that has lost its state, one beside the wrong server. Operators see
- * them for as long as they go on polling. They decide nothing, except which system `datasource M upgraded` accepts.
+ * them for as long as they continue polling. They decide nothing, except which system `datasource M upgraded` accepts.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";

@@ -15,27 +15,27 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 import { type StepContext, emitOnce, member } from "../context.ts";
 
 /** Updates the electorate from what is known at this step. Spec: ALONE-6 */
-export function tendElectorate(work: StepContext): void {
-  adoptNewerVersion(work);
-  const { phase, members } = work.durable;
+export function tendElectorate(ctx: StepContext): void {
+  adoptNewerVersion(ctx);
+  const { phase, members } = ctx.durable;
   switch (phase.kind) {
     case "founding":
     case "deposing":
       return;
     case "reigning":
       if (!phase.opened) return;
-      noteConfirmation(work, phase);
+      noteConfirmation(ctx, phase);
       // Change the list only if the primary can learn of it: otherwise a change would only remove possible successors.
-      if (isHeard(work, phase.primary)) setElectorate(work, namesFit(work, phase.primary), "to-be-confirmed");
+      if (isHeard(ctx, phase.primary)) setElectorate(ctx, namesFit(ctx, phase.primary), "to-be-confirmed");
       return;
     case "collecting":
     case "vacant":
       // After `released` or `asserted` no primary writes under the old list any more.
       if (isOfTime(phase.proof)) return;
       return setElectorate(
-        work,
+        ctx,
         Object.values(members)
-          .filter(({ name, neverPrimary }) => !neverPrimary && (isListed(work, name) || isHeard(work, name)))
+          .filter(({ name, neverPrimary }) => !neverPrimary && (isListed(ctx, name) || isHeard(ctx, name)))
           .map(({ name }) => name),
         "at-once",
       );
@@ -43,18 +43,18 @@ export function tendElectorate(work: StepContext): void {
 }
 
 /** How far a reported version may be ahead of ours. A false report beyond it could use up the version numbers. */
-const MOST_FORGOTTEN = 1_000_000;
+const MAX_FORGOTTEN = 1_000_000;
 
 /** A list newer than ours was sent before this coordinator was restored. Its members are unknown: none is confirmed. */
-export function adoptNewerVersion(work: StepContext): void {
-  const { electorate } = work.durable;
+export function adoptNewerVersion(ctx: StepContext): void {
+  const { electorate } = ctx.durable;
   // Only members receive the electorate.
-  const reported = Object.keys(work.durable.members).map((name) => work.live.hosts[name]?.poll.electorateVersion ?? 0);
-  const believed = reported.filter((version) => version <= electorate.version + MOST_FORGOTTEN);
+  const reported = Object.keys(ctx.durable.members).map((name) => ctx.live.hosts[name]?.poll.electorateVersion ?? 0);
+  const believed = reported.filter((version) => version <= electorate.version + MAX_FORGOTTEN);
   const highest = Math.max(electorate.version, ...believed);
   if (highest === electorate.version) return;
-  work.durable = {
-    ...work.durable,
+  ctx.durable = {
+    ...ctx.durable,
     electorate: { ...electorate, version: highest + 1, unconfirmed: electorate.members },
   };
 }
@@ -74,22 +74,22 @@ export function needsPromises(state: Pick<ClusterState, "durable">, { primary }:
 
 /** To be called when a lease has expired. Reports once if that does not end the reign. */
 export function emitEmptyElectorate(
-  work: StepContext,
+  ctx: StepContext,
   { epoch, primary }: { epoch: number; primary: MemberName },
 ): void {
-  if (!needsPromises(work, { primary })) emitOnce(work, { kind: "electorate-empty", epoch, member: primary });
+  if (!needsPromises(ctx, { primary })) emitOnce(ctx, { kind: "electorate-empty", epoch, member: primary });
 }
 
 /**
  * Removes a member whose agent has lost its state: it may have given a promise that it has forgotten. It can be elected
  * only after the primary has confirmed a list with it again.
  */
-export function removeFromElectorate(work: StepContext, name: MemberName): void {
-  const { version, members, unconfirmed } = work.durable.electorate;
+export function removeFromElectorate(ctx: StepContext, name: MemberName): void {
+  const { version, members, unconfirmed } = ctx.durable.electorate;
   if (!members.includes(name)) return;
   const without = (names: readonly MemberName[]) => names.filter((other) => other !== name);
   const electorate = { version: version + 1, members: without(members), unconfirmed: without(unconfirmed) };
-  work.durable = { ...work.durable, electorate };
+  ctx.durable = { ...ctx.durable, electorate };
 }
 
 function isListed({ durable }: StepContext, name: MemberName): boolean {
@@ -97,35 +97,35 @@ function isListed({ durable }: StepContext, name: MemberName): boolean {
 }
 
 /** Reads from the primary's poll which version of the list it has stored on disk. */
-function noteConfirmation(work: StepContext, { primary, epoch }: PhaseOf<"reigning">): void {
-  const { electorate } = work.durable;
-  const poll = work.live.hosts[primary]?.poll;
+function noteConfirmation(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): void {
+  const { electorate } = ctx.durable;
+  const poll = ctx.live.hosts[primary]?.poll;
   if (electorate.unconfirmed.length === 0 || poll?.attempted !== epoch || poll.server?.phase !== "open") return;
   if (poll.electorateVersion < electorate.version) return;
-  work.durable = { ...work.durable, electorate: { ...electorate, unconfirmed: [] } };
+  ctx.durable = { ...ctx.durable, electorate: { ...electorate, unconfirmed: [] } };
   // Until this confirmation the primary may have lived on promises under the shorter list. So the wait starts again.
-  if (work.lease?.epoch === epoch) restartExpiryWait(work, work.lease);
+  if (ctx.lease?.epoch === epoch) restartExpiryWait(ctx, ctx.lease);
 }
 
-function namesFit(work: StepContext, primary: MemberName): MemberName[] {
-  return Object.keys(work.durable.members).filter((name) => {
+function namesFit(ctx: StepContext, primary: MemberName): MemberName[] {
+  return Object.keys(ctx.durable.members).filter((name) => {
     if (name === primary) return true;
-    if (isListed(work, name)) return !mustGo(work, name);
-    return isOnline(work, name) && isHeard(work, name) && !mustGo(work, name);
+    if (isListed(ctx, name)) return !mustGo(ctx, name);
+    return isOnline(ctx, name) && isHeard(ctx, name) && !mustGo(ctx, name);
   });
 }
 
 const OUT: ReadonlySet<StateReason["kind"]> = new Set(["diverged", "needs-provision", "identity-forked"]);
 
 /** Whether a member must leave the electorate: it could give no promise, or would not be elected. Spec: ALONE-6 */
-function mustGo(work: StepContext, name: MemberName): boolean {
-  const { state, reason, neverPrimary } = member(work, name);
+function mustGo(ctx: StepContext, name: MemberName): boolean {
+  const { state, reason, neverPrimary } = member(ctx, name);
   const isOut = neverPrimary || state === "shunned" || OUT.has(reason.kind);
-  return isOut || isSetByOperator(reason) || isSilent(work, name);
+  return isOut || isSetByOperator(reason) || isSilent(ctx, name);
 }
 
-function setElectorate(work: StepContext, members: MemberName[], how: "at-once" | "to-be-confirmed"): void {
-  const { electorate } = work.durable;
+function setElectorate(ctx: StepContext, members: MemberName[], how: "at-once" | "to-be-confirmed"): void {
+  const { electorate } = ctx.durable;
   const added = members.filter((name) => !electorate.members.includes(name));
   const struck = electorate.members.filter((name) => !members.includes(name));
   const unconfirmed =
@@ -133,8 +133,8 @@ function setElectorate(work: StepContext, members: MemberName[], how: "at-once" 
   const isSame = added.length === 0 && struck.length === 0;
   if (isSame && unconfirmed.length === electorate.unconfirmed.length) return;
   const version = isSame ? electorate.version : electorate.version + 1;
-  work.durable = {
-    ...work.durable,
+  ctx.durable = {
+    ...ctx.durable,
     electorate: { version, members: isSame ? electorate.members : members, unconfirmed },
   };
 }

@@ -19,8 +19,8 @@ import type { StepContext } from "../context.ts";
 const NONCES_KEPT = 8;
 
 /** The whole wait for the end of the current lease; null when there is none. */
-export function waitMs(work: Pick<StepContext, "durable" | "lease">): number | null {
-  return work.lease ? expiryWaitMs(work.lease, work.durable.settings) : null;
+export function waitMs(ctx: Pick<StepContext, "durable" | "lease">): number | null {
+  return ctx.lease ? expiryWaitMs(ctx.lease, ctx.durable.settings) : null;
 }
 
 /**
@@ -36,19 +36,19 @@ export function hasNoExpiry({ durable, lease }: Pick<StepContext, "durable" | "l
 }
 
 /** When the current lease can expire at the earliest, on the coordinator's clock (`live.at`); null without an expiry. */
-export function expiryAt(work: Pick<StepContext, "durable" | "lease" | "live">): number | null {
-  const wait = waitMs(work);
-  return wait === null || hasNoExpiry(work) ? null : work.live.leaseAt + wait;
+export function expiryAt(ctx: Pick<StepContext, "durable" | "lease" | "live">): number | null {
+  const wait = waitMs(ctx);
+  return wait === null || hasNoExpiry(ctx) ? null : ctx.live.leaseAt + wait;
 }
 
 /**
  * Whether the lease of `epoch` has certainly expired. The lease of an earlier epoch proves nothing about this one.
  * Spec: LEASE-4, PROOF-4
  */
-export function isExpired(work: StepContext, epoch: Epoch): boolean {
-  const { lease, live } = work;
-  const wait = waitMs(work);
-  if (lease?.epoch !== epoch || wait === null || hasNoExpiry(work) || live.at - live.leaseAt < wait) return false;
+export function isExpired(ctx: StepContext, epoch: Epoch): boolean {
+  const { lease, live } = ctx;
+  const wait = waitMs(ctx);
+  if (lease?.epoch !== epoch || wait === null || hasNoExpiry(ctx) || live.at - live.leaseAt < wait) return false;
   return Object.values(live.hosts).some((host) => {
     const witness = host.witness;
     return (
@@ -61,9 +61,9 @@ export function isExpired(work: StepContext, epoch: Epoch): boolean {
 }
 
 /** Records a grant or an extension that the reply to `poll` carries. */
-export function grant(work: StepContext, poll: Poll, lease: Omit<LeaseRecord, "serial" | "grantedWallMs">): void {
-  const grantedWallMs = lastAliveWallMs(work, poll, lease.epoch);
-  restartExpiryWait(work, { ...lease, serial: work.lease?.serial ?? 0, grantedWallMs });
+export function grant(ctx: StepContext, poll: Poll, lease: Omit<LeaseRecord, "serial" | "grantedWallMs">): void {
+  const grantedWallMs = lastAliveWallMs(ctx, poll, lease.epoch);
+  restartExpiryWait(ctx, { ...lease, serial: ctx.lease?.serial ?? 0, grantedWallMs });
 }
 
 /**
@@ -87,8 +87,8 @@ function issuedFor(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][n
  * earlier lease may still reach it.
  * Spec: SETTING-2
  */
-export function longestRight(work: StepContext, poll: Poll): Pick<LeaseRecord, "ttlMs" | "marginMs"> {
-  const { durable, lease, live } = work;
+export function longestRight(ctx: StepContext, poll: Poll): Pick<LeaseRecord, "ttlMs" | "marginMs"> {
+  const { durable, lease, live } = ctx;
   const { ttlMs, marginMs } = durable.settings;
   if (lease?.epoch !== durable.epoch) return { ttlMs, marginMs };
   const newest = issuedFor(live.hosts[poll.host], poll);
@@ -99,10 +99,10 @@ export function longestRight(work: StepContext, poll: Poll): Pick<LeaseRecord, "
 }
 
 /** Starts the wait for the lease's end again, on every clock. Nonces issued earlier make no witness of it. */
-export function restartExpiryWait(work: StepContext, lease: LeaseRecord): void {
-  work.lease = { ...lease, serial: lease.serial + 1 };
-  work.live = { ...work.live, leaseAt: work.live.at };
-  work.confirm = true;
+export function restartExpiryWait(ctx: StepContext, lease: LeaseRecord): void {
+  ctx.lease = { ...lease, serial: lease.serial + 1 };
+  ctx.live = { ...ctx.live, leaseAt: ctx.live.at };
+  ctx.confirm = true;
 }
 
 /**
@@ -110,11 +110,11 @@ export function restartExpiryWait(work: StepContext, lease: LeaseRecord): void {
  * count shows whether the reply with the last extension was lost.
  * Spec: LEASE-7
  */
-export function isThirdUsed(work: StepContext, poll: Poll): boolean {
-  if (!work.lease) return false;
+export function isThirdUsed(ctx: StepContext, poll: Poll): boolean {
+  if (!ctx.lease) return false;
   // If leases are longer by now, this one must be replaced at once: agents may poll less often.
-  const ttl = Math.max(work.lease.ttlMs, work.durable.settings.ttlMs);
-  const left = Math.min(work.live.leaseAt + ttl - work.live.at, poll.leaseRemainingMs ?? 0);
+  const ttl = Math.max(ctx.lease.ttlMs, ctx.durable.settings.ttlMs);
+  const left = Math.min(ctx.live.leaseAt + ttl - ctx.live.at, poll.leaseRemainingMs ?? 0);
   return left <= (ttl * 2) / 3;
 }
 

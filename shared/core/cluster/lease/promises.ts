@@ -5,7 +5,7 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { Epoch, Reign } from "../../../domain/reign.ts";
-import { expiryWaitMs, MOST_FENCE_MS } from "../../../domain/settings.ts";
+import { expiryWaitMs, MAX_FENCE_MS } from "../../../domain/settings.ts";
 import { hasReleased, isSameStart } from "../identity/duplicate-agents.ts";
 import type { ClusterState, EndProof } from "../state.ts";
 import { type StepContext, emitOnce } from "../context.ts";
@@ -18,10 +18,10 @@ export function promisedUntil({ durable, live }: Pick<ClusterState, "durable" | 
 }
 
 /** Whether a running promise forbids to rely on a reign's end by time. Reports that once. Spec: ALONE-4 */
-export function awaitPromises(work: StepContext, epoch: Epoch): boolean {
-  if (promisedUntil(work) === null) return false;
-  const members = work.durable.electorate.members.filter((name) => promised(work, name));
-  emitOnce(work, { kind: "promises-outstanding", epoch, members });
+export function awaitPromises(ctx: StepContext, epoch: Epoch): boolean {
+  if (promisedUntil(ctx) === null) return false;
+  const members = ctx.durable.electorate.members.filter((name) => promised(ctx, name));
+  emitOnce(ctx, { kind: "promises-outstanding", epoch, members });
   return true;
 }
 
@@ -30,25 +30,25 @@ export function awaitPromises(work: StepContext, epoch: Epoch): boolean {
  * restored coordinator may have forgotten that reign, whose holder writes on such promises. No successor is elected
  * meanwhile: the holder's own report, when it is heard, is the proof. Reports that once.
  */
-export function awaitForgottenReign(work: StepContext, epoch: Epoch): boolean {
-  const members = Object.keys(work.durable.members).filter((name) => keepsForgotten(work, name));
+export function awaitForgottenReign(ctx: StepContext, epoch: Epoch): boolean {
+  const members = Object.keys(ctx.durable.members).filter((name) => keepsForgotten(ctx, name));
   if (members.length === 0) return false;
-  emitOnce(work, { kind: "promises-outstanding", epoch, members });
+  emitOnce(ctx, { kind: "promises-outstanding", epoch, members });
   return true;
 }
 
-function keepsForgotten(work: StepContext, name: string): boolean {
-  const { reigns } = work.durable;
-  const promises = work.live.hosts[name]?.poll.promises ?? [];
+function keepsForgotten(ctx: StepContext, name: string): boolean {
+  const { reigns } = ctx.durable;
+  const promises = ctx.live.hosts[name]?.poll.promises ?? [];
   const isForgotten = promises.some(
     ({ holder, epoch }) =>
       !reigns.some((reign) => reign.epoch === epoch && (reign.member === holder || reign.member === "")),
   );
-  return isForgotten && promised(work, name);
+  return isForgotten && promised(ctx, name);
 }
 
-function promised(work: StepContext, name: string): boolean {
-  return promisedBy(work, name) > work.live.at;
+function promised(ctx: StepContext, name: string): boolean {
+  return promisedBy(ctx, name) > ctx.live.at;
 }
 
 /**
@@ -58,7 +58,7 @@ function promised(work: StepContext, name: string): boolean {
  */
 function promisedBy({ durable, live }: Pick<ClusterState, "durable" | "live">, name: string): number {
   const { settings } = durable;
-  const mostMs = expiryWaitMs({ ttlMs: settings.ttlMs, fenceMs: MOST_FENCE_MS }, settings);
+  const mostMs = expiryWaitMs({ ttlMs: settings.ttlMs, fenceMs: MAX_FENCE_MS }, settings);
   const host = live.hosts[name];
   const remaining = (host?.poll.promises ?? []).map(({ remainingMs }) => Math.min(remainingMs, mostMs));
   return Math.max(host?.promisedUntil ?? 0, (host?.handledAt ?? 0) + Math.max(0, ...remaining));
@@ -68,10 +68,10 @@ function promisedBy({ durable, live }: Pick<ClusterState, "durable" | "live">, n
  * Until when earlier starts of this agent have promised. A start at another location may be a copy made before the
  * promise; the promise binds all the same.
  */
-export function promisedBefore(work: StepContext, poll: Poll): number {
-  const known = work.live.hosts[poll.host];
+export function promisedBefore(ctx: StepContext, poll: Poll): number {
+  const known = ctx.live.hosts[poll.host];
   if (!known) return 0;
-  return isSameStart(known.poll, poll) ? known.promisedUntil : promisedBy(work, poll.host);
+  return isSameStart(known.poll, poll) ? known.promisedUntil : promisedBy(ctx, poll.host);
 }
 
 /**

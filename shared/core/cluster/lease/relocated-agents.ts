@@ -1,5 +1,5 @@
 /**
- * Copies of a state directory that are started at another location. A copy counts its start and goes on, and looks like
+ * Copies of a state directory that are started at another location. A copy counts its start and continues, and looks like
  * the same host after a restart (Spec: ID-13).
  *
  * Neither the copy nor the coordinator can tell whether the original is gone. While the original is heard, the copy is
@@ -17,7 +17,7 @@ import type { ClusterState, LeaseRecord, ReplacedStart } from "../state.ts";
 import type { StepContext } from "../context.ts";
 
 /** How many replaced starts of a host are remembered. */
-const MOST_REPLACED = 8;
+const MAX_REPLACED = 8;
 
 /** Whether a refused poll comes from an earlier start of the same state, which a later start has replaced. */
 export function isReplacedStart({ durable }: Pick<ClusterState, "durable">, poll: Poll): boolean {
@@ -32,18 +32,18 @@ export function isReplacedStart({ durable }: Pick<ClusterState, "durable">, poll
  * Records such a poll. Returns true if that start is still alive: by the clocks of their common boot it has polled
  * after its successor, or it has been heard for longer than a packet can be under way.
  */
-export function recordReplacedStart(work: StepContext, poll: Poll): boolean {
+export function recordReplacedStart(ctx: StepContext, poll: Poll): boolean {
   const { host, startCount, place, clocks } = poll;
-  if (isSentAfter(work.live.hosts[host]?.poll, poll)) return true;
-  const known = work.live.replacedStarts[host] ?? [];
+  if (isSentAfter(ctx.live.hosts[host]?.poll, poll)) return true;
+  const known = ctx.live.replacedStarts[host] ?? [];
   // Copies at several locations have the same start count, and clocks that cannot be compared.
   const isThis = (start: ReplacedStart): boolean => start.startCount === startCount && start.place === place;
   const before = known.find(isThis);
   // A wall clock that was set back would hide for as long that this start lives on.
   const isSetBack = before && clocks.wallMs < before.clocks.wallMs && clocks.monoMs > before.clocks.monoMs;
-  if (before && !isSetBack) return smallestElapsedMs(before.clocks, clocks) >= work.durable.settings.silentMs;
-  const starts = [...known.filter((start) => !isThis(start)), { startCount, place, clocks }].slice(-MOST_REPLACED);
-  work.live = { ...work.live, replacedStarts: { ...work.live.replacedStarts, [host]: starts } };
+  if (before && !isSetBack) return smallestElapsedMs(before.clocks, clocks) >= ctx.durable.settings.silentMs;
+  const starts = [...known.filter((start) => !isThis(start)), { startCount, place, clocks }].slice(-MAX_REPLACED);
+  ctx.live = { ...ctx.live, replacedStarts: { ...ctx.live.replacedStarts, [host]: starts } };
   return false;
 }
 
@@ -57,29 +57,29 @@ function isSentAfter(newest: Poll | undefined, { place, clocks }: Poll): boolean
  * Up to which epoch a poll's release is believed. A copy releases what it has copied, and the original may still write.
  * Spec: ID-13
  */
-export function releasedBy(work: StepContext, { host, place, released: said }: Poll): Epoch {
-  const { lease } = work;
+export function releasedBy(ctx: StepContext, { host, place, released: said }: Poll): Epoch {
+  const { lease } = ctx;
   // An epoch that was never given out cannot be released.
-  const released = Math.min(said, work.durable.epoch);
+  const released = Math.min(said, ctx.durable.epoch);
   if (lease?.member !== host || released < lease.epoch || !isElsewhere(lease.place, place)) return released;
-  return mayStillHold(work, lease) ? Math.min(released, lease.epoch - 1) : released;
+  return mayStillHold(ctx, lease) ? Math.min(released, lease.epoch - 1) : released;
 }
 
 /** Whether `epoch` was granted to the same host at another location: only one may open in it. Spec: ID-13 */
-export function isGrantedElsewhere(work: StepContext, epoch: Epoch, place: string | null): boolean {
-  const { lease } = work;
-  return lease?.epoch === epoch && isElsewhere(lease.place, place) && mayStillHold(work, lease);
+export function isGrantedElsewhere(ctx: StepContext, epoch: Epoch, place: string | null): boolean {
+  const { lease } = ctx;
+  return lease?.epoch === epoch && isElsewhere(lease.place, place) && mayStillHold(ctx, lease);
 }
 
 /**
  * Whether the original may still hold the lease, whatever the relocated agent reports. If time can end the reign, only
  * time counts. If not, the release counts after the whole wait: a restart of the host by its operator looks the same.
  */
-function mayStillHold(work: StepContext, lease: LeaseRecord): boolean {
-  const { durable, live } = work;
+function mayStillHold(ctx: StepContext, lease: LeaseRecord): boolean {
+  const { durable, live } = ctx;
   const { phase, settings } = durable;
   const isAdopted = phase.kind === "reigning" && !phase.opened && phase.how === "adopt";
-  const others = durable.electorate.members.filter((name) => name !== lease.member && isElectable(work, name));
-  const mayTimeOut = !isAdopted && !hasNoExpiry(work) && others.length > 0;
+  const others = durable.electorate.members.filter((name) => name !== lease.member && isElectable(ctx, name));
+  const mayTimeOut = !isAdopted && !hasNoExpiry(ctx) && others.length > 0;
   return mayTimeOut || live.at - live.leaseAt < expiryWaitMs(lease, settings);
 }

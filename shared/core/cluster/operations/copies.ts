@@ -1,6 +1,6 @@
 /**
  * The copies that agents make of other members' data. A copy can outlive its operation: an operator's command went before an
- * automatic recovery, the primary was lost, or the agent was silent for a while. It then goes on, because it may have
+ * automatic recovery, the primary was lost, or the agent was silent for a while. It then continues, because it may have
  * taken hours. It is shown, a recovery of its member waits for it, and `cancel` ends it.
  * Spec: PROVISION-1, CANCEL-1
  */

@@ -29,7 +29,7 @@ import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
 import { emit, endPlan, member, setMember, setState, setStep, type StepContext } from "../context.ts";
 
 /** How long an agent may be silent, or a following server apply nothing, before its member is given up. */
-const PATIENCE_MS = 30_000;
+const TIMEOUT_MS = 30_000;
 
 /** A started server must be running within this time. */
 const STARTED_MS = 2_000;
@@ -43,101 +43,101 @@ interface Failure {
 }
 
 /** Continues a recovery as far as the members' reports allow. */
-export function advanceRecovery(work: StepContext, plan: RecoverPlan): void {
-  const primary = livingPrimary(work);
-  if (primary === null) return abandonRecovery(work, plan);
-  noteCopied(work, plan);
-  const waited = work.live.at - work.live.stepAt;
-  if (waited >= work.durable.settings.recoverMs) return fail(work, plan, { code: "not-in-time", detail: "" });
+export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
+  const primary = livingPrimary(ctx);
+  if (primary === null) return abandonRecovery(ctx, plan);
+  noteCopied(ctx, plan);
+  const waited = ctx.live.at - ctx.live.stepAt;
+  if (waited >= ctx.durable.settings.recoverMs) return fail(ctx, plan, { code: "not-in-time", detail: "" });
   switch (plan.step.kind) {
     case "verifying":
-      return verify(work, plan, { primary, waited, isRebuilt: plan.step.isRebuilt });
+      return verify(ctx, plan, { primary, waited, isRebuilt: plan.step.isRebuilt });
     case "rebuilding":
-      return rebuild(work, plan, waited);
+      return rebuild(ctx, plan, waited);
     case "following":
-      return follow(work, plan, { primary, waited, step: plan.step });
+      return follow(ctx, plan, { primary, waited, step: plan.step });
     case "provisioning":
-      return provision(work, plan, waited);
+      return provision(ctx, plan, waited);
     case "restarting":
-      return restart(work, plan, waited);
+      return restart(ctx, plan, waited);
     case "cancelling":
-      return awaitCancelled(work, plan, waited);
+      return awaitCancelled(ctx, plan, waited);
   }
 }
 
 /** A copy is in time as long as its agent reports progress, however large the server is. Spec: PROVISION-2 */
-function noteCopied(work: StepContext, { member: name }: RecoverPlan): void {
-  const { copiedBytes = 0, forMs = 0 } = copyInto(work, name)?.progress ?? {};
+function noteCopied(ctx: StepContext, { member: name }: RecoverPlan): void {
+  const { copiedBytes = 0, forMs = 0 } = copyInto(ctx, name)?.progress ?? {};
   // Agents report only when there is progress. A copy that is being prepared has some, and does not grow.
   const copyMark = copiedBytes + forMs;
-  if (copyMark > work.live.copyMark) work.live = { ...work.live, copyMark, stepAt: work.live.at };
+  if (copyMark > ctx.live.copyMark) ctx.live = { ...ctx.live, copyMark, stepAt: ctx.live.at };
 }
 
 /** When a recovery must be checked even if no poll arrives, in `at`. */
 export function recoveryDeadlines({ durable, live }: ClusterState): number[] {
-  return [live.stepAt + STARTED_MS, live.stepAt + PATIENCE_MS, live.stepAt + durable.settings.recoverMs];
+  return [live.stepAt + STARTED_MS, live.stepAt + TIMEOUT_MS, live.stepAt + durable.settings.recoverMs];
 }
 
 /** Reports that the recovery of a member begins. */
-export function beginMember(work: StepContext, plan: RecoverPlan): void {
+export function beginMember(ctx: StepContext, plan: RecoverPlan): void {
   const { op, member: name, isWhole } = plan;
-  if (plan.restart) return emit(work, { kind: "server-restarting", op, member: name }, op);
+  if (plan.restart) return emit(ctx, { kind: "server-restarting", op, member: name }, op);
   emit(
-    work,
+    ctx,
     isWhole ? { kind: "recovery-found", op, member: name } : { kind: "recovery-started", op, member: name },
     op,
   );
-  emit(work, { kind: "recovery-verifying", op, member: name }, op);
+  emit(ctx, { kind: "recovery-verifying", op, member: name }, op);
 }
 
 /** Ends a recovery whose primary was lost: a successor comes first. */
-export function abandonRecovery(work: StepContext, plan: RecoverPlan): void {
+export function abandonRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const { op } = plan;
-  emit(work, { kind: "no-active-primary", op }, op);
-  unlock(work, plan);
-  endPlan(work, "no-active-primary");
+  emit(ctx, { kind: "no-active-primary", op }, op);
+  unlock(ctx, plan);
+  endPlan(ctx, "no-active-primary");
 }
 
 /** Spec: RECOVER-1 */
 function verify(
-  work: StepContext,
+  ctx: StepContext,
   plan: RecoverPlan,
   { primary, waited, isRebuilt }: { primary: MemberName; waited: number; isRebuilt: boolean },
 ): void {
   const { op, member: name } = plan;
-  if (hasDuplicateAgent(work, name)) return fail(work, plan, FORKED);
-  const server = work.live.hosts[name]?.poll.server;
-  if (!server || !isHeard(work, name)) {
-    return waited < PATIENCE_MS ? undefined : fail(work, plan, SILENT);
+  if (hasDuplicateAgent(ctx, name)) return fail(ctx, plan, FORKED);
+  const server = ctx.live.hosts[name]?.poll.server;
+  if (!server || !isHeard(ctx, name)) {
+    return waited < TIMEOUT_MS ? undefined : fail(ctx, plan, SILENT);
   }
   // An earlier operation has begun it. Another one would begin from nothing.
-  if (copyInto(work, name)) return;
-  const started = resultOf(work, name, { kind: "start", op });
+  if (copyInto(ctx, name)) return;
+  const started = resultOf(ctx, name, { kind: "start", op });
   // A server that was started and has stopped again is not started once more.
   const hasStoppedAgain = server.report.state === "stopped" && waited >= STARTED_MS;
   const isGivenUp = isOver(started) && (started.outcome !== "done" || hasStoppedAgain);
   const { state } = server.report;
   // A starting server may have much log to replay.
-  const isReplaying = state === "starting" && !isStartStuck(work, name, started);
+  const isReplaying = state === "starting" && !isStartStuck(ctx, name, started);
   if (state !== "running" && !isReplaying && isGivenUp) {
-    return fail(work, plan, { code: "server-does-not-start", detail: `${started.code} ${started.detail}`.trim() });
+    return fail(ctx, plan, { code: "server-does-not-start", detail: `${started.code} ${started.detail}`.trim() });
   }
-  if (state === "unresponsive" && waited >= PATIENCE_MS) {
-    return fail(work, plan, { code: "server-does-not-start", detail: troublesOf(work, name) || "it does not answer" });
+  if (state === "unresponsive" && waited >= TIMEOUT_MS) {
+    return fail(ctx, plan, { code: "server-does-not-start", detail: troublesOf(ctx, name) || "it does not answer" });
   }
   // All logs are compared with the primary's. A coordinator that was just started may not have heard the primary yet.
-  if (endOf(work, primary) === null) return;
+  if (endOf(ctx, primary) === null) return;
   // A damaged member is rebuilt as it is: it has no server that could report a position.
-  if (server.isDamaged) return isRebuilt ? fail(work, plan, NOT_REBUILT) : beginRebuild(work, plan, primary);
+  if (server.isDamaged) return isRebuilt ? fail(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
   if (!isStandby(server.report) || !server.position) return;
-  emit(work, { kind: "recovery-verified", op, member: name }, op);
-  const isDiverged = hasDiverged(work, name);
-  if (!isDiverged && !mustBeRebuilt(work, name)) return beginFollowing(work, plan, { primary, isRebuilt });
+  emit(ctx, { kind: "recovery-verified", op, member: name }, op);
+  const isDiverged = hasDiverged(ctx, name);
+  if (!isDiverged && !mustBeRebuilt(ctx, name)) return beginFollowing(ctx, plan, { primary, isRebuilt });
   // A restart gives up no data.
-  if (plan.restart) return fail(work, plan, CANNOT_FOLLOW);
-  if (isDiverged && work.durable.operation?.requestedBy === "automatic") return fail(work, plan, NEEDS_OPERATOR);
-  if (isRebuilt) return fail(work, plan, isDiverged ? NOT_REBUILT : LOG_REMOVED);
-  beginRebuild(work, plan, primary);
+  if (plan.restart) return fail(ctx, plan, CANNOT_FOLLOW);
+  if (isDiverged && ctx.durable.operation?.requestedBy === "automatic") return fail(ctx, plan, NEEDS_OPERATOR);
+  if (isRebuilt) return fail(ctx, plan, isDiverged ? NOT_REBUILT : LOG_REMOVED);
+  beginRebuild(ctx, plan, primary);
 }
 
 /** PostgreSQL's agent waits while the replay advances, so its `not-ready` says that it hangs. Older ones had a fixed time. */
@@ -170,23 +170,23 @@ const CANNOT_FOLLOW = {
 const CANCELLED = { code: "cancelled", detail: "" } as const;
 
 /** Spec: RECOVER-1 */
-function beginRebuild(work: StepContext, plan: RecoverPlan, primary: MemberName): void {
+function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName): void {
   const { op, member: name } = plan;
-  const server = work.live.hosts[name]?.poll.server;
+  const server = ctx.live.hosts[name]?.poll.server;
   const own = server?.position;
-  const reigning = endOf(work, primary);
+  const reigning = endOf(ctx, primary);
   const fork = own && reigning && forkOf(server, own, reigning);
   if (!own || !fork) {
     const detail =
       "its log has nothing in common with the primary's: replace its data directory by a copy of the primary (pg_basebackup)";
-    return fail(work, plan, { code: "rebuild-refused", detail });
+    return fail(ctx, plan, { code: "rebuild-refused", detail });
   }
   emit(
-    work,
+    ctx,
     { kind: "recovery-rebuilding", op, member: name, fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) },
     op,
   );
-  setStep(work, {
+  setStep(ctx, {
     ...plan,
     step: { kind: "rebuilding", fork: own.engine === "postgres" ? withinLog(fork, own) : fork },
   });
@@ -222,35 +222,35 @@ function withinLog(fork: LogPoint, end: LogPoint): LogPoint {
 }
 
 /** Gives a member up whose agent was silent for too long while it carried out a command. */
-function awaitAgent(work: StepContext, plan: RecoverPlan, waited: number): void {
-  const silentMs = Math.min(waited, work.live.at - (work.live.hosts[plan.member]?.handledAt ?? 0));
-  if (silentMs >= PATIENCE_MS) fail(work, plan, SILENT);
+function awaitAgent(ctx: StepContext, plan: RecoverPlan, waited: number): void {
+  const silentMs = Math.min(waited, ctx.live.at - (ctx.live.hosts[plan.member]?.handledAt ?? 0));
+  if (silentMs >= TIMEOUT_MS) fail(ctx, plan, SILENT);
 }
 
 /** Spec: PROVISION-1 */
-function provision(work: StepContext, plan: RecoverPlan, waited: number): void {
+function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const { op, member: name } = plan;
-  const poll = work.live.hosts[name]?.poll;
+  const poll = ctx.live.hosts[name]?.poll;
   if (poll && isOldAgent(poll)) {
-    return fail(work, plan, { code: "provision-failed", detail: AGENT_TOO_OLD });
+    return fail(ctx, plan, { code: "provision-failed", detail: AGENT_TOO_OLD });
   }
-  const result = resultOf(work, name, { kind: "provision", op });
-  if (!isOver(result)) return awaitAgent(work, plan, waited);
+  const result = resultOf(ctx, name, { kind: "provision", op });
+  if (!isOver(result)) return awaitAgent(ctx, plan, waited);
   if (result.outcome === "done") {
-    emit(work, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
-    return setStep(work, { ...plan, step: { kind: "verifying", isRebuilt: true } });
+    emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
+    return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }
   const isDamaged = poll?.server?.isDamaged === true;
   const detail = `${result.code} ${result.detail}`.trim();
-  fail(work, plan, { code: isDamaged ? "rebuild-failed" : "provision-failed", detail });
+  fail(ctx, plan, { code: isDamaged ? "rebuild-failed" : "provision-failed", detail });
 }
 
 /** Spec: RESTART-1 */
-function restart(work: StepContext, plan: RecoverPlan, waited: number): void {
-  const result = resultOf(work, plan.member, { kind: "restart", op: plan.op });
-  if (!isOver(result)) return awaitAgent(work, plan, waited);
-  if (result.outcome === "done") return setStep(work, { ...plan, step: { kind: "verifying", isRebuilt: false } });
-  fail(work, plan, { code: "server-does-not-start", detail: `${result.code} ${result.detail}`.trim() });
+function restart(ctx: StepContext, plan: RecoverPlan, waited: number): void {
+  const result = resultOf(ctx, plan.member, { kind: "restart", op: plan.op });
+  if (!isOver(result)) return awaitAgent(ctx, plan, waited);
+  if (result.outcome === "done") return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: false } });
+  fail(ctx, plan, { code: "server-does-not-start", detail: `${result.code} ${result.detail}`.trim() });
 }
 
 /**
@@ -258,35 +258,35 @@ function restart(work: StepContext, plan: RecoverPlan, waited: number): void {
  * member is started, and follows, as its state and the policy say.
  * Spec: CANCEL-1
  */
-export function cancelRecovery(work: StepContext, plan: RecoverPlan): void {
+export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const { kind } = plan.step;
   if (kind === "cancelling") return;
   const rest: RecoverPlan = { ...plan, waiting: [] };
-  const isCopying = kind === "rebuilding" || kind === "provisioning" || copyInto(work, plan.member) !== null;
-  if (isCopying) return setStep(work, { ...rest, step: { kind: "cancelling" } });
-  fail(work, rest, CANCELLED);
+  const isCopying = kind === "rebuilding" || kind === "provisioning" || copyInto(ctx, plan.member) !== null;
+  if (isCopying) return setStep(ctx, { ...rest, step: { kind: "cancelling" } });
+  fail(ctx, rest, CANCELLED);
 }
 
 /** `pg_rewind` cannot be interrupted. After a while it is left to itself. */
-function awaitCancelled(work: StepContext, plan: RecoverPlan, waited: number): void {
-  const result = resultOf(work, plan.member, { kind: "cancel", op: plan.op });
-  if (isOver(result) || waited >= PATIENCE_MS) fail(work, plan, CANCELLED);
+function awaitCancelled(ctx: StepContext, plan: RecoverPlan, waited: number): void {
+  const result = resultOf(ctx, plan.member, { kind: "cancel", op: plan.op });
+  if (isOver(result) || waited >= TIMEOUT_MS) fail(ctx, plan, CANCELLED);
 }
 
-function rebuild(work: StepContext, plan: RecoverPlan, waited: number): void {
+function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const { op, member: name } = plan;
-  const result = resultOf(work, name, { kind: "rebuild", op });
-  if (!isOver(result)) return awaitAgent(work, plan, waited);
+  const result = resultOf(ctx, name, { kind: "rebuild", op });
+  if (!isOver(result)) return awaitAgent(ctx, plan, waited);
   if (result.outcome === "done") {
-    emit(work, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
-    return setStep(work, { ...plan, step: { kind: "verifying", isRebuilt: true } });
+    emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
+    return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }
-  const isDamaged = work.live.hosts[name]?.poll.server?.isDamaged === true;
-  const isTooOld = !isDamaged && !hasDiverged(work, name);
+  const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
+  const isTooOld = !isDamaged && !hasDiverged(ctx, name);
   const needsClone = isTooOld && ONLY_A_CLONE.has(result.code);
   const cause = needsClone ? CLONE_IT : `${result.code} ${result.detail}`.trim();
   const detail = isTooOld ? `the primary has removed the log that it needs next: ${cause}` : cause;
-  fail(work, plan, {
+  fail(ctx, plan, {
     code: isDamaged ? "rebuild-failed" : "rebuild-refused",
     detail,
     ...(!needsClone && { agentCode: result.code }),
@@ -298,130 +298,130 @@ const ONLY_A_CLONE: ReadonlySet<string> = new Set(["rebuild-not-allowed", "rewin
 const CLONE_IT = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or copy the primary into its data directory; then recover it again`;
 
 function beginFollowing(
-  work: StepContext,
+  ctx: StepContext,
   plan: RecoverPlan,
   { primary, isRebuilt }: { primary: MemberName; isRebuilt: boolean },
 ): void {
   const { op, member: name } = plan;
-  if (!plan.restart) emit(work, { kind: "recovery-using", op, member: name, primary }, op);
-  const { role } = member(work, name);
+  if (!plan.restart) emit(ctx, { kind: "recovery-using", op, member: name, primary }, op);
+  const { role } = member(ctx, name);
   if (role === "primary") {
-    emit(work, { kind: "role-changed", op, member: name, from: "primary", to: "replica" }, op);
-    setMember(work, name, { role: "replica", sinceWallMs: work.live.wallMs });
+    emit(ctx, { kind: "role-changed", op, member: name, from: "primary", to: "replica" }, op);
+    setMember(ctx, name, { role: "replica", sinceWallMs: ctx.live.wallMs });
   }
-  setState(work, name, "offline", { kind: "none" });
-  const step: Following = { kind: "following", until: endOf(work, primary), isRebuilt };
-  setStep(work, { ...plan, step });
+  setState(ctx, name, "offline", { kind: "none" });
+  const step: Following = { kind: "following", until: endOf(ctx, primary), isRebuilt };
+  setStep(ctx, { ...plan, step });
 }
 
-function endOf(work: StepContext, primary: MemberName) {
-  return work.live.hosts[primary]?.poll.server?.position ?? null;
+function endOf(ctx: StepContext, primary: MemberName) {
+  return ctx.live.hosts[primary]?.poll.server?.position ?? null;
 }
 
 function follow(
-  work: StepContext,
+  ctx: StepContext,
   plan: RecoverPlan,
   { primary, waited, step }: { primary: MemberName; waited: number; step: Following },
 ): void {
   const { op, member: name } = plan;
-  const until = step.until ?? endOf(work, primary);
+  const until = step.until ?? endOf(ctx, primary);
   if (until === null) return;
-  if (step.until === null) return setStep(work, { ...plan, step: { ...step, until } });
-  if (isReplicating(work, name, primary) && hasApplied(work, name, until)) {
-    setState(work, name, "online", { kind: "none" });
-    emit(work, { kind: "recovery-completed", op, member: name }, op);
-    return next(work, { ...plan, recovered: [...plan.recovered, name] }, "");
+  if (step.until === null) return setStep(ctx, { ...plan, step: { ...step, until } });
+  if (isReplicating(ctx, name, primary) && hasApplied(ctx, name, until)) {
+    setState(ctx, name, "online", { kind: "none" });
+    emit(ctx, { kind: "recovery-completed", op, member: name }, op);
+    return next(ctx, { ...plan, recovered: [...plan.recovered, name] }, "");
   }
   // `verifying` decides whether it can be rebuilt.
-  if (mustBeRebuilt(work, name)) {
-    return setStep(work, { ...plan, step: { kind: "verifying", isRebuilt: step.isRebuilt } });
+  if (mustBeRebuilt(ctx, name)) {
+    return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: step.isRebuilt } });
   }
-  if (Math.min(waited, idleMs(work, name) ?? waited) < PATIENCE_MS) return;
-  fail(work, plan, isHeard(work, name) ? whyNotFollowing(work, name, primary) : SILENT);
+  if (Math.min(waited, idleMs(ctx, name) ?? waited) < TIMEOUT_MS) return;
+  fail(ctx, plan, isHeard(ctx, name) ? whyNotFollowing(ctx, name, primary) : SILENT);
 }
 
 /** Whether no stream can bring a member back. A slow archive gets time to deliver the missing log. */
-function mustBeRebuilt(work: StepContext, name: MemberName): boolean {
-  const stillMs = Math.min(work.durable.settings.silentMs, PATIENCE_MS / 2);
-  return hasDiverged(work, name) || lacksRemovedLog(work, name, stillMs);
+function mustBeRebuilt(ctx: StepContext, name: MemberName): boolean {
+  const stillMs = Math.min(ctx.durable.settings.silentMs, TIMEOUT_MS / 2);
+  return hasDiverged(ctx, name) || lacksRemovedLog(ctx, name, stillMs);
 }
 
 /** Spec: RECOVER-4 */
-function whyNotFollowing(work: StepContext, name: MemberName, primary: MemberName): Failure {
-  const reported = troublesOf(work, name);
-  if (isReplicating(work, name, primary)) {
+function whyNotFollowing(ctx: StepContext, name: MemberName, primary: MemberName): Failure {
+  const reported = troublesOf(ctx, name);
+  if (isReplicating(ctx, name, primary)) {
     const cause = reported || "its replay is delayed by its configuration, or waits for a session that reads there";
     return {
       code: "not-in-time",
-      detail: `it streams, and has applied nothing for ${PATIENCE_MS / 1_000} s: ${cause}`,
+      detail: `it streams, and has applied nothing for ${TIMEOUT_MS / 1_000} s: ${cause}`,
     };
   }
   return {
     code: "does-not-stream",
-    detail: reported || `it gets nothing from '${primary}': its server's log says why`,
+    detail: reported || `it gets nothing from '${primary}': its server's error log says why`,
   };
 }
 
 /** The problems that a member's agent reports about its server. Settings that wait for a restart do no harm. */
-function troublesOf(work: StepContext, name: MemberName): string {
-  const troubles = work.live.hosts[name]?.poll.server?.health.troubles ?? [];
+function troublesOf(ctx: StepContext, name: MemberName): string {
+  const troubles = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
   const harmful = troubles.filter(({ code }) => code !== "restart-pending");
   return harmful.map(({ detail }) => detail).join("; ");
 }
 
 /** Ends the recovery of one member, whose state then says why it stays out, and continues with the next. */
-function fail(work: StepContext, plan: RecoverPlan, failure: Failure & { agentCode?: string }): void {
+function fail(ctx: StepContext, plan: RecoverPlan, failure: Failure & { agentCode?: string }): void {
   const { op, member: name } = plan;
-  emit(work, { kind: "recovery-failed", op, member: name, ...failure }, op);
+  emit(ctx, { kind: "recovery-failed", op, member: name, ...failure }, op);
   const { code } = failure;
-  const { state } = member(work, name);
-  const primary = livingPrimary(work);
+  const { state } = member(ctx, name);
+  const primary = livingPrimary(ctx);
   // A slow replica has not failed: it replicates, and serves readers when its data is fresh enough.
-  const isDamaged = work.live.hosts[name]?.poll.server?.isDamaged === true;
-  if (state === "offline" && !isDamaged && primary !== null && isReplicating(work, name, primary)) {
-    setState(work, name, "online", { kind: "none" });
+  const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
+  if (state === "offline" && !isDamaged && primary !== null && isReplicating(ctx, name, primary)) {
+    setState(ctx, name, "online", { kind: "none" });
   } else {
-    const reason = reasonToStayOut(work, name);
-    if (reason !== null) setState(work, name, "failed", reason);
+    const reason = reasonToStayOut(ctx, name);
+    if (reason !== null) setState(ctx, name, "failed", reason);
   }
   // What keeps one server from coming back after a restart may keep the next one, too.
   const waiting = plan.restart ? [] : plan.waiting;
-  next(work, { ...plan, waiting, failed: [...plan.failed, name] }, code);
+  next(ctx, { ...plan, waiting, failed: [...plan.failed, name] }, code);
 }
 
 /** Why a member stays out; null if its state already says so. */
-function reasonToStayOut(work: StepContext, name: MemberName): StateReason | null {
-  const { state } = member(work, name);
-  if (work.live.hosts[name]?.poll.server?.isDamaged === true) return { kind: "needs-provision" };
+function reasonToStayOut(ctx: StepContext, name: MemberName): StateReason | null {
+  const { state } = member(ctx, name);
+  if (ctx.live.hosts[name]?.poll.server?.isDamaged === true) return { kind: "needs-provision" };
   if (state === "shunned") return null;
-  if (hasDiverged(work, name)) return { kind: "diverged" };
-  if (lacksRemovedLog(work, name)) return { kind: "log-removed" };
-  return state === "offline" && isHeard(work, name) ? { kind: "not-replicating" } : null;
+  if (hasDiverged(ctx, name)) return { kind: "diverged" };
+  if (lacksRemovedLog(ctx, name)) return { kind: "log-removed" };
+  return state === "offline" && isHeard(ctx, name) ? { kind: "not-replicating" } : null;
 }
 
-function next(work: StepContext, plan: RecoverPlan, code: RecoverFailure | ""): void {
+function next(ctx: StepContext, plan: RecoverPlan, code: RecoverFailure | ""): void {
   const [name, ...waiting] = plan.waiting;
   if (name !== undefined) {
     const step = plan.restart ? ({ kind: "restarting" } as const) : ({ kind: "verifying", isRebuilt: false } as const);
     const following: RecoverPlan = { ...plan, member: name, waiting, step };
-    setStep(work, following);
-    return beginMember(work, following);
+    setStep(ctx, following);
+    return beginMember(ctx, following);
   }
   const { op, recovered, failed, isWhole } = plan;
-  if (plan.restart?.thenSwitch === true && failed.length === 0) return restartPrimary(work, plan);
-  if (isWhole) emit(work, { kind: "service-recovered", op, count: recovered.length }, op);
-  unlock(work, plan);
-  endPlan(work, failed.length === 0 ? "" : code === "" ? "some-not-recovered" : code);
+  if (plan.restart?.thenSwitch === true && failed.length === 0) return restartPrimary(ctx, plan);
+  if (isWhole) emit(ctx, { kind: "service-recovered", op, count: recovered.length }, op);
+  unlock(ctx, plan);
+  endPlan(ctx, failed.length === 0 ? "" : code === "" ? "some-not-recovered" : code);
 }
 
 /** A switch stops the primary's server in good order, and starts it again as a replica. Spec: RESTART-2 */
-function restartPrimary(work: StepContext, { op, recovered }: RecoverPlan): void {
-  const primary = livingPrimary(work);
-  const target = primary === null ? null : bestTarget(work, recovered, primary);
-  if (primary === null || target === null) return endPlan(work, "target-lost");
-  beginSwitchTo(work, { op, primary, target });
+function restartPrimary(ctx: StepContext, { op, recovered }: RecoverPlan): void {
+  const primary = livingPrimary(ctx);
+  const target = primary === null ? null : bestTarget(ctx, recovered, primary);
+  if (primary === null || target === null) return endPlan(ctx, "target-lost");
+  beginSwitchTo(ctx, { op, primary, target });
 }
 
-function unlock(work: StepContext, { op, isWhole }: RecoverPlan): void {
-  if (isWhole) emit(work, { kind: "operation-unlocked", op, policy: work.durable.policy }, op);
+function unlock(ctx: StepContext, { op, isWhole }: RecoverPlan): void {
+  if (isWhole) emit(ctx, { kind: "operation-unlocked", op, policy: ctx.durable.policy }, op);
 }

@@ -28,22 +28,22 @@ const MAY_REJOIN: ReadonlySet<StateReason["kind"]> = new Set([
 ]);
 
 /** Starts the recovery of one member if nothing else is under way. Spec: STATE-4 */
-export function considerRejoin(work: StepContext): void {
-  endPostponements(work);
-  const { policy, phase, operation, members } = work.durable;
-  const { autoRejoin } = work.durable.settings;
+export function considerRejoin(ctx: StepContext): void {
+  endPostponements(ctx);
+  const { policy, phase, operation, members } = ctx.durable;
+  const { autoRejoin } = ctx.durable.settings;
   if (!autoRejoin || policy !== "automatic" || operation !== null) return;
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected) return;
-  const next = Object.values(members).find((record) => record.name !== phase.primary && mayRejoin(work, record));
+  const next = Object.values(members).find((record) => record.name !== phase.primary && mayRejoin(ctx, record));
   if (!next) return;
   const { name } = next;
-  const last = work.live.rejoins[name];
-  const isAgain = last !== undefined && work.live.at < last.notBefore + FORGET_MS;
+  const last = ctx.live.rejoins[name];
+  const isAgain = last !== undefined && ctx.live.at < last.notBefore + FORGET_MS;
   const attempts = (isAgain ? last.attempts : 0) + 1;
-  const notBefore = work.live.at + Math.min(LAST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** (attempts - 1));
-  work.live = { ...work.live, rejoins: { ...work.live.rejoins, [name]: { attempts, notBefore } } };
-  const op = nextOp(work);
-  beginOperation(work, op, "datasource-recover", false);
+  const notBefore = ctx.live.at + Math.min(LAST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** (attempts - 1));
+  ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: { attempts, notBefore } } };
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "datasource-recover", false);
   const step = { kind: "verifying", isRebuilt: false } as const;
   const plan: RecoverPlan = {
     kind: "recover",
@@ -55,40 +55,40 @@ export function considerRejoin(work: StepContext): void {
     recovered: [],
     failed: [],
   };
-  setPlan(work, plan);
-  beginMember(work, plan);
+  setPlan(ctx, plan);
+  beginMember(ctx, plan);
 }
 
 /**
  * An operator has cancelled a member's recovery. None begins by itself for as long as after many that have failed, unless
  * the member has been ONLINE since.
  */
-export function postponeRejoin(work: StepContext, name: MemberName): void {
-  const attempts = work.live.rejoins[name]?.attempts ?? 0;
-  const postponed = { attempts, notBefore: work.live.at + LAST_PAUSE_MS, isCancelled: true as const };
-  work.live = { ...work.live, rejoins: { ...work.live.rejoins, [name]: postponed } };
+export function postponeRejoin(ctx: StepContext, name: MemberName): void {
+  const attempts = ctx.live.rejoins[name]?.attempts ?? 0;
+  const postponed = { attempts, notBefore: ctx.live.at + LAST_PAUSE_MS, isCancelled: true as const };
+  ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: postponed } };
 }
 
-function endPostponements(work: StepContext): void {
-  for (const [name, { attempts, isCancelled }] of Object.entries(work.live.rejoins)) {
-    if (isCancelled !== true || work.durable.members[name]?.state !== "online") continue;
-    work.live = { ...work.live, rejoins: { ...work.live.rejoins, [name]: { attempts, notBefore: work.live.at } } };
+function endPostponements(ctx: StepContext): void {
+  for (const [name, { attempts, isCancelled }] of Object.entries(ctx.live.rejoins)) {
+    if (isCancelled !== true || ctx.durable.members[name]?.state !== "online") continue;
+    ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: { attempts, notBefore: ctx.live.at } } };
   }
 }
 
-/** Ends an automatic recovery in favour of an operator's command. It is started again later. A copy goes on. */
-export function giveWay(work: StepContext): void {
-  const { plan, operation } = work.durable;
-  if (plan?.kind === "recover" && operation?.requestedBy === "automatic") endPlan(work, "operator-went-first");
+/** Ends an automatic recovery in favour of an operator's command. It is started again later. A copy continues. */
+export function giveWay(ctx: StepContext): void {
+  const { plan, operation } = ctx.durable;
+  if (plan?.kind === "recover" && operation?.requestedBy === "automatic") endPlan(ctx, "operator-went-first");
 }
 
-function mayRejoin(work: StepContext, { name, state, reason }: MemberRecord): boolean {
+function mayRejoin(ctx: StepContext, { name, state, reason }: MemberRecord): boolean {
   if ((state !== "failed" && state !== "shunned") || !MAY_REJOIN.has(reason.kind)) return false;
-  const server = work.live.hosts[name]?.poll.server;
-  if (!server || server.isDamaged || !isHeard(work, name) || hasDuplicateAgent(work, name)) return false;
-  if (work.live.at < (work.live.rejoins[name]?.notBefore ?? 0)) return false;
+  const server = ctx.live.hosts[name]?.poll.server;
+  if (!server || server.isDamaged || !isHeard(ctx, name) || hasDuplicateAgent(ctx, name)) return false;
+  if (ctx.live.at < (ctx.live.rejoins[name]?.notBefore ?? 0)) return false;
   // Some stopped servers must run before it is known what their log holds. The recovery finds that out first.
   const isUnread = server.report.state === "stopped" && !server.isWhole && server.shutdownLsn === null;
-  const canFollow = server.position !== null && !hasDiverged(work, name);
-  return (isUnread || canFollow) && !hasLostLog(work, name);
+  const canFollow = server.position !== null && !hasDiverged(ctx, name);
+  return (isUnread || canFollow) && !hasLostLog(ctx, name);
 }

@@ -4,7 +4,7 @@
  *   preparing -> holding -> settling -> draining -> flushing -> stopping -> returning
  *        `----------`-----------`-----------`-----------`-> undoing
  *
- * Up to `flushing`, undoing a switch only lifts the session block: the reign goes on, and only the terminated sessions
+ * Up to `flushing`, undoing a switch only lifts the session block: the reign continues, and only the terminated sessions
  * notice. From `stopping` on, the old primary must be opened in a new epoch instead. The successor's epoch is started
  * only when the target has everything that the stopped server wrote.
  */
@@ -33,46 +33,46 @@ const RETURN_MS = 30_000;
  * How long an orderly stop may take beyond the flush. After that the stop is hurried, and the switch undone. Finding out
  * how it has ended may take as long again.
  */
-export const STOP_PATIENCE_MS = 3_000;
+export const STOP_TIMEOUT_MS = 3_000;
 
-/** Continues a switch as far as the members' reports allow. The reign goes on until the stop. Spec: SWITCH-1 */
-export function advanceSwitch(work: StepContext, plan: SwitchPlan): void {
+/** Continues a switch as far as the members' reports allow. The reign continues until the stop. Spec: SWITCH-1 */
+export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
   const { step } = plan;
-  const waited = work.live.at - work.live.stepAt;
+  const waited = ctx.live.at - ctx.live.stepAt;
   const isBefore = isUndoable(step);
-  if (isBefore && work.live.at - work.live.planAt >= work.durable.settings.switchMs) {
-    return rollBack(work, plan, "switch-timed-out");
+  if (isBefore && ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs) {
+    return rollBack(ctx, plan, "switch-timed-out");
   }
-  if (isBefore && isTargetLost(work, plan)) return rollBack(work, plan, "target-lost");
+  if (isBefore && isTargetLost(ctx, plan)) return rollBack(ctx, plan, "target-lost");
   switch (step.kind) {
     case "preparing":
-      return prepare(work, plan, waited);
+      return prepare(ctx, plan, waited);
     case "holding":
-      return hold(work, plan, waited);
+      return hold(ctx, plan, waited);
     case "settling":
-      return waited >= SETTLE_MS ? beginDraining(work, plan) : undefined;
+      return waited >= SETTLE_MS ? beginDraining(ctx, plan) : undefined;
     case "draining":
-      return drain(work, plan, waited);
+      return drain(ctx, plan, waited);
     case "flushing":
-      return flush(work, plan, { until: step.until, waited });
+      return flush(ctx, plan, { until: step.until, waited });
     case "stopping":
       return;
     case "returning":
-      return awaitPrior(work, plan, waited);
+      return awaitPrior(ctx, plan, waited);
     case "undoing":
-      return awaitUnblocked(work, plan, { code: step.code, waited });
+      return awaitUnblocked(ctx, plan, { code: step.code, waited });
   }
 }
 
 /** Begins a switch as part of operation `op`, which is under way. */
-export function beginSwitchTo(work: StepContext, switching: Pick<SwitchPlan, "op" | "primary" | "target">): void {
+export function beginSwitchTo(ctx: StepContext, switching: Pick<SwitchPlan, "op" | "primary" | "target">): void {
   const { op, target: member } = switching;
-  const position = work.live.hosts[member]?.poll.server?.position;
+  const position = ctx.live.hosts[member]?.poll.server?.position;
   if (position) {
     const { lsn, timeline } = position;
-    emit(work, { kind: "candidate-chosen", op, member, lsn, timeline }, op);
+    emit(ctx, { kind: "candidate-chosen", op, member, lsn, timeline }, op);
   }
-  setPlan(work, { kind: "switch", ...switching, step: { kind: "preparing" } });
+  setPlan(ctx, { kind: "switch", ...switching, step: { kind: "preparing" } });
 }
 
 /** Whether a replica can be the target of a switch. */
@@ -131,11 +131,11 @@ export function isUndoable({ kind }: SwitchStep): boolean {
 }
 
 /** Begins to undo a switch before the stop, when nothing can be lost. Spec: SWITCH-1 */
-export function rollBack(work: StepContext, plan: SwitchPlan, code: SwitchFailure): void {
+export function rollBack(ctx: StepContext, plan: SwitchPlan, code: SwitchFailure): void {
   const { op, primary, step } = plan;
-  emit(work, { kind: "switch-rolled-back", op, member: primary, step: step.kind, code }, op);
-  const isOpen = !mayBeBlocked(work, plan);
-  setStep(work, { ...plan, step: { kind: "undoing", code, ...(isOpen && { isOpen }) } });
+  emit(ctx, { kind: "switch-rolled-back", op, member: primary, step: step.kind, code }, op);
+  const isOpen = !mayBeBlocked(ctx, plan);
+  setStep(ctx, { ...plan, step: { kind: "undoing", code, ...(isOpen && { isOpen }) } });
 }
 
 /**
@@ -144,54 +144,54 @@ export function rollBack(work: StepContext, plan: SwitchPlan, code: SwitchFailur
  * Spec: SWITCH-9
  */
 function awaitUnblocked(
-  work: StepContext,
+  ctx: StepContext,
   plan: SwitchPlan,
   { code, waited }: { code: SwitchFailure; waited: number },
 ): void {
-  const primary = livingPrimary(work);
+  const primary = livingPrimary(ctx);
   // After a stop, the switch ends only when the next reign has opened.
   if (primary === null) return;
-  const isSeen = wasProbedInStep(work, primary) && !(primary === plan.primary && mayBeBlocked(work, plan));
-  if (!isSeen && waited < blockForMs(work.durable.settings)) return;
-  emit(work, { kind: "operation-unlocked", op: plan.op, policy: work.durable.policy }, plan.op);
-  endPlan(work, code, isSeen ? servingPrimary(work, plan, code) : null);
+  const isSeen = wasProbedInStep(ctx, primary) && !(primary === plan.primary && mayBeBlocked(ctx, plan));
+  if (!isSeen && waited < blockForMs(ctx.durable.settings)) return;
+  emit(ctx, { kind: "operation-unlocked", op: plan.op, policy: ctx.durable.policy }, plan.op);
+  endPlan(ctx, code, isSeen ? servingPrimary(ctx, plan, code) : null);
 }
 
 /** Whether the target cannot take over. One that a new instance of the coordinator has not heard yet is not lost. */
-function isTargetLost(work: StepContext, { primary, target }: SwitchPlan): boolean {
-  const host = work.live.hosts[target];
-  if (!isOnline(work, target)) return true;
-  return host !== undefined && (!isHeard(work, target) || !streamsFrom(work, target, primary));
+function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
+  const host = ctx.live.hosts[target];
+  if (!isOnline(ctx, target)) return true;
+  return host !== undefined && (!isHeard(ctx, target) || !streamsFrom(ctx, target, primary));
 }
 
-function prepare(work: StepContext, plan: SwitchPlan, waited: number): void {
-  const result = resultOf(work, plan.primary, { kind: "prepare", op: plan.op });
-  if (isOver(result) && result.outcome !== "done") return rollBack(work, plan, "prepare-failed");
-  if (isOver(result) && isTargetNear(work, plan)) {
-    emitSavepoint(work, plan.op, "switch");
-    return setStep(work, { ...plan, step: { kind: "holding" } });
+function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
+  const result = resultOf(ctx, plan.primary, { kind: "prepare", op: plan.op });
+  if (isOver(result) && result.outcome !== "done") return rollBack(ctx, plan, "prepare-failed");
+  if (isOver(result) && isTargetNear(ctx, plan)) {
+    emitSavepoint(ctx, plan.op, "switch");
+    return setStep(ctx, { ...plan, step: { kind: "holding" } });
   }
-  if (waited >= work.durable.settings.catchUpMs) rollBack(work, plan, "catch-up-timed-out");
+  if (waited >= ctx.durable.settings.catchUpMs) rollBack(ctx, plan, "catch-up-timed-out");
 }
 
 /** Only a target that catches up within moments lets clients wait for it. */
-function isTargetNear(work: StepContext, { primary, target }: SwitchPlan): boolean {
-  const source = work.live.hosts[primary]?.poll.server;
-  const server = work.live.hosts[target]?.poll.server;
+function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
+  const source = ctx.live.hosts[primary]?.poll.server;
+  const server = ctx.live.hosts[target]?.poll.server;
   if (!source?.position || !server?.position) return false;
   const reached = Math.min(positionNumber(server.position), server.applied ?? -Infinity);
   return isNear(source.position, reached);
 }
 
 /** Waits until every connector that is heard holds new connections. The others' proof runs out. Spec: SWITCH-2 */
-function hold(work: StepContext, plan: SwitchPlan, waited: number): void {
-  const open = Object.entries(work.live.hosts)
-    .filter(([name, { poll }]) => isHeard(work, name) && mayLetIn(work, name, poll.connector?.state))
+function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
+  const open = Object.entries(ctx.live.hosts)
+    .filter(([name, { poll }]) => isHeard(ctx, name) && mayLetIn(ctx, name, poll.connector?.state))
     .map(([name]) => name);
-  if (open.length === 0) return setStep(work, { ...plan, step: { kind: "settling" } });
-  if (waited < holdLimitMs(work.durable.settings)) return;
-  emit(work, { kind: "connectors-holding", op: plan.op, waitedFor: open }, plan.op);
-  rollBack(work, plan, "hold-timed-out");
+  if (open.length === 0) return setStep(ctx, { ...plan, step: { kind: "settling" } });
+  if (waited < holdLimitMs(ctx.durable.settings)) return;
+  emit(ctx, { kind: "connectors-holding", op: plan.op, waitedFor: open }, plan.op);
+  rollBack(ctx, plan, "hold-timed-out");
 }
 
 /** Since its report an operator may have put a connector online again, or a reply may have ended an earlier hold. */
@@ -208,54 +208,53 @@ function holdLimitMs({ pollMs, pollTimeoutMs }: ClusterState["durable"]["setting
   return 3 * (pollMs + pollTimeoutMs);
 }
 
-function beginDraining(work: StepContext, plan: SwitchPlan): void {
-  emit(work, { kind: "sessions-purging", op: plan.op, member: plan.primary }, plan.op);
-  setStep(work, { ...plan, step: { kind: "draining" } });
+function beginDraining(ctx: StepContext, plan: SwitchPlan): void {
+  emit(ctx, { kind: "sessions-purging", op: plan.op, member: plan.primary }, plan.op);
+  setStep(ctx, { ...plan, step: { kind: "draining" } });
 }
 
 /** Spec: SWITCH-3 */
-function drain(work: StepContext, plan: SwitchPlan, waited: number): void {
+function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary } = plan;
-  const result = resultOf(work, primary, { kind: "shut", op });
-  const position = work.live.hosts[primary]?.poll.server?.position;
+  const result = resultOf(ctx, primary, { kind: "shut", op });
+  const position = ctx.live.hosts[primary]?.poll.server?.position;
   if (isOver(result) && result.outcome === "done" && position) {
     const { ended, hasSuccessorAll } = parseBlockResult(result.value);
-    emit(work, { kind: "sessions-purged", op, member: primary, count: ended }, op);
-    emit(work, { kind: "transactions-flushing", op, member: primary }, op);
+    emit(ctx, { kind: "sessions-purged", op, member: primary, count: ended }, op);
+    emit(ctx, { kind: "transactions-flushing", op, member: primary }, op);
     // The target's stream has confirmed this to the primary itself, so the target's next poll is not waited for.
-    if (hasSuccessorAll && isTargetNear(work, plan)) return stop(work, plan);
-    return setStep(work, { ...plan, step: { kind: "flushing", until: position } });
+    if (hasSuccessorAll && isTargetNear(ctx, plan)) return stop(ctx, plan);
+    return setStep(ctx, { ...plan, step: { kind: "flushing", until: position } });
   }
-  const { drainMs, flushMs } = work.durable.settings;
-  if ((isOver(result) && result.outcome !== "done") || waited >= drainMs + flushMs)
-    rollBack(work, plan, "drain-failed");
+  const { drainMs, flushMs } = ctx.durable.settings;
+  if ((isOver(result) && result.outcome !== "done") || waited >= drainMs + flushMs) rollBack(ctx, plan, "drain-failed");
 }
 
 /** Spec: SWITCH-3 */
-function flush(work: StepContext, plan: SwitchPlan, { until, waited }: { until: Position; waited: number }): void {
-  const server = work.live.hosts[plan.target]?.poll.server;
+function flush(ctx: StepContext, plan: SwitchPlan, { until, waited }: { until: Position; waited: number }): void {
+  const server = ctx.live.hosts[plan.target]?.poll.server;
   const isApplied = (server?.applied ?? -1) >= Number(lsnBytes(until.lsn));
-  if (server?.position && coversPosition(server.position, until) && isApplied) return stop(work, plan);
-  if (waited >= work.durable.settings.flushMs) rollBack(work, plan, "flush-timed-out");
+  if (server?.position && coversPosition(server.position, until) && isApplied) return stop(ctx, plan);
+  if (waited >= ctx.durable.settings.flushMs) rollBack(ctx, plan, "flush-timed-out");
 }
 
 /** Stops the primary. From here on, undoing the switch means to open it in a new epoch. */
-function stop(work: StepContext, plan: SwitchPlan): void {
-  const { phase } = work.durable;
+function stop(ctx: StepContext, plan: SwitchPlan): void {
+  const { phase } = ctx.durable;
   if (phase.kind !== "reigning") return;
-  setStep(work, { ...plan, step: { kind: "stopping" } });
-  setPhase(work, { kind: "deposing", epoch: phase.epoch, primary: plan.primary, op: plan.op, cause: "switch" });
+  setStep(ctx, { ...plan, step: { kind: "stopping" } });
+  setPhase(ctx, { kind: "deposing", epoch: phase.epoch, primary: plan.primary, op: plan.op, cause: "switch" });
 }
 
 /** Spec: SWITCH-7 */
-function awaitPrior(work: StepContext, plan: SwitchPlan, waited: number): void {
+function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary, target } = plan;
-  const isBack = streamsFrom(work, primary, target);
-  if (isBack) setState(work, primary, "online", { kind: "none" });
+  const isBack = streamsFrom(ctx, primary, target);
+  if (isBack) setState(ctx, primary, "online", { kind: "none" });
   else if (waited < RETURN_MS) return;
-  else emit(work, { kind: "prior-primary-not-back", op, member: primary }, op);
-  emit(work, { kind: "switch-completed", op, member: target }, op);
-  endPlan(work, "");
+  else emit(ctx, { kind: "prior-primary-not-back", op, member: primary }, op);
+  emit(ctx, { kind: "switch-completed", op, member: target }, op);
+  endPlan(ctx, "");
 }
 
 /**

@@ -1,5 +1,5 @@
 /** Turns what agents report about their servers into problems. */
-import type { Poll, Trouble } from "../../../domain/messages.ts";
+import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
@@ -34,7 +34,7 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
   return reported;
 }
 
-function matters(state: ClusterState, member: MemberName, trouble: Trouble): boolean {
+function matters(state: ClusterState, member: MemberName, trouble: ProblemReport): boolean {
   const { code } = trouble;
   if (isOnlyOfDurability(trouble)) return askedFor(state.durable) !== null;
   if (code === "own-standby-names") return state.durable.durability === "async" && waitsForNobody(state, member);
@@ -45,7 +45,7 @@ function matters(state: ClusterState, member: MemberName, trouble: Trouble): boo
 }
 
 /** A code without a row is that of a condition, which the agent words. */
-function reportedProblem(state: ClusterState, member: MemberName, trouble: Trouble): Problem {
+function reportedProblem(state: ClusterState, member: MemberName, trouble: ProblemReport): Problem {
   const { code, detail: said, names, remedy: advice = "" } = withNames(trouble);
   const { title: engine, log } = factsOfEngine(state, member);
   const facts = { member, isPrimary: livingPrimary(state) === member, engine, log, said, names, advice };
@@ -56,10 +56,10 @@ function reportedProblem(state: ClusterState, member: MemberName, trouble: Troub
 }
 
 /** Logs that a server has begun to refuse its agent. No state changes by that, so no other event would tell. */
-export function emitRefusedLogin(work: StepContext, poll: Poll, before: Poll | undefined): void {
+export function emitRefusedLogin(ctx: StepContext, poll: Poll, before: Poll | undefined): void {
   const refusalIn = (sent?: Poll) => sent?.server?.health.troubles.find(({ code }) => code === "login-refused");
   const trouble = refusalIn(poll);
   if (!trouble || refusalIn(before)) return;
-  const { detail, remedy } = reportedProblem(work, poll.host, trouble);
-  emit(work, { kind: "login-refused", member: poll.host, detail, remedy });
+  const { detail, remedy } = reportedProblem(ctx, poll.host, trouble);
+  emit(ctx, { kind: "login-refused", member: poll.host, detail, remedy });
 }

@@ -1,5 +1,5 @@
 /**
- * The command that each member should get. With every poll its goal is derived anew from the phase and the member's
+ * The command that each member should get. With every poll its goal is derived again from the phase and the member's
  * report. The command keeps its id until the member has answered, so that the member recognises a repetition.
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
@@ -23,7 +23,7 @@ import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
 import { isOldAgent } from "../operations/copies.ts";
-import { isOver, resultOf, blockForMs, STOP_PATIENCE_MS } from "../operations/switchover.ts";
+import { isOver, resultOf, blockForMs, STOP_TIMEOUT_MS } from "../operations/switchover.ts";
 import { mayBeBlocked } from "../operations/undo-switch.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
@@ -68,19 +68,19 @@ type Goal =
   | { kind: "follow"; upstream: Upstream };
 
 /** Returns the commands for the reply to `poll`, and marks them as sent. */
-export function commandsFor(work: StepContext, poll: Poll): Command[] {
+export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   const { server, host: name } = poll;
   if (!server) return [];
-  noteResults(work, poll);
-  const goal = goalOf(work, name, server);
+  noteResults(ctx, poll);
+  const goal = goalOf(ctx, name, server);
   if (!goal || (NEWER.has(goal.kind) && isOldAgent(poll))) return [];
-  const command = commandOf(work, name, goal);
-  if (!command || !isDue(work, poll, command)) return [];
-  setHost(work, name, { sent: { id: command.id, at: work.live.at } });
-  if (command.kind === "start") noteRestart(work, name);
+  const command = commandOf(ctx, name, goal);
+  if (!command || !isDue(ctx, poll, command)) return [];
+  setHost(ctx, name, { sent: { id: command.id, at: ctx.live.at } });
+  if (command.kind === "start") noteRestart(ctx, name);
   // Set again with each repetition: an agent that died after its rebuild carries out the repeated command too.
-  if (command.kind === "rebuild" || command.kind === "provision") setIdentity(work, name, { rebuildOp: command.op });
-  work.confirm = true;
+  if (command.kind === "rebuild" || command.kind === "provision") setIdentity(ctx, name, { rebuildOp: command.op });
+  ctx.confirm = true;
   return [command];
 }
 
@@ -90,47 +90,47 @@ export function isPromotion(command: Command): boolean {
 }
 
 /** Spec: SWITCH-5 */
-function goalOf(work: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
-  const { phase } = work.durable;
-  const planned = plannedGoal(work, name, server);
+function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
+  const { phase } = ctx.durable;
+  const planned = plannedGoal(ctx, name, server);
   if (planned !== "none") return planned;
   switch (phase.kind) {
     case "founding":
       return null;
     case "reigning":
-      if (phase.primary === name) return openingGoal(work, phase, server);
-      return replicaGoal(work, phase, name, server) ?? earlyQuestion(work, phase, name, server);
+      if (phase.primary === name) return openingGoal(ctx, phase, server);
+      return replicaGoal(ctx, phase, name, server) ?? earlyQuestion(ctx, phase, name, server);
     case "deposing":
-      if (phase.primary !== name) return fenceIfWritable(work, name, server);
-      return { kind: "fence", patienceMs: phase.cause === "switch" ? STOP_PATIENCE_MS : 0 };
+      if (phase.primary !== name) return fenceIfWritable(ctx, name, server);
+      return { kind: "fence", patienceMs: phase.cause === "switch" ? STOP_TIMEOUT_MS : 0 };
     case "collecting":
-      return fenceIfWritable(work, name, server) ?? electingGoal(work, phase, name, server);
+      return fenceIfWritable(ctx, name, server) ?? electingGoal(ctx, phase, name, server);
     case "vacant":
-      return fenceIfWritable(work, name, server) ?? startingGoal(work, phase, name, server);
+      return fenceIfWritable(ctx, name, server) ?? startingGoal(ctx, phase, name, server);
   }
 }
 
 /** What the plan requires of a member; "none" leaves it to the phase. */
-function plannedGoal(work: StepContext, name: MemberName, server: MemberServerReport): Goal | null | "none" {
-  const { plan, phase } = work.durable;
+function plannedGoal(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null | "none" {
+  const { plan, phase } = ctx.durable;
   // Replicas that a suspicion has frozen stay frozen until it is over.
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || !plan) return "none";
-  if (plan.kind === "recover") return plan.member === name ? recoveryGoal(work, plan, name, server) : "none";
+  if (plan.kind === "recover") return plan.member === name ? recoveryGoal(ctx, plan, name, server) : "none";
   if (plan.primary !== name) return "none";
-  return switchGoal(work, plan) ?? "none";
+  return switchGoal(ctx, plan) ?? "none";
 }
 
-function switchGoal(work: StepContext, plan: SwitchPlan): Goal | null {
+function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
   const { step, op, primary, target } = plan;
-  const { settings } = work.durable;
+  const { settings } = ctx.durable;
   switch (step.kind) {
     case "preparing":
-      return isOver(resultOf(work, primary, { kind: "prepare", op })) ? null : { kind: "prepare" };
+      return isOver(resultOf(ctx, primary, { kind: "prepare", op })) ? null : { kind: "prepare" };
     case "draining":
-      if (isOver(resultOf(work, primary, { kind: "shut", op }))) return null;
+      if (isOver(resultOf(ctx, primary, { kind: "shut", op }))) return null;
       return { kind: "shut", drainMs: settings.drainMs, heir: target };
     case "undoing":
-      return mayBeBlocked(work, plan) ? { kind: "reopen" } : null;
+      return mayBeBlocked(ctx, plan) ? { kind: "reopen" } : null;
     case "holding":
     case "settling":
     case "flushing":
@@ -140,48 +140,48 @@ function switchGoal(work: StepContext, plan: SwitchPlan): Goal | null {
   }
 }
 
-function recoveryGoal(work: StepContext, plan: RecoverPlan, name: MemberName, server: MemberServerReport): Goal | null {
-  const fence = fenceIfWritable(work, name, server);
+function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, server: MemberServerReport): Goal | null {
+  const fence = fenceIfWritable(ctx, name, server);
   if (fence) return fence;
-  const upstream = livingUpstream(work);
+  const upstream = livingUpstream(ctx);
   switch (plan.step.kind) {
     case "verifying": {
-      const isStarted = isOver(resultOf(work, name, { kind: "start", op: plan.op }));
+      const isStarted = isOver(resultOf(ctx, name, { kind: "start", op: plan.op }));
       return server.report.state === "stopped" && !server.isDamaged && !isStarted ? { kind: "start" } : null;
     }
     case "rebuilding": {
-      const isAnswered = isOver(resultOf(work, name, { kind: "rebuild", op: plan.op }));
+      const isAnswered = isOver(resultOf(ctx, name, { kind: "rebuild", op: plan.op }));
       return upstream && !isAnswered ? { kind: "rebuild", upstream, fork: plan.step.fork } : null;
     }
     case "following":
-      return upstream && !followsAlready(work, name, { server, upstream }) ? { kind: "follow", upstream } : null;
+      return upstream && !followsAlready(ctx, name, { server, upstream }) ? { kind: "follow", upstream } : null;
     case "provisioning": {
-      const source = upstreamAt(work, plan.step.source);
-      const isTold = isOver(resultOf(work, name, { kind: "provision", op: plan.op }));
+      const source = upstreamAt(ctx, plan.step.source);
+      const isTold = isOver(resultOf(ctx, name, { kind: "provision", op: plan.op }));
       return source && !isTold ? { kind: "provision", upstream: source } : null;
     }
     case "restarting":
-      return isOver(resultOf(work, name, { kind: "restart", op: plan.op })) ? null : { kind: "restart" };
+      return isOver(resultOf(ctx, name, { kind: "restart", op: plan.op })) ? null : { kind: "restart" };
     case "cancelling":
-      return isOver(resultOf(work, name, { kind: "cancel", op: plan.op })) ? null : { kind: "cancel" };
+      return isOver(resultOf(ctx, name, { kind: "cancel", op: plan.op })) ? null : { kind: "cancel" };
   }
 }
 
 /** The address from which replicas stream the living primary's log. */
-function livingUpstream(work: StepContext): Upstream | null {
-  const primary = livingPrimary(work);
-  return primary === null ? null : upstreamAt(work, primary);
+function livingUpstream(ctx: StepContext): Upstream | null {
+  const primary = livingPrimary(ctx);
+  return primary === null ? null : upstreamAt(ctx, primary);
 }
 
 /** The address of a member's server; null until its agent has reported it. */
-function upstreamAt(work: StepContext, name: MemberName): Upstream | null {
-  const { endpoint } = member(work, name);
+function upstreamAt(ctx: StepContext, name: MemberName): Upstream | null {
+  const { endpoint } = member(ctx, name);
   return endpoint && { member: name, ...endpoint };
 }
 
-function openingGoal(work: StepContext, phase: PhaseOf<"reigning">, { report }: MemberServerReport): Goal | null {
-  const place = work.live.hosts[phase.primary]?.poll.place ?? null;
-  if (phase.opened || isGrantedElsewhere(work, phase.epoch, place)) return null;
+function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: MemberServerReport): Goal | null {
+  const place = ctx.live.hosts[phase.primary]?.poll.place ?? null;
+  if (phase.opened || isGrantedElsewhere(ctx, phase.epoch, place)) return null;
   if (phase.how === "adopt") return { kind: "adopt" };
   // What a server has after a restart is known when it has started (Spec: OPEN-11).
   if (report.state === "starting") return null;
@@ -194,56 +194,56 @@ function openingGoal(work: StepContext, phase: PhaseOf<"reigning">, { report }: 
  * answers for it (Spec: POLICY-3).
  * Spec: FENCE-3
  */
-function fenceIfWritable(work: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
+function fenceIfWritable(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   if (server.report.state !== "running" || !server.report.writable) return null;
-  if (server.phase === "observing" && !isOwedARelease(work, name)) return null;
+  if (server.phase === "observing" && !isOwedARelease(ctx, name)) return null;
   return { kind: "fence", patienceMs: 0 };
 }
 
-function isOwedARelease(work: StepContext, name: MemberName): boolean {
-  const { reigns, phase } = work.durable;
+function isOwedARelease(ctx: StepContext, name: MemberName): boolean {
+  const { reigns, phase } = ctx.durable;
   const last = reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
-  const hasEnded = phase.kind === "collecting" || phase.kind === "vacant" || work.durable.epoch > last;
-  return last > 0 && hasEnded && identity(work, name).released < last;
+  const hasEnded = phase.kind === "collecting" || phase.kind === "vacant" || ctx.durable.epoch > last;
+  return last > 0 && hasEnded && identity(ctx, name).released < last;
 }
 
 /** Spec: CHOOSE-9, STATE-4 */
 function replicaGoal(
-  work: StepContext,
+  ctx: StepContext,
   phase: PhaseOf<"reigning">,
   name: MemberName,
   server: MemberServerReport,
 ): Goal | null {
-  const fence = fenceIfWritable(work, name, server);
+  const fence = fenceIfWritable(ctx, name, server);
   if (fence) return fence;
   // While a rebuild is under way, or after a failed one, there is no server to start or to repoint.
   if (server.isDamaged) return null;
-  const record = member(work, name);
+  const record = member(ctx, name);
   // Replicas are repointed once the new primary is open, so that this never delays the opening. A shunned replica goes
   // on replicating, but is not repointed to a primary that it never followed.
   if (!phase.opened || record.role === "primary" || record.state === "shunned" || isSetByOperator(record.reason))
     return null;
-  if (server.report.state === "stopped") return mayRestart(work, name) ? restartGoal(work, name) : null;
+  if (server.report.state === "stopped") return mayRestart(ctx, name) ? restartGoal(ctx, name) : null;
   if (!isStandby(server.report)) return null;
   if (phase.isSuspected) {
     const { receiver } = server;
     const isFrozen = receiver.state === "frozen" && receiver.op === phase.op;
     return isFrozen ? null : { kind: "freeze", proof: "revoked" };
   }
-  const upstream = upstreamAt(work, phase.primary);
-  if (!upstream || followsAlready(work, name, { server, upstream }) || hasDiverged(work, name)) return null;
-  if (isStillReading(work, name)) return null;
-  return wasToldOnce(work, name, upstream) ? null : { kind: "follow", upstream };
+  const upstream = upstreamAt(ctx, phase.primary);
+  if (!upstream || followsAlready(ctx, name, { server, upstream }) || hasDiverged(ctx, name)) return null;
+  if (isStillReading(ctx, name)) return null;
+  return wasToldOnce(ctx, name, upstream) ? null : { kind: "follow", upstream };
 }
 
 /**
  * Whether a member has less log than before, and may still find the rest in its own files. If it streamed, it would
  * receive the rest within milliseconds, and an older copy of its data directory would never be noticed (Spec: ID-14).
  */
-function isStillReading(work: StepContext, name: MemberName): boolean {
-  if (logTrouble(work, name) !== "log-unread") return false;
-  const stalledAt = work.live.hosts[name]?.stalledAt ?? work.live.at;
-  return work.live.at - stalledAt < READING_MS;
+function isStillReading(ctx: StepContext, name: MemberName): boolean {
+  if (logTrouble(ctx, name) !== "log-unread") return false;
+  const stalledAt = ctx.live.hosts[name]?.stalledAt ?? ctx.live.at;
+  return ctx.live.at - stalledAt < READING_MS;
 }
 
 /**
@@ -251,23 +251,23 @@ function isStillReading(work: StepContext, name: MemberName): boolean {
  * operator changes afterwards stays.
  * Spec: CHOOSE-9
  */
-function wasToldOnce(work: StepContext, name: MemberName, upstream: Upstream): boolean {
-  if (work.durable.policy !== "maintenance") return false;
-  const last = work.durable.commands[name];
+function wasToldOnce(ctx: StepContext, name: MemberName, upstream: Upstream): boolean {
+  if (ctx.durable.policy !== "maintenance") return false;
+  const last = ctx.durable.commands[name];
   const isSame = last?.kind === "follow" && sameUpstream(last.upstream, upstream);
-  return isSame && isOver(resultOf(work, name, { kind: "follow", op: operationOf(work, name) }));
+  return isSame && isOver(resultOf(ctx, name, { kind: "follow", op: operationOf(ctx, name) }));
 }
 
 /** Whether a member streams from `upstream`, or keeps trying to at its present address. */
 function followsAlready(
-  work: StepContext,
+  ctx: StepContext,
   name: MemberName,
   { server, upstream }: { server: MemberServerReport; upstream: Upstream },
 ): boolean {
   const { receiver } = server;
   if (server.phase === "observing" || (receiver.state !== "streaming" && receiver.state !== "ended")) return false;
   if (receiver.upstream !== upstream.member) return false;
-  return receiver.state === "streaming" || !triesElsewhere(work, name, upstream);
+  return receiver.state === "streaming" || !triesElsewhere(ctx, name, upstream);
 }
 
 /**
@@ -275,29 +275,29 @@ function followsAlready(
  * the address. Otherwise a stream that stays away for `silentMs` is taken as a sign.
  * Spec: CHOOSE-9
  */
-function triesElsewhere(work: StepContext, name: MemberName, upstream: Upstream): boolean {
-  const last = work.durable.commands[name];
+function triesElsewhere(ctx: StepContext, name: MemberName, upstream: Upstream): boolean {
+  const last = ctx.durable.commands[name];
   if (last?.kind === "follow")
     return last.upstream.member === upstream.member && !sameEndpoint(last.upstream, upstream);
-  const stalledAt = work.live.hosts[name]?.stalledAt ?? null;
-  return stalledAt !== null && work.live.at - stalledAt >= work.durable.settings.silentMs;
+  const stalledAt = ctx.live.hosts[name]?.stalledAt ?? null;
+  return stalledAt !== null && ctx.live.at - stalledAt >= ctx.durable.settings.silentMs;
 }
 
 function electingGoal(
-  work: StepContext,
+  ctx: StepContext,
   phase: PhaseOf<"collecting">,
   name: MemberName,
   server: MemberServerReport,
 ): Goal | null {
   const isFrozen = server.receiver.state === "frozen" && server.receiver.op === phase.op;
-  if (ineligible(work, phase, name) !== null) {
-    if (mayKeepCopy(work, phase, { name, server }) && !isFrozen) return { kind: "freeze", proof: phase.proof };
-    return startingGoal(work, phase, name, server);
+  if (ineligible(ctx, phase, name) !== null) {
+    if (mayKeepCopy(ctx, phase, { name, server }) && !isFrozen) return { kind: "freeze", proof: phase.proof };
+    return startingGoal(ctx, phase, name, server);
   }
-  if (phase.inquiry.kind === "asking") return askingGoal(work, phase, name);
-  if (phase.salvage.kind === "fetching") return fetchingGoal(work, phase, phase.salvage, name);
-  const source = name === phase.target ? catchUpFrom(work, phase) : null;
-  if (source !== null) return catchUpGoal(work, source, { name, server });
+  if (phase.inquiry.kind === "asking") return askingGoal(ctx, phase, name);
+  if (phase.salvage.kind === "fetching") return fetchingGoal(ctx, phase, phase.salvage, name);
+  const source = name === phase.target ? catchUpFrom(ctx, phase) : null;
+  if (source !== null) return catchUpGoal(ctx, source, { name, server });
   const mustFreeze = freezeMode(phase) === "explicit" || server.receiver.state === "streaming";
   return mustFreeze && !isFrozen ? { kind: "freeze", proof: phase.proof } : null;
 }
@@ -307,50 +307,50 @@ function electingGoal(
  * freeze ends promises. Spec: ID-10
  */
 function mayKeepCopy(
-  work: StepContext,
+  ctx: StepContext,
   { deposed }: PhaseOf<"collecting">,
   { name, server }: { name: MemberName; server: MemberServerReport },
 ): boolean {
-  const isPromising = (work.live.hosts[name]?.poll.promises ?? []).some(({ holder }) => holder === deposed);
-  return isPromising && hasDuplicateAgent(work, deposed) && isStandby(server.report);
+  const isPromising = (ctx.live.hosts[name]?.poll.promises ?? []).some(({ holder }) => holder === deposed);
+  return isPromising && hasDuplicateAgent(ctx, deposed) && isStandby(server.report);
 }
 
 /** Before any replica is frozen, all ask the old primary's server whether it accepts writes. Spec: UPSTREAM-1 */
-function askingGoal(work: StepContext, { deposed, op }: PhaseOf<"collecting">, name: MemberName): Goal | null {
-  const upstream = upstreamAt(work, deposed);
-  if (!upstream || name === deposed || isOver(resultOf(work, name, { kind: "ask-upstream", op }))) return null;
+function askingGoal(ctx: StepContext, { deposed, op }: PhaseOf<"collecting">, name: MemberName): Goal | null {
+  const upstream = upstreamAt(ctx, deposed);
+  if (!upstream || name === deposed || isOver(resultOf(ctx, name, { kind: "ask-upstream", op }))) return null;
   return { kind: "ask-upstream", upstream };
 }
 
 /** Spec: KERNEL-4 */
 function earlyQuestion(
-  work: StepContext,
+  ctx: StepContext,
   { primary }: PhaseOf<"reigning">,
   name: MemberName,
   server: MemberServerReport,
 ): Goal | null {
-  const upstream = mustAskEarly(work, name) && server.phase === "closed" ? upstreamAt(work, primary) : null;
+  const upstream = mustAskEarly(ctx, name) && server.phase === "closed" ? upstreamAt(ctx, primary) : null;
   return upstream && { kind: "ask-upstream", upstream };
 }
 
 /** Only the likely winner fetches the end of the dead primary's log. The others get it when they follow the winner. */
 function fetchingGoal(
-  work: StepContext,
+  ctx: StepContext,
   { op }: PhaseOf<"collecting">,
   { winner, from, until }: Extract<Salvage, { kind: "fetching" }>,
   name: MemberName,
 ): Goal | null {
-  if (name !== winner || isOver(resultOf(work, name, { kind: "fetch-tail", op }))) return null;
+  if (name !== winner || isOver(resultOf(ctx, name, { kind: "fetch-tail", op }))) return null;
   return { kind: "fetch-tail", from, until };
 }
 
 function catchUpGoal(
-  work: StepContext,
+  ctx: StepContext,
   source: MemberName,
   { name, server }: { name: MemberName; server: MemberServerReport },
 ): Goal | null {
-  const upstream = upstreamAt(work, source);
-  return upstream && !followsAlready(work, name, { server, upstream }) ? { kind: "follow", upstream } : null;
+  const upstream = upstreamAt(ctx, source);
+  return upstream && !followsAlready(ctx, name, { server, upstream }) ? { kind: "follow", upstream } : null;
 }
 
 /**
@@ -358,40 +358,40 @@ function catchUpGoal(
  * Spec: SYNC-1, STATE-4
  */
 function startingGoal(
-  work: StepContext,
+  ctx: StepContext,
   phase: PhaseOf<"collecting" | "vacant">,
   name: MemberName,
   server: MemberServerReport,
 ): Goal | null {
-  const record = member(work, name);
+  const record = member(ctx, name);
   if (server.report.state !== "stopped" || server.isDamaged || isSetByOperator(record.reason)) return null;
-  if (isWanted(work, phase, name)) return { kind: "start" };
-  if (record.reason.kind === "failed-over-to" || !mayRestart(work, name)) return null;
+  if (isWanted(ctx, phase, name)) return { kind: "start" };
+  if (record.reason.kind === "failed-over-to" || !mayRestart(ctx, name)) return null;
   const isFormer = name === phase.deposed || record.role === "primary";
-  if (isFormer && !isFormerNeeded(work, phase)) return null;
-  return restartGoal(work, name, isFormer && endsTheWait(work, phase));
+  if (isFormer && !isFormerNeeded(ctx, phase)) return null;
+  return restartGoal(ctx, name, isFormer && endsTheWait(ctx, phase));
 }
 
 /** Whether a former primary is started beside replicas: it may hold log that they lack, or open where they failed. */
-function isFormerNeeded(work: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
-  if (endsTheWait(work, phase)) return true;
-  const eligible = eligibleMembers(work, phase);
+function isFormerNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
+  if (endsTheWait(ctx, phase)) return true;
+  const eligible = eligibleMembers(ctx, phase);
   // Its own log also answers for members that cannot be read.
   return (
-    candidatesOf(work, eligible, null).every(({ hasFailed }) => hasFailed) || missingQuorums(work, eligible).length > 0
+    candidatesOf(ctx, eligible, null).every(({ hasFailed }) => hasFailed) || missingQuorums(ctx, eligible).length > 0
   );
 }
 
 /** Whether the failover waits for a former primary, or for log that only that one holds. */
-function endsTheWait(work: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
-  return phase.kind === "collecting" ? heldBackMs(work, phase) > 0 : HOLDS_MORE.has(phase.code);
+function endsTheWait(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
+  return phase.kind === "collecting" ? heldBackMs(ctx, phase) > 0 : HOLDS_MORE.has(phase.code);
 }
 
 const HOLDS_MORE: ReadonlySet<AbortCode> = new Set(["loss-exceeds-limit", "members-awaited"]);
 
 /** Whether a member's server is started at once: an operator has chosen it, or an undone switch opens it again. */
-function isWanted(work: StepContext, phase: PhaseOf<"collecting" | "vacant">, name: MemberName): boolean {
-  const { plan, policy } = work.durable;
+function isWanted(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">, name: MemberName): boolean {
+  const { plan, policy } = ctx.durable;
   if (phase.kind === "vacant") return phase.welcomed === name && policy === "automatic";
   // A server that its operator restarts by hand is left alone. One that a command asked for is started here.
   const isAskedFor = phase.cause === "operator-restart" && phase.byOperator;
@@ -409,46 +409,46 @@ function mayRestart({ durable: { policy, plan } }: StepContext, name: MemberName
 }
 
 /** A server that does not start is tried again after growing pauses, even if a failover waits for it. Spec: SWITCH-7 */
-function restartGoal(work: StepContext, name: MemberName, isUrgent = false): Goal | null {
-  const { plan } = work.durable;
-  const restart = work.live.restarts[name];
+function restartGoal(ctx: StepContext, name: MemberName, isUrgent = false): Goal | null {
+  const { plan } = ctx.durable;
+  const restart = ctx.live.restarts[name];
   // A server that a switch has stopped in good order needs no pause before its start.
   const isStoppedByUs = plan?.kind === "switch" && plan.primary === name;
   const firstWaitMs = isStoppedByUs || isUrgent ? 0 : RESTART_FIRST_MS;
-  const first = restart ?? { attempts: 0, notBefore: work.live.at + firstWaitMs };
-  if (!restart) setRestart(work, name, first);
-  return work.live.at >= first.notBefore ? { kind: "start" } : null;
+  const first = restart ?? { attempts: 0, notBefore: ctx.live.at + firstWaitMs };
+  if (!restart) setRestart(ctx, name, first);
+  return ctx.live.at >= first.notBefore ? { kind: "start" } : null;
 }
 
-function noteRestart(work: StepContext, name: MemberName): void {
-  const attempts = (work.live.restarts[name]?.attempts ?? 0) + 1;
+function noteRestart(ctx: StepContext, name: MemberName): void {
+  const attempts = (ctx.live.restarts[name]?.attempts ?? 0) + 1;
   const wait = Math.min(RESTART_FIRST_MS * 2 ** attempts, RESTART_LAST_MS);
-  setRestart(work, name, { attempts, notBefore: work.live.at + wait });
+  setRestart(ctx, name, { attempts, notBefore: ctx.live.at + wait });
 }
 
-function setRestart(work: StepContext, name: MemberName, restart: { attempts: number; notBefore: number }): void {
-  work.live = { ...work.live, restarts: { ...work.live.restarts, [name]: restart } };
+function setRestart(ctx: StepContext, name: MemberName, restart: { attempts: number; notBefore: number }): void {
+  ctx.live = { ...ctx.live, restarts: { ...ctx.live.restarts, [name]: restart } };
 }
 
 /** The member's present command if it carries this goal, otherwise a new one; null while that must wait. */
-function commandOf(work: StepContext, name: MemberName, goal: Goal): Command | null {
-  const known = work.durable.commands[name];
-  const host = work.live.hosts[name];
-  if (known && carries(known, goal, work, name)) {
-    const isEnded = isOver(resultOf(work, name, known));
-    const sentAt = host?.sent?.id === known.id ? host.sent.at : work.live.phaseAt;
+function commandOf(ctx: StepContext, name: MemberName, goal: Goal): Command | null {
+  const known = ctx.durable.commands[name];
+  const host = ctx.live.hosts[name];
+  if (known && carries(known, goal, ctx, name)) {
+    const isEnded = isOver(resultOf(ctx, name, known));
+    const sentAt = host?.sent?.id === known.id ? host.sent.at : ctx.live.phaseAt;
     // A promotion is never given twice: its epoch was attempted, and another attempt needs the next epoch. A member
     // that refused to be adopted has attempted nothing.
     if (!isEnded || known.kind === "promote") return known;
-    const isPaced = goal.kind === "start" && resultOf(work, name, known)?.outcome !== "refused";
-    if (!isPaced && work.live.at - sentAt < RETRY_MS) return null;
+    const isPaced = goal.kind === "start" && resultOf(ctx, name, known)?.outcome !== "refused";
+    if (!isPaced && ctx.live.at - sentAt < RETRY_MS) return null;
   }
-  return issue(work, name, goal);
+  return issue(ctx, name, goal);
 }
 
-function carries(command: Command, goal: Goal, work: StepContext, name: MemberName): boolean {
-  const op = operationOf(work, name);
-  if (command.kind !== goal.kind || command.op !== op || command.epoch !== work.durable.epoch) return false;
+function carries(command: Command, goal: Goal, ctx: StepContext, name: MemberName): boolean {
+  const op = operationOf(ctx, name);
+  if (command.kind !== goal.kind || command.op !== op || command.epoch !== ctx.durable.epoch) return false;
   if ("upstream" in command && "upstream" in goal) return sameUpstream(command.upstream, goal.upstream);
   return true;
 }
@@ -462,29 +462,29 @@ function sameEndpoint(a: Endpoint, b: Endpoint): boolean {
 }
 
 /** The operation that a member's command belongs to: the plan's if the member is part of it, otherwise the phase's. */
-function operationOf(work: StepContext, name: MemberName): number {
-  const { phase, plan } = work.durable;
+function operationOf(ctx: StepContext, name: MemberName): number {
+  const { phase, plan } = ctx.durable;
   const ofPhase = phase.kind === "founding" ? 0 : phase.op;
   const isPlanned = plan?.kind === "recover" ? plan.member === name : plan?.primary === name;
   return plan && isPlanned ? Math.max(plan.op, ofPhase) : ofPhase;
 }
 
-function issue(work: StepContext, name: MemberName, goal: Goal): Command {
-  const op = operationOf(work, name);
-  const deadlineMs = deadlineOf(work, goal);
+function issue(ctx: StepContext, name: MemberName, goal: Goal): Command {
+  const op = operationOf(ctx, name);
+  const deadlineMs = deadlineOf(ctx, goal);
   // Each durable change raises the version, this one included. So no two commands of a dataservice share an id.
-  const id = `${work.durable.version + 1}.${name}.${goal.kind}`;
-  const command: Command = { ...goal, id, op, epoch: work.durable.epoch, deadlineMs };
-  work.durable = { ...work.durable, commands: { ...work.durable.commands, [name]: command } };
-  if (goal.kind === "fence" && work.durable.phase.kind !== "deposing") {
-    emit(work, { kind: "unexpectedly-writable", member: name, epoch: work.durable.epoch });
+  const id = `${ctx.durable.version + 1}.${name}.${goal.kind}`;
+  const command: Command = { ...goal, id, op, epoch: ctx.durable.epoch, deadlineMs };
+  ctx.durable = { ...ctx.durable, commands: { ...ctx.durable.commands, [name]: command } };
+  if (goal.kind === "fence" && ctx.durable.phase.kind !== "deposing") {
+    emit(ctx, { kind: "unexpectedly-writable", member: name, epoch: ctx.durable.epoch });
   }
-  emit(work, { kind: "command-issued", member: name, command: goal.kind, id, op });
+  emit(ctx, { kind: "command-issued", member: name, command: goal.kind, id, op });
   return command;
 }
 
-function deadlineOf(work: StepContext, goal: Goal): number {
-  const { settings } = work.durable;
+function deadlineOf(ctx: StepContext, goal: Goal): number {
+  const { settings } = ctx.durable;
   switch (goal.kind) {
     case "promote":
       return settings.promoteMs;
@@ -513,21 +513,21 @@ function deadlineOf(work: StepContext, goal: Goal): number {
 }
 
 /** Spec: POLL-6 */
-function isDue(work: StepContext, poll: Poll, command: Command): boolean {
+function isDue(ctx: StepContext, poll: Poll, command: Command): boolean {
   if (poll.results.some((result) => result.id === command.id)) return false;
-  const sent = work.live.hosts[poll.host]?.sent;
-  return !sent || sent.id !== command.id || work.live.at - sent.at >= REPEAT_MS;
+  const sent = ctx.live.hosts[poll.host]?.sent;
+  return !sent || sent.id !== command.id || ctx.live.at - sent.at >= REPEAT_MS;
 }
 
 /** Reports each failed or refused command once, and ends the restart pauses of a server that runs. */
-function noteResults(work: StepContext, poll: Poll): void {
-  const known = work.durable.commands[poll.host];
+function noteResults(ctx: StepContext, poll: Poll): void {
+  const known = ctx.durable.commands[poll.host];
   for (const result of poll.results) {
     if (result.id !== known?.id || (result.outcome !== "failed" && result.outcome !== "refused")) continue;
     const { id, op, outcome, code, detail } = result;
-    emitOnce(work, { kind: "command-result", member: poll.host, id, outcome, code, detail }, op);
+    emitOnce(ctx, { kind: "command-result", member: poll.host, id, outcome, code, detail }, op);
   }
-  if (poll.server?.report.state !== "running" || !(poll.host in work.live.restarts)) return;
-  const { [poll.host]: _, ...restarts } = work.live.restarts;
-  work.live = { ...work.live, restarts };
+  if (poll.server?.report.state !== "running" || !(poll.host in ctx.live.restarts)) return;
+  const { [poll.host]: _, ...restarts } = ctx.live.restarts;
+  ctx.live = { ...ctx.live, restarts };
 }

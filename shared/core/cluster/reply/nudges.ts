@@ -10,12 +10,12 @@ import type { WritersRoute, LiveHost } from "../state.ts";
 import type { StepContext } from "../context.ts";
 
 /** The hosts to nudge besides `from`; `writersRoute` is the connectors' present route, null if unknown. Spec: PEER-1 */
-export function nudgeTargets(work: StepContext, from: HostName, writersRoute: WritersRoute | null): HostName[] {
-  return Object.entries(work.live.hosts)
-    .filter(([name]) => name !== from && !isSilent(work, name))
+export function nudgeTargets(ctx: StepContext, from: HostName, writersRoute: WritersRoute | null): HostName[] {
+  return Object.entries(ctx.live.hosts)
+    .filter(([name]) => name !== from && !isSilent(ctx, name))
     .filter(
       ([name, host]) =>
-        holdsUpOperation(work, host) || isRouteNews(host.writersRoute, writersRoute) || isAcknowledger(work, name),
+        holdsUpOperation(ctx, host) || isRouteNews(host.writersRoute, writersRoute) || isAcknowledger(ctx, name),
     )
     .map(([name]) => name);
 }
@@ -26,8 +26,8 @@ export function writersRouteOf(route: Route | null): WritersRoute | null {
 }
 
 /** Whether the next step waits for this host. No client waits for the old primary to return after a switch. */
-function holdsUpOperation(work: StepContext, { poll }: LiveHost): boolean {
-  return work.durable.plan?.step.kind !== "returning" && isAwaited(work, poll);
+function holdsUpOperation(ctx: StepContext, { poll }: LiveHost): boolean {
+  return ctx.durable.plan?.step.kind !== "returning" && isAwaited(ctx, poll);
 }
 
 /** Whether a connector must hold clients, let them in, or use another primary. A lost primary it notices by itself. */
@@ -38,9 +38,9 @@ function isRouteNews(known: WritersRoute | null, now: WritersRoute | null): bool
 }
 
 /** Whether a replica does not stream from the new primary yet, whose commits may wait for it. */
-function isAcknowledger(work: StepContext, name: HostName): boolean {
-  const primary = livingPrimary(work);
-  const record = work.durable.members[name];
-  if (work.durable.durability !== "sync" || primary === null || record?.role !== "replica") return false;
-  return record.state === "online" && !streamsFrom(work, name, primary);
+function isAcknowledger(ctx: StepContext, name: HostName): boolean {
+  const primary = livingPrimary(ctx);
+  const record = ctx.durable.members[name];
+  if (ctx.durable.durability !== "sync" || primary === null || record?.role !== "replica") return false;
+  return record.state === "online" && !streamsFrom(ctx, name, primary);
 }

@@ -25,38 +25,38 @@ export function ordersFor(state: ClusterState, { host, connector, protocol }: Po
   return { order, draining: draining.map(({ name }) => name) };
 }
 
-/** Whether the sessions of a replica that an operator has shunned may still go on. Spec: ROUTER-2 */
+/** Whether the sessions of a replica that an operator has shunned may still continue. Spec: ROUTER-2 */
 export function isDraining({ live }: Pick<ClusterState, "live">, { state, drain, reason }: MemberRecord): boolean {
   if (state !== "shunned" || reason.kind !== "manually-shunned" || drain === null) return false;
   return drain.untilWallMs === null || live.wallMs < drain.untilWallMs;
 }
 
-/** Null for a host without a server or with an old protocol, and before the founding. Spec: SLOT-1 */
-export function logNeedsFor(work: StepContext, { host, protocol, server }: Poll): LogNeed[] | null {
-  if (protocol < 2 || !server || work.durable.phase.kind === "founding") return null;
-  const primary = livingPrimary(work);
-  return Object.keys(work.durable.members)
+/** Null for a host without a server or with an old protocol, and before the bootstrap. Spec: SLOT-1 */
+export function logNeedsFor(ctx: StepContext, { host, protocol, server }: Poll): LogNeed[] | null {
+  if (protocol < 2 || !server || ctx.durable.phase.kind === "founding") return null;
+  const primary = livingPrimary(ctx);
+  return Object.keys(ctx.durable.members)
     .filter((member) => member !== host)
     .map((member) => {
-      const other = work.live.hosts[member]?.poll.server;
-      // A member that streams needs no earlier log. One that stands still may have to give up the end of its own.
+      const other = ctx.live.hosts[member]?.poll.server;
+      // A member that streams needs no earlier log. One that hangs may have to give up the end of its own.
       const goesOn = primary !== null && (member === primary || other?.receiver.state === "streaming");
-      return { member, from: goesOn && isHeard(work, member) ? (other?.position?.lsn ?? null) : null };
+      return { member, from: goesOn && isHeard(ctx, member) ? (other?.position?.lsn ?? null) : null };
     });
 }
 
 /** The field of the reply; none for agents that do not know it, and for hosts without a server. Spec: POLL-8 */
 export function ownDatasource(
-  work: StepContext,
+  ctx: StepContext,
   { host, protocol, server }: Poll,
 ): { datasource: OwnDatasource } | undefined {
-  const record = work.durable.members[host];
+  const record = ctx.durable.members[host];
   if (protocol < 2 || !server || !record) return undefined;
-  const primary = livingPrimary(work);
-  const end = primary === null ? null : (work.live.hosts[primary]?.poll.server?.position ?? null);
+  const primary = livingPrimary(ctx);
+  const end = primary === null ? null : (ctx.live.hosts[primary]?.poll.server?.position ?? null);
   const primaryEnd = end && lsnOf(BigInt(recordsEnd(end)));
-  const isSync = work.durable.durability === "sync" && syncState(work)?.members.includes(host) === true;
-  return { datasource: { state: record.state, isReadable: isReadable(work, record), isSync, primaryEnd } };
+  const isSync = ctx.durable.durability === "sync" && syncState(ctx)?.members.includes(host) === true;
+  return { datasource: { state: record.state, isReadable: isReadable(ctx, record), isSync, primaryEnd } };
 }
 
 /**
@@ -64,14 +64,14 @@ export function ownDatasource(
  * the best there is. A replica leaves the list when it is elected, so that nobody writes through the port for readers.
  * Spec: READ-1
  */
-export function isReadable(work: StepContext, { name, role, state }: MemberRecord): boolean {
-  const { phase, settings } = work.durable;
+export function isReadable(ctx: StepContext, { name, role, state }: MemberRecord): boolean {
+  const { phase, settings } = ctx.durable;
   const isPromoted = phase.kind === "reigning" && phase.primary === name;
   // Readers can hold up what it has to apply first (Spec: CHOOSE-10).
   if (phase.kind === "collecting" && phase.salvage.kind === "fetching" && phase.salvage.winner === name) return false;
   if (role !== "replica" || state !== "online" || isPromoted) return false;
-  if (!isStandby(work.live.hosts[name]?.poll.server?.report)) return false;
-  if ((dataAgeMs(work, name) ?? Infinity) > settings.maxLatencyMs) return false;
+  if (!isStandby(ctx.live.hosts[name]?.poll.server?.report)) return false;
+  if ((dataAgeMs(ctx, name) ?? Infinity) > settings.maxLatencyMs) return false;
   // In MAINTENANCE the member's state does not show this.
-  return !isSilent(work, name) && !standsStill(work, name);
+  return !isSilent(ctx, name) && !standsStill(ctx, name);
 }

@@ -26,8 +26,8 @@ const FOUNDING_WATCH_MS = 30_000;
  * dataservice, hosts pause longer in an operation: these are the most polls a second of the members that it waits for, and
  * of all other hosts together.
  */
-const MOST_AWAITED_POLLS = 500;
-const MOST_OTHER_POLLS = 400;
+const MAX_AWAITED_POLLS = 500;
+const MAX_OTHER_POLLS = 400;
 
 /** Milliseconds until the sender of `poll` must poll again, at the latest at the next deadline. Spec: POLL-7 */
 export function paceOf(state: ClusterState, poll: Poll): number {
@@ -35,10 +35,10 @@ export function paceOf(state: ClusterState, poll: Poll): number {
   const { pollInOperationMs } = settings;
   const pollMs = restingPollMs(state);
   if (!isDeciding(state)) return pollMs;
-  if (isAwaited(state, poll)) return Math.max(pollInOperationMs, sharedPace(members, MOST_AWAITED_POLLS));
+  if (isAwaited(state, poll)) return Math.max(pollInOperationMs, sharedPace(members, MAX_AWAITED_POLLS));
   const deadline = nextDeadlineAt(state);
   const untilThen = deadline === null ? pollMs : deadline - state.live.at;
-  const alertPace = Math.max(ALERT_PACES * pollInOperationMs, sharedPace(identities, MOST_OTHER_POLLS));
+  const alertPace = Math.max(ALERT_PACES * pollInOperationMs, sharedPace(identities, MAX_OTHER_POLLS));
   const pace = isOnTheAlert(state, poll) ? Math.min(pollMs, alertPace) : pollMs;
   return Math.max(pollInOperationMs, Math.min(pace, Math.ceil(untilThen)));
 }
@@ -110,7 +110,7 @@ function hasCommandUnderWay({ durable, live }: ClusterState, { host, results }: 
   return sent?.id === command.id && live.at - sent.at < ANSWER_MS;
 }
 
-/** Whether this host builds its data directory anew. That can take hours, and its agent polls by itself when it is done. */
+/** Whether this host rebuilds its data directory. That can take hours, and its agent polls by itself when it is done. */
 function isCopying({ durable: { plan } }: ClusterState, { host }: Poll): boolean {
   if (plan?.kind !== "recover" || plan.member !== host) return false;
   return plan.step.kind === "rebuilding" || plan.step.kind === "provisioning";

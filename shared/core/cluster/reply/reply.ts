@@ -25,38 +25,38 @@ import { syncFor } from "../durability/sync-sets.ts";
 import { member, setHost, type StepContext } from "../context.ts";
 
 /** Builds the reply. With a lease or a command in it, it may leave only after a write to the storage. Spec: POLL-8 */
-export function replyTo(work: StepContext, poll: Poll): ReplyBody {
-  const decides = isDeciding(work);
-  const { commands, lease, leaseEndedEpoch, sync, logNeeds, writers } = decides ? decide(work, poll) : NOTHING_DECIDED;
-  const { number } = work.durable.installation;
+export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
+  const decides = isDeciding(ctx);
+  const { commands, lease, leaseEndedEpoch, sync, logNeeds, writers } = decides ? decide(ctx, poll) : NOTHING_DECIDED;
+  const { number } = ctx.durable.installation;
   const writersRoute = writersRouteOf(writers);
-  const orders = ordersFor(work, poll);
-  const call = nudgeTargets(work, poll.host, writersRoute);
-  if (poll.connector) setHost(work, poll.host, { writersRoute });
-  const { live, nonce } = issueNonce(work.live, poll.host, work.lease?.serial ?? 0);
-  work.live = live;
-  if (leaseEndedEpoch !== null) work.confirm = true;
+  const orders = ordersFor(ctx, poll);
+  const call = nudgeTargets(ctx, poll.host, writersRoute);
+  if (poll.connector) setHost(ctx, poll.host, { writersRoute });
+  const { live, nonce } = issueNonce(ctx.live, poll.host, ctx.lease?.serial ?? 0);
+  ctx.live = live;
+  if (leaseEndedEpoch !== null) ctx.confirm = true;
   return {
     // Each agent is answered in its own protocol version.
     protocol: poll.protocol,
     answersSeq: poll.seq,
     nonce,
-    version: work.durable.version,
-    voucher: voucherOf(work.durable),
-    nextPollMs: paceOf(work, poll),
-    policy: work.durable.policy,
-    policyVersion: work.durable.policyVersion,
+    version: ctx.durable.version,
+    voucher: voucherOf(ctx.durable),
+    nextPollMs: paceOf(ctx, poll),
+    policy: ctx.durable.policy,
+    policyVersion: ctx.durable.policyVersion,
     lease,
     leaseEndedEpoch,
     commands,
     sync,
     ...(logNeeds && { logNeeds }),
-    ...(decides && ownDatasource(work, poll)),
+    ...(decides && ownDatasource(ctx, poll)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
-    routes: poll.connector && decides ? routesOf(work, writers, poll) : [],
+    routes: poll.connector && decides ? routesOf(ctx, writers, poll) : [],
     ...(orders && { connector: orders }),
     call,
-    peers: peersOf(work, poll.host),
+    peers: peersOf(ctx, poll.host),
   };
 }
 
@@ -75,49 +75,49 @@ const NOTHING_DECIDED: Decided = {
   writers: null,
 };
 
-function decide(work: StepContext, poll: Poll): Decided {
-  if (isRestoring(work)) return leaveAsItIs(work, poll);
-  const commands = commandsFor(work, poll);
+function decide(ctx: StepContext, poll: Poll): Decided {
+  if (isRestoring(ctx)) return leaveAsItIs(ctx, poll);
+  const commands = commandsFor(ctx, poll);
   return {
     commands,
-    lease: grantLease(work, poll, commands.some(isPromotion)),
-    leaseEndedEpoch: endedEpoch(work, poll),
+    lease: grantLease(ctx, poll, commands.some(isPromotion)),
+    leaseEndedEpoch: endedEpoch(ctx, poll),
     // A set is stored when it is assigned, and its version names no other: a replaced coordinator can only repeat it.
-    sync: syncFor(work, poll.host),
-    logNeeds: logNeedsFor(work, poll),
-    writers: readWriteRoute(work),
+    sync: syncFor(ctx, poll.host),
+    logNeeds: logNeedsFor(ctx, poll),
+    writers: readWriteRoute(ctx),
   };
 }
 
 /** A restored coordinator does not know what it would end. It only extends the newest holder's lease. Spec: ID-9 */
-function leaveAsItIs(work: StepContext, poll: Poll): Decided {
-  const lease = isHolder(work, poll) ? grantLease(work, poll, false) : null;
-  const writers = readWriteRoute(work);
+function leaveAsItIs(ctx: StepContext, poll: Poll): Decided {
+  const lease = isHolder(ctx, poll) ? grantLease(ctx, poll, false) : null;
+  const writers = readWriteRoute(ctx);
   // Outdated state must not close a route that connectors still use.
   const isProof = writers?.service === "read-write" && writers.validMs > 0;
   return { commands: [], lease, leaseEndedEpoch: null, sync: null, logNeeds: null, writers: isProof ? writers : null };
 }
 
 /** Spec: LEASE-7, LEASE-10, OPEN-1 */
-function grantLease(work: StepContext, poll: Poll, promotes: boolean): Lease | null {
-  const { phase } = work.durable;
+function grantLease(ctx: StepContext, poll: Poll, promotes: boolean): Lease | null {
+  const { phase } = ctx.durable;
   if (phase.kind !== "reigning" || phase.primary !== poll.host || !poll.server) return null;
-  if (isGrantedElsewhere(work, phase.epoch, poll.place)) return null;
+  if (isGrantedElsewhere(ctx, phase.epoch, poll.place)) return null;
   const extends_ =
-    phase.opened && poll.attempted === phase.epoch && poll.server.phase === "open" && isExtensionDue(work, poll);
+    phase.opened && poll.attempted === phase.epoch && poll.server.phase === "open" && isExtensionDue(ctx, poll);
   // The lease is also extended while the server opens: a slow promotion must not outlast it.
   const opening =
-    !phase.opened && poll.attempted === phase.epoch && poll.leaseRemainingMs !== null && isThirdUsed(work, poll);
+    !phase.opened && poll.attempted === phase.epoch && poll.leaseRemainingMs !== null && isThirdUsed(ctx, poll);
   if (!promotes && !extends_ && !opening) return null;
-  const { ttlMs } = work.durable.settings;
-  const position = phase.opened ? poll.server.position : (work.lease?.position ?? null);
-  const fenceMs = Math.max(poll.fenceMs, work.durable.settings.fenceMs);
+  const { ttlMs } = ctx.durable.settings;
+  const position = phase.opened ? poll.server.position : (ctx.lease?.position ?? null);
+  const fenceMs = Math.max(poll.fenceMs, ctx.durable.settings.fenceMs);
   const { hasLeaseDoor, place } = poll;
-  const log = { position, ...paddingOf(phase.opened ? poll.server.health : work.lease) };
-  const right = longestRight(work, poll);
-  grant(work, poll, { member: poll.host, epoch: phase.epoch, ...right, fenceMs, hasLeaseDoor, place, ...log });
-  const { electorate } = work.durable;
-  const promiseBindsMs = expiryWaitMs({ ttlMs, fenceMs, hasLeaseDoor }, work.durable.settings);
+  const log = { position, ...paddingOf(phase.opened ? poll.server.health : ctx.lease) };
+  const right = longestRight(ctx, poll);
+  grant(ctx, poll, { member: poll.host, epoch: phase.epoch, ...right, fenceMs, hasLeaseDoor, place, ...log });
+  const { electorate } = ctx.durable;
+  const promiseBindsMs = expiryWaitMs({ ttlMs, fenceMs, hasLeaseDoor }, ctx.durable.settings);
   return {
     epoch: phase.epoch,
     ttlMs,
@@ -132,14 +132,14 @@ function grantLease(work: StepContext, poll: Poll, promotes: boolean): Lease | n
  * Whether to extend the lease. A holder that has lost or regained its lease firewall gets a lease that says so at once.
  * Spec: KERNEL-4
  */
-function isExtensionDue(work: StepContext, poll: Poll): boolean {
-  return isThirdUsed(work, poll) || work.lease?.hasLeaseDoor !== poll.hasLeaseDoor;
+function isExtensionDue(ctx: StepContext, poll: Poll): boolean {
+  return isThirdUsed(ctx, poll) || ctx.lease?.hasLeaseDoor !== poll.hasLeaseDoor;
 }
 
 /** The ended epoch of whose lease this host still counts on; null if there is none. Spec: POLL-4, POLL-5, PROOF-6 */
-function endedEpoch(work: StepContext, poll: Poll): number | null {
+function endedEpoch(ctx: StepContext, poll: Poll): number | null {
   if (!poll.server || poll.attempted === 0 || poll.released >= poll.attempted) return null;
-  const { phase } = work.durable;
+  const { phase } = ctx.durable;
   const reigns = phase.kind === "reigning" && phase.primary === poll.host && phase.epoch === poll.attempted;
   const mayReturn = phase.kind === "founding" || (phase.kind === "deposing" && phase.epoch === poll.attempted);
   if (reigns || mayReturn) return null;
@@ -150,20 +150,20 @@ function endedEpoch(work: StepContext, poll: Poll): number | null {
  * The connectors' proof that the primary still reigns. It never lasts longer than the rest of the primary's lease.
  * Spec: SWITCH-2, ALONE-1, DOOR-1
  */
-function readWriteRoute(work: StepContext): Route | null {
-  const { durable } = work;
+function readWriteRoute(ctx: StepContext): Route | null {
+  const { durable } = ctx;
   const { phase, epoch } = durable;
   const isSwitching = durable.plan?.kind === "switch" && isHolding(durable.plan.step);
-  const hold = isSwitching || isStopping(work, phase);
+  const hold = isSwitching || isStopping(ctx, phase);
   const closed: Route = { service: "read-write", epoch, target: null, hold, validMs: 0 };
-  const isReigned = phase.kind === "reigning" && phase.opened && work.lease?.epoch === epoch;
-  if (!isReigned || !work.lease) return closed;
-  const { endpoint } = member(work, phase.primary);
-  const validMs = provenForMs(work, phase.primary, work.lease);
+  const isReigned = phase.kind === "reigning" && phase.opened && ctx.lease?.epoch === epoch;
+  if (!isReigned || !ctx.lease) return closed;
+  const { endpoint } = member(ctx, phase.primary);
+  const validMs = provenForMs(ctx, phase.primary, ctx.lease);
   // Proofs of an earlier instance of the coordinator stay valid until the primary itself has been heard.
   if (validMs === null) return null;
   // The lease is over by our count, but the primary may write on promises. Then its own agent gives the proof.
-  if (validMs <= 0 && !hold && isHolderOpen(work, phase.primary)) return null;
+  if (validMs <= 0 && !hold && isHolderOpen(ctx, phase.primary)) return null;
   if (!endpoint || validMs <= 0) return closed;
   return { service: "read-write", epoch, target: { member: phase.primary, ...endpoint }, hold, validMs };
 }
@@ -184,22 +184,22 @@ function isHolderOpen({ live }: StepContext, holder: MemberName): boolean {
  * lease may have begun at any time before, so the primary's own count is used.
  * Spec: DOOR-1
  */
-function provenForMs(work: StepContext, holder: MemberName, lease: LeaseRecord): number | null {
-  const ttlMs = Math.min(lease.ttlMs, work.durable.settings.ttlMs);
-  const { at, leaseAt, hosts } = work.live;
+function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): number | null {
+  const ttlMs = Math.min(lease.ttlMs, ctx.durable.settings.ttlMs);
+  const { at, leaseAt, hosts } = ctx.live;
   const heard = hosts[holder];
   if (!heard) return null;
   if (heard.poll.server?.phase !== "open") return 0;
-  if (hasNoExpiry(work)) return ttlMs;
+  if (hasNoExpiry(ctx)) return ttlMs;
   const isInherited = leaseAt === 0;
   const leftMs = isInherited ? heard.handledAt + (heard.poll.leaseRemainingMs ?? 0) - at : leaseAt + lease.ttlMs - at;
   return Math.floor(Math.min(leftMs, ttlMs));
 }
 
 /** The connectors' routes. An unknown route is left out, and the one sent before stays valid for its time. */
-function routesOf(work: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
-  const readOnly = isReaderUnheard(work) ? null : readOnlyRoute(work, protocol);
-  return [protocol >= KNOWS_AGES ? dated(work, writers) : writers, readOnly].filter((route) => route !== null);
+function routesOf(ctx: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
+  const readOnly = isReaderUnheard(ctx) ? null : readOnlyRoute(ctx, protocol);
+  return [protocol >= KNOWS_AGES ? dated(ctx, writers) : writers, readOnly].filter((route) => route !== null);
 }
 
 /** The first protocol version with `heardMsAgo`. */
@@ -224,11 +224,11 @@ function isReaderUnheard({ durable, live }: StepContext): boolean {
  * drained stays on the list of connectors that know to send no new readers there.
  * Spec: READ-1, ROUTER-2
  */
-function readOnlyRoute(work: StepContext, protocol: number): Route {
-  const { epoch, members, settings } = work.durable;
+function readOnlyRoute(ctx: StepContext, protocol: number): Route {
+  const { epoch, members, settings } = ctx.durable;
   const targets = Object.values(members).flatMap((record): Upstream[] => {
-    const isDrained = protocol >= KNOWS_ORDERS && isDraining(work, record);
-    const isTarget = isReadable(work, isDrained ? { ...record, state: "online" } : record);
+    const isDrained = protocol >= KNOWS_ORDERS && isDraining(ctx, record);
+    const isTarget = isReadable(ctx, isDrained ? { ...record, state: "online" } : record);
     return record.endpoint && isTarget ? [{ member: record.name, ...record.endpoint }] : [];
   });
   const { maxLatencyMs, ttlMs: validMs } = settings;
@@ -236,10 +236,10 @@ function readOnlyRoute(work: StepContext, protocol: number): Route {
 }
 
 /** The other agents that are not silent and have a peer channel. */
-function peersOf(work: StepContext, name: HostName): Peer[] {
+function peersOf(ctx: StepContext, name: HostName): Peer[] {
   const peers: Peer[] = [];
-  for (const [host, { poll }] of Object.entries(work.live.hosts)) {
-    if (host !== name && poll.peer && !isSilent(work, host)) peers.push({ host, endpoint: poll.peer });
+  for (const [host, { poll }] of Object.entries(ctx.live.hosts)) {
+    if (host !== name && poll.peer && !isSilent(ctx, host)) peers.push({ host, endpoint: poll.peer });
   }
   return peers;
 }

@@ -17,38 +17,38 @@ interface Asked {
  * that has outlived its operation. The answer is the operation that ends with the code `cancelled`.
  * Spec: CANCEL-1
  */
-export function cancelOperation(work: StepContext, { by, tell }: Asked): Answer {
-  const { operation, plan } = work.durable;
-  if (operation === null) return cancelCopy(work, { by, tell });
+export function cancelOperation(ctx: StepContext, { by, tell }: Asked): Answer {
+  const { operation, plan } = ctx.durable;
+  if (operation === null) return cancelCopy(ctx, { by, tell });
   const { op } = operation;
   if (plan === null || (plan.kind === "switch" && !isUndoable(plan.step))) {
     return refused("operation-under-way", `operation ${op} can no longer be undone: wait for its end`);
   }
   tell();
-  emit(work, { kind: "operation-cancelled", op, by }, op);
-  if (plan.kind === "switch") rollBack(work, plan, "cancelled");
+  emit(ctx, { kind: "operation-cancelled", op, by }, op);
+  if (plan.kind === "switch") rollBack(ctx, plan, "cancelled");
   else {
-    for (const name of [plan.member, ...plan.waiting]) postponeRejoin(work, name);
-    cancelRecovery(work, plan);
+    for (const name of [plan.member, ...plan.waiting]) postponeRejoin(ctx, name);
+    cancelRecovery(ctx, plan);
   }
   return { kind: "accepted", op };
 }
 
 /** A recovery of its own tells the agent to end the copy. */
-function cancelCopy(work: StepContext, { by, tell }: Asked): Answer {
-  const { dataservice } = work.durable;
-  const member = unattendedCopy(work);
+function cancelCopy(ctx: StepContext, { by, tell }: Asked): Answer {
+  const { dataservice } = ctx.durable;
+  const member = unattendedCopy(ctx);
   if (member === null) return refused("wrong-state", `no operation of '${dataservice}' is under way`);
-  if (livingPrimary(work) === null) return noPrimary(work);
-  if (isOldAgent(work.live.hosts[member]?.poll)) {
+  if (livingPrimary(ctx) === null) return noPrimary(ctx);
+  if (isOldAgent(ctx.live.hosts[member]?.poll)) {
     return refused("not-supported", `'${member}@${dataservice}' cannot end its copy: ${AGENT_TOO_OLD}`);
   }
   tell();
-  const op = nextOp(work);
-  beginOperation(work, op, "datasource-recover", true);
-  emit(work, { kind: "operation-cancelled", op, by }, op);
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "datasource-recover", true);
+  emit(ctx, { kind: "operation-cancelled", op, by }, op);
   const none = { waiting: [], recovered: [], failed: [] };
-  setPlan(work, { kind: "recover", op, member, step: { kind: "cancelling" }, isWhole: false, ...none });
-  postponeRejoin(work, member);
+  setPlan(ctx, { kind: "recover", op, member, step: { kind: "cancelling" }, isWhole: false, ...none });
+  postponeRejoin(ctx, member);
   return { kind: "accepted", op };
 }

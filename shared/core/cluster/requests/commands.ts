@@ -18,7 +18,7 @@ import { datasource } from "./datasource-commands.ts";
 import { isHeard, isReignChanging, livingPrimary } from "../datasources.ts";
 import { interruptDurability, setDurability } from "../durability/change.ts";
 import { endReign } from "../failover/end-of-reign.ts";
-import { beforeFounding } from "./bootstrap-commands.ts";
+import { beforeBootstrap } from "./bootstrap-commands.ts";
 import { isDeciding, notDeciding, restoreDuringTakeover, takeOver } from "../identity/installation.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { beginSwitchTo, canSwitchTo } from "../operations/switchover.ts";
@@ -40,38 +40,38 @@ export interface Asking {
 }
 
 /** Carries out an operator's command, or refuses it. Spec: POLICY-6 */
-export function handleRequest(work: StepContext, request: OperatorRequest, { by, force }: Asking): Answer {
+export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, force }: Asking): Answer {
   const named = "member" in request ? request.member : "to" in request ? request.to : null;
-  if (named !== null && !Object.hasOwn(work.durable.members, named)) return unknownMember(work, named);
+  if (named !== null && !Object.hasOwn(ctx.durable.members, named)) return unknownMember(ctx, named);
   // These two are accepted at any time, also during an operation.
   const isAlways = request.kind === "set-policy" || request.kind === "coordinator-restored";
   const asked = { kind: "operator-command", command: request.kind, member: named, by, force } as const;
-  const tell = () => emit(work, asked);
-  if (request.kind === "coordinator-takeover") return takeOver(work, { random: request.random, force, tell });
-  if (!isDeciding(work)) {
-    if (request.kind !== "coordinator-restored") return notDeciding(work);
-    return restoreDuringTakeover(work, () => coordinatorRestored(work, { force, tell }));
+  const tell = () => emit(ctx, asked);
+  if (request.kind === "coordinator-takeover") return takeOver(ctx, { random: request.random, force, tell });
+  if (!isDeciding(ctx)) {
+    if (request.kind !== "coordinator-restored") return notDeciding(ctx);
+    return restoreDuringTakeover(ctx, () => coordinatorRestored(ctx, { force, tell }));
   }
-  if (isRestoring(work) && request.kind !== "coordinator-restored") return restoring(work);
-  const { phase } = work.durable;
-  if (phase.kind === "founding" && !isAlways) return beforeFounding(work, phase, request, { force, tell });
-  if (request.kind === "cancel") return cancelOperation(work, { by, tell });
-  if (!isAlways) giveWay(work);
-  const busy = isAlways ? null : refuseBusy(work, request, force);
+  if (isRestoring(ctx) && request.kind !== "coordinator-restored") return restoring(ctx);
+  const { phase } = ctx.durable;
+  if (phase.kind === "founding" && !isAlways) return beforeBootstrap(ctx, phase, request, { force, tell });
+  if (request.kind === "cancel") return cancelOperation(ctx, { by, tell });
+  if (!isAlways) giveWay(ctx);
+  const busy = isAlways ? null : refuseBusy(ctx, request, force);
   if (busy) return busy;
   switch (request.kind) {
     case "failover":
-      return failover(work, request.to, { force, tell });
+      return failover(ctx, request.to, { force, tell });
     case "switch":
-      return beginSwitch(work, request.to, tell);
+      return beginSwitch(ctx, request.to, tell);
     case "recover":
-      return recoverAll(work, tell);
+      return recoverAll(ctx, tell);
     case "coordinator-restored":
-      return coordinatorRestored(work, { force, tell });
+      return coordinatorRestored(ctx, { force, tell });
     case "set-policy":
-      return setPolicy(work, request.policy, tell);
+      return setPolicy(ctx, request.policy, tell);
     case "set-durability":
-      return setDurability(work, request.sync, tell);
+      return setDurability(ctx, request.sync, tell);
     case "datasource-fail":
     case "datasource-shun":
     case "datasource-welcome":
@@ -80,39 +80,39 @@ export function handleRequest(work: StepContext, request: OperatorRequest, { by,
     case "datasource-recover":
     case "datasource-restart":
     case "datasource-upgraded":
-      return datasource(work, request, { force, tell });
+      return datasource(ctx, request, { force, tell });
     case "datasource-provision":
-      return provision(work, request, { force, tell });
+      return provision(ctx, request, { force, tell });
     case "restart":
-      return restartAll(work, request, tell);
+      return restartAll(ctx, request, tell);
   }
 }
 
 /** One operation runs at a time. Only an operator's assertion that the primary is dead interrupts it. Spec: POLICY-7 */
-function refuseBusy(work: StepContext, request: OperatorRequest, force: boolean): Answer | null {
-  const { operation, phase } = work.durable;
+function refuseBusy(ctx: StepContext, request: OperatorRequest, force: boolean): Answer | null {
+  const { operation, phase } = ctx.durable;
   const mayAssert = request.kind === "failover" && force && (phase.kind === "deposing" || phase.kind === "reigning");
-  const isMoving = isReignChanging(work);
+  const isMoving = isReignChanging(ctx);
   // An operator can change a request for durability while it is being carried out.
-  const isRevision = request.kind === "set-durability" && work.durable.durabilityChange !== null && !isMoving;
+  const isRevision = request.kind === "set-durability" && ctx.durable.durabilityChange !== null && !isMoving;
   // The pause between repeated failovers limits automatic ones, not an operator's.
-  const isHeldBack = request.kind === "failover" && phase.kind === "collecting" && heldBackMs(work, phase) > 0;
+  const isHeldBack = request.kind === "failover" && phase.kind === "collecting" && heldBackMs(ctx, phase) > 0;
   if ((operation === null && !isMoving) || mayAssert || isRevision || isHeldBack) return null;
-  return underWay(work);
+  return underWay(ctx);
 }
 
 /** Spec: CHOOSE-5 */
-function failover(work: StepContext, to: MemberName | null, { force, tell }: CommandOptions): Answer {
-  const { phase, dataservice } = work.durable;
+function failover(ctx: StepContext, to: MemberName | null, { force, tell }: CommandOptions): Answer {
+  const { phase, dataservice } = ctx.durable;
   switch (phase.kind) {
     case "deposing":
     case "reigning":
-      return assertDead(work, phase, { force, tell });
+      return assertDead(ctx, phase, { force, tell });
     case "vacant": {
       const { deposed } = phase;
       if (to === deposed)
         return refused("wrong-state", `'${to}' is the primary that failed: name another member, or none`);
-      if (member(work, deposed).state === "online") {
+      if (member(ctx, deposed).state === "online") {
         return refused(
           "primary-is-healthy",
           `the primary '${deposed}@${dataservice}' is ONLINE, though its server is stopped: \`datasource ${deposed} fail\` first, or start its server`,
@@ -125,7 +125,7 @@ function failover(work: StepContext, to: MemberName | null, { force, tell }: Com
         );
       }
       const obstacle =
-        to === null ? null : ineligible(work, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
+        to === null ? null : ineligible(ctx, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
       if (obstacle !== null) {
         return refused(
           "target-not-eligible",
@@ -133,22 +133,22 @@ function failover(work: StepContext, to: MemberName | null, { force, tell }: Com
         );
       }
       tell();
-      const op = nextOp(work);
-      beginOperation(work, op, "failover", true);
-      tellPreview(work, op, { deposed, to });
+      const op = nextOp(ctx);
+      beginOperation(ctx, op, "failover", true);
+      tellPreview(ctx, op, { deposed, to });
       const attempt = { kind: "failover", cause: "retry", target: to, byOperator: true, isForced: false } as const;
-      // When the failover ended, it named the members that may hold lost commits. With force it goes on without them.
+      // When the failover ended, it named the members that may hold lost commits. With force it continues without them.
       const mayLose = force && phase.code === "read-quorum-missing";
-      const proof = force ? assertOver(work, phase) : phase.proof;
-      retrySuccession(work, { ...phase, proof }, { ...attempt, mayLose });
+      const proof = force ? assertOver(ctx, phase) : phase.proof;
+      retrySuccession(ctx, { ...phase, proof }, { ...attempt, mayLose });
       return { kind: "accepted", op };
     }
     // Only a failover in its pause gets here: during any other, commands are refused as busy.
     case "collecting":
       tell();
-      work.durable = { ...work.durable, phase: { ...phase, byOperator: true, target: to ?? phase.target } };
-      return { kind: "accepted", op: work.durable.operation?.op ?? phase.op };
-    // `beforeFounding` has answered already.
+      ctx.durable = { ...ctx.durable, phase: { ...phase, byOperator: true, target: to ?? phase.target } };
+      return { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
+    // `beforeBootstrap` has answered already.
     case "founding":
       return refused("operation-under-way", "a failover is under way: wait for its end");
   }
@@ -159,13 +159,13 @@ function failover(work: StepContext, to: MemberName | null, { force, tell }: Com
  * Spec: POLICY-3
  */
 function assertDead(
-  work: StepContext,
+  ctx: StepContext,
   phase: PhaseOf<"reigning" | "deposing">,
   { force, tell }: CommandOptions,
 ): Answer {
-  const { dataservice } = work.durable;
+  const { dataservice } = ctx.durable;
   const { primary } = phase;
-  if (!force && hasNoExpiry(work) && !isHeard(work, primary)) return withoutEnd(work, primary);
+  if (!force && hasNoExpiry(ctx) && !isHeard(ctx, primary)) return withoutEnd(ctx, primary);
   if (!force && phase.kind === "reigning") {
     return refused(
       "primary-is-healthy",
@@ -173,8 +173,8 @@ function assertDead(
     );
   }
   // A connector that reaches nobody may still use the old proof, for as long as a lease lasts.
-  const silentMs = work.live.at - (work.live.hosts[primary]?.handledAt ?? 0);
-  const ttlMs = Math.max(work.durable.settings.ttlMs, work.lease?.ttlMs ?? 0);
+  const silentMs = ctx.live.at - (ctx.live.hosts[primary]?.handledAt ?? 0);
+  const ttlMs = Math.max(ctx.durable.settings.ttlMs, ctx.lease?.ttlMs ?? 0);
   if (silentMs < ttlMs) {
     return refused(
       "primary-is-live",
@@ -182,59 +182,59 @@ function assertDead(
     );
   }
   tell();
-  const op = nextOp(work);
+  const op = nextOp(ctx);
   // Whatever was under way needed this primary, and ends with it.
-  interruptDurability(work, "primary-lost");
-  if (work.durable.plan) endPlan(work, "primary-lost");
-  else if (work.durable.operation) endOperation(work, "promotion-failed");
-  beginOperation(work, op, "failover", true);
-  tellPreview(work, op, { deposed: primary, to: null });
-  endReign(work, { ...phase, op }, "asserted", "operator-asserted");
+  interruptDurability(ctx, "primary-lost");
+  if (ctx.durable.plan) endPlan(ctx, "primary-lost");
+  else if (ctx.durable.operation) endOperation(ctx, "promotion-failed");
+  beginOperation(ctx, op, "failover", true);
+  tellPreview(ctx, op, { deposed: primary, to: null });
+  endReign(ctx, { ...phase, op }, "asserted", "operator-asserted");
   return { kind: "accepted", op };
 }
 
 /** Reports what is known of the candidates when the command is given. Their final positions are reported later. */
 function tellPreview(
-  work: StepContext,
+  ctx: StepContext,
   op: number,
   { deposed, to }: { deposed: MemberName; to: MemberName | null },
 ): void {
-  const { policy, members } = work.durable;
-  emit(work, { kind: "operation-locked", op, policy }, op);
+  const { policy, members } = ctx.durable;
+  emit(ctx, { kind: "operation-locked", op, policy }, op);
   const names = Object.values(members)
     .filter(({ name, state, reason }) => name !== deposed && state === "online" && !isSetByOperator(reason))
     .map(({ name }) => name);
-  emitPositions(work, op, names);
-  const candidates = candidatesOf(work, names, null);
+  emitPositions(ctx, op, names);
+  const candidates = candidatesOf(ctx, names, null);
   const choice = choose(candidates);
   const best = choice.kind === "chosen" ? choice.winner : undefined;
   const likely = to === null ? best : candidates.find(({ member: name }) => name === to);
   if (!likely) return;
   const { lsn, timeline } = likely.position;
-  emit(work, { kind: "candidate-chosen", op, member: likely.member, lsn, timeline }, op);
+  emit(ctx, { kind: "candidate-chosen", op, member: likely.member, lsn, timeline }, op);
 }
 
-function beginSwitch(work: StepContext, to: MemberName | null, tell: () => void): Answer {
-  const { dataservice, members, policy } = work.durable;
-  const primary = livingPrimary(work);
-  if (primary === null) return noPrimary(work);
+function beginSwitch(ctx: StepContext, to: MemberName | null, tell: () => void): Answer {
+  const { dataservice, members, policy } = ctx.durable;
+  const primary = livingPrimary(ctx);
+  if (primary === null) return noPrimary(ctx);
   if (to === primary) return refused("wrong-state", `'${to}@${dataservice}' is the primary already`);
   const names = to === null ? Object.keys(members).filter((name) => name !== primary) : [to];
-  const fit = names.filter((name) => canSwitchTo(work, name, primary));
-  const choice = choose(candidatesOf(work, fit.length > 0 ? mostCaughtUp(work, fit) : [], null));
+  const fit = names.filter((name) => canSwitchTo(ctx, name, primary));
+  const choice = choose(candidatesOf(ctx, fit.length > 0 ? mostCaughtUp(ctx, fit) : [], null));
   if (choice.kind !== "chosen") {
     const detail =
       to === null
         ? `no replica of '${dataservice}' is ONLINE and streams from '${primary}'`
-        : whyNoTarget(work, to, primary);
+        : whyNoTarget(ctx, to, primary);
     return refused("target-not-eligible", detail);
   }
   tell();
-  const op = nextOp(work);
-  beginOperation(work, op, "switch", true);
-  emit(work, { kind: "operation-locked", op, policy }, op);
-  emitPositions(work, op, fit);
-  beginSwitchTo(work, { op, primary, target: choice.winner.member });
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "switch", true);
+  emit(ctx, { kind: "operation-locked", op, policy }, op);
+  emitPositions(ctx, op, fit);
+  beginSwitchTo(ctx, { op, primary, target: choice.winner.member });
   return { kind: "accepted", op };
 }
 
@@ -248,30 +248,30 @@ function whyNoTarget({ durable: { dataservice, members } }: StepContext, to: Mem
 }
 
 /** The replicas that have applied most: a switch to one of them is over soonest. */
-function mostCaughtUp(work: StepContext, names: readonly MemberName[]): MemberName[] {
-  const applied = (name: MemberName): number => work.live.hosts[name]?.poll.server?.applied ?? -1;
+function mostCaughtUp(ctx: StepContext, names: readonly MemberName[]): MemberName[] {
+  const applied = (name: MemberName): number => ctx.live.hosts[name]?.poll.server?.applied ?? -1;
   const most = Math.max(...names.map(applied));
   return names.filter((name) => applied(name) === most);
 }
 
 /** Spec: POLICY-2, POLICY-6 */
-function setPolicy(work: StepContext, policy: Policy, tell: () => void): Answer {
-  const from = work.durable.policy;
+function setPolicy(ctx: StepContext, policy: Policy, tell: () => void): Answer {
+  const from = ctx.durable.policy;
   tell();
-  if (policy !== "automatic") giveWay(work);
-  return setAtOnce(work, "set-policy", () => {
+  if (policy !== "automatic") giveWay(ctx);
+  return setAtOnce(ctx, "set-policy", () => {
     // An operator who sets a policy has seen that the coordinator was restored.
-    if (work.durable.restoration !== null) work.durable = { ...work.durable, restoration: null };
+    if (ctx.durable.restoration !== null) ctx.durable = { ...ctx.durable, restoration: null };
     if (from === policy) return;
-    const policyVersion = work.durable.policyVersion + 1;
+    const policyVersion = ctx.durable.policyVersion + 1;
     // A member that has not confirmed this version may still act as in MAINTENANCE, with a lease without an end.
-    const expiresFromPolicyVersion = from === "maintenance" ? policyVersion : work.durable.endlessBelow;
-    work.durable = { ...work.durable, policy, policyVersion, endlessBelow: expiresFromPolicyVersion };
-    emit(work, { kind: "policy-changed", from, to: policy, policyVersion });
+    const expiresFromPolicyVersion = from === "maintenance" ? policyVersion : ctx.durable.endlessBelow;
+    ctx.durable = { ...ctx.durable, policy, policyVersion, endlessBelow: expiresFromPolicyVersion };
+    emit(ctx, { kind: "policy-changed", from, to: policy, policyVersion });
   });
 }
 
-function unknownMember(work: StepContext, name: string): Answer {
-  const known = Object.keys(work.durable.members).join(", ");
-  return refused("unknown-member", `'${name}' is no member of '${work.durable.dataservice}': its members are ${known}`);
+function unknownMember(ctx: StepContext, name: string): Answer {
+  const known = Object.keys(ctx.durable.members).join(", ");
+  return refused("unknown-member", `'${name}' is no member of '${ctx.durable.dataservice}': its members are ${known}`);
 }

@@ -13,49 +13,49 @@ import { assertOver } from "../failover/no-primary.ts";
 import { type StepContext, emit, beginOperation, member, nextOp, setMember, setPhase, setState } from "../context.ts";
 
 export function datasource(
-  work: StepContext,
+  ctx: StepContext,
   { kind, member: name, drainMs }: { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined },
   how: CommandOptions,
 ): Answer {
-  const record = member(work, name);
+  const record = member(ctx, name);
   switch (kind) {
     case "datasource-fail":
-      return failDatasource(work, record, how);
+      return failDatasource(ctx, record, how);
     case "datasource-shun":
-      return shun(work, record, { ...how, drainMs });
+      return shun(ctx, record, { ...how, drainMs });
     case "datasource-welcome":
-      return welcome(work, record, how);
+      return welcome(ctx, record, how);
     case "datasource-online":
-      return bringOnline(work, record, how);
+      return bringOnline(ctx, record, how);
     case "datasource-offline":
-      return takeOffline(work, record, how);
+      return takeOffline(ctx, record, how);
     case "datasource-recover":
-      return recoverOne(work, record, how);
+      return recoverOne(ctx, record, how);
     case "datasource-restart":
-      return restartOne(work, record, how.tell);
+      return restartOne(ctx, record, how.tell);
     case "datasource-upgraded":
-      return acceptUpgraded(work, record, how.tell);
+      return acceptUpgraded(ctx, record, how.tell);
   }
 }
 
-function failDatasource(work: StepContext, record: MemberRecord, { tell }: CommandOptions): Answer {
-  const { dataservice } = work.durable;
+function failDatasource(ctx: StepContext, record: MemberRecord, { tell }: CommandOptions): Answer {
+  const { dataservice } = ctx.durable;
   const { name, state, reason } = record;
   if (state === "shunned" || reason.kind === "manually-failed") {
     return refused("wrong-state", `'${name}@${dataservice}' is ${state.toUpperCase()} already`);
   }
-  if (livingPrimary(work) === name && hasNoExpiry(work) && !isHeard(work, name)) return withoutEnd(work, name);
+  if (livingPrimary(ctx) === name && hasNoExpiry(ctx) && !isHeard(ctx, name)) return withoutEnd(ctx, name);
   tell();
-  return excludeByOperator(work, name, { kind: "datasource-fail", cause: "operator-failed" });
+  return excludeByOperator(ctx, name, { kind: "datasource-fail", cause: "operator-failed" });
 }
 
 /** Spec: POLICY-4, ROUTER-2 */
 function shun(
-  work: StepContext,
+  ctx: StepContext,
   { name, role, state, reason, drain }: MemberRecord,
   { force, tell, drainMs }: CommandOptions & { drainMs: number | null | undefined },
 ): Answer {
-  const { dataservice } = work.durable;
+  const { dataservice } = ctx.durable;
   if (drainMs !== undefined && role === "primary") {
     return refused(
       "primary-is-live",
@@ -66,58 +66,58 @@ function shun(
   if (state === "shunned" && reason.kind === "manually-shunned" && drain === null && drainMs === undefined) {
     return refused("wrong-state", `'${name}@${dataservice}' is SHUNNED already`);
   }
-  if (livingPrimary(work) === name && !force) return primaryIsLive(work, name, "shunning");
+  if (livingPrimary(ctx) === name && !force) return primaryIsLive(ctx, name, "shunning");
   tell();
-  const untilWallMs = drainMs === undefined || drainMs === null ? null : work.live.wallMs + drainMs;
-  setMember(work, name, { drain: drainMs === undefined ? null : { untilWallMs } });
-  return excludeByOperator(work, name, { kind: "datasource-shun", cause: "operator-shunned" });
+  const untilWallMs = drainMs === undefined || drainMs === null ? null : ctx.live.wallMs + drainMs;
+  setMember(ctx, name, { drain: drainMs === undefined ? null : { untilWallMs } });
+  return excludeByOperator(ctx, name, { kind: "datasource-shun", cause: "operator-shunned" });
 }
 
-function takeOffline(work: StepContext, { name, state }: MemberRecord, { force, tell }: CommandOptions): Answer {
-  const { dataservice } = work.durable;
+function takeOffline(ctx: StepContext, { name, state }: MemberRecord, { force, tell }: CommandOptions): Answer {
+  const { dataservice } = ctx.durable;
   if (state !== "online") {
     return refused(
       "wrong-state",
       `'${name}@${dataservice}' is ${state.toUpperCase()}: only an ONLINE datasource is taken offline`,
     );
   }
-  if (livingPrimary(work) === name && !force) return primaryIsLive(work, name, "taking it offline");
+  if (livingPrimary(ctx) === name && !force) return primaryIsLive(ctx, name, "taking it offline");
   tell();
-  return excludeByOperator(work, name, { kind: "datasource-offline", cause: "operator-offline" });
+  return excludeByOperator(ctx, name, { kind: "datasource-offline", cause: "operator-offline" });
 }
 
 /** Excludes a datasource for an operator: the living primary by ending its reign, any other at once. Spec: POLICY-4 */
 function excludeByOperator(
-  work: StepContext,
+  ctx: StepContext,
   name: MemberName,
   { kind, cause }: { kind: OperationRecord["kind"]; cause: keyof typeof EXCLUSIONS },
 ): Answer {
-  const { phase } = work.durable;
+  const { phase } = ctx.durable;
   const emitSet = (op: number) =>
-    emit(work, { kind: "datasource-set", op, member: name, to: EXCLUSIONS[cause].state }, op);
-  const isLiving = phase.kind === "reigning" && livingPrimary(work) === name;
+    emit(ctx, { kind: "datasource-set", op, member: name, to: EXCLUSIONS[cause].state }, op);
+  const isLiving = phase.kind === "reigning" && livingPrimary(ctx) === name;
   if (!isLiving) {
-    return setAtOnce(work, kind, (op) => {
-      excludeMember(work, name, cause);
+    return setAtOnce(ctx, kind, (op) => {
+      excludeMember(ctx, name, cause);
       emitSet(op);
     });
   }
-  const op = nextOp(work);
-  beginOperation(work, op, kind, true);
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, kind, true);
   emitSet(op);
   const { epoch } = phase;
-  emit(work, { kind: "primary-fencing", op, epoch, member: name, cause }, op);
-  excludeMember(work, name, cause);
-  setPhase(work, { kind: "deposing", epoch, primary: name, op, cause });
+  emit(ctx, { kind: "primary-fencing", op, epoch, member: name, cause }, op);
+  excludeMember(ctx, name, cause);
+  setPhase(ctx, { kind: "deposing", epoch, primary: name, op, cause });
   return { kind: "accepted", op };
 }
 
 /** Spec: POLICY-4 */
-function welcome(work: StepContext, { name, role, state }: MemberRecord, { force, tell }: CommandOptions): Answer {
-  const { dataservice, phase } = work.durable;
+function welcome(ctx: StepContext, { name, role, state }: MemberRecord, { force, tell }: CommandOptions): Answer {
+  const { dataservice, phase } = ctx.durable;
   if (state !== "shunned") {
     const why = `'${name}@${dataservice}' is ${state.toUpperCase()}, not SHUNNED`;
-    return refused("wrong-state", `${why}: ${insteadOfWelcome(work, name)}`);
+    return refused("wrong-state", `${why}: ${insteadOfWelcome(ctx, name)}`);
   }
   if (phase.kind === "vacant") {
     if (!force) {
@@ -127,9 +127,9 @@ function welcome(work: StepContext, { name, role, state }: MemberRecord, { force
       );
     }
     tell();
-    return setAtOnce(work, "datasource-welcome", (op) => {
-      letBackIn(work, name, op);
-      setPhase(work, { ...phase, welcomed: name, proof: assertOver(work, phase) });
+    return setAtOnce(ctx, "datasource-welcome", (op) => {
+      letBackIn(ctx, name, op);
+      setPhase(ctx, { ...phase, welcomed: name, proof: assertOver(ctx, phase) });
     });
   }
   if (role === "primary") {
@@ -139,7 +139,7 @@ function welcome(work: StepContext, { name, role, state }: MemberRecord, { force
     );
   }
   tell();
-  return setAtOnce(work, "datasource-welcome", (op) => letBackIn(work, name, op));
+  return setAtOnce(ctx, "datasource-welcome", (op) => letBackIn(ctx, name, op));
 }
 
 /** What an operator can do instead of welcoming a member that is not SHUNNED. */
@@ -158,8 +158,8 @@ function warningOf({ code, deposed }: PhaseOf<"vacant">): string {
     : "";
 }
 
-function bringOnline(work: StepContext, { name, state }: MemberRecord, { tell }: CommandOptions): Answer {
-  const { dataservice, phase } = work.durable;
+function bringOnline(ctx: StepContext, { name, state }: MemberRecord, { tell }: CommandOptions): Answer {
+  const { dataservice, phase } = ctx.durable;
   if (state !== "offline") {
     const remedy =
       state === "online"
@@ -168,7 +168,7 @@ function bringOnline(work: StepContext, { name, state }: MemberRecord, { tell }:
     return refused("wrong-state", `'${name}@${dataservice}' is ${state.toUpperCase()}: ${remedy}`);
   }
   if (phase.kind === "vacant") {
-    if (phase.deposed !== name) return noPrimary(work);
+    if (phase.deposed !== name) return noPrimary(ctx);
     tell();
     const attempt = {
       kind: "datasource-online",
@@ -176,19 +176,19 @@ function bringOnline(work: StepContext, { name, state }: MemberRecord, { tell }:
       byOperator: true,
       isForced: false,
     } as const;
-    return { kind: "accepted", op: reopen(work, phase, { ...attempt, target: name }) };
+    return { kind: "accepted", op: reopen(ctx, phase, { ...attempt, target: name }) };
   }
-  const primary = livingPrimary(work);
-  if (primary === null || !streamsFrom(work, name, primary)) {
+  const primary = livingPrimary(ctx);
+  if (primary === null || !streamsFrom(ctx, name, primary)) {
     return refused(
       "wrong-state",
       `'${name}@${dataservice}' does not stream from '${primary}': \`datasource ${name} recover\``,
     );
   }
   tell();
-  return setAtOnce(work, "datasource-online", (op) => {
-    setState(work, name, "online", { kind: "none" });
-    emit(work, { kind: "datasource-set", op, member: name, to: "online" }, op);
+  return setAtOnce(ctx, "datasource-online", (op) => {
+    setState(ctx, name, "online", { kind: "none" });
+    emit(ctx, { kind: "datasource-set", op, member: name, to: "online" }, op);
   });
 }
 

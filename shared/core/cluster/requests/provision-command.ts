@@ -1,4 +1,4 @@
-/** The operator's command to build a member's data directory anew. */
+/** The operator's command to rebuild a member's data directory. */
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, commonPoint, logBeyond } from "../../../domain/position.ts";
 import { factsOfEngine } from "../engines.ts";
@@ -13,65 +13,65 @@ import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, se
 
 /** Spec: PROVISION-1 */
 export function provision(
-  work: StepContext,
+  ctx: StepContext,
   { member: name, from }: Extract<OperatorRequest, { kind: "datasource-provision" }>,
   { force, tell }: CommandOptions,
 ): Answer {
-  const { dataservice } = work.durable;
-  const primary = livingPrimary(work);
-  if (primary === null) return noPrimary(work);
+  const { dataservice } = ctx.durable;
+  const primary = livingPrimary(ctx);
+  if (primary === null) return noPrimary(ctx);
   if (name === primary) {
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary: \`switch\` to another member first`);
   }
-  if (hasDuplicateAgent(work, name)) return refusedAsDuplicate(work, name);
-  const poll = work.live.hosts[name]?.poll;
+  if (hasDuplicateAgent(ctx, name)) return refusedAsDuplicate(ctx, name);
+  const poll = ctx.live.hosts[name]?.poll;
   // With force an agent that has lost its state is readmitted. Until then it is not heard.
-  if (!force && (!poll || !isHeard(work, name))) {
+  if (!force && (!poll || !isHeard(ctx, name))) {
     return refused(
       "wrong-state",
-      `the agent of '${name}@${dataservice}' is not heard: start it, or \`rex agent setup\` there first`,
+      `the agent of '${name}@${dataservice}' is not reporting: start it, or \`rex agent setup\` there first`,
     );
   }
-  if (poll && isHeard(work, name) && isOldAgent(poll)) {
+  if (poll && isHeard(ctx, name) && isOldAgent(poll)) {
     return refused("not-supported", `'${name}@${dataservice}' cannot do it: ${AGENT_TOO_OLD}`);
   }
-  const copy = copyInto(work, name);
+  const copy = copyInto(ctx, name);
   if (copy !== null) {
     return refused(
       "wrong-state",
       `the data of '${name}@${dataservice}' is being copied from '${copy.source}' already: wait for the end of that, or \`cancel\` it first`,
     );
   }
-  const waiting = force || member(work, name).state !== "online" ? null : refuseFewer(work, name);
+  const waiting = force || member(ctx, name).state !== "online" ? null : refuseFewer(ctx, name);
   if (waiting) return waiting;
-  const obstacle = from === null ? null : whyNoSource(work, from, { name, primary });
+  const obstacle = from === null ? null : whyNoSource(ctx, from, { name, primary });
   if (obstacle !== null) return refused("target-not-eligible", obstacle);
   tell();
-  const op = nextOp(work);
-  beginOperation(work, op, "datasource-provision", true);
-  const source = from ?? leastBusy(work, name, primary);
-  emit(work, { kind: "provision-started", op, member: name, source, own: ownLog(work, name, primary) }, op);
-  // Its old server goes on until the copy is whole. No clients are sent to a server that is about to be replaced.
-  if (member(work, name).state === "online") setState(work, name, "offline", { kind: "none" });
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "datasource-provision", true);
+  const source = from ?? leastBusy(ctx, name, primary);
+  emit(ctx, { kind: "provision-started", op, member: name, source, own: ownLog(ctx, name, primary) }, op);
+  // Its old server continues until the copy is whole. No clients are sent to a server that is about to be replaced.
+  if (member(ctx, name).state === "online") setState(ctx, name, "offline", { kind: "none" });
   const step = { kind: "provisioning", source } as const;
   const none = { waiting: [], recovered: [], failed: [] };
-  setPlan(work, { kind: "recover", op, member: name, step, isWhole: false, ...none });
-  if (force) setIdentity(work, name, { readmitOp: op });
+  setPlan(ctx, { kind: "recover", op, member: name, step, isWhole: false, ...none });
+  if (force) setIdentity(ctx, name, { readmitOp: op });
   return { kind: "accepted", op };
 }
 
 function whyNoSource(
-  work: StepContext,
+  ctx: StepContext,
   from: MemberName,
   { name, primary }: { name: MemberName; primary: MemberName },
 ): string | null {
-  const { dataservice, members } = work.durable;
+  const { dataservice, members } = ctx.durable;
   if (!Object.hasOwn(members, from))
     return `'${from}' is no member: its members are ${Object.keys(members).join(", ")}`;
   if (from === name) return `'${name}@${dataservice}' cannot be copied from itself: name another member`;
-  if (from !== primary && !factsOfEngine(work, primary).canCopyReplica)
+  if (from !== primary && !factsOfEngine(ctx, primary).canCopyReplica)
     return `'${from}@${dataservice}' is a replica, and with this engine only a copy of the primary is whole: name no member`;
-  if (from === primary || isUsableReplica(work, from, primary)) return null;
+  if (from === primary || isUsableReplica(ctx, from, primary)) return null;
   return `'${from}@${dataservice}' is no ONLINE replica of '${primary}': name another member, or none`;
 }
 
@@ -79,14 +79,14 @@ function whyNoSource(
  * The replica with the fewest sessions through connectors, and of these the one with the newest data. Without any the
  * primary is copied.
  */
-function leastBusy(work: StepContext, name: MemberName, primary: MemberName): MemberName {
-  if (!factsOfEngine(work, primary).canCopyReplica) return primary;
-  const replicas = Object.keys(work.durable.members)
+function leastBusy(ctx: StepContext, name: MemberName, primary: MemberName): MemberName {
+  if (!factsOfEngine(ctx, primary).canCopyReplica) return primary;
+  const replicas = Object.keys(ctx.durable.members)
     .filter((other) => other !== name && other !== primary)
-    .filter((other) => isHeard(work, other) && isUsableReplica(work, other, primary));
-  const ageOf = (other: MemberName): number => dataAgeMs(work, other) ?? Infinity;
+    .filter((other) => isHeard(ctx, other) && isUsableReplica(ctx, other, primary));
+  const ageOf = (other: MemberName): number => dataAgeMs(ctx, other) ?? Infinity;
   const [best = primary] = replicas.toSorted(
-    (a, b) => sessionsOf(work, a) - sessionsOf(work, b) || Math.sign(ageOf(a) - ageOf(b)) || (a < b ? -1 : 1),
+    (a, b) => sessionsOf(ctx, a) - sessionsOf(ctx, b) || Math.sign(ageOf(a) - ageOf(b)) || (a < b ? -1 : 1),
   );
   return best;
 }
@@ -97,9 +97,9 @@ function sessionsOf({ live }: Pick<ClusterState, "live">, name: MemberName): num
 }
 
 /** What a diverged member's log holds that the primary lacks. Its old data directory keeps that. Spec: G5 */
-function ownLog(work: StepContext, name: MemberName, primary: MemberName) {
-  const own = work.live.hosts[name]?.poll.server?.position;
-  const reigning = work.live.hosts[primary]?.poll.server?.position;
-  const fork = own && reigning && hasDiverged(work, name) ? commonPoint(own, reigning) : null;
+function ownLog(ctx: StepContext, name: MemberName, primary: MemberName) {
+  const own = ctx.live.hosts[name]?.poll.server?.position;
+  const reigning = ctx.live.hosts[primary]?.poll.server?.position;
+  const fork = own && reigning && hasDiverged(ctx, name) ? commonPoint(own, reigning) : null;
   return own && fork ? { fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) } : null;
 }

@@ -19,109 +19,109 @@ import {
 } from "../context.ts";
 
 /** Spec: RECOVER-4 */
-export function recoverAll(work: StepContext, tell: () => void): Answer {
-  const { members, phase, policy } = work.durable;
+export function recoverAll(ctx: StepContext, tell: () => void): Answer {
+  const { members, phase, policy } = ctx.durable;
   tell();
-  const op = nextOp(work);
-  beginOperation(work, op, "recover", true);
-  emit(work, { kind: "service-recovering", op }, op);
-  emit(work, { kind: "operation-locked", op, policy }, op);
-  const primary = livingPrimary(work);
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "recover", true);
+  emit(ctx, { kind: "service-recovering", op }, op);
+  emit(ctx, { kind: "operation-locked", op, policy }, op);
+  const primary = livingPrimary(ctx);
   if (primary === null) {
-    emit(work, { kind: "operation-unlocked", op, policy }, op);
+    emit(ctx, { kind: "operation-unlocked", op, policy }, op);
     if (phase.kind === "vacant" && phase.welcomed !== null) {
       const attempt = { kind: "recover", cause: "retry", byOperator: true, isForced: true } as const;
-      retrySuccession(work, phase, { ...attempt, target: phase.welcomed });
+      retrySuccession(ctx, phase, { ...attempt, target: phase.welcomed });
       return { kind: "accepted", op };
     }
-    emit(work, { kind: "no-active-primary", op }, op);
-    endOperation(work, "no-active-primary");
+    emit(ctx, { kind: "no-active-primary", op }, op);
+    endOperation(ctx, "no-active-primary");
     return { kind: "accepted", op };
   }
   const isOut = ({ name, state }: MemberRecord) =>
-    name !== primary && (state === "failed" || state === "shunned" || isStopped(work, name));
+    name !== primary && (state === "failed" || state === "shunned" || isStopped(ctx, name));
   const out = Object.values(members).filter(isOut);
-  const merely = out.filter((record) => isMerelyShunned(work, record, primary));
-  for (const { name } of merely) letBackIn(work, name, op);
+  const merely = out.filter((record) => isMerelyShunned(ctx, record, primary));
+  for (const { name } of merely) letBackIn(ctx, name, op);
   const [first, ...waiting] = out.filter((record) => !merely.includes(record)).map(({ name }) => name);
   if (first === undefined) {
-    emit(work, { kind: "service-recovered", op, count: merely.length }, op);
-    emit(work, { kind: "operation-unlocked", op, policy }, op);
-    endOperation(work, "");
+    emit(ctx, { kind: "service-recovered", op, count: merely.length }, op);
+    emit(ctx, { kind: "operation-unlocked", op, policy }, op);
+    endOperation(ctx, "");
     return { kind: "accepted", op };
   }
-  beginRecovery(work, { op, first, waiting, isWhole: true, recovered: merely.map(({ name }) => name) });
+  beginRecovery(ctx, { op, first, waiting, isWhole: true, recovered: merely.map(({ name }) => name) });
   return { kind: "accepted", op };
 }
 
 /** Recovers one member. With force, this also readmits an agent that has lost its state. Spec: RECOVER-4 */
-export function recoverOne(work: StepContext, record: MemberRecord, { force, tell }: CommandOptions): Answer {
+export function recoverOne(ctx: StepContext, record: MemberRecord, { force, tell }: CommandOptions): Answer {
   const { name, state } = record;
-  const primary = livingPrimary(work);
+  const primary = livingPrimary(ctx);
   if (primary === name && force) {
     return refused(
       "primary-is-live",
-      `'${name}@${work.durable.dataservice}' is still the primary as far as the coordinator knows: wait until its lease has ended or, if its host is dead, type \`failover --force\``,
+      `'${name}@${ctx.durable.dataservice}' is still the primary as far as the coordinator knows: wait until its lease has ended or, if its host is dead, type \`failover --force\``,
     );
   }
-  const isDivided = hasDuplicateAgent(work, name);
-  if (isDivided && !force) return refusedAsDuplicate(work, name);
+  const isDivided = hasDuplicateAgent(ctx, name);
+  if (isDivided && !force) return refusedAsDuplicate(ctx, name);
   // The state of a member whose agent is not heard may be outdated.
-  if (state === "online" && !isStopped(work, name) && !(force && !isHeard(work, name)))
-    return refused("wrong-state", `'${name}@${work.durable.dataservice}' is ONLINE: there is nothing to recover`);
+  if (state === "online" && !isStopped(ctx, name) && !(force && !isHeard(ctx, name)))
+    return refused("wrong-state", `'${name}@${ctx.durable.dataservice}' is ONLINE: there is nothing to recover`);
   tell();
-  const { phase } = work.durable;
-  if (isDivided) settleDuplicate(work, name);
+  const { phase } = ctx.durable;
+  if (isDivided) settleDuplicate(ctx, name);
   // The agent that is left may be a copy that lacks the original's promises. The last primary has given none.
   const isLast = phase.kind === "vacant" && phase.deposed === name;
-  if (isDivided && !isLast) removeFromElectorate(work, name);
-  if (phase.kind === "vacant" && phase.deposed === name) return reopenLast(work, phase, force);
-  const op = nextOp(work);
-  beginOperation(work, op, "datasource-recover", true);
+  if (isDivided && !isLast) removeFromElectorate(ctx, name);
+  if (phase.kind === "vacant" && phase.deposed === name) return reopenLast(ctx, phase, force);
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "datasource-recover", true);
   if (primary === null) {
-    emit(work, { kind: "no-active-primary", op }, op);
-    endOperation(work, "no-active-primary");
-  } else if (isMerelyShunned(work, record, primary)) {
-    letBackIn(work, name, op);
-    endOperation(work, "");
+    emit(ctx, { kind: "no-active-primary", op }, op);
+    endOperation(ctx, "no-active-primary");
+  } else if (isMerelyShunned(ctx, record, primary)) {
+    letBackIn(ctx, name, op);
+    endOperation(ctx, "");
   } else {
-    beginRecovery(work, { op, first: name, waiting: [], isWhole: false, recovered: [] });
-    if (force) setIdentity(work, name, { readmitOp: op });
+    beginRecovery(ctx, { op, first: name, waiting: [], isWhole: false, recovered: [] });
+    if (force) setIdentity(ctx, name, { readmitOp: op });
   }
   return { kind: "accepted", op };
 }
 
 /** In MAINTENANCE a datasource may be ONLINE while its server is stopped. */
-function isStopped(work: StepContext, name: MemberName): boolean {
-  return work.live.hosts[name]?.poll.server?.report.state === "stopped";
+function isStopped(ctx: StepContext, name: MemberName): boolean {
+  return ctx.live.hosts[name]?.poll.server?.report.state === "stopped";
 }
 
 /** Starts the last primary, which has no successor, and opens it again in a new epoch. */
-function reopenLast(work: StepContext, phase: PhaseOf<"vacant">, force: boolean): Answer {
+function reopenLast(ctx: StepContext, phase: PhaseOf<"vacant">, force: boolean): Answer {
   const { deposed } = phase;
-  setState(work, deposed, "offline", { kind: "none" });
+  setState(ctx, deposed, "offline", { kind: "none" });
   const attempt = { kind: "datasource-recover", cause: "operator-restart", byOperator: true, isForced: false } as const;
   // An agent that has lost its state is not in the electorate. Only after an asserted end can it be elected at once.
-  const proof = force ? assertOver(work, phase) : phase.proof;
-  const op = reopen(work, { ...phase, proof }, { ...attempt, target: deposed });
-  emit(work, { kind: "recovery-started", op, member: deposed }, op);
-  if (force) setIdentity(work, deposed, { readmitOp: op });
+  const proof = force ? assertOver(ctx, phase) : phase.proof;
+  const op = reopen(ctx, { ...phase, proof }, { ...attempt, target: deposed });
+  emit(ctx, { kind: "recovery-started", op, member: deposed }, op);
+  if (force) setIdentity(ctx, deposed, { readmitOp: op });
   return { kind: "accepted", op };
 }
 
 /** A replica that an operator has shunned, and that has replicated all along, needs no repair. */
-function isMerelyShunned(work: StepContext, { name, role, reason }: MemberRecord, primary: MemberName): boolean {
-  return role === "replica" && reason.kind === "manually-shunned" && isReplicating(work, name, primary);
+function isMerelyShunned(ctx: StepContext, { name, role, reason }: MemberRecord, primary: MemberName): boolean {
+  return role === "replica" && reason.kind === "manually-shunned" && isReplicating(ctx, name, primary);
 }
 
 /** Ends a member's exclusion. It is OFFLINE then, not yet ONLINE. */
-export function letBackIn(work: StepContext, name: MemberName, op: number): void {
-  setState(work, name, "offline", { kind: "none" });
-  emit(work, { kind: "datasource-set", op, member: name, to: "offline" }, op);
+export function letBackIn(ctx: StepContext, name: MemberName, op: number): void {
+  setState(ctx, name, "offline", { kind: "none" });
+  emit(ctx, { kind: "datasource-set", op, member: name, to: "offline" }, op);
 }
 
 function beginRecovery(
-  work: StepContext,
+  ctx: StepContext,
   {
     op,
     first,
@@ -132,18 +132,18 @@ function beginRecovery(
 ): void {
   const step = { kind: "verifying", isRebuilt: false } as const;
   const plan: RecoverPlan = { kind: "recover", op, member: first, step, isWhole, waiting, recovered, failed: [] };
-  setPlan(work, plan);
-  beginMember(work, plan);
+  setPlan(ctx, plan);
+  beginMember(ctx, plan);
 }
 
 /** Starts an operation that opens a primary again. Its number is that of the first attempt. */
 export function reopen(
-  work: StepContext,
+  ctx: StepContext,
   phase: PhaseOf<"vacant">,
   attempt: Parameters<typeof retrySuccession>[2],
 ): number {
-  const op = nextOp(work);
-  beginOperation(work, op, attempt.kind, true);
-  retrySuccession(work, phase, attempt);
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, attempt.kind, true);
+  retrySuccession(ctx, phase, attempt);
   return op;
 }

@@ -9,45 +9,45 @@ import type { ClusterState, MemberRecord, OperatorRequest, RecoverPlan } from ".
 import { type StepContext, beginOperation, emit, nextOp, setPlan } from "../context.ts";
 
 /** Restarts the server of one replica. Spec: RESTART-1 */
-export function restartOne(work: StepContext, { name }: MemberRecord, tell: () => void): Answer {
-  const { dataservice } = work.durable;
-  const primary = livingPrimary(work);
-  if (primary === null) return noPrimary(work);
+export function restartOne(ctx: StepContext, { name }: MemberRecord, tell: () => void): Answer {
+  const { dataservice } = ctx.durable;
+  const primary = livingPrimary(ctx);
+  if (primary === null) return noPrimary(ctx);
   if (name === primary) {
     return refused(
       "primary-is-live",
       `'${name}@${dataservice}' is the primary: \`switch\` restarts its server while another member takes over`,
     );
   }
-  const obstacle = whyNotRestarted(work, name, primary);
+  const obstacle = whyNotRestarted(ctx, name, primary);
   if (obstacle !== null) return refused(obstacle.code, `'${name}@${dataservice}' ${obstacle.detail}`);
   tell();
-  const op = nextOp(work);
-  beginOperation(work, op, "datasource-restart", true);
-  beginRestart(work, { op, first: name, waiting: [], thenSwitch: false });
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "datasource-restart", true);
+  beginRestart(ctx, { op, first: name, waiting: [], thenSwitch: false });
   return { kind: "accepted", op };
 }
 
 /** Restarts the servers of all ONLINE replicas, and then the primary's. Spec: RESTART-2 */
 export function restartAll(
-  work: StepContext,
+  ctx: StepContext,
   { onlyPending }: Extract<OperatorRequest, { kind: "restart" }>,
   tell: () => void,
 ): Answer {
-  const { dataservice, members } = work.durable;
-  const primary = livingPrimary(work);
-  if (primary === null) return noPrimary(work);
-  const wanted = Object.values(members).filter(({ name }) => !onlyPending || waitsForRestart(work, name));
+  const { dataservice, members } = ctx.durable;
+  const primary = livingPrimary(ctx);
+  if (primary === null) return noPrimary(ctx);
+  const wanted = Object.values(members).filter(({ name }) => !onlyPending || waitsForRestart(ctx, name));
   if (wanted.length === 0) return refused("wrong-state", `no setting of '${dataservice}' waits for a restart`);
   const thenSwitch = wanted.some(({ name }) => name === primary);
   const replicas = wanted.filter(({ name }) => name !== primary);
   const online = replicas.filter(({ state }) => state === "online").map(({ name }) => name);
   for (const name of online) {
-    const obstacle = whyNotRestarted(work, name, primary);
+    const obstacle = whyNotRestarted(ctx, name, primary);
     if (obstacle !== null) return refused(obstacle.code, `'${name}@${dataservice}' ${obstacle.detail}`);
   }
   const others = Object.keys(members).filter((name) => name !== primary);
-  const target = bestTarget(work, others, primary);
+  const target = bestTarget(ctx, others, primary);
   if (thenSwitch && target === null) {
     return refused(
       "target-not-eligible",
@@ -59,12 +59,12 @@ export function restartAll(
     return refused("wrong-state", "only ONLINE replicas are restarted: `recover` first");
   }
   tell();
-  const op = nextOp(work);
-  beginOperation(work, op, "restart", true);
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, "restart", true);
   for (const { name, state } of replicas)
-    if (state !== "online") emit(work, { kind: "restart-left-out", op, member: name, state }, op);
-  if (first !== undefined) beginRestart(work, { op, first, waiting, thenSwitch });
-  else if (target !== null) beginSwitchTo(work, { op, primary, target });
+    if (state !== "online") emit(ctx, { kind: "restart-left-out", op, member: name, state }, op);
+  if (first !== undefined) beginRestart(ctx, { op, first, waiting, thenSwitch });
+  else if (target !== null) beginSwitchTo(ctx, { op, primary, target });
   return { kind: "accepted", op };
 }
 
@@ -75,21 +75,21 @@ function waitsForRestart({ live }: Pick<ClusterState, "live">, name: MemberName)
 }
 
 function whyNotRestarted(
-  work: StepContext,
+  ctx: StepContext,
   name: MemberName,
   primary: MemberName,
 ): { code: "wrong-state" | "not-supported"; detail: string } | null {
-  const poll = work.live.hosts[name]?.poll;
-  if (!poll || !isHeard(work, name)) return { code: "wrong-state", detail: "is not heard: start its agent first" };
+  const poll = ctx.live.hosts[name]?.poll;
+  if (!poll || !isHeard(ctx, name)) return { code: "wrong-state", detail: "is not reporting: start its agent first" };
   if (isOldAgent(poll)) return { code: "not-supported", detail: `cannot do it: ${AGENT_TOO_OLD}` };
-  if (isReplicating(work, name, primary)) return null;
+  if (isReplicating(ctx, name, primary)) return null;
   // After a change of the primary an ONLINE replica has no stream for a moment. The restart waits for it.
-  if (work.durable.members[name]?.state === "online" && isHeard(work, primary)) return null;
+  if (ctx.durable.members[name]?.state === "online" && isHeard(ctx, primary)) return null;
   return { code: "wrong-state", detail: `does not replicate from '${primary}': \`datasource ${name} recover\`` };
 }
 
 function beginRestart(
-  work: StepContext,
+  ctx: StepContext,
   { op, first, waiting, thenSwitch }: Pick<RecoverPlan, "op" | "waiting"> & { first: MemberName; thenSwitch: boolean },
 ): void {
   const plan: RecoverPlan = {
@@ -103,6 +103,6 @@ function beginRestart(
     failed: [],
     restart: { thenSwitch },
   };
-  setPlan(work, plan);
-  beginMember(work, plan);
+  setPlan(ctx, plan);
+  beginMember(ctx, plan);
 }

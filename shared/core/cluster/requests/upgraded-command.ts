@@ -13,8 +13,8 @@ import { reopen } from "./recovery-commands.ts";
  * one: their agents are refused until they have an empty data directory, which `datasource M provision` fills.
  * Spec: UPGRADE-1
  */
-export function acceptUpgraded(work: StepContext, { name }: MemberRecord, tell: () => void): Answer {
-  const { dataservice, durability, identities, phase } = work.durable;
+export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: () => void): Answer {
+  const { dataservice, durability, identities, phase } = ctx.durable;
   // Only its own agent's release ends the old cluster's reign for certain.
   if (phase.kind !== "vacant" || phase.deposed !== name || phase.proof !== "released") {
     return refused(
@@ -22,7 +22,7 @@ export function acceptUpgraded(work: StepContext, { name }: MemberRecord, tell: 
       `'${name}@${dataservice}' is not the last primary, stopped in good order: \`set policy maintenance\`, and stop its server before \`pg_upgrade\``,
     );
   }
-  const found = refusedNow(work).find(({ host, code }) => host === name && code === "wrong-system")?.systemId ?? null;
+  const found = refusedNow(ctx).find(({ host, code }) => host === name && code === "wrong-system")?.systemId ?? null;
   if (found === null) {
     return refused(
       "wrong-state",
@@ -37,20 +37,20 @@ export function acceptUpgraded(work: StepContext, { name }: MemberRecord, tell: 
   }
   tell();
   for (const host of Object.keys(identities)) {
-    if (identities[host]?.systemId !== null) setIdentity(work, host, { systemId: found, lost: null, isStray: false });
+    if (identities[host]?.systemId !== null) setIdentity(ctx, host, { systemId: found, lost: null, isStray: false });
   }
   // What was heard of the old cluster's servers can be compared with nothing any more.
-  const others = Object.entries(work.live.hosts).filter(([, { poll }]) => poll.server === null);
-  work.live = { ...work.live, hosts: Object.fromEntries(others) };
-  work.durable = { ...work.durable, syncSets: [] };
-  setState(work, name, "offline", { kind: "none" });
+  const others = Object.entries(ctx.live.hosts).filter(([, { poll }]) => poll.server === null);
+  ctx.live = { ...ctx.live, hosts: Object.fromEntries(others) };
+  ctx.durable = { ...ctx.durable, syncSets: [] };
+  setState(ctx, name, "offline", { kind: "none" });
   const attempt = {
     kind: "datasource-upgraded",
     cause: "operator-restart",
     byOperator: true,
     isForced: false,
   } as const;
-  const op = reopen(work, phase, { ...attempt, target: name });
-  emit(work, { kind: "system-accepted", op, member: name, systemId: found }, op);
+  const op = reopen(ctx, phase, { ...attempt, target: name });
+  emit(ctx, { kind: "system-accepted", op, member: name, systemId: found }, op);
   return { kind: "accepted", op };
 }

@@ -1,10 +1,10 @@
-/** The binary log of a server that is rebuilt, where it lies outside the data directory. */
+/** The binary log of a server that is rebuilt, where it is located outside the data directory. */
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { LogOutside } from "../../../../agent/engine/binlog/rebuild/outside.ts";
-import { keep } from "../../../../agent/engine/binlog/server/metadata.ts";
+import { updateMetadata } from "../../../../agent/engine/binlog/server/metadata.ts";
 
 test("is where it was when the rebuild has failed after it was deleted", async () => {
   const home = mkdtempSync(join(tmpdir(), "interrex-log-"));
@@ -14,7 +14,7 @@ test("is where it was when the rebuild has failed after it was deleted", async (
   const files = ["binlog.000001", "binlog.000002"].map((name) => join(logs, name));
   writeFileSync(index, `${files.join("\n")}\n`);
   for (const file of files) writeFileSync(file, file);
-  keep(data, { logIndex: index });
+  updateMetadata(data, { logIndex: index });
   const log = await LogOutside.keep(data, kept);
   for (const file of files) rmSync(file);
   writeFileSync(files[0] ?? "", "the copy's");

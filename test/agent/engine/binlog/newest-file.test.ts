@@ -106,7 +106,7 @@ test.each([
   ["beside an index that was moved with it", "logs", "./binlog.000002", "logs/binlog.000002"],
   ["in the data directory, with an index elsewhere", "elsewhere", "./binlog.000002", "binlog.000002"],
   ["where a whole path says", "logs", "/other/binlog.000002", "/other/binlog.000002"],
-])("a file of the log lies %s", async (_, folder, line, expected) => {
+])("a file of the log is %s", async (_, folder, line, expected) => {
   writeFileSync(file, START);
   mkdirSync(join(dataDirectory, "elsewhere"));
   const index = join(dataDirectory, folder, "binlog.index");
@@ -154,7 +154,7 @@ test.each([
 });
 
 // Spec: CHOOSE-10
-test("the end that a replica lacks is found without reading what lies before it", async () => {
+test("the end that a replica lacks is found without reading what is before it", async () => {
   const log = MARIADB.logReader("db1");
   writeFileSync(file, Buffer.concat([START, transaction(5), transaction(6), transaction(7), transaction(8)]));
   await log.newest.readAhead(dead.logIndex, dataDirectory);

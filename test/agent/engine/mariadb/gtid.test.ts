@@ -17,7 +17,7 @@ describe("two logs", () => {
     ["the old primary's own end and its successor", `0-${R2}-4`, `0-${R2}-2,0-${R3}-5`, "diverged"],
     ["a replica at the fork and the successor", `0-${R2}-2`, `0-${R2}-2,0-${R3}-5`, "behind"],
     ["other rows under one sequence number", `0-${R2}-3`, `0-${R2}-2,0-${R4}-4`, "diverged"],
-    ["from before the founding, and a successor", "0-1-90,0-101-100", `0-1-90,0-101-100,0-${R2}-120`, "behind"],
+    ["from before the bootstrap, and a successor", "0-1-90,0-101-100", `0-1-90,0-101-100,0-${R2}-120`, "behind"],
     ["an adopted primary's end, and its successor", "0-1-90,0-101-110", `0-1-90,0-101-100,0-${R2}-120`, "diverged"],
     ["an empty one and any other", "", `0-${R2}-1`, "behind"],
   ])("%s", (_, a, b, expected) => {

@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { Deadline } from "../../../../agent/os/deadline.ts";
 import { ServerConnection } from "../../../../agent/engine/binlog/connection/connection.ts";
-import { type MariadbOptions, socketPathOf } from "../../../../agent/engine/binlog/options.ts";
-import { keep } from "../../../../agent/engine/binlog/server/metadata.ts";
+import { type BinlogOptions, socketPathOf } from "../../../../agent/engine/binlog/options.ts";
+import { updateMetadata } from "../../../../agent/engine/binlog/server/metadata.ts";
 import { startServer } from "../../../../agent/engine/binlog/server/start.ts";
 import { MARIADBD } from "../../../../agent/engine/mariadb/start.ts";
 
@@ -16,10 +16,10 @@ function start(whileReading: string): { started: Promise<void>; logFile: string 
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const script = `#!/bin/sh\nif [ "$1" = --print-defaults ]; then ${whileReading}; else echo "$@"; fi\n`;
   writeFileSync(join(directory, "mariadbd"), script, { mode: 0o755 });
-  keep(directory, { relayIndex: join(directory, "db1-relay-bin.index") });
+  updateMetadata(directory, { relayIndex: join(directory, "db1-relay-bin.index") });
   const logFile = join(directory, "log");
   const places = { dataDirectory: directory, binDirectory: directory, socketDirectory: directory, logFile };
-  const options = { ...places, port: 1, configFile: null, runAs: null } as MariadbOptions;
+  const options = { ...places, port: 1, configFile: null, runAs: null } as BinlogOptions;
   const started = startServer(
     {
       options,

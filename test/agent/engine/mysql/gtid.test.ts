@@ -88,7 +88,7 @@ describe("the examples of MySQL's manual", () => {
     ["23", true],
     ["23-25", true],
     ["20-25", false],
-  ])("%s lies within 21-57: %s", (intervals, isSubset) => {
+  ])("%s is within 21-57: %s", (intervals, isSubset) => {
     expect(without(setOf(intervals), setOf("21-57")).size === 0).toBe(isSubset);
   });
 

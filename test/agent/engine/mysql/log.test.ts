@@ -15,7 +15,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(directory, { recursive: true }));
 
-test("each transaction has the number that follows, and all lie side by side", async () => {
+test("each transaction has the number that follows, and all are side by side", async () => {
   const found: Numbered[] = [];
   const { before, held, isClosed } = await walkBinlog(FILE, { onTransaction: (one) => found.push(one) });
   expect([countOf(before), countOf(held), isClosed]).toEqual([7, 19, false]);

@@ -24,7 +24,7 @@ test.each(["RecoveryRetrieveRetryInterval", "RecoveryWalStream"])(
 );
 
 // Spec: ID-14
-test("is not called all there is while its replay is paused, nor when that goes on", () => {
+test("is not called all there is while its replay is paused, nor when that continues", () => {
   const paused = { ...RESTARTED, startupWaitsFor: "RecoveryPause" };
   expect(hasReadItsLog(paused)).toBe(true);
   expect(isLogWhole(paused, END)).toBe(false);
