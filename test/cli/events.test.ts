@@ -1,6 +1,9 @@
-import { describe, expect, it } from "vitest";
-import { renderEvent } from "../../cli/render/events.ts";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
+import { renderEvent } from "../../cli/render/events.ts";
+import { runWords } from "../../cli/run.ts";
+import { parseScript } from "../../cli/script.ts";
+import { freshState, type Screen } from "../../cli/session.ts";
 
 /** The line of an event without its number and time. */
 function told(kind: string, data: Record<string, unknown>): string {
@@ -81,5 +84,43 @@ describe("an event is one readable line", () => {
     ],
   ])("%s", (kind, data, line) => {
     expect(told(kind, data)).toBe(line);
+  });
+});
+
+describe("`events`", () => {
+  const hourAgo = Date.now() - 3_600_000;
+  const events = [
+    { id: 1, wallMs: Date.UTC(2026, 0, 1), kind: "agent-started", data: { host: "db1" }, text: "One.", topic: "members" },
+    { id: 2, wallMs: hourAgo, kind: "command-issued", data: { member: "db2" }, text: "Two.", isInternal: true },
+    { id: 3, wallMs: hourAgo, kind: "operator-command", data: { by: "operator:k1:Anna B" }, text: "Three." },
+  ];
+
+  async function printed(line: string, isTerminal: boolean): Promise<string[]> {
+    vi.stubGlobal("fetch", async () => Response.json({ events, last: 3 }));
+    onTestFinished(() => void vi.unstubAllGlobals());
+    let said = "";
+    const print = (text: string) => (said += text);
+    const screen = { write: print, note: print, isTerminal } as unknown as Screen;
+    const environment = { REX_URL: "http://127.0.0.1:1", REX_TOKEN: "token", REX_SERVICE: "alpha", HOME: "/nonexistent" };
+    const how = { input: "script", signal: new AbortController().signal } as const;
+    await runWords({ screen, state: freshState(), environment, flags: {} }, parseScript(line)[0] ?? [], how);
+    return said.split("\n").flatMap((each) => each.replace(/^.*? UTC +/, "") || []);
+  }
+
+  it.each([
+    ["events", ["One.", "Three."]],
+    ["events --all --since 2h", ["Two.", "Three."]],
+    ["events --kind command", ["Two."]],
+    ["events --until '2026-01-01 01:00 +01:00'", ["One."]],
+    ["events --member DB1", ["One."]],
+    ["events --by 'anna b' --format raw", ['operator-command by="operator:k1:Anna B"']],
+    ["events --since 5min", ["No event matches."]],
+    ["events --since 15", [expect.stringContaining("--since is '15'"), expect.stringContaining("such as 15min")]],
+  ])("on a terminal, `%s` prints %j", async (line, lines) => {
+    expect(await printed(line, true)).toEqual(lines);
+  });
+
+  it("prints all of them as key=value into a pipe", async () => {
+    expect((await printed("events", false)).slice(0, 2)).toEqual(["agent-started host=db1", "command-issued member=db2"]);
   });
 });

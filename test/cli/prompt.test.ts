@@ -48,7 +48,7 @@ describe("completion", () => {
     ["token ", ["create ", "ls ", "revoke "]],
     ["token create v", ["viewer "]],
     ["webhook d", ["deliveries ", "delete "]],
-    ["events --f", ["--follow "]],
+    ["events --fol", ["--follow "]],
     ["help wa", ["watch "]],
     ["nonsense ", []],
   ])("of '%s'", (line, expected) => {

@@ -35,7 +35,7 @@ describe("what is typed wrongly", () => {
     [["edit-config"], "not-carried", /`set NAME VALUE`/],
     [["reload"], "not-carried", /pg_reload_conf/],
     [["PAUSE"], "not-carried", /`set policy maintenance`/],
-    [["datasource", "db2", "drain", "soon"], "usage", /whole number/],
+    [["datasource", "db2", "drain", "soon"], "usage", /give seconds/],
     [["datasource", "db2", "frobnicate"], "usage", /usage: datasource MEMBER \{fail\|shun\|/],
     [["datasource", "db2"], "usage", /usage: datasource MEMBER \{/],
     [["datasource", "db2", "shun", "now"], "usage", /usage: datasource/],

@@ -524,7 +524,7 @@ describe("create", () => {
 describe("settings", () => {
   it("shows what is in force, and what each is for", async () => {
     const { out } = await run(["settings"]);
-    expect(out).toMatch(/^`set NAME VALUE` changes these:\n {2}auto_rejoin +false {2}whether a failed member/);
+    expect(out).toMatch(/^`set NAME VALUE` changes these:\n {2}auto_rejoin +false {2}whether failed members/);
     expect(out).toMatch(/\n {2}ttl_ms +5000 {2}how long a lease runs/);
     expect(JSON.parse((await run(["settings", "--json"])).out)).toEqual(api.settings);
   });
@@ -547,7 +547,7 @@ describe("settings", () => {
     expect(JSON.parse((await run(["set", "budget", "9", "--json"])).out)).toMatchObject({ budget: 9, stallMs: 20_000 });
     api.requests = [];
     expect((await run(["set", "budget", "many"])).err).toContain("budget is 'many'");
-    expect((await run(["set", "auto_rejoin", "1"])).err).toContain("give true or false");
+    expect((await run(["set", "auto_rejoin", "maybe"])).err).toContain("give true or false");
     expect((await run(["set", "no_such_setting", "1"])).err).toContain("there is no setting 'no_such_setting'");
     expect((await run(["set", "ttl", "5000"])).err).toContain("did you mean 'ttl_ms'?");
     expect((await run(["set", "budget", "1", "stall_ms"])).err).toContain("usage: set");

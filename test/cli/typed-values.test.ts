@@ -12,7 +12,7 @@ import { parsePairs } from "../../cli/commands/operands.ts";
 test.each([
   ["a 1 b=2 c = 3 d= 4 e =5", "a:1 b:2 c:3 d:4 e:5"],
   ["ttl 5 s poll 1s", "ttl:5 s poll:1s"],
-  ["a 1 b", undefined],
+  ["a 1 c", undefined],
 ])("`%s` has the pairs %s", (line, pairs) => {
   expect(
     parsePairs(line.split(" "))

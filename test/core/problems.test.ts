@@ -5,18 +5,8 @@ import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
-import {
-  ask,
-  createdCluster,
-  nextPoll,
-  pass,
-  runningCluster,
-  secondReign,
-  send,
-  setDurable,
-  WAIT_MS,
-  type Cluster,
-} from "./builders.ts";
+import { withNames } from "#shared/core/cluster/engines.ts";
+import { ask, createdCluster, nextPoll, pass, runningCluster, secondReign, send, setDurable, WAIT_MS, type Cluster, ROUTER } from "./builders.ts";
 import { refusalOf, routeOf } from "./listening.ts";
 import { killServer, live, say } from "./living.ts";
 
@@ -68,7 +58,7 @@ describe("of a primary", () => {
     live(cluster, 4_000, { silent: ["db1"] });
     expect(told(cluster)).toEqual(["db1 primary-silent"]);
     expect(first(cluster).detail).toContain(
-      "If another member can take over, it does so once the lease is over for certain.",
+      "If another member can take over, it does so once the lease has expired.",
     );
     expect(first(cluster).remedy).toContain("`failover --force`");
     live(cluster, WAIT_MS, { silent: ["db1"] });
@@ -100,6 +90,8 @@ describe("of a primary", () => {
     setDurable(cluster, { durability: "sync", syncTold: { db1: { version: 1, k: 2, members: ["db2", "db3"] } } });
     expect(told(cluster)).toEqual(["commits-wait"]);
     expect(first(cluster)).toEqual({
+      commands: ["set durability async"],
+      facts: { k: 2, wanted: 1, members: ["db2", "db3"], streaming: ["db3"], missing: ["db2"] },
       member: null,
       code: "commits-wait",
       detail: "Each commit waits for 2 of db2 and db3, and only db3 is seen to replicate.",
@@ -178,7 +170,7 @@ describe("of a member", () => {
     [{ kind: "log-lost" }, "is an older copy"],
     [{ kind: "dataserver-stopped" }, "The server of db3 had stopped; it runs again"],
     [{ kind: "manually-failed" }, "An operator has failed db3."],
-    [{ kind: "failsafe-shun" }, "its lease had run out"],
+    [{ kind: "failsafe-shun" }, "its lease expired"],
   ])("that is out for %o the cause is told, and the command", (reason, cause, command = "recover") => {
     const cluster = healthy();
     setReason(cluster, "db3", "failed", reason);
@@ -202,10 +194,10 @@ describe("of a member", () => {
     const { sinceWallMs = 0 } = cluster.state.durable.members["db3"] ?? {};
     const failure = { member: "db3", code: "rebuild-refused", detail: "rebuild-not-allowed" } as const;
     expect(told(cluster, [{ ...failure, endedWallMs: sinceWallMs }])).toEqual(["db3 diverged", "db3 recovery-failed"]);
-    const remedyFor = (detail: string) =>
-      problemsOf(cluster.state, [{ ...failure, detail, endedWallMs: sinceWallMs }]).at(-1)?.remedy;
-    expect(remedyFor("rebuild-not-allowed its log has diverged")).toContain("/etc/interrex/agent.toml on db3");
-    expect(remedyFor("its log has nothing in common with the primary's")).toBe("");
+    const remedyFor = (agentCode?: string) =>
+      problemsOf(cluster.state, [{ ...failure, agentCode, endedWallMs: sinceWallMs }]).at(-1)?.remedy;
+    expect(remedyFor("rebuild-not-allowed")).toContain("/etc/interrex/agent.toml on db3");
+    expect(remedyFor()).toBe("");
     expect(told(cluster, [{ ...failure, endedWallMs: sinceWallMs - 1 }])).toEqual(["db3 diverged"]);
   });
 
@@ -289,4 +281,25 @@ describe("of an agent that is refused", () => {
     expect(told(cluster)).toEqual(["db3 forked-identity", "db1 failed-over-to"]);
     expect(first(cluster).remedy).toContain("`datasource db3 recover --force`");
   });
+});
+
+test("a router that a new coordinator has never heard is named, until it reports", () => {
+  const cluster = healthy();
+  const { [ROUTER]: _, ...hosts } = cluster.state.live.hosts;
+  cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts } };
+  live(cluster, 12_000, { silent: [ROUTER] });
+  expect(problemsOf(cluster.state)).toMatchObject([{ code: "router-missing", commands: [`router remove ${ROUTER}`] }]);
+  send(cluster, nextPoll(cluster, ROUTER));
+  expect(told(cluster)).toEqual([]);
+});
+
+test.each([
+  ["restart-pending", "max_connections, pg_stat_statements.max", ["max_connections", "pg_stat_statements.max"]],
+  ["replay-paused", "max_connections is 100, the primary's is 120", ["max_connections"]],
+  ["replay-paused", "pg_wal_replay_pause() was called", []],
+  ["slot-holds-log", "physical slot b holds back 7 MiB of the log: SELECT pg_drop_replication_slot('b')", ["b"]],
+  ["own-standby-names", '"db2", *', ["db2", "*"]],
+])("the facts of an older agent's %s are read from its sentence", (code, detail, names) => {
+  expect(withNames({ code, detail }).names).toEqual(names);
+  expect(withNames({ code, detail, names: ["sent"] }).names).toEqual(["sent"]);
 });

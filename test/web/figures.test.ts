@@ -22,11 +22,11 @@ it.each([
     const online = { state: "online", engine, version: "10.11.6" } as const;
     expect(figures({ dataserver: online, position: at(engine) })).toMatchObject({
       [title]: "10.11.6",
-      "Log position": place,
+      Position: place,
     });
     expect(figures({ dataserver: { ...online, state: "unknown" } })).toMatchObject({
       [title]: "does not answer",
-      "Log position": "unknown",
+      Position: "unknown",
     });
   },
 );

@@ -112,7 +112,7 @@ describe("a succession", () => {
     ]);
     expect(failover?.steps.slice(1).map(({ text }) => text)).toEqual([
       "db2 has the last changes: 3 transactions",
-      "db2 continues without 2 transactions of the log",
+      "db2 continues without the last 2 transactions",
     ]);
   });
 

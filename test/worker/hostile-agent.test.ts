@@ -1,5 +1,5 @@
 /**
- * An agent that is, with a valid token of its own: what it says binds its own host and nobody else's.
+ * An agent that lies, with a valid token of its own: what it says binds its own host and nobody else's.
  * Spec: TOKEN-3
  */
 import { describe, expect } from "vitest";
@@ -24,10 +24,10 @@ import {
 
 const ALPHA = "/v1/dataservices/alpha";
 
-/** What db2 would say next, but for these is. */
-function lieOf(service: Service, is: Partial<Poll>): Poll {
+/** What db2 would say next, but for these lies. */
+function lieOf(service: Service, lies: Partial<Poll>): Poll {
   const { db2 } = service.members;
-  const poll = { ...db2.poll, seq: db2.poll.seq + 1, server: db2.server, ...is };
+  const poll = { ...db2.poll, seq: db2.poll.seq + 1, server: db2.server, ...lies };
   db2.poll = { ...db2.poll, seq: poll.seq };
   return poll;
 }
@@ -89,15 +89,15 @@ describe("what a replica's agent makes up", () => {
     }));
     const ahead = { ...service.members.db2.server, position: position("FFFF/0") };
     const promises = [{ holder: "db1", epoch: 1, remainingMs: 60_000 }];
-    const is = [
+    const lies = [
       { results },
       { promises },
       { server: ahead, leaseRemainingMs: 1e12, attempted: 0 },
       { released: 1, releaseCause: "server-died" as const },
     ];
-    for (const are of is) {
+    for (const lie of lies) {
       pass(20);
-      expect((await send(lieOf(service, are), tokenOf(service))).status).toBe(200);
+      expect((await send(lieOf(service, lie), tokenOf(service))).status).toBe(200);
       await round(service, { silent: ["db2"] });
       expect(await primary()).toEqual(["db1", 1]);
     }
@@ -106,8 +106,8 @@ describe("what a replica's agent makes up", () => {
 
   it("of a later time that was never told stops no failover", async ({ service }) => {
     pass(20);
-    const are = lieOf(service, { version: 1_000_000, epochSeen: 99, opSeen: 99, mac: "f".repeat(64) });
-    expect((await send(are, tokenOf(service))).status).toBe(200);
+    const lie = lieOf(service, { version: 1_000_000, epochSeen: 99, opSeen: 99, mac: "f".repeat(64) });
+    expect((await send(lie, tokenOf(service))).status).toBe(200);
     killPrimary(service);
     // Who takes back what it has said is two, and kept out.
     await roundsUntil(service, () => isWhole(2, ["db1", "db2"]));

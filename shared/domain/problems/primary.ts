@@ -67,6 +67,10 @@ function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example">>
   });
 }
 
+export function unknownOutage(code: string): Row<Outage> {
+  return outage({ detail: () => `The failover has ended with ${code}.`, remedy: TYPE_FAILOVER, note: "" });
+}
+
 const NOT_THE_TARGET = outage({
   detail: () => "The member that was named cannot take over.",
   remedy: TYPE_FAILOVER,

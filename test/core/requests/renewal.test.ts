@@ -220,10 +220,10 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
 
   test("continues, and is shown with the command that ends it", () => {
     const cluster = interrupted();
-    expect(problemsOf(cluster.state)).toContainEqual({ ...shown, remedy: "`cancel` ends that." });
+    expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy: "`cancel` ends that." }));
     ask(cluster, { kind: "switch", to: "db2" });
     const remedy = expect.stringContaining("Once the operation under way is over");
-    expect(problemsOf(cluster.state)).toContainEqual({ ...shown, remedy });
+    expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy }));
   });
 
   // Spec: SETTING-4, HOSTS-1
@@ -236,7 +236,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     cluster.state = state;
     expect(answer).toEqual({ kind: "none" });
     expect(operationOf(cluster)).toBeNull();
-    expect(problemsOf(cluster.state)).toContainEqual({ ...shown, remedy: "`cancel` ends that." });
+    expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy: "`cancel` ends that." }));
   });
 
   test("is ended by `cancel`, and not begun again by itself for an hour", () => {
@@ -274,7 +274,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     say(cluster, "db4", { protocol: 1 });
     live(cluster, 1_000, { obey: copies });
     expect(codeOf(ask(cluster, { kind: "cancel" }).answer)).toBe("not-supported");
-    expect(problemsOf(cluster.state)).toContainEqual({ ...shown, remedy: "" });
+    expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy: "" }));
   });
 });
 

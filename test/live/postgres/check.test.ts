@@ -184,7 +184,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     expect(await reached({ listenHost: "127.0.0.77" })).toMatchObject({ ok: false, remedy });
     const far = { name: "db3", role: "replica", server: null } as const;
     const checks = await found(replica, among(asMember(primary, "primary"), far));
-    expect(checks.get("other members")?.detail).toContain("db3: not heard yet");
+    expect(checks.get("other members")?.detail).toContain("db3: no report yet");
   });
 
   test("rules that keep the other members out, and the line that lets them in", async () => {

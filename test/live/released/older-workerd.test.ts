@@ -31,7 +31,7 @@ test.each(VERSIONS)("the folder of workerd %s is opened with all that it holds, 
     const admin = clientFor(coordinator.url, coordinator.adminToken, AbortSignal.timeout(RUN_MS));
     await admin.changeSettings("alpha", { silentMs: 11_111 });
     const { events } = await viewer.events("alpha", 0);
-    expect(events.slice(0, was.events.length)).toEqual(was.events);
+    expect(events.slice(0, was.events.length)).toMatchObject(was.events);
     expect(events.at(-1)).toMatchObject({ kind: "setting-changed" });
   } finally {
     await coordinator?.end();

@@ -1,7 +1,7 @@
 /** Detects that there is no primary, or that it is being replaced. */
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
-import { type Election, OUTAGES, type Primary, PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
+import { type Election, OUTAGES, type Primary, PRIMARY_PROBLEMS, unknownOutage } from "../../../domain/problems/primary.ts";
 import { lossLimitOf } from "../../../domain/settings.ts";
 import { isHeard } from "../datasources.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
@@ -59,7 +59,9 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
   const { dataservice, policy, settings, members } = state.durable;
   const { code, deposed, cause, welcomed } = phase;
   const { bytes: lossLimit, unit: lossUnit = "bytes" } = lossLimitOf(settings, engineOf(state, deposed));
-  return problemOf(OUTAGES, code, {
+  // A later version may have stored another code.
+  const rows = Object.hasOwn(OUTAGES, code) ? OUTAGES : { [code]: unknownOutage(code) };
+  return problemOf(rows, code as string, {
     dataservice,
     deposed,
     cause,

@@ -109,7 +109,8 @@ test("a backup's slot on a server that is no primary any more is named with what
   expect(troubles).toEqual([
     {
       code: "slot-holds-log",
-      detail: "physical slot backup holds back 700 MiB of the log: SELECT pg_drop_replication_slot('backup')",
+      detail: "physical slot backup holds back 700 MiB of WAL",
+names: ["backup"],
     },
   ]);
 });
