@@ -87,7 +87,7 @@ function speaking(path: string, connector: ConnectorConfig, engine: EngineName =
 function refuseUnlessExperimental(path: string, server: z.infer<typeof zServer>): void {
   if (server.experimental !== true)
     throw new ConfigError([
-      `${path}: server.engine = "mysql": MySQL is an experiment, and docs/MYSQL.md says what is missing: to try it, add \`experimental = true\` below it`,
+      `${path}: server.engine = "mysql": MySQL is an experiment, and docs/install/mysql.md says what is missing: to try it, add \`experimental = true\` below it`,
     ]);
 }
 

@@ -1,5 +1,5 @@
 # Alerts for Prometheus. They need the coordinator's metrics; the last group needs those of the agents.
-# `ls` in the console names the command that ends each problem, and docs/OPERATING.md explains it.
+# `ls` in the console names the command that ends each problem, and docs/reference/problems.md explains it.
 groups:
   - name: interrex
     rules:

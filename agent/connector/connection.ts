@@ -4,7 +4,7 @@
  * `held` waits for a server. `opening` has dialled a server that has not answered yet. `session` belongs to one server
  * for good. `cancelling` takes a request to cancel a statement to the servers. `refusing` tells the client why it cannot
  * be served. Until the server's first byte has been passed on, the client's bytes are kept and another server can be
- * tried. After that the session depends on its course: it pauses without a proof, and is cut when the course is
+ * tried. After that the session depends on its destination: it pauses without a proof, and is cut when the destination is
  * superseded.
  */
 import type { LookupFunction, Socket } from "node:net";
@@ -35,7 +35,7 @@ export interface ConnectionContext {
   nextDestination: (tried: ReadonlySet<MemberName>) => Destination | null;
   /** The servers where a session of this port may be open now. */
   reachable: () => Destination[];
-  /** Whether bytes may pass on this course at this moment. */
+  /** Whether bytes may pass on this destination at this moment. */
   covers: (destination: Destination) => boolean;
   /** For how long from now on `covers` is true at least, unless a route arrives. */
   coveredForMs: (destination: Destination) => number;
@@ -43,7 +43,7 @@ export interface ConnectionContext {
   refusal: () => Refusal;
   /** A server could not be reached, or ended a session that its client had not ended. */
   failed: (member: MemberName, why: string) => void;
-  /** No server runs on this course. */
+  /** No server runs on this destination. */
   foundDown: (destination: Destination) => void;
   /** A server ended a session in good order that had just begun: it has refused the login, or was killed at that moment. */
   endedEarly: () => void;
@@ -215,13 +215,13 @@ export class Connection {
    */
   #cancel(): boolean {
     if (!this.#context.protocol.isCancel(this.#early)) return false;
-    const courses = this.#context.reachable();
-    if (courses.length === 0) return false;
+    const destinations = this.#context.reachable();
+    if (destinations.length === 0) return false;
     this.#leavePhase();
     this.#stopReadingEarly();
     const waits = new Map<Destination, () => void>();
     this.#phase = { kind: "cancelling", waits };
-    for (const destination of courses) {
+    for (const destination of destinations) {
       // A server closes the connection when it has cancelled. Drivers wait for that, so that the request cannot hit their next statement.
       const end = (): void => {
         attempt.abandon();

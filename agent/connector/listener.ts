@@ -117,7 +117,7 @@ export class Listener<State, AnyRoute extends Route> {
 
   get state(): "online" | "offline" | "on-hold" {
     if (!this.#isListening || !this.#isEnabled) return "offline";
-    return this.#courses().length > 0 || this.#isLettingIn() ? "online" : "on-hold";
+    return this.#destinations().length > 0 || this.#isLettingIn() ? "online" : "on-hold";
   }
 
   /** Whether clients that came before the hold still wait for their server's first answer. Spec: SWITCH-2 */
@@ -159,7 +159,7 @@ export class Listener<State, AnyRoute extends Route> {
     const { state, change } = rules.accept(this.#route, route, sentMs);
     if (change === "ignored") return change;
     this.#route = state;
-    if (this.#courses().length > 0) this.#heldSinceMs = Number.POSITIVE_INFINITY;
+    if (this.#destinations().length > 0) this.#heldSinceMs = Number.POSITIVE_INFINITY;
     else this.#heldSinceMs = Math.min(this.#heldSinceMs, this.#options.now());
     if (change === "changed") {
       this.#lastFailure = "";
@@ -202,7 +202,7 @@ export class Listener<State, AnyRoute extends Route> {
 
   /** How much longer a client may wait because others are let in before it; 0 if it waits for a server. Spec: DOOR-5 */
   #turnWaitMs(connection: Connection): number {
-    if (!this.#waiting.has(connection) || this.#courses().length === 0) return 0;
+    if (!this.#waiting.has(connection) || this.#destinations().length === 0) return 0;
     return Math.max(0, this.#pace.latestMs + this.#options.holdTimeoutMs - this.#options.now());
   }
 
@@ -262,10 +262,10 @@ export class Listener<State, AnyRoute extends Route> {
     }
   }
 
-  #courses(): Destination[] {
+  #destinations(): Destination[] {
     if (!this.#isEnabled) return [];
-    const courses = this.#options.rules.dialable(this.#route, this.#options.now());
-    return courses.filter(({ target, isFallback }) => isFallback || !this.#drained.has(target.member));
+    const destinations = this.#options.rules.dialable(this.#route, this.#options.now());
+    return destinations.filter(({ target, isFallback }) => isFallback || !this.#drained.has(target.member));
   }
 
   #makeContext(): ConnectionContext {
@@ -280,7 +280,7 @@ export class Listener<State, AnyRoute extends Route> {
       dialTimeoutMs,
       lookup,
       nextDestination: (tried) => {
-        const untried = this.#courses().filter(({ target }) => !tried.has(target.member));
+        const untried = this.#destinations().filter(({ target }) => !tried.has(target.member));
         return this.#spread.take(untried, now());
       },
       reachable: () => rules.reachable(this.#route, now()),

@@ -73,7 +73,7 @@ function isInDoubt({ heardMs = Infinity, downMs = -Infinity }: RouteState): bool
   return heardMs <= downMs;
 }
 
-/** Whether bytes may pass on `course` at `nowMs`. Spec: DOOR-1 */
+/** Whether bytes may pass on `destination` at `nowMs`. Spec: DOOR-1 */
 export function covers(state: RouteState, destination: Destination, nowMs: number): boolean {
   const proof = state.proof;
   return (
@@ -85,7 +85,7 @@ export function covers(state: RouteState, destination: Destination, nowMs: numbe
 }
 
 /**
- * Whether `course` is over for good: a later epoch has begun, or the primary of the same epoch has another address.
+ * Whether `destination` is over for good: a later epoch has begun, or the primary of the same epoch has another address.
  * Spec: DOOR-3
  */
 export function isSuperseded(state: RouteState, destination: Destination): boolean {

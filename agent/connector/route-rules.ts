@@ -9,7 +9,7 @@ export type ReadOnlyRoute = Extract<Route, { service: "read-only" }>;
 export interface Destination {
   epoch: Epoch;
   target: Upstream;
-  /** Set for a reader's course to the primary: it comes after every replica, and its proof is the writers'. */
+  /** Set for a reader's destination to the primary: it comes after every replica, and its proof is the writers'. */
   isFallback?: boolean;
 }
 
@@ -22,21 +22,21 @@ export interface RouteRules<State, AnyRoute extends Route> {
   unheard: State;
   /** Takes a route that answers a request sent at `sentMs`. */
   accept: (state: State, route: AnyRoute, sentMs: number) => { state: State; change: RouteChange };
-  /** Takes note that no server was running on `course` at `nowMs`; absent where that changes nothing. */
+  /** Takes note that no server was running on `destination` at `nowMs`; absent where that changes nothing. */
   foundDown?: (state: State, destination: Destination, nowMs: number) => State;
   /** Where a new connection may be dialled at `nowMs`; none when it has to wait. */
   dialable: (state: State, nowMs: number) => Destination[];
   /** Where sessions may be open at `nowMs`, also while new connections have to wait. */
   reachable: (state: State, nowMs: number) => Destination[];
-  /** Whether bytes may pass on `course` at `nowMs`. */
+  /** Whether bytes may pass on `destination` at `nowMs`. */
   covers: (state: State, destination: Destination, nowMs: number) => boolean;
-  /** Whether `course` is over for good. */
+  /** Whether `destination` is over for good. */
   isSuperseded: (state: State, destination: Destination) => boolean;
   /** For each proof the first instant at which it no longer holds; empty while no server is named. */
   proofEndsMs: (state: State) => number[];
 }
 
-/** For how long after `nowMs` bytes may pass on `course` at least: until the first proof ends. Spec: DOOR-2 */
+/** For how long after `nowMs` bytes may pass on `destination` at least: until the first proof ends. Spec: DOOR-2 */
 export function coveredForMs<State>(
   rules: Pick<RouteRules<State, Route>, "covers" | "proofEndsMs">,
   state: State,

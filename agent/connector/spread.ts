@@ -23,9 +23,9 @@ export class Spread {
   readonly #loads = new Map<MemberName, Load>();
   #turn = 0;
 
-  /** The course for the next connection at `nowMs`; null when there is nothing to choose from. Spec: READ-1 */
-  take(courses: Destination[], nowMs: number): Destination | null {
-    const chosen = courses.toSorted((a, b) => this.#order(a, b, nowMs))[0];
+  /** The destination for the next connection at `nowMs`; null when there is nothing to choose from. Spec: READ-1 */
+  take(destinations: Destination[], nowMs: number): Destination | null {
+    const chosen = destinations.toSorted((a, b) => this.#order(a, b, nowMs))[0];
     if (!chosen) return null;
     this.#turn += 1;
     this.#change(chosen.target.member, { turn: this.#turn });

@@ -1,4 +1,4 @@
-/** The agent's own metrics. They continue while the coordinator is away. docs/MONITORING.md lists them. */
+/** The agent's own metrics. They continue while the coordinator is away. docs/operate/monitoring.md lists them. */
 import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
 import { isStandby } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";

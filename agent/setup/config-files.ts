@@ -50,7 +50,9 @@ function placed(host: Host, table: Table, keys: readonly string[]): Table {
 export function engineIn(configured: ConfigValues | null): SetupEngine | undefined {
   const server = configured?.tables["server"];
   if (server?.["engine"] === "mysql")
-    throw new SetupError(["this host's agent is for MySQL, which setup does not know: docs/MYSQL.md says what to do"]);
+    throw new SetupError([
+      "this host's agent is for MySQL, which setup does not know: docs/install/mysql.md says what to do",
+    ]);
   return server && ((server["engine"] ?? "postgres") as SetupEngine);
 }
 

@@ -1,4 +1,4 @@
-/** The texts of the service units. docs/decisions/0033 gives the reasons. */
+/** The texts of the service units. docs/internals/decisions/0033 gives the reasons. */
 import type { Host } from "./host.ts";
 import { agentFile } from "./host.ts";
 

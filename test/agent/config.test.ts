@@ -102,7 +102,12 @@ test("a file with the token itself that others can read is used, and warned of",
   chmodSync(path, 0o644);
   expect(readConfig(path)).toMatchObject({
     token: "secret",
-    warnings: [{ found: `${path} holds the agent's token and is readable by others`, remedy: "chmod 600 it, or name a token_file in it" }],
+    warnings: [
+      {
+        found: `${path} holds the agent's token and is readable by others`,
+        remedy: "chmod 600 it, or name a token_file in it",
+      },
+    ],
   });
   chmodSync(path, 0o600);
   expect(readConfig(path).warnings).toEqual([]);

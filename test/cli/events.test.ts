@@ -90,7 +90,14 @@ describe("an event is one readable line", () => {
 describe("`events`", () => {
   const hourAgo = Date.now() - 3_600_000;
   const events = [
-    { id: 1, wallMs: Date.UTC(2026, 0, 1), kind: "agent-started", data: { host: "db1" }, text: "One.", topic: "members" },
+    {
+      id: 1,
+      wallMs: Date.UTC(2026, 0, 1),
+      kind: "agent-started",
+      data: { host: "db1" },
+      text: "One.",
+      topic: "members",
+    },
     { id: 2, wallMs: hourAgo, kind: "command-issued", data: { member: "db2" }, text: "Two.", isInternal: true },
     { id: 3, wallMs: hourAgo, kind: "operator-command", data: { by: "operator:k1:Anna B" }, text: "Three." },
   ];
@@ -101,7 +108,12 @@ describe("`events`", () => {
     let said = "";
     const print = (text: string) => (said += text);
     const screen = { write: print, note: print, isTerminal } as unknown as Screen;
-    const environment = { REX_URL: "http://127.0.0.1:1", REX_TOKEN: "token", REX_SERVICE: "alpha", HOME: "/nonexistent" };
+    const environment = {
+      REX_URL: "http://127.0.0.1:1",
+      REX_TOKEN: "token",
+      REX_SERVICE: "alpha",
+      HOME: "/nonexistent",
+    };
     const how = { input: "script", signal: new AbortController().signal } as const;
     await runWords({ screen, state: freshState(), environment, flags: {} }, parseScript(line)[0] ?? [], how);
     return said.split("\n").flatMap((each) => each.replace(/^.*? UTC +/, "") || []);
@@ -121,6 +133,9 @@ describe("`events`", () => {
   });
 
   it("prints all of them as key=value into a pipe", async () => {
-    expect((await printed("events", false)).slice(0, 2)).toEqual(["agent-started host=db1", "command-issued member=db2"]);
+    expect((await printed("events", false)).slice(0, 2)).toEqual([
+      "agent-started host=db1",
+      "command-issued member=db2",
+    ]);
   });
 });

@@ -325,7 +325,9 @@ const CASES: Case[] = [
       ask(cluster, { kind: "datasource-recover", member: "db1" });
       liveUntil(cluster, () => cluster.state.durable.operation === null, scene.fault);
       const detail = "rebuild-not-allowed";
-      scene.failures = [{ member: "db1", code: "rebuild-refused", detail, agentCode: detail, endedWallMs: cluster.atMs }];
+      scene.failures = [
+        { member: "db1", code: "rebuild-refused", detail, agentCode: detail, endedWallMs: cluster.atMs },
+      ];
     },
     first: heal,
   },

@@ -6,7 +6,19 @@ import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
 import { withNames } from "#shared/core/cluster/engines.ts";
-import { ask, createdCluster, nextPoll, pass, runningCluster, secondReign, send, setDurable, WAIT_MS, type Cluster, ROUTER } from "./builders.ts";
+import {
+  ask,
+  createdCluster,
+  nextPoll,
+  pass,
+  runningCluster,
+  secondReign,
+  send,
+  setDurable,
+  WAIT_MS,
+  type Cluster,
+  ROUTER,
+} from "./builders.ts";
 import { refusalOf, routeOf } from "./listening.ts";
 import { killServer, live, say } from "./living.ts";
 
@@ -57,9 +69,7 @@ describe("of a primary", () => {
     const cluster = healthy();
     live(cluster, 4_000, { silent: ["db1"] });
     expect(told(cluster)).toEqual(["db1 primary-silent"]);
-    expect(first(cluster).detail).toContain(
-      "If another member can take over, it does so once the lease has expired.",
-    );
+    expect(first(cluster).detail).toContain("If another member can take over, it does so once the lease has expired.");
     expect(first(cluster).remedy).toContain("`failover --force`");
     live(cluster, WAIT_MS, { silent: ["db1"] });
     expect(told(cluster)).toEqual(["db1 failed-over-to"]);
@@ -289,7 +299,7 @@ test("a router that a new coordinator has never heard is named, until it reports
   cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts } };
   live(cluster, 12_000, { silent: [ROUTER] });
   expect(problemsOf(cluster.state)).toMatchObject([{ code: "router-missing", commands: [`router remove ${ROUTER}`] }]);
-  send(cluster, nextPoll(cluster, ROUTER));
+  send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
   expect(told(cluster)).toEqual([]);
 });
 

@@ -1,4 +1,4 @@
-/** docs/CONDITIONS.md lists each engine's conditions as the code has them. `npm test -- test/house/conditions -u` rewrites it. */
+/** docs/reference/conditions.md lists each engine's conditions as the code has them. `npm run docs` rewrites it. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import type { Condition } from "../../agent/engine/conditions.ts";
@@ -14,7 +14,7 @@ const TABLES: Record<string, { often: Rows; seldom: Rows }> = {
   MariaDB: MARIADB_CONDITIONS,
   MySQL: MYSQL_CONDITIONS,
 };
-const PAGE = new URL("../../docs/CONDITIONS.md", import.meta.url).pathname;
+const PAGE = new URL("../../docs/reference/conditions.md", import.meta.url).pathname;
 
 function linesOf(rows: Rows, compared: string): string[] {
   return rows.map((row) => {

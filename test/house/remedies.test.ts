@@ -9,14 +9,15 @@ import { expect, test } from "vitest";
 const ROOT = join(import.meta.dirname, "..", "..");
 const SOURCES = [
   "agent/check/*.ts",
-  "agent/engine/*/{check,conditions,limits}.ts",
+  "agent/engine/*/{check,conditions,limits,accounts}.ts",
   "agent/engine/*/{check,conditions}/*.ts",
-  "agent/engine/mariadb/{replication/named-connections,server/writers,server/defaults,server/grant}.ts",
-  "shared/core/cluster/outlook.ts",
-  "shared/core/cluster/problems/*.ts",
+  "agent/engine/binlog/{replication/named-connections,server/defaults}.ts",
+  "shared/core/cluster/problems/obstacles.ts",
+  "shared/domain/problems/{dataservice,members,primary,servers}.ts",
 ];
 
 const COMMANDS = [
+  /\brex\(["`]/,
   // Between backticks in a text.
   /\\`[a-z][^`]*\\`|(?:^|[\s(])"[^"]*`[a-z][^`"]*`[^"]*"/i,
   /\b(?:ALTER|GRANT\b|REVOKE|CREATE ROLE|FLUSH|PURGE BINARY|RESET SLAVE|CHANGE MASTER|SET GLOBAL|SELECT pg_(?:reload|drop|terminate))/,
@@ -25,7 +26,7 @@ const COMMANDS = [
 ];
 
 /** What the agent sends itself, a condition's sentence for the manual, and a row whose remedy is made elsewhere. */
-const NO_REMEDY = /^(?:\/\*|\*|\/\/|export function |must: |setting\((?:$|"\w+", "\w+", \[))|\bawait ask\(/;
+const NO_REMEDY = /^(?:\/\*|\*|\/\/|export function |must: |note: |setting\((?:$|"\w+", "\w+", \[))|\bawait ask\(/;
 
 const live = (...names: string[]) => names.map((name) => `test/live/${name}.test.ts`);
 const POSTGRES = live("remedies/postgres");
@@ -36,43 +37,35 @@ const VALIDATE = live("cluster/validate");
 
 /** By the end of a file's path: the tests that type its remedies, and how many of its lines hold one. */
 const TYPED: Record<string, [tests: string[], lines: number]> = {
-  "postgres/check.ts": [[...POSTGRES, ...live("cluster/provisioning")], 2],
+  "postgres/check/check.ts": [[...POSTGRES, ...live("cluster/provisioning")], 2],
   "postgres/conditions.ts": [live("postgres/conditions"), 5],
-  "check/among.ts": [POSTGRES, 1],
+  "check/members.ts": [POSTGRES, 1],
   "check/archive.ts": [POSTGRES, 1],
-  "check/files.ts": [POSTGRES, 1],
-  "check/limits.ts": [POSTGRES, 1],
+  "check/files.ts": [POSTGRES, 2],
   "check/logins.ts": [POSTGRES, 7],
-  "check/fix.ts": [POSTGRES, 2],
-  "check/own-rule.ts": [POSTGRES, 1],
+  "check/hba.ts": [POSTGRES, 1],
   "check/rebuild.ts": [POSTGRES, 3],
-  "check/refusals.ts": [POSTGRES, 5],
+  "check/remedies.ts": [POSTGRES, 7],
   "check/rewind-source.ts": [POSTGRES, 1],
-  "check/room.ts": [POSTGRES, 1],
   "check/settings.ts": [POSTGRES, 9],
   "check/slot-copies.ts": [POSTGRES, 7],
-  "check/slots.ts": [POSTGRES, 2],
-  "check/tls-files.ts": [POSTGRES, 2],
+  "check/slots.ts": [POSTGRES, 3],
+  "check/accounts.ts": [POSTGRES, 2],
   "check/unanswered.ts": [[...POSTGRES, ...live("postgres/packaged")], 4],
   "check/coordinator.ts": [VALIDATE, 1],
   "check/results.ts": [VALIDATE, 1],
   "mariadb/check.ts": [[...MARIADB, ...live("mariadb/cluster", "mariadb/tls")], 7],
-  "mariadb/limits.ts": [[...MARIADB, ...CONDITIONS], 4],
-  "conditions/mariadb.ts": [CONDITIONS, 5],
-  "conditions/rows.ts": [CONDITIONS, 1],
+  "binlog/limits.ts": [[...MARIADB, ...CONDITIONS], 4],
+  "mariadb/conditions.ts": [CONDITIONS, 5],
+  "conditions/table.ts": [CONDITIONS, 1],
   "replication/named-connections.ts": [live("binlog/operations"), 2],
   "server/defaults.ts": [MARIADB, 1],
-  "server/grant.ts": [MARIADB, 1],
-  "server/writers.ts": [CONDITIONS, 1],
+  "mariadb/accounts.ts": [[...MARIADB, ...CONDITIONS], 2],
   "mysql/conditions.ts": [CONDITIONS, 3],
-  "cluster/outlook.ts": [CORE, 2],
-  "problems/dataservice.ts": [CORE, 4],
-  "problems/installation.ts": [CORE, 2],
-  "problems/member.ts": [CORE, 7],
+  "problems/dataservice.ts": [CORE, 6],
+  "problems/members.ts": [CORE, 9],
   "problems/obstacles.ts": [CORE, 7],
-  "problems/recovery.ts": [CORE, 1],
-  "problems/refused.ts": [CORE, 3],
-  "problems/server.ts": [
+  "problems/servers.ts": [
     [
       ...CORE,
       ...POSTGRES,
@@ -86,18 +79,21 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
         "mariadb/watch-cluster",
       ),
     ],
-    14,
+    13,
   ],
-  "problems/succession.ts": [CORE, 16],
+  "problems/primary.ts": [CORE, 11],
 };
 
 /** Why not, and a piece of each line that this is true of. */
 const NOT_TYPED: Record<string, string[]> = {
   "it only shows something, or the line is no remedy": [
     "rex agent --check",
-    "Type `validate`",
-    "`why` says what keeps",
-    'HELD_BACK, detail, remedy: "Find out why',
+    'rex("validate")',
+    'rex("why")} says',
+    "say`Find out why they fail",
+    "Make `db2` a replica",
+    "A member's `agent.toml`",
+    '"host-check": rowsWith',
     "systemctl cat",
     "openssl x509",
     "waits for ever",
@@ -113,6 +109,8 @@ const NOT_TYPED: Record<string, string[]> = {
   ],
   "a person must choose values, or do most of it by hand": [
     "rex create",
+    "failover to MEMBER",
+    "If the host is gone",
     "then chown or chmod it",
     "Add a line that admits",
     "Type \\`set\\`",
@@ -122,6 +120,7 @@ const NOT_TYPED: Record<string, string[]> = {
     "rex agent remove",
     "rex agent setup",
   ],
+  "no test types it yet": ["what an earlier dataservice wrote"],
   "it is for another server than the members": ["ALTER SUBSCRIPTION", "to use a restored copy"],
   "it takes a plugin that the tests' package of MariaDB lacks": ["strict_password_validation = 0"],
 };

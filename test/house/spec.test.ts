@@ -1,4 +1,4 @@
-/** The documents name files, rules and commands: what they name must be there. operating.test.ts looks at the manual. */
+/** The documents name files, rules and commands: what they name must be there. */
 import { existsSync, globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -48,25 +48,20 @@ describe("the specification", () => {
   });
 });
 
-const DOCUMENTS = [
-  "README.md",
-  "CHANGELOG.md",
-  ...["ARCHITECTURE", "INSTALL", "MEASUREMENTS", "MONITORING", "OPERATING", "SECURITY", "TESTING"].map(
-    (page) => `docs/${page}.md`,
-  ),
-  ...PAGES.keys(),
-];
+const DOCUMENTS = globSync(["*.md", "docs/**/*.md"], { cwd: ROOT });
 
 test.each(DOCUMENTS)("%s names paths that exist", (path) => {
   const text = read(path);
-  const named = [...text.matchAll(/`((?:agent|bench|cli|demo|docs|harness|shared|sim|test|worker)\/[\w./-]*)`/g)];
+  const named = [
+    ...text.matchAll(/`((?:agent|bench|cli|demo|docs|harness|scripts|shared|sim|test|worker)\/[\w./-]*)`/g),
+  ];
   const linked = [...text.matchAll(/\]\((?!https?:|#)([^)#]+)\)/g)];
   const paths = [...named, ...linked].map(([, to = ""]) => to);
   expect(paths.filter((to) => !exists(to) && !existsSync(new URL(to, new URL(path, ROOT))))).toEqual([]);
 });
 
 test.each(DOCUMENTS)("%s names source files that exist, also without their folder", (path) => {
-  const sources = globSync("{agent,cli,demo,harness,shared,sim,test,worker}/**/*.{ts,mjs}", { cwd: ROOT }).map(
+  const sources = globSync("{agent,cli,demo,harness,scripts,shared,sim,test,worker}/**/*.{ts,mjs}", { cwd: ROOT }).map(
     (file) => `/${file}`,
   );
   const named = [...read(path).matchAll(/`([a-z][a-z/-]*\.(?:ts|mjs))`/g)].map(([, name = ""]) => name);

@@ -1,4 +1,4 @@
-/** docs/MONITORING.md, the alerts and the dashboard speak of the metrics that there are, and of all of them. */
+/** docs/operate/monitoring.md, the alerts and the dashboard speak of the metrics that there are, and of all of them. */
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { METRICS as OF_AGENTS } from "../../agent/monitoring/metrics.ts";
@@ -7,7 +7,7 @@ import { METRICS as OF_COORDINATOR } from "../../worker/http/metrics.ts";
 
 const ROOT = new URL("../../", import.meta.url);
 const read = (path: string): string => readFileSync(new URL(path, ROOT), "utf8");
-const PAGE = read("docs/MONITORING.md");
+const PAGE = read("docs/operate/monitoring.md");
 const NAMES = new Set([...OF_COORDINATOR, ...OF_AGENTS].map(({ name }) => name));
 
 /** What stands between backticks in the first cells of a section's tables. */

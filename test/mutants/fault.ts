@@ -3,7 +3,7 @@
 export interface Fault {
   /** Names it for ever; what `--only` takes. */
   id: string;
-  /** The rule of docs/spec/ that is broken. */
+  /** The rule of docs/internals/spec/ that is broken. */
   rule: string;
   /** What is wrong, in words. */
   what: string;

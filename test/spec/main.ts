@@ -1,4 +1,4 @@
-/** `npm run -s spec [-- RULE...]`: the rules of docs/spec/, where the code decides each, and what tests it. */
+/** `npm run -s spec [-- RULE...]`: the rules of docs/internals/spec/, where the code decides each, and what tests it. */
 import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";

@@ -1,8 +1,8 @@
-/** The rules of docs/spec/, as its pages state them. */
+/** The rules of docs/internals/spec/, as its pages state them. */
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 
-export const PAGES = "docs/spec";
+export const PAGES = "docs/internals/spec";
 
 export interface Rule {
   id: string;

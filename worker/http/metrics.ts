@@ -1,4 +1,4 @@
-/** The coordinator's metrics: each with its name, its help, and where its samples come from. docs/MONITORING.md lists them. */
+/** The coordinator's metrics: each with its name, its help, and where its samples come from. docs/operate/monitoring.md lists them. */
 import type { Measures } from "#shared/core/cluster/measures.ts";
 import { FAILOVER_STEPS } from "#shared/core/cluster/failover-times.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
@@ -48,8 +48,10 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("operation_running", "Whether a failover, switch, recovery or change is under way.", ({ status }) =>
     one(status.operation !== null),
   ),
-  gauge("problem", "1 for every problem that `ls` lists, by its code. OPERATING.md says what ends it.", ({ status }) =>
-    problemsOf(status),
+  gauge(
+    "problem",
+    "1 for every problem that `ls` lists, by its code. docs/reference/problems.md explains each.",
+    ({ status }) => problemsOf(status),
   ),
   gauge("sync_replicas", "How many replicas acknowledge each commit; 0 is asynchronous.", ({ status }) =>
     one(status.durability.mode === "sync" && status.durability.doubt?.kind !== "broken" ? status.durability.k : 0),

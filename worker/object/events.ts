@@ -41,7 +41,7 @@ function typed({ command, member, force }: Extract<LogEvent, { kind: "operator-c
   return `\`${line}${force ? " --force" : ""}\``;
 }
 
-const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
+export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "coordinator-started": ["coordinator", () => "The coordinator started.", INTERNAL],
   "coordinator-taking-over": ["coordinator", () => "The coordinator is taking over, and waits for the members."],
   "coordinator-took-over": ["coordinator", () => "The coordinator has taken over."],

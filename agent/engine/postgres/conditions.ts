@@ -1,4 +1,4 @@
-/** What the guarantees rest on in a PostgreSQL server. `../conditions.ts` compares it; docs/CONDITIONS.md lists it. */
+/** What the guarantees rest on in a PostgreSQL server. `../conditions.ts` compares it; docs/reference/conditions.md lists it. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";

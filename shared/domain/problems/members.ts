@@ -180,12 +180,17 @@ export const MEMBER_PROBLEMS = {
     remedy: () => "Check its host and the server's error log.",
     note: "The replica may not be able to take over.",
   }),
-  provisioning: rowsWith({
+  provisioning: rowsWith<{
+    member: string;
+    source: string;
+    progress: string | null;
+    cancel: "now" | "later" | "never";
+  }>({
     member: "db2",
     source: "db3",
-    progress: "31.4 of 80.2 GB, about 14 min left" as string | null,
+    progress: "31.4 of 80.2 GB, about 14 min left",
     /** `later`: `cancel` would end another operation now. `never`: the agent is too old. */
-    cancel: "now" as "now" | "later" | "never",
+    cancel: "now",
   })({
     detail: ({ member, source, progress }) =>
       `The data of ${member} is being rebuilt as a copy of ${source}${progress === null ? "" : `: ${progress}`}.`,
@@ -195,11 +200,13 @@ export const MEMBER_PROBLEMS = {
         : say`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} ends that.`,
     note: "Until then one replica is missing.",
   }),
-  "recovery-failed": rowsWith({
+  "recovery-failed": rowsWith<
+    Record<"member" | "cause" | "said" | "rebuildSetting", string> & { agentCode: string | null }
+  >({
     member: "db1",
     cause: "rebuild-refused",
     /** The code and the words with which its agent has refused. */
-    agentCode: "rebuild-not-allowed" as string | null,
+    agentCode: "rebuild-not-allowed",
     said: "",
     rebuildSetting: MEMBER.rebuildSetting,
   })({

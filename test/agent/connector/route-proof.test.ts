@@ -115,8 +115,8 @@ test("in any order of arrival, a moment is covered only if a proof of the newest
       const highest = Math.max(0, ...arrivals.map((a) => a.epoch));
       const isProved = (epoch: number, port: number): boolean =>
         epoch === highest && arrivals.some((a) => a.epoch === epoch && a.port === port && nowMs < a.sentMs + a.validMs);
-      const courses = [1, 2, 3].flatMap((epoch) => [1, 2].map((port) => ({ epoch, target: { ...target, port } })));
-      const covered = courses.filter((candidate) => covers(state, candidate, nowMs));
+      const destinations = [1, 2, 3].flatMap((epoch) => [1, 2].map((port) => ({ epoch, target: { ...target, port } })));
+      const covered = destinations.filter((candidate) => covers(state, candidate, nowMs));
       expect(covered.filter(({ epoch, target: { port } }) => !isProved(epoch, port))).toEqual([]);
       expect(covered.length).toBeLessThanOrEqual(1);
     }),

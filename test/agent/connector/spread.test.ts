@@ -2,14 +2,14 @@ import { beforeEach, expect, test } from "vitest";
 import { Spread } from "../../../agent/connector/spread.ts";
 import { upstream } from "./peers.ts";
 
-const courses = ["db1", "db2", "db3"].map((member) => ({ epoch: 1, target: upstream(member, 1) }));
+const destinations = ["db1", "db2", "db3"].map((member) => ({ epoch: 1, target: upstream(member, 1) }));
 
 let spread: Spread;
 beforeEach(() => {
   spread = new Spread();
 });
 
-function taken(nowMs = 0, from = courses): string | undefined {
+function taken(nowMs = 0, from = destinations): string | undefined {
   return spread.take(from, nowMs)?.target.member;
 }
 
@@ -29,7 +29,7 @@ test("one that failed lately comes last, until it serves again or time has passe
   for (const member of ["db2", "db3"]) spread.began(member);
   spread.failed("db1", 0);
   expect(taken(1_999)).toBe("db2");
-  expect(taken(1_999, courses.slice(0, 1))).toBe("db1");
+  expect(taken(1_999, destinations.slice(0, 1))).toBe("db1");
   expect(taken(2_000)).toBe("db1");
   spread.failed("db1", 2_000);
   spread.served("db1");

@@ -220,7 +220,9 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
 
   test("continues, and is shown with the command that ends it", () => {
     const cluster = interrupted();
-    expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy: "`cancel` ends that." }));
+    expect(problemsOf(cluster.state)).toContainEqual(
+      expect.objectContaining({ ...shown, remedy: "`cancel` ends that." }),
+    );
     ask(cluster, { kind: "switch", to: "db2" });
     const remedy = expect.stringContaining("Once the operation under way is over");
     expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy }));
@@ -236,7 +238,9 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     cluster.state = state;
     expect(answer).toEqual({ kind: "none" });
     expect(operationOf(cluster)).toBeNull();
-    expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy: "`cancel` ends that." }));
+    expect(problemsOf(cluster.state)).toContainEqual(
+      expect.objectContaining({ ...shown, remedy: "`cancel` ends that." }),
+    );
   });
 
   test("is ended by `cancel`, and not begun again by itself for an hour", () => {

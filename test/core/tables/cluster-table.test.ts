@@ -10,8 +10,8 @@ import { kindOf, type PhaseKind, type Stand } from "../builders.ts";
 import { events, outcomeOf, phases, type Answer, type EventKind, type Outcome } from "./cluster-events.ts";
 
 /** The phase after the event, what the last answer was or carried, and the reasons in the order they first came. */
-function to(phase: Stand, answer: Answer, ...events: LogEvent["kind"][]): Outcome {
-  return { phase, answer, events };
+function to(phase: Stand, answer: Answer, ...kinds: LogEvent["kind"][]): Outcome {
+  return { phase, answer, events: kinds };
 }
 
 const table: Record<PhaseKind, Record<EventKind, Outcome>> = {

@@ -127,7 +127,7 @@ test("`recover` of a primary that is being restored to a point in time is refuse
   expect({ status, stdout }).toEqual({ status: 1, stdout: expect.stringContaining(target) });
   expect(host.servers).toEqual([]);
 
-  // The remedy, as OPERATING.md has it.
+  // The remedy, as the manual has it.
   const events = await watchEvents();
   await host.endAgent();
   await host.launchServer();

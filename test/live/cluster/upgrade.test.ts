@@ -1,5 +1,5 @@
 /**
- * A dataservice through `pg_upgrade`, as docs/OPERATING.md describes it: from the oldest PostgreSQL that is installed to
+ * A dataservice through `pg_upgrade`, as docs/operate/upgrades.md describes it: from the oldest PostgreSQL that is installed to
  * the newest. Where there is only one, the new cluster is of the same version, which `pg_upgrade` allows.
  */
 import { execFile } from "node:child_process";

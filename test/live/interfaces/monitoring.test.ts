@@ -1,5 +1,5 @@
 /**
- * A real Prometheus scrapes a real dataservice by the configuration of docs/MONITORING.md: it understands the metrics, evaluates the
+ * A real Prometheus scrapes a real dataservice by the configuration of docs/operate/monitoring.md: it understands the metrics, evaluates the
  * alerts, and has an answer to every question of the Grafana dashboard.
  */
 import { spawnSync } from "node:child_process";
@@ -31,7 +31,7 @@ const read = (path: string): string => readFileSync(new URL(path, ROOT), "utf8")
 
 /** The example of the manual, with this cluster's addresses. */
 function configFor(cluster: RealCluster, tokenFile: string): string {
-  const [, example = ""] = /```yaml\n(scrape_configs:[^]*?)```/.exec(read("docs/MONITORING.md")) ?? [];
+  const [, example = ""] = /```yaml\n(scrape_configs:[^]*?)```/.exec(read("docs/operate/monitoring.md")) ?? [];
   const agents = [...cluster.hosts.values()].map(({ plan }) => `"127.0.0.1:${plan.monitoringPort}"`);
   const config = example
     .replace("/etc/prometheus/interrex.token", tokenFile)

@@ -32,7 +32,15 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     });
     // Version 13 does not pause: it ends.
     expect(seen.health.troubles).toEqual(
-      tested.major < 14 ? [] : [{ code: "replay-paused", detail: "max_connections is 100, the primary's is 120", names: ["max_connections"] }],
+      tested.major < 14
+        ? []
+        : [
+            {
+              code: "replay-paused",
+              detail: "max_connections is 100, the primary's is 120",
+              names: ["max_connections"],
+            },
+          ],
     );
     await stopServer(replica.member, "fast");
     appendFileSync(join(replica.member.dataDirectory, "postgresql.conf"), "max_connections = 120\n");

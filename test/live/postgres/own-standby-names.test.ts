@@ -29,7 +29,9 @@ test("they are said, and the dataservice's own take their place", async () => {
   await query(primary.member, "ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (replica1, replica2)'");
   await query(primary.member, "SELECT pg_reload_conf()");
   const seen = await untilSeen(primary.engine, "the names", ({ health }) => health.troubles.length > 0);
-  expect(seen.health.troubles).toEqual([{ code: "own-standby-names", detail: "ANY 1 (replica1, replica2)", names: ["ANY", "1", "replica1", "replica2"] }]);
+  expect(seen.health.troubles).toEqual([
+    { code: "own-standby-names", detail: "ANY 1 (replica1, replica2)", names: ["ANY", "1", "replica1", "replica2"] },
+  ]);
   // Commits wait once the checkpointer has read the setting.
   await query(primary.member, "CHECKPOINT");
   const client = await connect(primary.member);

@@ -21,7 +21,7 @@ export function refuseOtherEngine(state: ClusterState, poll: Poll): Refusal | nu
 
 /** How an agent is installed beside a server of this engine. */
 export function installing(engine: EngineName): string {
-  if (engine === "mysql") return "install it as docs/MYSQL.md says";
+  if (engine === "mysql") return "install it as docs/install/mysql.md says";
   return `\`rex agent setup\` with the data directory of a ${ENGINES[engine].title} server`;
 }
 

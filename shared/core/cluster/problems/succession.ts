@@ -1,7 +1,13 @@
 /** Detects that there is no primary, or that it is being replaced. */
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
-import { type Election, OUTAGES, type Primary, PRIMARY_PROBLEMS, unknownOutage } from "../../../domain/problems/primary.ts";
+import {
+  type Election,
+  OUTAGES,
+  type Primary,
+  PRIMARY_PROBLEMS,
+  unknownOutage,
+} from "../../../domain/problems/primary.ts";
 import { lossLimitOf } from "../../../domain/settings.ts";
 import { isHeard } from "../datasources.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";

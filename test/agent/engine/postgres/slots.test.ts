@@ -110,7 +110,7 @@ test("a backup's slot on a server that is no primary any more is named with what
     {
       code: "slot-holds-log",
       detail: "physical slot backup holds back 700 MiB of WAL",
-names: ["backup"],
+      names: ["backup"],
     },
   ]);
 });

@@ -1,0 +1,143 @@
+/** docs/reference/ says what the tables of the code say. `npm run docs` rewrites its generated parts. */
+import { globSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import type * as z from "zod";
+import { type CommandRow, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
+import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS, FORECASTS, RISKS } from "#shared/domain/problems/dataservice.ts";
+import { remedyOf, type Row } from "#shared/domain/problems/declare.ts";
+import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
+import { OUTAGES, PRIMARY_PROBLEMS } from "#shared/domain/problems/primary.ts";
+import { SERVER_PROBLEMS } from "#shared/domain/problems/servers.ts";
+import { SETTINGS, typedName } from "#shared/domain/settings.ts";
+import type { DatasourceStatus } from "#shared/protocol/api.ts";
+import { ERRORS } from "#shared/protocol/errors.ts";
+import { TOPICS } from "#shared/protocol/event-filter.ts";
+import { TABLES, zConfig } from "../../agent/config-keys.ts";
+import { type CommandSpec, usageOf } from "../../cli/commands/command.ts";
+import { COMMANDS } from "../../cli/commands/table.ts";
+import { renderCommandHelp } from "../../cli/render/help.ts";
+import { reasonText } from "../../cli/render/reason.ts";
+import { EVENTS } from "../../worker/object/events.ts";
+import { ROOT } from "../runner/suites.ts";
+
+const code = (text: string): string => `\`${text}\``;
+
+function table(head: string[], rows: string[][]): string {
+  const line = (cells: string[]): string => `| ${cells.map((cell) => cell.replaceAll("|", "\\|")).join(" | ")} |`;
+  return [line(head), `|${"---|".repeat(head.length)}`, ...rows.map(line)].join("\n");
+}
+
+function problems(rows: Record<string, Row>, nameOf = code): string {
+  const lines = Object.entries(rows).map(([name, { detail, remedy, note, example }]) => [
+    nameOf(name),
+    `${detail(example as never)} ${remedyOf(remedy?.(example as never) ?? "").text}`.trim(),
+    note,
+  ]);
+  return table(["code", "what it says, for example", "note"], lines);
+}
+
+function stateOnScreen(cause: string): string {
+  if (cause === "offline") return `${code(cause)}: \`OFFLINE\``;
+  const datasource = { member: "db2", reason: { kind: cause, to: "db2" }, cause } as unknown as DatasourceStatus;
+  return `${code(cause)}: ${code(`(${reasonText(datasource, "alpha")})`)}`;
+}
+
+const FOR_SETUP = new Set(["create", "member", "token", "webhook", "agent", "coordinator", "restored", "takeover"]);
+
+function commands(specs: CommandSpec[]): string {
+  const sections = specs.map(
+    (spec) =>
+      `## ${spec.name}\n\n\`\`\`\n${renderCommandHelp(spec).replace(`usage: ${usageOf(spec)}`, usageOf(spec))}\`\`\``,
+  );
+  return sections.join("\n\n");
+}
+
+function keys(schema: z.ZodObject): string {
+  const rows = Object.entries<z.ZodType>(schema.shape).filter(([key]) => !TABLES[key] || schema !== zConfig);
+  const lines = rows.map(([key, type]) => {
+    const { success, data } = type.safeParse(undefined);
+    return [code(key), success ? (JSON.stringify(data) ?? "") : "required", type.description ?? "undefined"];
+  });
+  return table(["key", "default", "meaning"], lines);
+}
+
+const PARTS: Record<string, () => string> = {
+  commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name))),
+  "commands-setup": () => commands(COMMANDS.filter(({ name }) => FOR_SETUP.has(name))),
+  settings: () =>
+    table(
+      ["setting", "type", "default", "at least", "changed", "meaning"],
+      Object.entries(SETTINGS).map(([key, row]) => [
+        code(typedName(key)),
+        row.type,
+        JSON.stringify(row.default),
+        String(row.min ?? ""),
+        row.anyTime ? "at any time" : "between operations",
+        row.meaning,
+      ]),
+    ),
+  "agent-toml": () =>
+    Object.entries<z.ZodType>(zConfig.shape).reduce(
+      (text, [name, { description }]) =>
+        TABLES[name] ? `${text}\n\n## [${name}]\n\n${description}\n\n${keys(TABLES[name])}` : text,
+      keys(zConfig),
+    ),
+  outages: () => problems(OUTAGES),
+  primary: () => problems(PRIMARY_PROBLEMS),
+  coordinator: () => problems(COORDINATOR_PROBLEMS),
+  states: () => problems(STATES, stateOnScreen),
+  members: () => problems(MEMBER_PROBLEMS),
+  refusals: () => problems(REFUSALS),
+  servers: () => problems(SERVER_PROBLEMS),
+  bootstrap: () => problems(BOOTSTRAP_PROBLEMS),
+  forecasts: () => problems(FORECASTS),
+  risks: () => problems(RISKS),
+  events: () => {
+    const kinds = (topic: string, isInternal: boolean) =>
+      Object.entries(EVENTS).flatMap(([kind, row]) =>
+        row[0] === topic && row.length > 2 === isInternal ? code(kind) : [],
+      );
+    return table(
+      ["topic", "kinds", "internal kinds"],
+      TOPICS.map((topic) => [code(topic), kinds(topic, false).join(", "), kinds(topic, true).join(", ")]),
+    );
+  },
+  "operator-commands": () =>
+    table(
+      ["command", "fields", "what it does"],
+      Object.entries<CommandRow>(OPERATOR_COMMANDS).map(([name, { takes, summary }]) => [
+        code(name),
+        takes.map(code).join(", "),
+        summary,
+      ]),
+    ),
+  errors: () =>
+    table(
+      ["code", "status", "retryable", "title"],
+      Object.entries(ERRORS).map(([name, { status, retryable, title }]) => [
+        code(name),
+        String(status),
+        retryable ? "yes" : "",
+        title,
+      ]),
+    ),
+};
+
+const GENERATED = /<!-- generated: ([\w-]+) -->[^]*?<!-- end -->/g;
+const PAGES = globSync("docs/reference/*.md", { cwd: ROOT });
+const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
+
+test.each(PAGES)("%s is current", async (path) => {
+  const page = read(path).replaceAll(
+    GENERATED,
+    (_, name: string) => `<!-- generated: ${name} -->\n\n${PARTS[name]?.()}\n\n<!-- end -->`,
+  );
+  expect(page).not.toMatch(/\bundefined\b/);
+  await expect(page).toMatchFileSnapshot(join(ROOT, path));
+});
+
+test("every table has a page", () => {
+  const shown = PAGES.flatMap((path) => [...read(path).matchAll(GENERATED)].map(([, name]) => name));
+  expect(new Set(shown)).toEqual(new Set(Object.keys(PARTS)));
+});
