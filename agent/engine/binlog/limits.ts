@@ -13,6 +13,7 @@ const MIN_PACKET_BYTES = 1_048_576;
 const MIN_CLONE_PACKET_BYTES = 2_097_152;
 /** `mariadb-backup` reads all variables and the status with the server's defaults. */
 const MIN_BACKUP = { rows: 1_000, tableBytes: 1_048_576, memoryBytes: 16_777_216 };
+const MIN_RELAY_LOG_BYTES = 1_048_576;
 const MIN_EXAMINED_ROWS = 1_000;
 const MIN_STATEMENT_SECONDS = 1;
 
@@ -130,6 +131,12 @@ const LIMITS: readonly Limit[] = [
       isBroken: isBelow(MIN_CLONE_PACKET_BYTES),
       harm: "CLONE refuses to copy the server",
       wanted: "64M",
+    },
+    {
+      name: "relay_log_space_limit",
+      isBroken: isBelow(MIN_RELAY_LOG_BYTES),
+      harm: "a replica receives too slowly for a switch",
+      wanted: "0",
     },
     {
       name: "innodb_force_recovery",
