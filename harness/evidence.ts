@@ -5,7 +5,7 @@ import { join } from "node:path";
 const LOG_LINES = 30;
 const LOG_BYTES = 32_768;
 const LINE_LENGTH = 400;
-/** `run-1/db1-agent/state/guardian.log` is deepest. */
+/** `run-1/db1-agent/state/guardian.log` is the deepest. */
 const DEPTH = 4;
 /** A server's own files are many, and a database may call any of them a log. */
 const NOT_SEARCHED = new Set(["data", "kept", "node_modules"]);

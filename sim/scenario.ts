@@ -72,7 +72,7 @@ export const RIVAL_FAULTS = [
 export const DATA_FAULTS = ["data-restored"] as const;
 
 /**
- * An operator builds members again, restarts servers and cancels that. They have worlds of their own
+ * An operator rebuilds members, restarts servers and cancels that. They have worlds of their own
  * (`provisions-and-restarts`), and one seed in eight has them beside its other faults.
  */
 export const RENEWAL_FAULTS = ["operator-provision", "operator-restart", "operator-cancel"] as const;

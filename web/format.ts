@@ -30,11 +30,16 @@ export function bytes(count: number): string {
   return `${value.toFixed(unit === 0 || value >= 10 ? 0 : 1)} ${units[unit]}`;
 }
 
+/** `06:08:47`, in the visitor's time. */
+export function timeOfDay(wallMs: number): string {
+  return CLOCK.format(wallMs);
+}
+
 /** `06:08:47 UTC`, in the visitor's time; with the day when it is not today. */
 export function clock(wallMs: number, fraction = ""): string {
   const isToday = new Date(wallMs).toDateString() === new Date().toDateString();
   const zone = ZONE.formatToParts(wallMs).find(({ type }) => type === "timeZoneName")?.value ?? "";
-  return `${isToday ? "" : `${DAY.format(wallMs)}, `}${CLOCK.format(wallMs)}${fraction} ${zone}`;
+  return `${isToday ? "" : `${DAY.format(wallMs)}, `}${timeOfDay(wallMs)}${fraction} ${zone}`;
 }
 
 /** The same with milliseconds. */

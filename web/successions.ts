@@ -149,10 +149,10 @@ const CAUSES: Record<string, string> = {
 };
 
 const PROOFS: Record<string, string> = {
-  released: "its agent has confirmed that",
+  released: "confirmed by its agent",
   expired: "its lease has expired",
   revoked: "too few replicas acknowledge its commits",
-  asserted: "an operator vouches for that",
+  asserted: "asserted by an operator",
 };
 
 /** A step in words; null for an event that is none. */
@@ -173,7 +173,7 @@ function textOf({ kind, data }: EventLine): string | null {
     case "primary-fencing":
       return `${member} is told to stop writing`;
     case "reign-ended":
-      return `${member} writes no more: ${PROOFS[word(data["proof"])] ?? word(data["proof"])}`;
+      return `${member} can no longer write: ${PROOFS[word(data["proof"])] ?? word(data["proof"])}`;
     case "failover-started": {
       const cause = word(data["cause"]);
       return `${word(data["deposed"])} is replaced: ${CAUSES[cause] ?? cause}`;

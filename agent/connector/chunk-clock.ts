@@ -3,7 +3,7 @@
  * long as passing a small chunk on. So this one reads it a hundred times a second at most, and adds what has passed since by the
  * process's own clock.
  *
- * That one hangs while the machine sleeps. Then the wall clock tells: after a sleep the kernel sets it forward together with
+ * That one does not advance while the machine sleeps. Then the wall clock tells: after a sleep the kernel sets it forward together with
  * the boot clock.
  */
 

@@ -1,10 +1,11 @@
 import type { EventLine } from "#shared/protocol/api.ts";
 import { followEvents } from "#shared/protocol/follow-events.ts";
-import { passes, TOPICS } from "#shared/protocol/event-filter.ts";
+import { type EventFilter, passes, TOPICS } from "#shared/protocol/event-filter.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 import { eventLogOf } from "../event-stream.ts";
 import { withProgress } from "../progress.ts";
 import { renderEvent, renderSentence } from "../render/events.ts";
+import { plain } from "../render/text.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, type CommandSpec, type Call } from "./command.ts";
 import { expectNoOperands, optionText, parseValue, parseNames } from "./operands.ts";
@@ -18,13 +19,13 @@ export const EVENTS: CommandSpec = {
   details: [
     "On a terminal each event is a sentence, and the steps of the protocol are left out.",
     "In a pipe or file all events are printed: number, time, kind, then key=value. With --json: one event a line.",
-    "A TIME is an age such as 15min, or a time such as '2026-12-27 03:00', which is in UTC unless it names an offset.",
+    "--since and --until take an age (15min) or a time (03:00, '2026-12-27 03:00'), in UTC unless it names an offset.",
   ],
   example: "events --since 2h --member db1 --kind failover",
   options: [
     { flags: "--since <time>", summary: "only events from then on" },
     { flags: "--until <time>", summary: "only events up to then" },
-    { flags: "--member <names>", summary: "only events about these hosts, between commas" },
+    { flags: "--member <names>", summary: "only events about these hosts, separated by commas" },
     { flags: "--kind <kinds>", summary: `only these kinds, their first words, or topics: ${TOPICS.join(", ")}` },
     { flags: "--by <person>", summary: "only what was done with the token of this label or id, or by admin" },
     { flags: "--all", summary: "with sentences: also the steps of the protocol" },
@@ -35,12 +36,41 @@ export const EVENTS: CommandSpec = {
   run: async (call, session) => {
     expectNoOperands(call, EVENTS);
     const after = parseValue("count", optionText(call, "after") ?? "0", "--after");
-    const print = printerFor(call, session);
+    const unseen = namesIn(call);
+    const printWanted = printerFor(call, session);
+    const print: Printer = (events) => {
+      for (const [name, filter] of unseen) if (events.some((event) => passes(event, filter))) unseen.delete(name);
+      return printWanted(events);
+    };
     const { reached, count } = await printAll(session, after, print);
-    if (call.options["follow"]) await follow(session, reached, print);
-    else if (count === 0 && session.screen.isTerminal && !session.json) session.screen.note("No event matches.\n");
+    if (call.options["follow"]) await follow(session, reached, printWanted);
+    else if (session.screen.isTerminal && !session.json) {
+      if (count === 0) session.screen.note("No event matches.\n");
+      for (const name of unseen.keys()) session.screen.note(`The log has nothing for ${name}: check the spelling.\n`);
+    }
   },
 };
+
+/** Each name that was typed, with the filter for it alone: a typing error must not look like a quiet night. */
+function namesIn(call: Call): Map<string, EventFilter> {
+  const by = optionText(call, "by");
+  const names = new Map<string, EventFilter>(by === undefined ? [] : [[`--by ${plain(by)}`, { by }]]);
+  for (const member of membersIn(call)) names.set(`--member ${member}`, { members: [member] });
+  for (const kind of kindsIn(call)) if (!isTopic(kind)) names.set(`--kind ${plain(kind)}`, { kinds: [kind] });
+  return names;
+}
+
+function membersIn(call: Call): readonly string[] {
+  return parseNames(optionText(call, "member"), "a name in --member");
+}
+
+function kindsIn(call: Call): string[] {
+  return parseValue("list", optionText(call, "kind")?.toLowerCase() ?? "", "--kind");
+}
+
+function isTopic(kind: string): boolean {
+  return TOPICS.some((topic) => topic === kind);
+}
 
 /** Prints those that were asked for, and returns how many. */
 type Printer = (events: readonly EventLine[]) => number;
@@ -49,13 +79,13 @@ function printerFor(call: Call, session: Session): Printer {
   const format = optionText(call, "format")?.toLowerCase() ?? (session.screen.isTerminal ? "text" : "raw");
   if (format !== "text" && format !== "raw") throw failure("usage", `--format is '${format}'`, "give text or raw");
   const isText = format === "text" && !session.json;
-  const kinds = parseValue("list", optionText(call, "kind")?.toLowerCase() ?? "", "--kind");
+  const kinds = kindsIn(call);
   // Whoever names a kind wants it, internal or not.
-  const isNamed = kinds.some((kind) => !TOPICS.some((topic) => topic === kind));
+  const isNamed = !kinds.every(isTopic);
   const filter = {
     sinceWallMs: parseTime(optionText(call, "since"), "--since"),
     untilWallMs: parseTime(optionText(call, "until"), "--until"),
-    members: parseNames(optionText(call, "member"), "a name in --member"),
+    members: membersIn(call),
     kinds,
     by: optionText(call, "by"),
     withoutInternal: isText && !isNamed && call.options["all"] !== true,

@@ -1,9 +1,9 @@
 /**
  * Three clocks of one host, read together. An agent counts its own right to write by the clock that has advanced most,
- * and another member's by the one that has advanced least. A clock that hung or was set then errs safely.
+ * and another member's by the one that has advanced least. A clock that did not advance or was set then errs safely.
  */
 export interface Clocks {
-  /** Monotonic, the same for all processes of the host; hangs while the machine sleeps. */
+  /** Monotonic, the same for all processes of the host; does not advance while the machine sleeps. */
   monoMs: number;
   /** Since the kernel booted, sleep included. */
   bootMs: number;

@@ -166,7 +166,8 @@ export type Settings = { [Key in keyof typeof ROWS]: ValueOf<(typeof ROWS)[Key][
 
 export const SETTINGS: Readonly<Record<keyof Settings, SettingRow>> = ROWS;
 export const SETTING_KEYS = Object.keys(ROWS) as (keyof Settings)[];
-export const DEFAULT_SETTINGS = Object.fromEntries(SETTING_KEYS.map((key) => [key, ROWS[key].default])) as Settings;
+const DEFAULTS: object = Object.fromEntries(SETTING_KEYS.map((key) => [key, ROWS[key].default]));
+export const DEFAULT_SETTINGS = DEFAULTS as Settings;
 
 /** The name as it is typed: `auto_rejoin` for `autoRejoin`. */
 export function typedName(key: string): string {

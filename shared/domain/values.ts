@@ -3,6 +3,9 @@
 /** As in PostgreSQL, a kB has 1024 bytes. */
 const BYTES = {
   b: 1,
+  k: 2 ** 10,
+  m: 2 ** 20,
+  g: 2 ** 30,
   kb: 2 ** 10,
   mb: 2 ** 20,
   gb: 2 ** 30,

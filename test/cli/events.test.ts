@@ -127,6 +127,7 @@ describe("`events`", () => {
     ["events --member DB1", ["One."]],
     ["events --by 'anna b' --format raw", ['operator-command by="operator:k1:Anna B"']],
     ["events --since 5min", ["No event matches."]],
+    ["events --member db1,db9", ["One.", "The log has nothing for --member db9: check the spelling."]],
     ["events --since 15", [expect.stringContaining("--since is '15'"), expect.stringContaining("such as 15min")]],
   ])("on a terminal, `%s` prints %j", async (line, lines) => {
     expect(await printed(line, true)).toEqual(lines);

@@ -559,8 +559,8 @@ describe("settings", () => {
       "ttl_ms is now 20000\npoll_ms is now 6000\n",
     );
     expect(api.requests).toEqual(['PATCH /v1/dataservices/alpha/settings {"ttlMs":20000,"pollMs":6000}']);
-    api.override = () => refuse("invalid-settings", "pollMs: then ttlMs, which is 5000, cannot stand");
-    expect((await run(["set", "poll_ms", "6000"])).err).toContain("poll_ms: then ttl_ms, which is 5000, cannot stand");
+    api.override = () => refuse("invalid-settings", "pollMs: this conflicts with ttlMs, which is 5000");
+    expect((await run(["set", "poll_ms", "6000"])).err).toContain("poll_ms: this conflicts with ttl_ms, which is 5000");
   });
 });
 

@@ -14,6 +14,7 @@ test.each<[ValueType, string, Value | null]>([
   ["duration", "999999999999999d", null],
   ["duration", "", null],
   ["size", "10MB", 10_485_760],
+  ["size", "10M", 10_485_760],
   ["size", "1.5kib", 1_536],
   ["size", "5s", null],
   ["count", "3", 3],

@@ -27,7 +27,7 @@ describe("a succession", () => {
       withoutPrimaryMs: 241,
     });
     expect(failover?.steps.map(({ atMs, text }) => `${atMs} ${text}`)).toEqual([
-      "0 db1 writes no more: its agent has confirmed that",
+      "0 db1 can no longer write: confirmed by its agent",
       "0 db1 is replaced: its server has died",
       "0 Replicas are compared: db2, db3",
       "0 db2 fetches the last changes from db1",
@@ -49,7 +49,7 @@ describe("a succession", () => {
       "possible: New connections wait",
       "impossible: Sessions on db1 are ended",
       "impossible: The successor receives the last transactions",
-      "impossible: db1 writes no more: its agent has confirmed that",
+      "impossible: db1 can no longer write: confirmed by its agent",
       "impossible: db2 is promoted, in epoch 2",
       "possible: db2 accepts writes",
       "possible: The old primary is back as a replica",
@@ -65,7 +65,7 @@ describe("a succession", () => {
     expect(failover).toMatchObject({ beganWallMs: 4_000, withoutPrimaryMs: 6_200, isAtMost: true });
     expect(failover?.steps.map(({ atMs, text, writes }) => `${atMs} ${text} ${writes}`)).toEqual([
       "0 db1 is heard for the last time unknown",
-      "6000 db1 writes no more: its lease has expired impossible",
+      "6000 db1 can no longer write: its lease has expired impossible",
       "6000 db1 is replaced: its host is silent impossible",
       "6200 db2 accepts writes possible",
     ]);

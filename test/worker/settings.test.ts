@@ -55,12 +55,12 @@ describe("settings", () => {
     await createService();
     const before = await stored();
     expect(await refusedWith(await change({ budget: 0 }), "invalid-settings")).toBe(
-      "budget: 0 cannot stand: use at least 1",
+      "budget: 0 is invalid: use at least 1",
     );
-    expect(await refusedWith(await change({ ttlMs: 2_000 }), "invalid-settings")).toMatch(/^ttlMs: 2000 cannot stand/);
+    expect(await refusedWith(await change({ ttlMs: 2_000 }), "invalid-settings")).toMatch(/^ttlMs: 2000 is invalid/);
     // The setting that is changed may be fine by itself.
     expect(await refusedWith(await change({ pollMs: 4_000 }), "invalid-settings")).toMatch(
-      /^pollMs: then ttlMs, which is 5000, cannot stand. For ttlMs use more than 7500/,
+      /^pollMs: this conflicts with ttlMs, which is 5000. For ttlMs use more than 7500/,
     );
     expect(await refusedWith(await change({ pollMs: 1_200 }), "invalid-settings")).toContain("suspicionMs");
     expect(await refusedWith(await change({ frobnicate: 1 }), "invalid-request")).toContain("frobnicate");

@@ -3,7 +3,7 @@ import { useEffect, useRef, useState } from "hono/jsx/dom";
 import uPlot from "uplot";
 import type { LogUnit } from "#shared/domain/position.ts";
 import type { Sample } from "#shared/protocol/api.ts";
-import { bytes, clock, duration } from "../format.ts";
+import { bytes, clock, duration, timeOfDay } from "../format.ts";
 import { logGrowth, successionTimes } from "../series.ts";
 
 const HEIGHT_PX = 170;
@@ -167,10 +167,7 @@ function optionsOf(element: HTMLElement, { lines, format, marks, point }: Drawn)
 /** `14:05`, and with seconds where the ticks are closer than a minute. */
 function timeOf(stepSeconds: number): (seconds: number) => string {
   const length = stepSeconds < 60 ? "HH:MM:SS".length : "HH:MM".length;
-  return (seconds) =>
-    clock(seconds * 1_000)
-      .slice(-"HH:MM:SS".length)
-      .slice(0, length);
+  return (seconds) => timeOfDay(seconds * 1_000).slice(0, length);
 }
 
 /** A dashed line where the primary changed. */

@@ -71,7 +71,7 @@ function Member({ datasource, status, ask }: TopologyProps & { datasource: Datas
       </header>
       <dl>
         {figuresOf(datasource, status).map(([name, value]) => (
-          <div key={name}>
+          <div key={name} class={name === "Address" ? "whole-row" : undefined}>
             <dt>{name}</dt>
             <dd>{value}</dd>
           </div>

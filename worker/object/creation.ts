@@ -40,7 +40,7 @@ export function refuseCreation(create: Create): Refused | null {
   }
   const [problem] = checkSettings(settingsOf(create));
   return problem
-    ? refuse("invalid-settings", `settings.${problem.key}: ${problem.value} cannot stand: ${problem.remedy}`)
+    ? refuse("invalid-settings", `settings.${problem.key}: ${problem.value} is invalid: ${problem.remedy}`)
     : null;
 }
 
@@ -84,9 +84,9 @@ export function refuseSettingsChange(durable: DurableState, change: SettingsChan
   const problem = problemsOf(settingsAfter(durable.settings, change)).find(isNew);
   if (!problem) return null;
   const { key, value, remedy } = problem;
-  if (Object.hasOwn(change, key)) return refuse("invalid-settings", `${key}: ${value} cannot stand: ${remedy}`);
+  if (Object.hasOwn(change, key)) return refuse("invalid-settings", `${key}: ${value} is invalid: ${remedy}`);
   const changed = Object.keys(change).join(", ");
-  return refuse("invalid-settings", `${changed}: then ${key}, which is ${value}, cannot stand. For ${key} ${remedy}`);
+  return refuse("invalid-settings", `${changed}: this conflicts with ${key}, which is ${value}. For ${key} ${remedy}`);
 }
 
 function problemsOf(settings: Settings): SettingProblem[] {

@@ -72,7 +72,7 @@ export const COORDINATOR_PROBLEMS = {
     detail: ({ awaited }) =>
       `The coordinator was moved or told to take over. Nothing fails over until it has heard ${listed(awaited)}.`,
     remedy: () =>
-      say`Give their agents its address, and restart them. If they are lost and no other coordinator runs, type ${rex("takeover --force")}.`,
+      say`Give each of these agents its address, and restart it. If these members are lost and no other coordinator runs, type ${rex("takeover --force")}.`,
     note: "The primary keeps writing. Routers need the new address too.",
   }),
   "coordinator-superseded": coordinator({
@@ -87,7 +87,7 @@ export const COORDINATOR_PROBLEMS = {
     remedy: ({ awaited }) =>
       awaited.length === 0
         ? ""
-        : say`Start their agents. If their servers are dead for certain, type ${rex("restored --force")}.`,
+        : say`Start the agent there. If no server can be running there, type ${rex("restored --force")}.`,
     note: "The primary keeps writing. If it fails, nobody replaces it.",
   }),
   "coordinator-restored": coordinator({

@@ -88,7 +88,7 @@ export const OUTAGES = {
   "members-awaited": outage({
     detail: ({ awaited, bootWaitMs }) =>
       `All members were down at once, and ${listed(awaited)} may hold writes that nobody else has: waiting for ${bootWaitMs / 1_000} s at most.`,
-    remedy: ({ awaited }) => say`Start ${listed(awaited)}. To continue without, type ${FAILOVER}.`,
+    remedy: ({ awaited }) => say`Start ${listed(awaited)}. To stop waiting, type ${FAILOVER}.`,
     note: "After a power failure, the first member that is back may lack the last commits. The wait is `boot_wait_ms`.",
   }),
   "not-automatic": outage({
@@ -143,7 +143,7 @@ export const OUTAGES = {
         : `${mayHoldMore(awaited)}.`,
     remedy: ({ awaited, policy }) => {
       if (awaited.length === 0) return policy === "automatic" ? "" : TYPE_FAILOVER();
-      return say`Start ${listed(awaited)}. To continue without, and lose what only they hold, type ${FORCED}.`;
+      return say`Start ${listed(awaited)}. To stop waiting, and lose the writes that no other member has, type ${FORCED}.`;
     },
     note: "With synchronous durability, a commit may exist on that member alone.",
   }),

@@ -1,4 +1,4 @@
-/** Operators build members again, restart servers, cancel that, and take a dataservice through `pg_upgrade`. */
+/** Operators rebuild members, restart servers, cancel that, and take a dataservice through `pg_upgrade`. */
 import { describe, expect, test } from "vitest";
 import { copyText, copyProgressValue, copyLeftMs, parseCopyProgress } from "#shared/domain/copy-progress.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";

@@ -124,7 +124,7 @@ test("after a power failure the first to boot does not succeed while another hol
     const { stdout, stderr } = await cluster.rex(["ls"]);
     const screen = (stdout + stderr).replaceAll(/\s+/g, " ");
     expect(screen).toContain("db1 and db3 may hold writes that nobody else has");
-    expect(screen).toContain("Start db1 and db3. To continue without, type `failover`.");
+    expect(screen).toContain("Start db1 and db3. To stop waiting, type `failover`.");
     await Promise.all([db1.startAgent(), db3.startAgent()]);
     await cluster.untilPrimary({ afterEpoch: 1 });
     expect(await ask(cluster.connectorPort, "select n from kept")).toEqual([{ n: 1 }]);

@@ -180,7 +180,7 @@ test("a statement ends when its connection is given up, and leaves the next conn
 });
 
 // Spec: FREEZE-1
-test("transactions that are across files of the relay log outlive a restart of the replica", async () => {
+test("transactions that span files of the relay log outlive a restart of the replica", async () => {
   for (const step of ["STOP SLAVE", "SET GLOBAL max_relay_log_size = 4096", "START SLAVE IO_THREAD"])
     await sql(1, step);
   const large = `INSERT INTO ${CLIENT}.kept (said) SELECT REPEAT('x', 9000) FROM ${CLIENT}.seq_1_to_3`;

@@ -32,7 +32,7 @@ export interface Place {
 
 /** So much is read within moments. */
 const SOON_READ_BYTES = 8 * 1_048_576;
-/** How far the places are apart that are remembered. */
+/** How far apart the places are that are remembered. */
 const PLACES_APART_BYTES = 1_048_576;
 
 export class NewestFile<Held> {

@@ -1,5 +1,5 @@
 /**
- * The directories of the server's Unix sockets: the operator's and the agent's. They usually are in `/run`, which is
+ * The directories of the server's Unix sockets: the operator's and the agent's. They are usually in `/run`, which is
  * empty after a reboot. Then they are created again as Debian's package creates them.
  */
 import { execFileSync, spawnSync } from "node:child_process";
