@@ -399,8 +399,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "SWITCH-2",
     what: "a connector that holds says it is online",
     file: LISTENER,
-    search: 'return this.#courses().length > 0 || this.#isLettingIn() ? "online" : "on-hold";',
-    replace: 'return this.#courses().length >= 0 ? "online" : "on-hold";',
+    search: 'return this.#destinations().length > 0 || this.#isLettingIn() ? "online" : "on-hold";',
+    replace: 'return this.#destinations().length >= 0 ? "online" : "on-hold";',
     ...BY_CONNECTOR,
   },
   {

@@ -259,7 +259,7 @@ export class SlotKeeper {
       const isInTheWay = copiesSlots && isForFailover;
       if (!isActive && former.has(name) && (foreignSlots === "drop" || isInTheWay)) await this.#drop(ask, name);
       else if (!isActive && heldBytes >= (inRecovery ? SEGMENT_BYTES : Math.max(SEGMENT_BYTES, freeBytes))) {
-        const what = `${isLogical ? "logical" : "physical"} slot ${name} holds back ${inMib(heldBytes)} MiB of the log`;
+        const what = `${isLogical ? "logical" : "physical"} slot ${name} holds back ${inMib(heldBytes)} MiB of WAL`;
         troubles.push(problemReport("slot-holds-log", what, [name]));
       }
     }
