@@ -24,7 +24,7 @@ const loader = readFileSync(join(ROOT, "cli", "commands", "process.ts"), "utf8")
     const name = basename(dirname(source));
     if (name in entryPoints) throw new Error(`two bundles would be called ${name}: ${entryPoints[name]}, ${source}`);
     entryPoints[name] = source;
-    bundles.set(source, `../../cli/${name}.cjs`);
+    bundles.set(source, `./${name}.cjs`);
   }
   return JSON.stringify(bundles.get(source));
 });

@@ -95,7 +95,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(await db2.engine.fence(STOP)).toEqual(OK);
     db2.sh(
       `mkdir disk; cd data; mv ${Object.values(OUTSIDE[kind])
-        .map((files) => `../${files}`)
+        .map((files) => `./${files}`)
         .join(" ")} ../disk`,
     );
     const lines = Object.keys(OUTSIDE[kind]).map((option) => `${option} = ${db2.home}/disk`);
