@@ -18,6 +18,7 @@ export class WritingClients {
   readonly perWrite: Journal = { acks: [], errors: [] };
   readonly kept: Journal = { acks: [], errors: [] };
   readonly #port: number;
+  readonly #everyMs: number;
   readonly #deadlineMs: number;
   readonly #underWay = new Set<Promise<void>>();
   #lastNumber = 0;
@@ -31,11 +32,18 @@ export class WritingClients {
 
   /**
    * `holdTimeoutMs` is the connector's: an attempt waits somewhat longer than the connector may hold it. `writers` is
-   * the number of kept sessions that write without a pause; null means one that pauses.
+   * the number of kept sessions that write without a pause; null means one that pauses. `everyMs` paces the others.
    */
-  constructor(options: { connectorPort: number; holdTimeoutMs: number; writers?: number | null; database?: Database }) {
+  constructor(options: {
+    connectorPort: number;
+    holdTimeoutMs: number;
+    writers?: number | null;
+    everyMs?: number;
+    database?: Database;
+  }) {
     this.#database = options.database ?? POSTGRES;
     this.#writers = options.writers ?? null;
+    this.#everyMs = options.everyMs ?? EVERY_MS;
     this.#port = options.connectorPort;
     this.#deadlineMs = options.holdTimeoutMs + 5_000;
   }
@@ -43,8 +51,8 @@ export class WritingClients {
   /** Creates the table and begins to write. */
   async start(): Promise<void> {
     await withClient(this.#database, this.#where, (client) => client.query(this.#database.sql.createWrites));
-    this.#timer = setInterval(() => this.#attempt(), EVERY_MS);
-    const everyMs = this.#writers === null ? EVERY_MS : 0;
+    this.#timer = setInterval(() => this.#attempt(), this.#everyMs);
+    const everyMs = this.#writers === null ? this.#everyMs : 0;
     this.#keeper = Promise.all(Array.from({ length: this.#writers ?? 1 }, () => this.#keepWriting(everyMs)));
   }
 

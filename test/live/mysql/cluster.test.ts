@@ -8,6 +8,8 @@ import { until } from "../../../harness/until.ts";
 
 const WRITES_MS = 60_000;
 const POLL_EVERY_MS = 20;
+/** On a busy machine a replica applies fewer than 100 transactions a second, and no switch goes to one that stays behind. */
+const WRITE_EVERY_MS = 100;
 
 let stage: Stage;
 let cluster: RealCluster;
@@ -18,7 +20,7 @@ beforeAll(async () => {
   cluster = await stage.cluster();
   await cluster.untilOnline();
   const { connectorPort, database } = cluster;
-  clients = new WritingClients({ connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS, database });
+  clients = new WritingClients({ connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS, database, everyMs: WRITE_EVERY_MS });
   await clients.start();
 });
 
