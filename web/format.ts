@@ -2,6 +2,7 @@
 import { positionNumber, unitOf, type EngineName, type Position } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
+import { hostAndPort } from "#shared/domain/names.ts";
 
 const CLOCK = new Intl.DateTimeFormat(undefined, {
   hour: "2-digit",
@@ -59,8 +60,7 @@ export function figuresOf(datasource: DatasourceStatus, status: Status): [string
     ],
     ["Position", position ? placeOf(position) : "unknown"],
   ];
-  if (endpoint)
-    figures.push(["Address", `${endpoint.host.includes(":") ? `[${endpoint.host}]` : endpoint.host}:${endpoint.port}`]);
+  if (endpoint) figures.push(["Address", hostAndPort(endpoint.host, endpoint.port)]);
   if (manager.state === "stopped") figures.unshift(["Agent", "not reporting"]);
   if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : duration(latencyMs)]);
   if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);

@@ -9,6 +9,7 @@ import type { EngineCheck } from "../engine/engine.ts";
 import { warning, well } from "../engine/check-result.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
 import { checkClock } from "./clock.ts";
+import { hostAndPort } from "#shared/domain/names.ts";
 
 const TIMEOUT_MS = 2_000;
 
@@ -21,7 +22,7 @@ export async function checkPeers(view: HostView | null): Promise<EngineCheck[]> 
 
 async function checkPeer(member: string, { host, port }: Endpoint): Promise<EngineCheck[]> {
   const name = `agent of ${member}`;
-  const address = `${host.includes(":") ? `[${host}]` : host}:${port}`;
+  const address = hostAndPort(host, port);
   const sentMs = Date.now();
   try {
     const response = await fetch(`http://${address}/`, {

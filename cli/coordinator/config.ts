@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { hostname } from "node:os";
+import { hostAndPort } from "#shared/domain/names.ts";
 
 export interface ServeOptions {
   host: string;
@@ -26,7 +27,7 @@ export interface ServeOptions {
  */
 export function capnpConfig({ host, port, objects, place, allowInsecureWebhooks }: ServeOptions): string {
   const reachable = allowInsecureWebhooks ? '["public", "private"]' : '["public"]';
-  const address = `${host.includes(":") ? `[${host}]` : host}:${port}`;
+  const address = hostAndPort(host, port);
   return `using Workerd = import "/workerd/workerd.capnp";
 
 const config :Workerd.Config = (

@@ -22,6 +22,7 @@ import { CannotStart, capnpConfig, placeOf } from "./config.ts";
 import { secretsOf, type Secrets } from "./secrets.ts";
 import { makeFolder, makeLock, writeWhole } from "./whole-file.ts";
 import { isLocked, serve, stop, type Serving } from "./workerd.ts";
+import { hostAndPort } from "#shared/domain/names.ts";
 
 const START_MS = 15_000;
 const BUILD_MS = 120_000;
@@ -72,7 +73,7 @@ async function prepare(folder: string, { host, port }: CoordinatorOptions): Prom
 /** Spec: ID-8 */
 async function start(folder: string, { host, port }: CoordinatorOptions, secrets: Secrets): Promise<Serving> {
   const serving = await serveFromScratch(folder, { host, port }, secrets);
-  const url = `http://${host.includes(":") ? `[${host}]` : host}:${serving.port}`;
+  const url = `http://${hostAndPort(host, serving.port)}`;
   try {
     await mustAnswer(`${url}/healthz`);
     const content = `${JSON.stringify({ pid: serving.child.pid, url })}\n`;

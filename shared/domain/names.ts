@@ -27,3 +27,8 @@ export function isName(text: string): boolean {
 export function isKnownToFirstAgents(name: string): boolean {
   return FIRST_PATTERN.test(name);
 }
+
+/** `db1:5432`, and `[::1]:5432` for an IPv6 address. */
+export function hostAndPort(host: string, port: number): string {
+  return `${host.includes(":") ? `[${host}]` : host}:${port}`;
+}
