@@ -7,7 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { SetupError, systemctl, textOf, unitIs, writeFile, type Change } from "./changes.ts";
 import type { Host } from "./host.ts";
 import type { Plan } from "./setup.ts";
-import { coordinatorUnit, COORDINATOR_STATE, COORDINATOR_UNIT } from "./units.ts";
+import { coordinatorUnit, COORDINATOR_STATE, COORDINATOR_UNIT } from "./coordinator-unit.ts";
 
 const POLL_EVERY_MS = 100;
 const ANSWER_MS = 5_000;

@@ -1,6 +1,7 @@
 /** The texts of the service units. docs/internals/decisions/0033 gives the reasons. */
 import type { Host } from "./host.ts";
 import { agentFile } from "./host.ts";
+import { quoted, text } from "./unit-syntax.ts";
 
 export const AGENT_UNIT = "interrex-agent.service";
 /** Stops the server in good order when its host shuts down. */
@@ -8,9 +9,6 @@ export const SHUTDOWN_UNIT = "interrex-shutdown.service";
 /** Passes the server's start to the agent when the dataservice is founded. */
 export const TAKEOVER_PATH = "interrex-takeover.path";
 export const TAKEOVER_UNIT = "interrex-takeover.service";
-
-export const COORDINATOR_UNIT = "interrex-coordinator.service";
-export const COORDINATOR_STATE = "/var/lib/interrex-coordinator";
 
 const HEAD = [
   "# Written by `rex agent setup`, taken away by `rex agent remove`.",
@@ -132,50 +130,4 @@ export function takeoverUnit(host: Host): string {
     "Type=oneshot",
     `ExecStart=${[host.node, host.rex, "agent", "setup", "--apply"].map(quoted).join(" ")}`,
   ]);
-}
-
-const FIRST_OPEN_PORT = 1_024;
-
-/** systemd creates an account for it, and a directory that belongs to that account. */
-export function coordinatorUnit(host: Host, { port, host: address }: { port: number; host: string }): string {
-  const words = ["coordinator", "--data", COORDINATOR_STATE, "--port", String(port), "--host", address];
-  // Only with this may an account other than root listen there.
-  const rights = port < FIRST_OPEN_PORT ? "CAP_NET_BIND_SERVICE" : "";
-  return text([
-    "# Written by `rex coordinator setup`.",
-    ...HEAD.slice(1),
-    "[Unit]",
-    "Description=Interrex coordinator",
-    "Wants=network-online.target",
-    "After=network-online.target",
-    "StartLimitIntervalSec=0",
-    "",
-    "[Service]",
-    `ExecStart=${[host.node, host.rex, ...words].map(quoted).join(" ")}`,
-    "Restart=always",
-    "RestartSec=500ms",
-    "DynamicUser=yes",
-    "StateDirectory=interrex-coordinator",
-    "StateDirectoryMode=0700",
-    "LimitNOFILE=65536",
-    "ProtectHome=read-only",
-    "PrivateDevices=yes",
-    "ProtectKernelTunables=yes",
-    "ProtectControlGroups=yes",
-    `CapabilityBoundingSet=${rights}`,
-    `AmbientCapabilities=${rights}`,
-    "",
-    "[Install]",
-    "WantedBy=multi-user.target",
-  ]);
-}
-
-/** Quotes a word of a command line, in which `%` and `$` have a meaning of their own. */
-function quoted(word: string): string {
-  const plain = word.replaceAll("%", "%%").replaceAll("$", "$$$$");
-  return /^[\w./%$:@+-]+$/.test(plain) ? plain : `"${plain.replaceAll(/(["\\])/g, "\\$1")}"`;
-}
-
-function text(lines: string[]): string {
-  return `${lines.join("\n")}\n`;
 }

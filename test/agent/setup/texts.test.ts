@@ -8,6 +8,7 @@ import { readConfig } from "../../../agent/config.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues } from "../../../agent/setup/config-text.ts";
 import { filesOf, giveSettingsBack } from "../../../agent/engine/postgres/setup/remove.ts";
 import * as units from "../../../agent/setup/units.ts";
+import { COORDINATOR_UNIT, coordinatorUnit } from "../../../agent/setup/coordinator-unit.ts";
 import { settle } from "../../../agent/engine/postgres/files/configuration.ts";
 import { REX } from "../../../harness/rex.ts";
 import { fileHost, type FileHost } from "./fixtures.ts";
@@ -86,7 +87,7 @@ describe("the units", () => {
       [units.SHUTDOWN_UNIT]: units.shutdownUnit(server),
       [units.TAKEOVER_PATH]: units.takeoverPath(facts),
       [units.TAKEOVER_UNIT]: units.takeoverUnit(files),
-      [units.COORDINATOR_UNIT]: units.coordinatorUnit(files, { port: 443, host: "127.0.0.1" }),
+      [COORDINATOR_UNIT]: coordinatorUnit(files, { port: 443, host: "127.0.0.1" }),
     };
     mkdirSync(files.units, { recursive: true });
     const paths = Object.entries(texts).map(([name, text]) => {
