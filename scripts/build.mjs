@@ -8,6 +8,7 @@ if (hasBundler()) {
   await import("./build/agent.mjs");
   await import("./build/worker.mjs");
   await import("./build/cli.mjs");
+  await import("./build/notices.mjs");
 } else {
   process.stderr.write("Nothing is bundled, and agents start more slowly: that needs the development packages.\n");
   // A checkout runs from its sources, but a package has nothing else.

@@ -5,7 +5,7 @@
 import { mkdirSync, mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import * as esbuild from "esbuild";
-import { FOR_NODE, binlogApart } from "./options.mjs";
+import { FOR_NODE, binlogApart, listingInputs } from "./options.mjs";
 import { BUNDLE, isBundleFresh, ROOT, SOURCES, stateOf } from "../bundled.mjs";
 
 /** The source of each bundle, by its name. */
@@ -34,7 +34,7 @@ async function build() {
     const { metafile } = await esbuild.build({
       ...FOR_NODE,
       entryPoints: ENTRY_POINTS,
-      plugins: [binlogApart("./binlog.cjs")],
+      plugins: [binlogApart("./binlog.cjs"), listingInputs("agent")],
       outdir: folder,
       metafile: true,
     });

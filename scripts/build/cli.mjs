@@ -2,10 +2,10 @@
  * Bundles the console into dist/cli for the package, because Node runs no TypeScript below node_modules. A checkout
  * runs the sources. Plain JavaScript: `node scripts/build/cli.mjs`.
  */
-import { readFileSync, rmSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import * as esbuild from "esbuild";
-import { FOR_NODE, binlogApart } from "./options.mjs";
+import { FOR_NODE, binlogApart, listingInputs, writeWhole } from "./options.mjs";
 
 const ROOT = FOR_NODE.absWorkingDir;
 /** The console loads the long-running parts on demand, each from a constant that holds its path. */
@@ -33,12 +33,13 @@ const missed = /(?<!from )"[^"]*\.ts"/.exec(loader);
 if (missed) throw new Error(`cli/commands/process.ts: ${missed[0]} must be a constant of its own to be in the package`);
 
 const outdir = join(ROOT, "dist", "cli");
-rmSync(outdir, { recursive: true, force: true });
-await esbuild.build({
+const { outputFiles } = await esbuild.build({
   ...FOR_NODE,
   entryPoints,
   outdir,
+  write: false,
   plugins: [
+    listingInputs("cli"),
     binlogApart("../agent/binlog.cjs"),
     {
       name: "loader",
@@ -47,3 +48,8 @@ await esbuild.build({
     },
   ],
 });
+// Another process may be packing these files.
+for (const { path, contents } of outputFiles) writeWhole(path, contents);
+for (const name of readdirSync(outdir)) {
+  if (name.endsWith(".cjs") && !(basename(name, ".cjs") in entryPoints)) rmSync(join(outdir, name), { force: true });
+}

@@ -1,5 +1,6 @@
 /** What the bundles have in common. Plain JavaScript, for the Node that packs and installs: 20 or newer. */
-import { join } from "node:path";
+import { mkdirSync, renameSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { ROOT } from "../bundled.mjs";
 import { readdir, stat } from "node:fs/promises";
 
@@ -29,6 +30,32 @@ export const FOR_NODE = {
 export function binlogApart(path) {
   const resolve = ({ kind }) => (kind === "dynamic-import" ? { path, external: true } : null);
   return { name: "binlog", setup: (build) => build.onResolve({ filter: /\/binlog-engines\.ts$/ }, resolve) };
+}
+
+/** For each build, a list of the npm packages that it has read, by their folders. */
+export const INPUTS = join(ROOT, "dist", "inputs");
+
+/** Writes that list, from which the licence notices are made. */
+export function listingInputs(name) {
+  const setup = (build) => {
+    build.initialOptions.metafile = true;
+    build.onEnd(({ metafile }) => {
+      if (!metafile) return;
+      const folders = Object.keys(metafile.inputs).flatMap(
+        (path) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path) ?? [],
+      );
+      writeWhole(join(INPUTS, `${name}.json`), JSON.stringify([...new Set(folders)]));
+    });
+  };
+  return { name: "inputs", setup };
+}
+
+/** No process can read half of the file. */
+export function writeWhole(path, content) {
+  mkdirSync(dirname(path), { recursive: true });
+  const unfinished = `${path}.${process.pid}`;
+  writeFileSync(unfinished, content);
+  renameSync(unfinished, path);
 }
 
 /** Whether the file at `path` is there, and newer than all that is below `sources`. */

@@ -4,13 +4,20 @@
  * from. Plain JavaScript: `node scripts/build/web.mjs`.
  */
 import { createHash } from "node:crypto";
-import { mkdir, rename, writeFile } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import * as esbuild from "esbuild";
 import { ROOT } from "../bundled.mjs";
-import { isNewer } from "./options.mjs";
+import { isNewer, listingInputs, writeWhole } from "./options.mjs";
 
-const SOURCES = ["web", "shared/domain", "shared/protocol", "cli/render", "cli/stream-text.ts", "package-lock.json"];
+const SOURCES = [
+  "web",
+  "shared/domain",
+  "shared/protocol",
+  "cli/render",
+  "cli/stream-text.ts",
+  "package-lock.json",
+  "scripts/build",
+];
 const PAGE = join(ROOT, "dist", "web", "page.js");
 
 async function build() {
@@ -27,6 +34,7 @@ async function build() {
     jsxImportSource: "hono/jsx/dom",
     tsconfigRaw: {},
     legalComments: "none",
+    plugins: [listingInputs("web")],
     logLevel: "warning",
   });
   const textOf = (name) => outputFiles.find(({ path }) => path.endsWith(name)).text.trim();
@@ -41,13 +49,9 @@ async function build() {
     "form-action 'none'",
     "frame-ancestors 'none'",
   ].join("; ");
-  await mkdir(dirname(PAGE), { recursive: true });
-  // No process can read half a file.
-  const unfinished = `${PAGE}.${process.pid}`;
   const exported = { PAGE: pageOf(script, style), POLICY: policy };
   const lines = Object.entries(exported).map(([name, text]) => `export const ${name} = ${JSON.stringify(text)};\n`);
-  await writeFile(unfinished, lines.join(""));
-  await rename(unfinished, PAGE);
+  writeWhole(PAGE, lines.join(""));
 }
 
 function hashOf(text) {

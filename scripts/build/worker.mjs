@@ -6,11 +6,11 @@ import { mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import * as esbuild from "esbuild";
 import { ROOT } from "../bundled.mjs";
-import { isNewer } from "./options.mjs";
+import { isNewer, listingInputs } from "./options.mjs";
 // The status page is a part of the Worker.
 import "./web.mjs";
 
-const SOURCES = ["worker", "shared", "dist/web", "package-lock.json"];
+const SOURCES = ["worker", "shared", "dist/web", "package-lock.json", "scripts/build"];
 const OUT = join(ROOT, "dist", "worker");
 
 /** Builds in another folder first, so that no process can read half a bundle. */
@@ -33,6 +33,7 @@ async function build() {
       external: ["cloudflare:*", "node:*"],
       minifyWhitespace: true,
       lineLimit: 120,
+      plugins: [listingInputs("worker")],
       logLevel: "warning",
     });
     await rename(join(folder, "index.js"), join(OUT, "index.js"));

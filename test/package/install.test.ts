@@ -115,6 +115,7 @@ test("the package holds what runs, and installed from git it is the same", () =>
     "LICENSE",
     "README.md",
     "cli/rex.mjs",
+    "dist/NOTICES",
     "monitoring/alerts.yml",
     "monitoring/dashboard.json",
     "monitoring/haproxy.cfg",

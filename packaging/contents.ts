@@ -1,0 +1,169 @@
+/** What the two packages hold. Each is staged as a prefix: `bin`, `lib` and `share`. */
+import { chmodSync, copyFileSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { basename, dirname, join } from "node:path";
+import { gzipSync } from "node:zlib";
+import { bashCompletion, fishCompletion, zshCompletion } from "./completion.ts";
+import { glibcFor, oldestGlibcFor } from "./libraries.ts";
+import { manualPage } from "./manual-page.ts";
+import type { PackagedNode } from "./node.ts";
+import { CannotPackage } from "./run.ts";
+
+export const ROOT = dirname(import.meta.dirname);
+export const MANIFEST = JSON.parse(textOf("package.json")) as {
+  version: string;
+  license: string;
+  files: string[];
+};
+
+export const NAMES = ["interrex", "interrex-coordinator"] as const;
+export type Name = (typeof NAMES)[number];
+
+export interface Staged {
+  name: Name;
+  summary: string;
+  description: string[];
+  prefix: string;
+  /** The oldest glibc on which it runs. Null: wherever `interrex` does, which it needs. */
+  glibc: string | null;
+}
+
+const TREE = "lib/interrex";
+/** What `require("koffi")` loads. The rest of that package is its source code. */
+const KOFFI = ["package.json", "index.cjs", "src/koffi/index.cjs", "src/koffi/src/static.cjs"];
+const KOFFI_NATIVE = `@koromix/koffi-linux-${process.arch}`;
+const WORKERD_NATIVE = `@cloudflare/workerd-linux-${process.arch === "x64" ? "64" : process.arch}`;
+
+export function stageInterrex(prefix: string, node: PackagedNode): Staged {
+  const stage = new Stage(prefix);
+  for (const path of ["package.json", ...MANIFEST.files.flatMap(matching)])
+    stage.copy(`${TREE}/${path}`, join(ROOT, path));
+  stage.copy(`${TREE}/bin/node`, node.path, PROGRAM);
+  stage.write(`${TREE}/bin/rex`, textOf("packaging/files/rex"), PROGRAM);
+  stage.link("bin/rex", `../${TREE}/bin/rex`);
+
+  const addon = `${KOFFI_NATIVE}/linux_${process.arch}/koffi.node`;
+  const native = [`${KOFFI_NATIVE}/package.json`, `${KOFFI_NATIVE}/index.js`, addon];
+  for (const path of [...KOFFI.map((file) => `koffi/${file}`), ...native])
+    stage.copy(`${TREE}/node_modules/${path}`, installed(path));
+
+  stage.write("share/man/man1/rex.1.gz", gzipSync(manualPage(MANIFEST.version), { level: 9 }));
+  stage.write("share/bash-completion/completions/rex", bashCompletion());
+  stage.write("share/zsh/site-functions/_rex", zshCompletion());
+  stage.write("share/fish/vendor_completions.d/rex.fish", fishCompletion());
+  stage.write("share/doc/interrex/copyright", textOf("LICENSE"));
+  const koffi = ["LICENSE.txt", "vendor/node-addon-api/LICENSE.md", "vendor/node-api-headers/LICENSE"];
+  stage.write(
+    "share/doc/interrex/NOTICES",
+    textOf("dist/NOTICES") +
+      notice("koffi", koffi.map((file) => readFileSync(installed(`koffi/${file}`), "utf8").trim()).join("\n\n")) +
+      notice(`Node.js ${node.version}`, node.licence),
+  );
+  return {
+    name: "interrex",
+    summary: "automatic failover for PostgreSQL, MariaDB and MySQL",
+    description: [
+      "The agent that runs beside each database server, and the console, rex.",
+      "The package brings its own Node.js, and starts nothing: see rex(1).",
+    ],
+    prefix,
+    glibc: oldestGlibcFor([node.path, installed(addon)]),
+  };
+}
+
+/** workerd is where npm would put it, behind a script that chooses its C library. */
+export function stageCoordinator(prefix: string): Staged {
+  const stage = new Stage(prefix);
+  const [workerd, folder] = [installed(`${WORKERD_NATIVE}/bin/workerd`), `${TREE}/node_modules/${WORKERD_NATIVE}`];
+  stage.copy(`${TREE}/node_modules/workerd/package.json`, installed("workerd/package.json"));
+  stage.write(`${folder}/bin/workerd`, textOf("packaging/files/workerd"), PROGRAM);
+  stage.copy(`${folder}/libexec/workerd`, workerd, PROGRAM);
+  const glibc = glibcFor(workerd);
+  for (const [name, path] of glibc.files)
+    stage.copy(`${folder}/glibc/${name}`, path, name === "ld.so" ? PROGRAM : DATA);
+
+  stage.write("share/doc/interrex-coordinator/copyright", textOf("LICENSE"));
+  const { version } = JSON.parse(readFileSync(installed("workerd/package.json"), "utf8")) as { version: string };
+  const source = `Its source, which names the libraries in it, such as V8: https://github.com/cloudflare/workerd/tree/v${version}`;
+  stage.write(
+    "share/doc/interrex-coordinator/NOTICES",
+    "This package contains the following software.\n" +
+      notice(`workerd ${version} (Apache-2.0)`, `Cloudflare's build, unchanged.\n${source}\n\n${apacheLicence()}`) +
+      notice("GNU C Library (LGPL-2.1-or-later)", glibc.notice),
+  );
+  return {
+    name: "interrex-coordinator",
+    summary: "self-hosted coordinator of Interrex",
+    description: ["Adds workerd, on which `rex coordinator` runs. Database hosts do not need it."],
+    prefix,
+    glibc: null,
+  };
+}
+
+/** What a package runs after it is installed or upgraded, and before it is removed. */
+export function scriptsOf(name: Name): { installed: string; removing: string } {
+  return {
+    installed: textOf(`packaging/files/${name}.installed`),
+    removing: textOf(`packaging/files/${name}.removing`),
+  };
+}
+
+/** The terms alone: the appendix may name a work's owner. */
+function apacheLicence(): string {
+  return textOf("LICENSE").replace(/(?<=END OF TERMS AND CONDITIONS)[^]*/, "");
+}
+
+function notice(title: string, text: string): string {
+  return `\n${"=".repeat(80)}\n${title}\n\n${text}\n`;
+}
+
+function textOf(path: string): string {
+  return readFileSync(join(ROOT, path), "utf8");
+}
+
+/** The files that an entry of package.json's `files` names. Only a name can begin with `*`. */
+function matching(pattern: string): string[] {
+  if (!basename(pattern).startsWith("*")) return [pattern];
+  return readdirSync(join(ROOT, dirname(pattern)))
+    .filter((name) => name.endsWith(basename(pattern).slice(1)))
+    .map((name) => join(dirname(pattern), name));
+}
+
+function installed(path: string): string {
+  try {
+    return createRequire(import.meta.url).resolve(join(ROOT, "node_modules", path));
+  } catch {
+    throw new CannotPackage(`node_modules/${path} is missing: run \`npm ci\`, with npm's optional packages`);
+  }
+}
+
+const [DATA, PROGRAM] = [0o644, 0o755];
+
+/** Every account may read what is staged, whatever the modes in the checkout: the coordinator has an account of its own. */
+class Stage {
+  readonly #prefix: string;
+
+  constructor(prefix: string) {
+    this.#prefix = prefix;
+  }
+
+  copy(path: string, from: string, mode = DATA): void {
+    const to = this.#prepare(path);
+    copyFileSync(from, to);
+    chmodSync(to, mode);
+  }
+
+  write(path: string, content: string | Buffer, mode = DATA): void {
+    writeFileSync(this.#prepare(path), content, { mode });
+  }
+
+  link(path: string, target: string): void {
+    symlinkSync(target, this.#prepare(path));
+  }
+
+  #prepare(path: string): string {
+    const whole = join(this.#prefix, path);
+    mkdirSync(dirname(whole), { recursive: true });
+    return whole;
+  }
+}

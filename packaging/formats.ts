@@ -1,0 +1,161 @@
+/** Makes a deb, an rpm or an archive of what was staged. */
+import { createHash } from "node:crypto";
+import { lstatSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { MANIFEST, scriptsOf, type Staged } from "./contents.ts";
+import { run } from "./run.ts";
+
+export interface Packing {
+  /** An empty directory, on the file system of the staged files. */
+  work: string;
+  /** Compress hardly or not at all. */
+  isFast: boolean;
+  maintainer: string;
+}
+
+export interface Format {
+  /** The program that makes it, and the Debian package that has that. */
+  tool: [program: string, from: string];
+  /** Returns the path of the file, in `work`. */
+  pack: (staged: Staged, packing: Packing) => string;
+}
+
+export const FORMATS: Record<string, Format> = {
+  deb: { tool: ["dpkg-deb", "dpkg"], pack: deb },
+  rpm: { tool: ["rpmbuild", "rpm"], pack: rpm },
+  "tar.gz": { tool: ["tar", "tar"], pack: archive },
+};
+
+const { version: VERSION } = MANIFEST;
+const IS_X64 = process.arch === "x64";
+
+function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFast, maintainer }: Packing): string {
+  const [root, architecture] = [join(work, "root"), IS_X64 ? "amd64" : "arm64"];
+  const usr = linkedCopy(prefix, root);
+  // Debian's zsh does not look where others do.
+  if (name === "interrex") renameSync(join(usr, "share/zsh/site-functions"), join(usr, "share/zsh/vendor-completions"));
+  const files = pathsIn(usr).filter((path) => lstatSync(join(usr, path)).isFile());
+  const kibibytes = files.reduce((sum, path) => sum + Math.ceil(lstatSync(join(usr, path)).size / 1_024), 0);
+  const relations =
+    glibc === null
+      ? [`Depends: interrex (= ${VERSION}), libc6`, "Recommends: ca-certificates"]
+      : // The package `rex`, a deployment tool, has a /usr/bin/rex too.
+        [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Recommends: nftables", "Conflicts: rex"];
+  const { installed, removing } = scriptsOf(name);
+  const control = {
+    control: lines([
+      `Package: ${name}`,
+      `Version: ${VERSION}`,
+      `Architecture: ${architecture}`,
+      `Maintainer: ${maintainer}`,
+      `Installed-Size: ${kibibytes}`,
+      ...relations,
+      "Section: database",
+      "Priority: optional",
+      `Description: ${summary}`,
+      ...description.map((line) => ` ${line}`),
+    ]),
+    md5sums: lines(files.map((path) => `${md5Of(join(usr, path))}  usr/${path}`)),
+    postinst: lines(["#!/bin/sh", '[ "$1" = configure ] || exit 0', installed, "exit 0"]),
+    prerm: lines(["#!/bin/sh", '[ "$1" = remove ] || exit 0', removing, "exit 0"]),
+  };
+  mkdirSync(join(root, "DEBIAN"));
+  for (const [file, text] of Object.entries(control))
+    writeFileSync(join(root, "DEBIAN", file), text, { mode: text.startsWith("#!") ? 0o755 : 0o644 });
+  const made = join(work, `${name}_${VERSION}_${architecture}.deb`);
+  run("dpkg-deb", ["--root-owner-group", isFast ? "-Znone" : "-Zxz", "--build", root, made]);
+  return made;
+}
+
+function rpm({ name, summary, description, prefix, glibc }: Staged, { work, isFast, maintainer }: Packing): string {
+  const architecture = IS_X64 ? "x86_64" : "aarch64";
+  const relations =
+    glibc === null
+      ? [`Requires: interrex = ${VERSION}-1`, "Requires: /usr/bin/flock", "Recommends: ca-certificates"]
+      : [
+          `Requires: glibc >= ${glibc}`,
+          "Requires: libstdc++.so.6()(64bit)",
+          "Requires: /usr/bin/flock",
+          "Recommends: nftables",
+        ];
+  // Directories of the system belong to its own packages.
+  const listed = pathsIn(prefix).flatMap((path) => {
+    if (!lstatSync(join(prefix, path)).isDirectory()) return [`"/usr/${path}"`];
+    return path.includes("interrex") ? [`%dir "/usr/${path}"`] : [];
+  });
+  const { installed, removing } = scriptsOf(name);
+  const spec = [
+    // Programs are packed as they are: not stripped, and not searched for what they need or offer.
+    "%global __os_install_post %{nil}",
+    "%global debug_package %{nil}",
+    "%global _build_id_links none",
+    `%global _binary_payload ${isFast ? "w0.gzdio" : "w6T.xzdio"}`,
+    `Name: ${name}`,
+    `Version: ${VERSION}`,
+    "Release: 1",
+    `Summary: ${summary}`,
+    `License: ${MANIFEST.license}`,
+    `Packager: ${maintainer.replaceAll("%", "%%")}`,
+    "AutoReqProv: no",
+    ...relations,
+    "%description",
+    ...description,
+    "%install",
+    `cp -al "${prefix}" "%{buildroot}/usr"`,
+    "%post",
+    installed,
+    "exit 0",
+    "%preun",
+    '[ "$1" = 0 ] || exit 0',
+    removing,
+    "exit 0",
+    "%files",
+    "%defattr(-,root,root,-)",
+    ...listed,
+  ];
+  writeFileSync(join(work, "spec"), lines(spec));
+  const file = `${name}-${VERSION}-1.${architecture}.rpm`;
+  const macros = { _topdir: work, _rpmdir: work, _tmppath: work, _dbpath: join(work, "db"), _rpmfilename: file };
+  const defined = Object.entries(macros).flatMap(([macro, value]) => ["--define", `${macro} ${value}`]);
+  run("rpmbuild", ["-bb", "--quiet", "--target", architecture, ...defined, join(work, "spec")]);
+  return join(work, file);
+}
+
+/** Both archives have the same top directory, so that one unpacks into the other. */
+function archive({ name, prefix }: Staged, { work, isFast }: Packing): string {
+  const top = `interrex-${VERSION}`;
+  run("cp", ["-al", prefix, join(work, top)]);
+  const made = join(work, `${name}-${VERSION}-linux-${process.arch}.tar.gz`);
+  const asRoot = ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"];
+  run("tar", [
+    "--create",
+    "--file",
+    made,
+    `--use-compress-program=gzip -n${isFast ? 1 : 9}`,
+    ...asRoot,
+    "-C",
+    work,
+    top,
+  ]);
+  return made;
+}
+
+/** Returns `root`/usr. */
+function linkedCopy(prefix: string, root: string): string {
+  const usr = join(root, "usr");
+  mkdirSync(dirname(usr));
+  run("cp", ["-al", prefix, usr]);
+  return usr;
+}
+
+function pathsIn(directory: string): string[] {
+  return readdirSync(directory, { recursive: true, encoding: "utf8" }).toSorted();
+}
+
+function md5Of(path: string): string {
+  return createHash("md5").update(readFileSync(path)).digest("hex");
+}
+
+function lines(texts: string[]): string {
+  return texts.map((text) => `${text.trimEnd()}\n`).join("");
+}
