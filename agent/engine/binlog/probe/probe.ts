@@ -1,5 +1,6 @@
 /** Observes a server: by its own answers while it lives, by its files when it is dead. */
 import { dirname, resolve } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import { type LogPoint, MAX_TROUBLES, NOTHING_SAID, type ProblemReport } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/position.ts";
 import { OutOfTime, within } from "../../../os/deadline.ts";
@@ -29,6 +30,7 @@ import { DisabledEvents } from "../server/events.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
 import type { LogReader } from "./log-reader.ts";
 
+const PURGE = { looks: 10, pauseMs: 10 };
 const FACTS_SQL = `
   SELECT @@global.read_only AS read_only, @@version AS version, @@global.log_bin_index AS log_index,
     @@global.relay_log_index AS relay_index`;
@@ -178,7 +180,7 @@ export class Probe {
 
   async #question(): Promise<Answer> {
     try {
-      const observation = await this.#look();
+      const observation = await this.#lookPastPurges();
       this.#last = observation;
       this.#dead = null;
       return { kind: "answered", observation };
@@ -186,6 +188,19 @@ export class Probe {
       return { kind: "failed", error };
     } finally {
       this.#pending = null;
+    }
+  }
+
+  /** A server deletes its relay log when it changes its upstream, also while that is being read. It is not unwell for that. */
+  async #lookPastPurges(): Promise<Observation> {
+    for (let left = PURGE.looks; ; left -= 1) {
+      try {
+        return await this.#look();
+      } catch (error) {
+        const { code, syscall } = error as NodeJS.ErrnoException;
+        if (left === 1 || code !== "ENOENT" || syscall === "connect") throw error;
+      }
+      await pause(PURGE.pauseMs);
     }
   }
 
