@@ -190,7 +190,11 @@ export class Agent {
       setFirewall: (rule, then) => {
         if (!this.#diesHere()) this.#kernel.setFirewall({ rule, ended: then });
       },
-      aboutHost: () => ({ connector: null, peer: { host: `${name}.example`, port: 7_432 } }),
+      aboutHost: () => ({
+        connector: null,
+        peer: { host: `${name}.example`, port: 7_432 },
+        hostOrder: this.#host.service?.order,
+      }),
       poll: (poll, isAlone, then) => {
         if (!this.#diesHere()) this.#poll({ ...poll, seq: poll.seq + this.#seqBefore }, isAlone, then);
       },
@@ -297,6 +301,7 @@ export class Agent {
     const settle = (reply: Reply | null): void => {
       isOver = true;
       cancel();
+      if (reply && poll.hostOrder === "stop") this.#hearAboutStop(reply);
       then(reply);
     };
     const hear = (reply: Reply | null): void => {
@@ -312,6 +317,14 @@ export class Agent {
         .receive(poll, (reply) => network.send("coordinator", name, () => this.act(() => hear(reply)))),
     );
     if (scenario.hasTunnel && isAlone) this.#tunnel(poll, hear);
+  }
+
+  /** Spec: SERVICE-2 */
+  #hearAboutStop({ mayStop, commands }: Reply): void {
+    const { name, service } = this.#host;
+    if (service && mayStop) service.mayStop = true;
+    if (commands.some(({ kind }) => kind === "start" || (kind === "promote" && mayStop)))
+      this.#ports.checkers.fail("G4", `${name} is started or opened while its host stops it`);
   }
 
   /** A real agent has closed the connection by then. The state machine must be safe even if it gets a late reply. */

@@ -22,6 +22,7 @@ import {
   restartServer,
   stickDisk,
 } from "./troubles.ts";
+import { stopService } from "./services.ts";
 import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
 
@@ -123,6 +124,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return;
     case "machine-reboot":
       return host.powerOff(forMs);
+    case "service-stopped":
+      return stopService(ports, host, forMs);
     case "wall-step":
       stepWall(host, wallStep(random));
       // If the agent counts its lease only by this clock, that shows when the lease is not renewed.

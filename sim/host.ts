@@ -1,4 +1,5 @@
 /** One machine: its clocks, disk, server and agent, and the guardian that fences if the agent cannot. */
+import type { HostOrder } from "#shared/domain/messages.ts";
 import { remainingMs } from "#shared/core/member/lease.ts";
 import { freshDurable, type MemberState } from "#shared/core/member/state.ts";
 import { Agent, type AgentPorts } from "./agent.ts";
@@ -26,6 +27,8 @@ export class Host {
   isOn = true;
   isPaused = false;
   isAsleep = false;
+  /** What the service manager is doing with the server, and what the coordinator has said to that. */
+  service: { order: HostOrder; mayStop: boolean } | null = null;
   /** The machine that this one is a copy of; null for an original. */
   original: Host | null = null;
   /** Whether memory was copied too. A server that was open there is then open here, under the same lease. */
@@ -160,6 +163,7 @@ export class Host {
     if (!this.isOn) return;
     this.#ports.world.note(this.name, "machine off");
     this.isOn = false;
+    this.service = null;
     this.isPaused = false;
     this.backlog = [];
     this.agent?.kill();

@@ -48,8 +48,8 @@ const ANY_FAULTS = FAULT_KINDS.filter((kind) => kind !== "coordinator-away");
 /** Losses of stored state. They happen only in scenarios about them. */
 export const STORAGE_FAULTS = ["coordinator-restore", "coordinator-disk-lost", "state-file-lost"] as const;
 
-/** A person promotes a replica, resets the setting by which commits wait, or stops the postmaster alone. */
-export const HAND_FAULTS = ["promoted-by-hand", "sync-reset", "postmaster-stopped"] as const;
+/** A person promotes a replica, resets the setting by which commits wait, or stops the postmaster alone, or the service. */
+export const HAND_FAULTS = ["promoted-by-hand", "sync-reset", "postmaster-stopped", "service-stopped"] as const;
 
 /** All hosts lose power at once. This has worlds of its own, because every boot takes time. */
 export const POWER_FAULTS = ["power-loss"] as const;

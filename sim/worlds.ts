@@ -173,6 +173,21 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     faultEveryMs: 2_000,
     taskFailureP: 0.1,
   },
+  // Hosts reboot in good order, and packages restart their servers.
+  "stopped-services": {
+    ...QUIET,
+    faults: [
+      "service-stopped",
+      "service-stopped",
+      "service-stopped",
+      "server-crash",
+      "agent-partition",
+      "operator-switch",
+      "operator-recover",
+      "coordinator-crash",
+    ],
+    faultEveryMs: 3_000,
+  },
   force: {
     ...QUIET,
     faults: ["operator-force", "operator-datasource", "operator-fail", "operator-recover", "server-crash"],

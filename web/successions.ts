@@ -133,6 +133,7 @@ const ENDS: Record<string, Succession["state"]> = {
 
 const CAUSES: Record<string, string> = {
   "server-died": "its server has died",
+  "stopped-by-host": "its host has stopped its server",
   "lease-lost": "its lease has ended",
   "agent-silent": "its host is silent",
   "operator-failed": "an operator has failed it",

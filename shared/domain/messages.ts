@@ -230,6 +230,9 @@ export interface SignedInstallation {
   mac: string;
 }
 
+/** What a host's service manager is doing with the server: `systemctl stop` or the host's shutdown, or `systemctl start`. */
+export type HostOrder = "stop" | "start";
+
 export interface Poll {
   protocol: number;
   dataservice: DataserviceName;
@@ -279,6 +282,8 @@ export interface Poll {
   promises: PromiseReport[];
   /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
   installation?: (SignedInstallation & { electorate: MemberName[] }) | undefined;
+  /** `stop` stands until the next start or boot, `start` until the server runs. Protocol version 3. */
+  hostOrder?: HostOrder | undefined;
 }
 
 /** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */
@@ -441,6 +446,8 @@ export interface Reply {
   connector?: ConnectorOrders | undefined;
   /** The id of the check that the agent is to run (`host-check.ts`); without it, it runs none. Protocol version 3. */
   check?: string | undefined;
+  /** Answers the host's order `stop`: no switch is to be waited for. Protocol version 3. */
+  mayStop?: true | undefined;
   /** The hosts to nudge if this poll has brought news: those that hold up the operation, or must react at once. */
   call: HostName[];
   /** The other agents that can be reached, and the key that all of them share. */

@@ -12,6 +12,7 @@
  *   A reply can ask for a check of the host (`Reply.check`).
  *   Polls and replies name the coordinator's installation (`SignedInstallation`).
  *   A poll says how long new connections have waited (`acceptWaitMs`), and a route how old its news is (`heardMsAgo`).
+ *   A poll says that its host stops or starts the server (`HostOrder`), and the reply when it may stop (`mayStop`).
  */
 export const PROTOCOL_VERSION = 3;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -229,6 +229,8 @@ export const zPoll = z.strictObject({
   promises: z.array(zPromise).max(100),
   /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
   installation: zInstallation.extend({ electorate: z.array(zName).max(100) }).optional(),
+  /** What the host's service manager is doing with the server; protocol version 3. */
+  hostOrder: z.enum(["stop", "start"]).optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
@@ -362,6 +364,8 @@ export const zReply = z.strictObject({
     .optional(),
   /** The id of the check of its host that the agent is to run; protocol version 3. */
   check: zId.optional(),
+  /** Answers the host's order `stop`: no switch is to be waited for; protocol version 3. */
+  mayStop: z.literal(true).optional(),
   /** The hosts to nudge if the poll brought news; the other agents that can be reached; and the key that all share. */
   call: z.array(zName).max(200),
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(200),

@@ -47,6 +47,11 @@ export function isHeard(state: ClusterState, name: MemberName): boolean {
   return state.live.hosts[name] !== undefined && state.live.at - heardAt(state, name) <= recentMs(state);
 }
 
+/** Whether a member's host is shutting down, or has stopped the server's service. Spec: SERVICE-2 */
+export function isStoppedByHost({ live }: Pick<ClusterState, "live">, name: MemberName): boolean {
+  return live.hosts[name]?.poll.hostOrder === "stop";
+}
+
 /** Whether the agent of a host has ever reported. */
 export function hasReported({ durable }: Pick<ClusterState, "durable">, name: MemberName): boolean {
   return (durable.identities[name]?.startCount ?? 0) > 0;

@@ -31,6 +31,8 @@ export type FailoverCause =
   | "commit-stalled"
   /** Its server has answered no new connection for too long. */
   | "not-accepting"
+  /** Its host has stopped the server without a switch. */
+  | "stopped-by-host"
   | "retry";
 
 /**

@@ -3,7 +3,7 @@
  * them below its screen. No decision rests on them.
  */
 import type { MemberName } from "../../domain/names.ts";
-import { livingPrimary } from "./datasources.ts";
+import { livingPrimary, isHeard, isStoppedByHost } from "./datasources.ts";
 import {
   connectorProblems,
   durabilityProblem,
@@ -21,7 +21,8 @@ import {
 import { serverProblems } from "./problems/server.ts";
 import { successionProblem } from "./problems/succession.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
-import type { Problem } from "../../domain/problems/declare.ts";
+import { type Problem, problemOf } from "../../domain/problems/declare.ts";
+import { MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
 
 /**
  * All present problems, the most urgent first: what keeps clients from writing, then those of each member.
@@ -61,6 +62,8 @@ function memberProblems(
   record: MemberRecord,
   { refused, failures }: { refused: readonly Problem[]; failures: readonly FailedRecovery[] },
 ): (Problem | null)[] {
+  if (isStoppedByHost(state, record.name) && isHeard(state, record.name))
+    return [problemOf(MEMBER_PROBLEMS, "stopped-by-host", { member: record.name })];
   const reported = serverProblems(state, record.name);
   const seen = stateProblem(state, record) ?? (reported.length === 0 ? unseenProblem(state, record) : null);
   const isExplained = seen !== null && EXPLAINED.has(seen.code) && isNamed(refused, record.name);

@@ -494,6 +494,8 @@ export interface LiveState {
   refused: Record<HostName, RefusedAgent>;
   /** Recoveries that began without an operator: how many in a row, and when the next may begin. */
   rejoins: Record<MemberName, { attempts: number; notBefore: number; isCancelled?: true }>;
+  /** How many switches were begun for a host that is stopping its server. */
+  switchesBeforeStop: Record<MemberName, number>;
   /** Obstacles that were already reported, so that each is reported once. */
   reported: string[];
 }
@@ -735,6 +737,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
     timelineSeen: 0,
     refused: {},
     rejoins: {},
+    switchesBeforeStop: {},
     reported: [],
   };
 }

@@ -8,6 +8,7 @@ import type { Poll } from "../../domain/messages.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import { isReadmitted, isRebuilding, refusalOfDuplicate, refusePoll } from "./identity/admission.ts";
 import { handleRequest } from "./requests/commands.ts";
+import { switchBeforeStop } from "./requests/host-order.ts";
 import { changeHosts } from "./hosts.ts";
 import { isSilent, observeDatasources } from "./datasources.ts";
 import {
@@ -154,6 +155,7 @@ function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
       // An older primary asks for promises only while it gets no reply.
       if (!isDeciding(ctx) && event.poll.protocol < KNOWS_INSTALLATIONS) return notDeciding(ctx);
       reconcile(ctx);
+      if (switchBeforeStop(ctx, event.poll.host)) reconcile(ctx);
       return { kind: "reply", reply: replyTo(ctx, event.poll) };
     }
     case "placed":

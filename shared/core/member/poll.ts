@@ -3,6 +3,7 @@ import type { Clocks } from "../../domain/clocks.ts";
 import {
   type ConnectorReport,
   type Endpoint,
+  type HostOrder,
   MAX_TROUBLES,
   type Poll,
   type Receiver,
@@ -22,6 +23,7 @@ interface Sending {
   connector: ConnectorReport | null;
   /** The address of this agent's peer channel. */
   peer: Endpoint | null;
+  hostOrder?: HostOrder | undefined;
 }
 
 /** The poll of a host that has only a connector: the same head, no server. */
@@ -60,6 +62,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
       health: healthOf(state),
     },
     results: live.results,
+    ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
   };
 }
 

@@ -175,6 +175,12 @@ export const MEMBER_PROBLEMS = {
     remedy: ({ member }) => say`Start it, or type ${recover(member)}.`,
     note: "In MAINTENANCE the member stays ONLINE meanwhile.",
   }),
+  "stopped-by-host": replica({
+    detail: ({ member }) => `The host of ${member} is shutting down, or has stopped the server's service.`,
+    remedy: () =>
+      "Nothing starts the server before `systemctl start` with the name of its service there, or the next boot.",
+    note: "A primary is switched away from first.",
+  }),
   "no-answer": replica({
     detail: ({ member }) => `The server of ${member} does not answer its agent.`,
     remedy: () => "Check its host and the server's error log.",

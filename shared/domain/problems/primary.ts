@@ -16,6 +16,7 @@ export function leaseExpired(member: string): string {
 /** Why the last primary lost its role, by the cause of the failover. */
 const FALLS: Readonly<Record<string, (name: string) => string>> = {
   "server-died": (name) => `${name} has stopped`,
+  "stopped-by-host": (name) => `${name} was stopped on its host`,
   "agent-silent": (name) => `${name} has stopped reporting`,
   "commit-stalled": (name) => `Commits on ${name} were hanging`,
   "not-accepting": (name) => `${name} answered no new connection`,

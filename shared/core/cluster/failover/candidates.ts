@@ -17,7 +17,7 @@ import {
 } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
 import type { Ineligible } from "../events.ts";
-import { isOnLineage } from "../datasources.ts";
+import { isOnLineage, isStoppedByHost } from "../datasources.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { counterOf, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
@@ -78,7 +78,7 @@ export function ineligible(
   const server = host?.poll.server;
   if (!host || !server) return "no-report";
   if (live.at - heardAt(state, name) > durable.settings.silentMs) return "silent";
-  if (server.report.state !== "running") return "server-down";
+  if (server.report.state !== "running" || isStoppedByHost(state, name)) return "server-down";
   const isShut = server.phase === "closed" || server.phase === "observing";
   if (!server.report.inRecovery || server.report.writable || !isShut) return "server-writable";
   if (server.isDamaged) return "damaged";

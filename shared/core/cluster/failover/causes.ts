@@ -58,6 +58,7 @@ const SWITCH: Consequence = { ...ORDERLY, isPlanned: true, operation: "switch", 
 /** Spec: POLICY-1, CHOOSE-7, CHOOSE-11 */
 export const CONSEQUENCES: Record<FailoverCause, Consequence> = {
   "server-died": { ...UNFORESEEN, overtakesOperator: true, awaitsHolder: "while-held-back" },
+  "stopped-by-host": { ...UNFORESEEN, overtakesOperator: true, isBudgeted: false },
   "agent-silent": { ...UNFORESEEN, overtakesOperator: true, failsAs: AGENT_GONE },
   "commit-stalled": UNFORESEEN,
   "not-accepting": UNFORESEEN,

@@ -29,7 +29,7 @@ import {
   notFinal,
 } from "./candidates.ts";
 import { countFailover, heldBackMs } from "./budget.ts";
-import { isHeard } from "../datasources.ts";
+import { isHeard, isStoppedByHost } from "../datasources.ts";
 import { markFailed } from "./old-primary.ts";
 import { startEpoch } from "./new-epoch.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
@@ -200,7 +200,7 @@ function returningHolder(ctx: StepContext, phase: PhaseOf<"collecting">): Member
   const { plan } = ctx.durable;
   const { awaitsHolder } = CONSEQUENCES[phase.cause];
   if (awaitsHolder === "of-switch" && plan?.kind === "switch") {
-    return isHeard(ctx, plan.primary) ? plan.primary : null;
+    return isHeard(ctx, plan.primary) && !isStoppedByHost(ctx, plan.primary) ? plan.primary : null;
   }
   if (awaitsHolder === "always") return phase.deposed;
   // While a failover is held back, the last primary's server is started again, and may be reopened.

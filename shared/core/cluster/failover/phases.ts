@@ -15,7 +15,7 @@ import { heldBackMs } from "./budget.ts";
 import { hasToApply } from "./candidates.ts";
 import { collect, patienceMs } from "./election.ts";
 import { firewallClosesAt, inquiryMs } from "./inquiry.ts";
-import { isSilent } from "../datasources.ts";
+import { isSilent, isStoppedByHost } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { advanceDurability } from "../durability/change.ts";
 import { emitEmptyElectorate, needsPromises, tendElectorate } from "../lease/electorate.ts";
@@ -245,7 +245,7 @@ function switchInto(ctx: StepContext, primary: MemberName): SwitchPlan | null {
 /** The switch has succeeded: the old primary becomes a replica, and its server is started again. Spec: SWITCH-7 */
 function bringPriorBack(ctx: StepContext, plan: SwitchPlan): void {
   const { op, primary } = plan;
-  emit(ctx, { kind: "prior-primary-returning", op, member: primary }, op);
+  if (!isStoppedByHost(ctx, primary)) emit(ctx, { kind: "prior-primary-returning", op, member: primary }, op);
   setMember(ctx, primary, { role: "replica", sinceWallMs: ctx.live.wallMs });
   setState(ctx, primary, "offline", { kind: "none" });
   setStep(ctx, { ...plan, step: { kind: "returning" } });
@@ -287,7 +287,7 @@ function causeOfRelease(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverC
   switch (cause) {
     case "server-died":
     case "found-in-recovery":
-      return "server-died";
+      return isStoppedByHost(ctx, phase.primary) ? "stopped-by-host" : "server-died";
     case "lease-lost":
       return "lease-lost";
     case "promotion-failed":

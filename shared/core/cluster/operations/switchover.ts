@@ -20,7 +20,7 @@ import {
 import type { CommandResult, ConnectorReport, MemberServerReport } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
-import { isHeard, isOnline, isPossibleSuccessor, livingPrimary, streamsFrom } from "../datasources.ts";
+import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
@@ -77,7 +77,7 @@ export function beginSwitchTo(ctx: StepContext, switching: Pick<SwitchPlan, "op"
 
 /** Whether a replica can be the target of a switch. */
 export function canSwitchTo(state: ClusterState, name: MemberName, primary: MemberName): boolean {
-  return isPossibleSuccessor(state, name) && streamsFrom(state, name, primary);
+  return isPossibleSuccessor(state, name) && streamsFrom(state, name, primary) && !isStoppedByHost(state, name);
 }
 
 /** The one of these replicas that can take over soonest: it has applied most. Null if none can take over. */
@@ -160,7 +160,7 @@ function awaitUnblocked(
 /** Whether the target cannot take over. One that a new instance of the coordinator has not heard yet is not lost. */
 function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
   const host = ctx.live.hosts[target];
-  if (!isOnline(ctx, target)) return true;
+  if (!isOnline(ctx, target) || isStoppedByHost(ctx, target)) return true;
   return host !== undefined && (!isHeard(ctx, target) || !streamsFrom(ctx, target, primary));
 }
 
@@ -251,8 +251,10 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary, target } = plan;
   const isBack = streamsFrom(ctx, primary, target);
   if (isBack) setState(ctx, primary, "online", { kind: "none" });
-  else if (waited < RETURN_MS) return;
-  else emit(ctx, { kind: "prior-primary-not-back", op, member: primary }, op);
+  else if (!isStoppedByHost(ctx, primary)) {
+    if (waited < RETURN_MS) return;
+    emit(ctx, { kind: "prior-primary-not-back", op, member: primary }, op);
+  }
   emit(ctx, { kind: "switch-completed", op, member: target }, op);
   endPlan(ctx, "");
 }

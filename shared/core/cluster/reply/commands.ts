@@ -18,7 +18,7 @@ import type { ProofKind } from "../../../domain/reign.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, catchUpFrom, eligibleMembers, freezeMode, ineligible } from "../failover/candidates.ts";
 import { mustAskEarly } from "../failover/inquiry.ts";
-import { hasDiverged, livingPrimary } from "../datasources.ts";
+import { hasDiverged, isStoppedByHost, livingPrimary } from "../datasources.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
@@ -72,8 +72,9 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   const { server, host: name } = poll;
   if (!server) return [];
   noteResults(ctx, poll);
-  const goal = goalOf(ctx, name, server);
+  const goal = goalOf(ctx, name, server) ?? orderedStart(ctx, poll);
   if (!goal || (NEWER.has(goal.kind) && isOldAgent(poll))) return [];
+  if ((goal.kind === "start" || goal.kind === "restart") && isStoppedByHost(ctx, name)) return [];
   const command = commandOf(ctx, name, goal);
   if (!command || !isDue(ctx, poll, command)) return [];
   setHost(ctx, name, { sent: { id: command.id, at: ctx.live.at } });
@@ -108,6 +109,14 @@ function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport):
     case "vacant":
       return fenceIfWritable(ctx, name, server) ?? startingGoal(ctx, phase, name, server);
   }
+}
+
+/** `systemctl start` starts a server in every policy and state, read-only, as a person could. Spec: SERVICE-3 */
+function orderedStart(ctx: StepContext, { host, hostOrder, server }: Poll): Goal | null {
+  const { phase, plan } = ctx.durable;
+  if (hostOrder !== "start" || server?.report.state !== "stopped" || server.isDamaged) return null;
+  const isSettled = phase.kind === "vacant" || (phase.kind === "reigning" && phase.opened && phase.primary !== host);
+  return isSettled && !(plan?.kind === "recover" && plan.member === host) ? restartGoal(ctx, host, true) : null;
 }
 
 /** What the plan requires of a member; "none" leaves it to the phase. */

@@ -21,6 +21,7 @@ import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
 import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
 import { isHolding } from "../operations/switchover.ts";
 import { isSilent } from "../datasources.ts";
+import { mayStop } from "../requests/host-order.ts";
 import { syncFor } from "../durability/sync-sets.ts";
 import { member, setHost, type StepContext } from "../context.ts";
 
@@ -55,6 +56,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
     routes: poll.connector && decides ? routesOf(ctx, writers, poll) : [],
     ...(orders && { connector: orders }),
+    ...(mayStop(ctx, poll.host) && { mayStop: true }),
     call,
     peers: peersOf(ctx, poll.host),
   };

@@ -15,7 +15,7 @@ import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, choose, ineligible, ineligibleText } from "../failover/candidates.ts";
 import { emitPositions } from "../failover/election.ts";
 import { datasource } from "./datasource-commands.ts";
-import { isHeard, isReignChanging, livingPrimary } from "../datasources.ts";
+import { isHeard, isReignChanging, isStoppedByHost, livingPrimary } from "../datasources.ts";
 import { interruptDurability, setDurability } from "../durability/change.ts";
 import { endReign } from "../failover/end-of-reign.ts";
 import { beforeBootstrap } from "./bootstrap-commands.ts";
@@ -39,6 +39,14 @@ export interface Asking {
   force: boolean;
 }
 
+const NEEDS_SERVER: ReadonlySet<OperatorRequest["kind"]> = new Set([
+  "switch",
+  "failover",
+  "datasource-recover",
+  "datasource-restart",
+  "datasource-provision",
+]);
+
 /** Carries out an operator's command, or refuses it. Spec: POLICY-6 */
 export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, force }: Asking): Answer {
   const named = "member" in request ? request.member : "to" in request ? request.to : null;
@@ -56,6 +64,12 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
   const { phase } = ctx.durable;
   if (phase.kind === "founding" && !isAlways) return beforeBootstrap(ctx, phase, request, { force, tell });
   if (request.kind === "cancel") return cancelOperation(ctx, { by, tell });
+  if (named !== null && NEEDS_SERVER.has(request.kind) && isStoppedByHost(ctx, named) && isHeard(ctx, named)) {
+    return refused(
+      "wrong-state",
+      `the server of '${named}' was stopped on its host: type \`systemctl start\` with the name of its service there`,
+    );
+  }
   if (!isAlways) giveWay(ctx);
   const busy = isAlways ? null : refuseBusy(ctx, request, force);
   if (busy) return busy;

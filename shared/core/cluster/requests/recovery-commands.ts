@@ -1,7 +1,7 @@
 /** Operators' commands to recover members. */
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused } from "../responses.ts";
-import { isHeard, isReplicating, livingPrimary } from "../datasources.ts";
+import { isHeard, isReplicating, isStoppedByHost, livingPrimary } from "../datasources.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
 import { hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
 import { beginMember } from "../operations/recovery.ts";
@@ -39,7 +39,9 @@ export function recoverAll(ctx: StepContext, tell: () => void): Answer {
     return { kind: "accepted", op };
   }
   const isOut = ({ name, state }: MemberRecord) =>
-    name !== primary && (state === "failed" || state === "shunned" || isStopped(ctx, name));
+    name !== primary &&
+    !isStoppedByHost(ctx, name) &&
+    (state === "failed" || state === "shunned" || isStopped(ctx, name));
   const out = Object.values(members).filter(isOut);
   const merely = out.filter((record) => isMerelyShunned(ctx, record, primary));
   for (const { name } of merely) letBackIn(ctx, name, op);

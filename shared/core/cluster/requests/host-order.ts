@@ -1,0 +1,45 @@
+/** A host that is about to stop its server, by `systemctl stop` or its own shutdown, first hands the primary over. */
+import type { MemberName } from "../../../domain/names.ts";
+import type { StepContext } from "../context.ts";
+import { isReignChanging, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import { isDeciding } from "../identity/installation.ts";
+import { giveWay } from "../operations/rejoin.ts";
+import { bestTarget } from "../operations/switchover.ts";
+import type { ClusterState } from "../state.ts";
+import { isRestoring } from "../voucher.ts";
+import { handleRequest } from "./commands.ts";
+
+/** A switch that is undone ends sessions, so one order gets only so many. */
+const MAX_SWITCHES = 2;
+
+/** Begins a switch if the primary's poll asks for a stop. Returns whether it has. Spec: SERVICE-1 */
+export function switchBeforeStop(ctx: StepContext, name: MemberName): boolean {
+  const { [name]: begun = 0, ...others } = ctx.live.switchesBeforeStop;
+  const count = (switchesBeforeStop: Record<MemberName, number>) => (ctx.live = { ...ctx.live, switchesBeforeStop });
+  if (!isStoppedByHost(ctx, name)) {
+    if (begun > 0) count(others);
+    return false;
+  }
+  if (livingPrimary(ctx) !== name || begun >= MAX_SWITCHES || !mayStop(ctx, name)) return false;
+  const { policy, members } = ctx.durable;
+  const replicas = Object.keys(members).filter((other) => other !== name);
+  const isPossible =
+    policy !== "maintenance" && isDeciding(ctx) && !isRestoring(ctx) && bestTarget(ctx, replicas, name);
+  if (isPossible) giveWay(ctx);
+  const asking = { by: `host:${name}`, force: false };
+  const isBegun =
+    Boolean(isPossible) &&
+    ctx.durable.operation === null &&
+    handleRequest(ctx, { kind: "switch", to: null }, asking).kind === "accepted";
+  // Otherwise this very reply lets the host stop its server.
+  count({ ...others, [name]: isBegun ? begun + 1 : MAX_SWITCHES });
+  return isBegun;
+}
+
+/** Whether a host that wants to stop its server has nothing to wait for. Spec: SERVICE-1 */
+export function mayStop(state: ClusterState, name: MemberName): boolean {
+  if (!isStoppedByHost(state, name)) return false;
+  const { phase, plan } = state.durable;
+  if (plan?.kind === "switch" && (plan.primary === name || plan.target === name)) return false;
+  return !(isReignChanging(state) && "primary" in phase && phase.primary === name);
+}

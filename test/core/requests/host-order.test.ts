@@ -1,0 +1,84 @@
+/** A host stops or starts its server's service. */
+import { expect, test } from "vitest";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { ask, poll, REPLICAS, runningCluster, STOPPED, type Cluster } from "../builders.ts";
+import { givenTo, listen, reasonsOf } from "../listening.ts";
+import { failing, killServer, live, liveUntil, say, serverOf } from "../living.ts";
+
+function mayStop(cluster: Cluster, host: string): boolean {
+  const { answer } = poll(cluster, host);
+  return answer.kind === "reply" && answer.reply.mayStop === true;
+}
+
+function stopping(...hosts: string[]): Cluster {
+  const cluster = runningCluster();
+  live(cluster, 1_500);
+  for (const host of hosts) say(cluster, host, { hostOrder: "stop" });
+  return cluster;
+}
+
+const isAtRest = ({ state }: Cluster) => state.durable.operation === null;
+
+// Spec: SERVICE-1, SERVICE-2
+test.each(["automatic", "manual"] as const)(
+  "in %s the primary is handed over first, to a host that stays",
+  (policy) => {
+    const cluster = stopping("db2", "db3");
+    ask(cluster, { kind: "set-policy", policy });
+    live(cluster, 100);
+    const told = listen(cluster);
+    say(cluster, "db1", { hostOrder: "stop" });
+    expect(mayStop(cluster, "db1")).toBe(false);
+    liveUntil(cluster, () => isAtRest(cluster));
+    expect(mayStop(cluster, "db1")).toBe(true);
+    expect(reasonsOf(told, "operator-command")).toMatchObject([{ command: "switch", by: "host:db1" }]);
+    expect(reasonsOf(told, "switch-completed")).toMatchObject([{ member: "db4" }]);
+    live(cluster, 5_000);
+    expect(serverOf(cluster, "db1").report).toEqual(STOPPED);
+    expect(cluster.state.durable.failoversWallMs).toEqual([]);
+    expect(problemsOf(cluster.state)).toContainEqual(
+      expect.objectContaining({ code: "stopped-by-host", member: "db1" }),
+    );
+    expect(ask(cluster, { kind: "datasource-recover", member: "db1" }).answer).toMatchObject({
+      refusal: { detail: expect.stringContaining("systemctl start") },
+    });
+  },
+);
+
+test("after two switches that are undone the host stops its server, and that spends no budget", () => {
+  const cluster = stopping("db1");
+  const told = listen(cluster);
+  live(cluster, 5_000, { obey: (_host, command) => (command.kind === "prepare" ? failing(command) : undefined) });
+  expect(reasonsOf(told, "switch-rolled-back")).toHaveLength(2);
+  expect(mayStop(cluster, "db1")).toBe(true);
+  killServer(cluster, "db1");
+  liveUntil(cluster, () => reasonsOf(told, "failover-completed").length > 0);
+  expect(reasonsOf(told, "failover-started")).toMatchObject([{ cause: "stopped-by-host" }]);
+  expect(cluster.state.durable.failoversWallMs).toEqual([]);
+});
+
+test("without a successor nothing is waited for, and nothing is started again", () => {
+  const cluster = stopping(...REPLICAS);
+  live(cluster, 100);
+  say(cluster, "db1", { hostOrder: "stop" });
+  expect(mayStop(cluster, "db1")).toBe(true);
+  const told = listen(cluster);
+  for (const host of ["db1", "db2"]) killServer(cluster, host);
+  live(cluster, 60_000);
+  expect(cluster.state.durable.phase.kind).toBe("vacant");
+  expect(["db1", ...REPLICAS].flatMap((host) => givenTo(told, host))).toEqual([]);
+});
+
+// Spec: SERVICE-3
+test("in MAINTENANCE nothing is switched, and a replica's server starts with its service", () => {
+  const cluster = stopping();
+  ask(cluster, { kind: "set-policy", policy: "maintenance" });
+  say(cluster, "db1", { hostOrder: "stop" });
+  expect(mayStop(cluster, "db1")).toBe(true);
+  killServer(cluster, "db2");
+  live(cluster, 5_000);
+  expect(serverOf(cluster, "db2").report).toEqual(STOPPED);
+  say(cluster, "db2", { hostOrder: "start" });
+  live(cluster, 500);
+  expect(serverOf(cluster, "db2").report.state).toBe("running");
+});
