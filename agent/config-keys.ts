@@ -95,7 +95,9 @@ export const zServer = z.strictObject({
     ),
   clone_command: zText
     .optional()
-    .describe("a command of your own that copies another server; on PostgreSQL by default `pg_basebackup`"),
+    .describe(
+      "a command of your own that copies another server; by default `pg_basebackup`, or `mariadb-backup` by the primary's agent",
+    ),
   keep_directory: zText
     .optional()
     .describe(

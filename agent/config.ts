@@ -101,9 +101,6 @@ function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof z
     lines.push(`${path}: server.rebuild = "rewind": ${ENGINES[server.engine].title} has no such thing: use "clone"`);
   if (server.engine === "mysql" && server.clone_command !== undefined)
     lines.push(`${path}: server.clone_command: MySQL copies servers by itself: remove it`);
-  if (server.engine === "mariadb" && server.rebuild === "clone" && server.clone_command === undefined) {
-    lines.push(`${path}: server.clone_command is missing: have it run mariadb-backup on the primary's host`);
-  }
   if (lines.length > 0) throw new ConfigError(lines);
 }
 

@@ -30,7 +30,7 @@ import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
 import { CoordinatorClient } from "./coordinator/client.ts";
 import type { Engine } from "./engine/engine.ts";
-import { makeEngine } from "./engine/registry.ts";
+import { makeCopySource, makeEngine } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
 import { LogStream, stderrOut, logEvent } from "./process/log.ts";
@@ -371,11 +371,16 @@ async function openPeerChannel(
   const onFailure = (peer: string, error: Error) => log.debug({ peer, error: error.message }, "peer not reached");
   const coordinator = destinationOf(config.coordinator);
   const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
+  const copySource = config.server ? await makeCopySource(config.server, config.host, log) : null;
   const peers: { channel: PeerChannel | null } = { channel: null };
   await openPort({
     open: async () => {
       const options = { self: config.host, host, port, onFailure, coordinator, book, ...heard };
-      peers.channel = await PeerChannel.open(options);
+      peers.channel = await PeerChannel.open({
+        ...options,
+        copySource,
+        staysConnectedTo: config.server ? "all" : "primary",
+      });
     },
     complaintOf: ({ code }) =>
       `peer.host = "${host}", peer.port = ${port}: cannot listen (${code}): choose a free port of this host`,

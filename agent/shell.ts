@@ -125,6 +125,7 @@ async function run({ engine, peers }: HostPorts, task: Task, during: Omit<Means,
   if (!engine) return NO_SERVER;
   return carryOut(engine, task, {
     ...during,
+    ...(peers?.fetchCopy && { fetchCopy: peers.fetchCopy.bind(peers) }),
     fetchTail: async ({ from: peer, epoch, until }, { from, bytes, offset, withinMs }) => {
       if (!peers) throw new Error("this agent speaks to no peers");
       return peers.fetchTail(peer, { epoch, until, from, bytes, ...(offset !== undefined && { offset }) }, withinMs);

@@ -1,3 +1,4 @@
 /** The entry of a bundle of its own: an agent for PostgreSQL does without the memory that MariaDB's client takes. */
 export { mariadbEngine } from "./mariadb/engine.ts";
+export { mariadbCopySource } from "./mariadb/copy-source.ts";
 export { mysqlEngine } from "./mysql/engine.ts";

@@ -2,7 +2,8 @@
 import { randomUUID } from "node:crypto";
 import type { Task } from "#shared/core/member/state.ts";
 import { copyProgressValue, type CopyProgress } from "#shared/domain/copy-progress.ts";
-import type { Copying, Engine, EngineOutcome, MayOpen, TailRange } from "./engine.ts";
+import type { Upstream } from "#shared/domain/messages.ts";
+import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, TailRange } from "./engine.ts";
 
 type FetchTailTask = Extract<Task, { kind: "fetch-tail" }>;
 /** Fetches a piece of the log that the task names from the peer that has it. */
@@ -11,6 +12,8 @@ export type FetchTail = (task: FetchTailTask, range: TailRange) => Promise<Buffe
 /** What a task needs besides the engine. */
 export interface Means {
   fetchTail: FetchTail;
+  /** Has the agent of `member` send a copy of its server. */
+  fetchCopy?: (member: string, request: CopyRequest) => Promise<void>;
   mayOpen: MayOpen;
   mayReplace: Copying["mayReplace"];
   onProgress: (value: string) => void;
@@ -18,8 +21,12 @@ export interface Means {
 
 /** Has `engine` carry out `task`. A rebuild that succeeded returns the id of the new data incarnation. */
 export async function carryOut(engine: Engine, task: Task, means: Means): Promise<EngineOutcome> {
-  const { fetchTail, mayOpen, mayReplace } = means;
-  const copying = { mayReplace, onProgress: (progress: CopyProgress) => means.onProgress(copyProgressValue(progress)) };
+  const { fetchTail, fetchCopy, mayOpen, mayReplace } = means;
+  const copyingFrom = ({ member }: Upstream): Copying => ({
+    mayReplace,
+    onProgress: (progress: CopyProgress) => means.onProgress(copyProgressValue(progress)),
+    ...(fetchCopy && { fetchCopy: (request) => fetchCopy(member, request) }),
+  });
   switch (task.kind) {
     case "adopt": {
       const may = await mayOpen();
@@ -52,11 +59,11 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
     case "fetch-tail":
       return engine.takeTail(task.until, (range) => fetchTail(task, range), task.deadlineMs);
     case "rebuild": {
-      const outcome = await engine.rebuild(task.upstream, task.fork, task.deadlineMs, copying);
+      const outcome = await engine.rebuild(task.upstream, task.fork, task.deadlineMs, copyingFrom(task.upstream));
       return outcome.ok ? { ...outcome, value: randomUUID() } : outcome;
     }
     case "provision": {
-      const outcome = await engine.provision(task.upstream, task.deadlineMs, copying);
+      const outcome = await engine.provision(task.upstream, task.deadlineMs, copyingFrom(task.upstream));
       return outcome.ok ? { ...outcome, value: randomUUID() } : outcome;
     }
     case "restart": {

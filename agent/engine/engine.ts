@@ -3,6 +3,7 @@
  * cluster. Every method settles within its deadline, and none rejects unless its comment says so: an expected failure
  * is a value with a stable code.
  */
+import type { Writable } from "node:stream";
 import type { ServerView } from "#shared/core/member/state.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import {
@@ -100,6 +101,30 @@ export interface Copying {
   onProgress: (progress: CopyProgress) => void;
   /** Asked right before other data takes the place of the server's. If it refuses, nothing is changed. */
   mayReplace: () => Promise<EngineOutcome>;
+  /** Has the agent of the server that is copied send the copy. Rejects, with a sentence for people, unless it arrives whole. */
+  fetchCopy?: (request: CopyRequest) => Promise<void>;
+}
+
+export interface CopyRequest {
+  /** The replication account's. Both ends prove that they know it. */
+  password: string;
+  /** Ended only when the copy is whole. */
+  into: Writable;
+  signal: AbortSignal;
+  /** Called every few seconds while the source is busy with an earlier copy. */
+  onWait: () => void;
+  /** Called for each piece, with all bytes so far and the source's estimate of the whole. */
+  onBytes: (copiedBytes: number, totalBytes: number) => void;
+}
+
+/** Makes copies of this host's server, for an engine whose servers cannot send them by themselves. */
+export interface CopySource {
+  /** The replication account's; empty where it has none. */
+  password: () => Promise<string>;
+  /** Estimates the size of a copy. Rejects, with a sentence for people, if none can be made. */
+  prepare: () => Promise<number>;
+  /** Writes a copy for the host `asker`, and leaves `into` open. Rejects, with a sentence for people, unless it is whole. */
+  write: (asker: string, into: Writable, signal: AbortSignal) => Promise<void>;
 }
 
 /** For a copy that nobody watches. */

@@ -1,7 +1,7 @@
 /** Makes the engine that a configuration describes. What else differs by engine is in `shared/domain/engines.ts`. */
 import type { Logger } from "pino";
 import { ConfigError, type ServerConfig } from "../config.ts";
-import type { Engine } from "./engine.ts";
+import type { CopySource, Engine } from "./engine.ts";
 import type { BinlogOptions } from "./binlog/options.ts";
 import { accountNamed, type RunAs } from "../os/account.ts";
 import { CLONE_COMMAND } from "./postgres/rebuild/clone-command.ts";
@@ -24,14 +24,16 @@ const FACTORIES: Readonly<Record<EngineName, Factory>> = {
 /** `host`: the name of this member on its upstream. */
 export const makeEngine: Factory = (server, host, log) => FACTORIES[server.engine](server, host, log);
 
+/** Null for an engine whose servers send copies by themselves. */
+export async function makeCopySource(server: ServerConfig, host: string, log: Logger): Promise<CopySource | null> {
+  if (server.engine !== "mariadb") return null;
+  return (await binlogEngines()).mariadbCopySource(binlogOptionsOf(server, host, log));
+}
+
 /** Throws as `optionsOf` does. */
 export function binlogOptionsOf(server: ServerConfig, host: string, log: Logger): BinlogOptions {
-  const { rebuild, clone_command: command, keep_directory: keepDirectory } = server;
-  return {
-    ...commonOptionsOf(server, host, log),
-    // MySQL copies servers without a command.
-    rebuild: rebuild === "clone" ? { command: command ?? "", keepDirectory } : null,
-  };
+  const provision = { command: server.clone_command ?? "", keepDirectory: server.keep_directory };
+  return { ...commonOptionsOf(server, host, log), provision, rebuild: server.rebuild === "clone" ? provision : null };
 }
 
 /** Throws a ConfigError where the host has no such account, or hides its processes. */

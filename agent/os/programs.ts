@@ -1,5 +1,6 @@
 /** Runs a program of the server's, or a command of the operator's, to its end or to a deadline. */
 import { spawn, type ChildProcess, type StdioOptions } from "node:child_process";
+import type { Readable, Writable } from "node:stream";
 import type { Deadline } from "./deadline.ts";
 import { inOrderOfMemory, stepBack } from "./priority.ts";
 import type { Command } from "./account.ts";
@@ -8,8 +9,9 @@ export interface Run {
   /** Called once. If it throws, the program counts as not started. */
   command: () => Command;
   workingDirectory: string;
-  /** An open file for the program's stdout, which is captured otherwise. */
-  stdout?: number;
+  /** An open file or a stream for the program's stdout, which is captured otherwise. A stream is left open. */
+  stdout?: number | Writable;
+  stdin?: Readable;
   /** Called with the end of its output, whenever there is more. */
   onOutput?: (output: string) => void;
   /** Ends the program when it is aborted. */
@@ -50,10 +52,16 @@ export function run(program: Run): Promise<ProgramEnd> {
     output = (output + text).slice(-KEPT_OUTPUT_CHARS);
     program.onOutput?.(output);
   };
-  child.stdout?.setEncoding("utf8").on("data", take);
-  child.stderr?.setEncoding("utf8").on("data", take);
+  const stream = typeof program.stdout === "object" ? program.stdout : null;
+  const captured = stream ? [child.stderr] : [child.stdout, child.stderr];
+  for (const each of captured) each?.setEncoding("utf8").on("data", take);
+  if (stream) child.stdout?.pipe(stream, { end: false });
+  // A program that stops reading says why by its exit status.
+  if (child.stdin) program.stdin?.pipe(child.stdin.on("error", () => {}));
   return new Promise((resolve) => {
     let isLate = false;
+    /** Whether output was dropped that a stream had not taken yet. */
+    let isCut = false;
     let timer: NodeJS.Timeout | undefined;
     let killTimer: NodeJS.Timeout | undefined;
     const watch = () => {
@@ -68,8 +76,10 @@ export function run(program: Run): Promise<ProgramEnd> {
     };
     const kill = () => {
       killGroup(child);
+      isCut = stream !== null;
+      if (isCut) child.stdout?.destroy();
       killTimer ??= setTimeout(() => {
-        for (const stream of [child.stdout, child.stderr]) stream?.destroy();
+        for (const each of captured) each?.destroy();
         child.unref();
         settle({ ok: false, how: `process ${child.pid} does not end, even by SIGKILL`, output });
       }, KILL_GRACE_MS);
@@ -87,11 +97,11 @@ export function run(program: Run): Promise<ProgramEnd> {
     // group.
     child.once("exit", () => {
       killGroup(child);
-      setTimeout(() => [child.stdout, child.stderr].forEach((stream) => stream?.destroy()), OUTPUT_GRACE_MS).unref();
+      setTimeout(() => captured.forEach((each) => each?.destroy()), OUTPUT_GRACE_MS).unref();
     });
     child.once("close", (status, signal) => {
       const how = isLate ? "not ended in time" : (signal ?? `exit status ${status}`);
-      settle({ ok: status === 0 && !isLate, how, output });
+      settle({ ok: status === 0 && !isLate && !isCut, how, output });
     });
   });
 }
@@ -103,9 +113,9 @@ export function lastOutput({ how, output }: ProgramEnd): string {
   return [how, ...told.slice(-TOLD_LINES)].join(" | ");
 }
 
-function start({ command, workingDirectory, stdout }: Run): ChildProcess {
+function start({ command, workingDirectory, stdin, stdout }: Run): ChildProcess {
   const { file, args, env } = command();
-  const stdio: StdioOptions = ["ignore", stdout ?? "pipe", "pipe"];
+  const stdio: StdioOptions = [stdin ? "pipe" : "ignore", typeof stdout === "number" ? stdout : "pipe", "pipe"];
   // A process group of its own can be killed as a whole.
   const options = { cwd: workingDirectory, env, detached: true, stdio };
   const child = inOrderOfMemory(false, () => spawn(file, args, options));

@@ -3,7 +3,6 @@
  * from a host that has taken over the address since, or to an earlier request, proves nothing.
  */
 import { type Agent, type ClientRequest, request } from "node:http";
-import type { LookupFunction, Socket } from "node:net";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { ANSWER_HEADER, isAnswerSigned, readClaim, sign, SIGNATURE_HEADER } from "./signature.ts";
@@ -24,26 +23,40 @@ export const TUNNEL = { method: "CONNECT", path: "coordinator:0" } as const;
 export interface Asking {
   agent: Agent;
   timeoutMs: number;
-  nowWallMs: () => number;
+  signal?: AbortSignal | undefined;
   /** The longest answer; a longer one counts as none. */
   maxBytes?: number;
 }
 
-/** Rejects when the peer is not reached within `timeoutMs`, or the answer is not authentic. Spec: NET-2 */
-export function askPeer(
-  { from, to, endpoint, key }: Addressed,
-  question: { method: string; path: string; body: string },
-  { agent, timeoutMs, nowWallMs, maxBytes = MAX_ANSWER_BYTES }: Asking,
-): Promise<{ status: number; body: string }> {
-  const { method, path, body } = question;
-  const signature = sign(key, { method, path, body, from, to, atWallMs: nowWallMs() });
-  const headers = {
-    [SIGNATURE_HEADER]: signature,
+export interface Question {
+  method: string;
+  path: string;
+  body: string;
+}
+
+/** A kept connection turned out to be closed at the other end. */
+export class StaleConnection extends Error {}
+
+/** The headers of a signed request. */
+export function headersOf({ from, to, key }: Addressed, { method, path, body }: Question) {
+  return {
+    [SIGNATURE_HEADER]: sign(key, { method, path, body, from, to, atWallMs: Date.now() }),
     "user-agent": USER_AGENT.agent,
     "content-length": Buffer.byteLength(body),
   };
+}
+
+/** Rejects when the peer is not reached within `timeoutMs`, or the answer is not authentic. Spec: NET-2 */
+export function askPeer(
+  peer: Addressed,
+  question: Question,
+  { agent, timeoutMs, signal, maxBytes = MAX_ANSWER_BYTES }: Asking,
+): Promise<{ status: number; body: string }> {
+  const { to, endpoint, key } = peer;
+  const { method, path, body } = question;
+  const headers = headersOf(peer, question);
   return new Promise((resolve, reject) => {
-    const outgoing = request({ ...endpoint, method, path, agent, headers }, (response) => {
+    const outgoing = request({ ...endpoint, method, path, agent, headers, signal }, (response) => {
       const chunks: Buffer[] = [];
       let size = 0;
       response.on("data", (chunk: Buffer) => {
@@ -54,13 +67,16 @@ export function askPeer(
       response.once("error", reject);
       response.once("end", () => {
         const answer = { status: response.statusCode ?? 0, body: Buffer.concat(chunks).toString() };
-        const asked = readClaim(signature);
+        const asked = readClaim(headers[SIGNATURE_HEADER]);
         const isAuthentic = asked && isAnswerSigned(key, asked.mac, answer, response.headers[ANSWER_HEADER]);
         if (isAuthentic) resolve(answer);
         else reject(new Error(`HTTP ${answer.status}, not signed by '${to}'`));
       });
     });
-    outgoing.once("error", reject);
+    outgoing.on("error", (error: NodeJS.ErrnoException) => {
+      const isStale = outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE");
+      reject(isStale ? new StaleConnection(error.message) : error);
+    });
     giveUpAfter(outgoing, timeoutMs, reject);
     settleAtTheEnd(outgoing, reject);
     outgoing.end(body);
@@ -80,28 +96,4 @@ export function giveUpAfter(outgoing: ClientRequest, ms: number, reject: (error:
 export function settleAtTheEnd(outgoing: ClientRequest, reject: (error: Error) => void): void {
   // An answer that has just arrived whole is reported in this turn.
   outgoing.once("close", () => setImmediate(() => reject(new Error("the connection was closed without an answer"))));
-}
-
-/** A connection to the coordinator through a peer, which passes the bytes on without reading them. */
-export function tunnelThrough(
-  { from, to, endpoint, key }: Addressed,
-  { signal, nowWallMs, lookup }: { signal: AbortSignal; nowWallMs: () => number; lookup?: LookupFunction | undefined },
-): Promise<Socket> {
-  const signature = sign(key, { ...TUNNEL, body: "", from, to, atWallMs: nowWallMs() });
-  return new Promise((resolve, reject) => {
-    const headers = { [SIGNATURE_HEADER]: signature, "user-agent": USER_AGENT.agent };
-    const outgoing = request({ ...endpoint, ...TUNNEL, agent: false, lookup, headers, signal });
-    outgoing.once("connect", (response, socket) => {
-      if (response.statusCode === 200) return resolve(socket);
-      socket.destroy();
-      reject(new Error(`'${to}' carries nothing: HTTP ${response.statusCode}`));
-    });
-    outgoing.once("response", (response) => {
-      response.resume();
-      reject(new Error(`'${to}' carries nothing: HTTP ${response.statusCode}`));
-    });
-    outgoing.once("error", reject);
-    settleAtTheEnd(outgoing, reject);
-    outgoing.end();
-  });
 }

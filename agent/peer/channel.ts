@@ -1,5 +1,4 @@
 /** This agent on the peer channel: what it has learnt of the others, how it answers them, and what it asks them. */
-import { Agent } from "node:http";
 import type { LookupFunction, Socket } from "node:net";
 import type {
   Endpoint,
@@ -11,8 +10,12 @@ import type {
   Upstream,
 } from "#shared/domain/messages.ts";
 import { SpacedSignal } from "../connector/spaced-signal.ts";
+import type { CopyRequest, CopySource } from "../engine/engine.ts";
 import { type AddressBookPort, withNewest } from "./address-book.ts";
-import { type Addressed, askPeer, tunnelThrough } from "./asking.ts";
+import type { Addressed, Question } from "./asking.ts";
+import { tunnelThrough } from "./connect.ts";
+import { CopyGiver, fetchCopy } from "./copy.ts";
+import { Links } from "./links.ts";
 import { PROMISE, type PeerHandlers, READER, readReader, readRoute, ROUTE } from "./requests.ts";
 import { PeerSender } from "./sender.ts";
 import { listenToPeers } from "./server.ts";
@@ -38,6 +41,10 @@ export interface PeerChannelOptions {
   onFailure: (peer: string, error: Error) => void;
   /** Answers what peers may ask besides; without it this agent promises, proves and gives nothing. */
   handlers?: Partial<Omit<PeerHandlers, "onNudge">>;
+  /** Makes copies of this host's server; null, or without it, this agent gives none. */
+  copySource?: CopySource | null;
+  /** The peers to which a connection is kept open before it is needed; by default none. */
+  staysConnectedTo?: "all" | "primary";
   /** This agent's coordinator, to which it carries the polls of peers; without it, it carries none. */
   coordinator?: Destination;
   /** Stores what was learnt for the next start; without it a start knows no peers. */
@@ -54,12 +61,6 @@ interface Learnt {
   key: string | null;
   /** The member that the newest route for writers names. */
   writers: string | null;
-}
-
-interface Question {
-  method: string;
-  path: string;
-  body: string;
 }
 
 /** A way to the coordinator through a peer. */
@@ -83,26 +84,21 @@ export class PeerChannel {
   readonly #self: string;
   readonly #onFailure: PeerChannelOptions["onFailure"];
   readonly #lookup: LookupFunction | undefined;
-  readonly #asking: Agent;
+  readonly #links: Links;
+  readonly #staysConnectedTo: PeerChannelOptions["staysConnectedTo"];
 
-  private constructor(parts: {
-    endpoint: Endpoint;
-    sender: PeerSender;
-    nudged: SpacedSignal;
-    close: () => Promise<void>;
-    learnt: Learnt;
-    book: AddressBookPort | undefined;
-    self: string;
-    onFailure: PeerChannelOptions["onFailure"];
-    lookup: LookupFunction | undefined;
-  }) {
-    this.#lookup = parts.lookup;
-    this.#asking = new Agent({ keepAlive: true, maxSockets: 4, lookup: parts.lookup });
-    this.#book = parts.book;
-    this.#self = parts.self;
-    this.#onFailure = parts.onFailure;
+  private constructor(
+    options: PeerChannelOptions,
+    parts: { endpoint: Endpoint; nudged: SpacedSignal; close: () => Promise<void>; learnt: Learnt },
+  ) {
+    this.#lookup = options.lookup;
+    this.#links = new Links(options.lookup);
+    this.#staysConnectedTo = options.staysConnectedTo;
+    this.#book = options.book;
+    this.#self = options.self;
+    this.#onFailure = options.onFailure;
+    this.#sender = new PeerSender(this.#links, options.onFailure);
     this.endpoint = parts.endpoint;
-    this.#sender = parts.sender;
     this.#nudged = parts.nudged;
     this.#stopListening = parts.close;
     this.#learnt = parts.learnt;
@@ -110,7 +106,7 @@ export class PeerChannel {
 
   /** Rejects with the system's error when it cannot listen. */
   static async open(options: PeerChannelOptions): Promise<PeerChannel> {
-    const { self, host, port, onNudge, onFailure, coordinator, book, lookup } = options;
+    const { self, host, port, onNudge, coordinator, book, lookup } = options;
     const kept = book?.read() ?? null;
     const learnt: Learnt = {
       peers: [],
@@ -122,19 +118,19 @@ export class PeerChannel {
     const handlers = { ...NO_HANDLERS, ...options.handlers, onNudge: () => nudged.raise() };
     const carrier = coordinator ? new Carrier(coordinator, lookup) : null;
     const carry = (asker: Socket, head: Buffer): void => (carrier ? carrier.carry(asker, head) : void asker.destroy());
-    const listening = { self, key: () => learnt.key, nowWallMs, handlers, carry };
+    const copies = new CopyGiver(options.copySource ?? null);
+    const listening = { self, key: () => learnt.key, nowWallMs, handlers, copies, carry };
     // The others look for this agent at its old port until a coordinator tells them another.
     const before = port === 0 ? (kept?.port ?? null) : null;
     const server = await (before === null
       ? listenToPeers({ host, port }, listening)
       : listenToPeers({ host, port: before }, listening).catch(() => listenToPeers({ host, port }, listening)));
-    const sender = new PeerSender({ self, nowWallMs, onFailure, lookup });
     const close = async (): Promise<void> => {
       carrier?.close();
       await server.close();
     };
     const endpoint = { host, port: server.port };
-    return new PeerChannel({ endpoint, sender, nudged, close, learnt, book, self, onFailure, lookup });
+    return new PeerChannel(options, { endpoint, nudged, close, learnt });
   }
 
   /** Takes the peers and the writers' route from a reply, and stores them for the next start. */
@@ -148,6 +144,14 @@ export class PeerChannel {
     }
     const { known, key, writers } = learnt;
     if (key !== null) this.#book?.keep({ key, port: this.endpoint.port, peers: [...known], writers });
+    // What the reply asks for comes first.
+    if (this.#staysConnectedTo) setImmediate(() => this.#stayConnected());
+  }
+
+  #stayConnected(): void {
+    const { peers, writers } = this.#learnt;
+    const wanted = peers.filter(({ host }) => this.#staysConnectedTo === "all" || host === writers);
+    for (const peer of wanted.flatMap(({ host }) => this.#addressOf(host) ?? [])) this.#links.keepOpen(peer);
   }
 
   /** The member that the newest route for writers named, in this process or an earlier one. */
@@ -157,10 +161,8 @@ export class PeerChannel {
 
   /** Sends a nudge to those of these hosts that are known. Nothing waits for it. */
   nudge(hosts: readonly string[]): void {
-    const { key, peers } = this.#learnt;
-    if (key === null) return;
-    const called = peers.filter(({ host }) => hosts.includes(host));
-    this.#sender.nudge(this.#reachable(called), key);
+    const called = this.#learnt.peers.filter(({ host }) => hosts.includes(host));
+    this.#sender.nudge(called.flatMap(({ host }) => this.#addressOf(host) ?? []));
   }
 
   /** Asks each of these members for a promise. `onPromise` is called for each that is given, and only then. */
@@ -189,10 +191,17 @@ export class PeerChannel {
     if (key === null) throw new Error("no key for the peer channel yet");
     const question = { ...TAIL, body: JSON.stringify(wanted) };
     const timeoutMs = Math.max(1, Math.floor(withinMs));
-    const asking = { agent: this.#asking, timeoutMs, nowWallMs, maxBytes: LONGEST_ANSWER_BYTES };
-    const { status, body } = await askPeer({ from: this.#self, to, endpoint, key }, question, asking);
+    const limits = { timeoutMs, isStrict: true, maxBytes: LONGEST_ANSWER_BYTES };
+    const { status, body } = await this.#links.ask({ from: this.#self, to, endpoint, key }, question, limits);
     if (status !== 200) throw new Error(`${to} answers HTTP ${status}`);
     return Buffer.from(body, "base64");
+  }
+
+  /** Has the agent of `member` send a copy of its server. Spec: PEER-5 */
+  async fetchCopy(member: string, request: CopyRequest): Promise<void> {
+    const addressed = this.#addressOf(member);
+    if (!addressed) throw new Error(`no address of the agent of '${member}' is known: check [peer] in its agent.toml`);
+    await fetchCopy(addressed, request, this.#lookup);
   }
 
   /** Ways to the coordinator through other agents. */
@@ -201,9 +210,7 @@ export class PeerChannel {
       .slice(0, MAX_TUNNELS)
       .flatMap(({ host }) => {
         const addressed = this.#addressOf(host);
-        return addressed
-          ? [(signal: AbortSignal) => tunnelThrough(addressed, { signal, nowWallMs, lookup: this.#lookup })]
-          : [];
+        return addressed ? [(signal: AbortSignal) => tunnelThrough(addressed, { signal, lookup: this.#lookup })] : [];
       });
   }
 
@@ -221,7 +228,7 @@ export class PeerChannel {
   #ask(to: string, question: Question, timeoutMs: number) {
     const addressed = this.#addressOf(to);
     if (!addressed) return Promise.reject(new Error(`no address of '${to}' is known`));
-    return askPeer(addressed, question, { agent: this.#asking, timeoutMs, nowWallMs });
+    return this.#links.ask(addressed, question, { timeoutMs });
   }
 
   #addressOf(to: string): Addressed | null {
@@ -239,7 +246,7 @@ export class PeerChannel {
   async close(): Promise<void> {
     this.#nudged.close();
     this.#sender.close();
-    this.#asking.destroy();
+    this.#links.close();
     await this.#stopListening();
   }
 }

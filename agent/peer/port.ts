@@ -8,6 +8,7 @@ import type {
   Route,
   Upstream,
 } from "#shared/domain/messages.ts";
+import type { CopyRequest } from "../engine/engine.ts";
 import type { TailRequest } from "./tail.ts";
 
 export interface PeerPort {
@@ -26,4 +27,6 @@ export interface PeerPort {
   askReader: (member: string, question: ReaderQuestion) => Promise<Upstream | null>;
   /** Asks for a piece of a dead server's log; rejects when it is not available. */
   fetchTail: (peer: Peer, wanted: TailRequest, withinMs: number) => Promise<Buffer>;
+  /** Has the agent of `member` send a copy of its server; rejects unless it arrives whole. */
+  fetchCopy?: (member: string, request: CopyRequest) => Promise<void>;
 }

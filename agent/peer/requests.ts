@@ -37,6 +37,8 @@ export interface PeerHandlers {
 export async function answerPeer(request: PeerRequest, handlers: PeerHandlers): Promise<PeerAnswer> {
   if (request.method !== "POST") return { status: 404 };
   switch (request.path) {
+    case HELLO.path:
+      return { status: 204 };
     case NUDGE.path:
       return answerNudge(handlers);
     case PROMISE.path:
@@ -51,6 +53,9 @@ export async function answerPeer(request: PeerRequest, handlers: PeerHandlers): 
       return { status: 404 };
   }
 }
+
+/** Does nothing. Its answer shows that this agent encrypts: older ones do not know it. */
+export const HELLO = { method: "POST", path: "/hello" } as const;
 
 export const NUDGE = { method: "POST", path: "/nudge", body: "" } as const;
 

@@ -2,8 +2,10 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo, Socket } from "node:net";
 import { TUNNEL } from "./asking.ts";
+import { COPY, type CopyGiver } from "./copy.ts";
 import { answerPeer, type PeerHandlers } from "./requests.ts";
 import { ANSWER_HEADER, isSigned, isTimely, readClaim, signAnswer, SIGNATURE_HEADER, type Claim } from "./signature.ts";
+import { acceptBoth } from "./tls.ts";
 import { refuseTunnel } from "./tunnel.ts";
 
 const MAX_BODY_BYTES = 65_536;
@@ -19,6 +21,7 @@ export interface PeerServerOptions {
   key: () => string | null;
   nowWallMs: () => number;
   handlers: PeerHandlers;
+  copies: CopyGiver;
   /** Connects an authentic peer to the coordinator. */
   carry: (asker: Socket, head: Buffer) => void;
 }
@@ -39,6 +42,11 @@ export async function listenToPeers(
     (request, response) => receive(request, response, options),
   );
   server.maxConnections = MAX_CONNECTIONS;
+  // The server's own listener gets a connection only when it is known what is spoken on it.
+  const [serveHttp] = server.listeners("connection") as [(socket: Socket) => void];
+  const serve = (socket: Socket): void => serveHttp.call(server, socket);
+  server.removeAllListeners("connection");
+  server.on("connection", acceptBoth({ ...options, timeoutMs: REQUEST_TIMEOUT_MS, serve }));
   const sockets = new Set<Socket>();
   server.on("connection", (socket) => {
     sockets.add(socket);
@@ -102,11 +110,12 @@ async function answer(
     claim,
     body,
   }: { request: IncomingMessage; response: ServerResponse; claim: Claim; body: string },
-  { key, handlers }: PeerServerOptions,
+  { key, handlers, copies }: PeerServerOptions,
 ): Promise<void> {
   const { method = "", url: path = "" } = request;
   const held = key();
   if (held === null || !isSigned(held, claim, { method, path, body })) return refuse(request, response, 401);
+  if (method === COPY.method && path === COPY.path) return copies.give({ from: claim.from, body }, response);
   const { status, body: text = "" } = await answerPeer({ method, path, from: claim.from, body }, handlers).catch(
     () => ({
       status: 503,

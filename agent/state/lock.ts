@@ -28,6 +28,8 @@ const REMEDIES: Record<string, string> = {
   ENOSPC: "free some space on its disk",
 };
 
+const dataLocks: number[] = [];
+
 /** It is unknown whether the lock is held; the message says why, and what to do. */
 export class LockError extends Error {}
 
@@ -97,7 +99,14 @@ function leaveName(file: number): void {
 
 /** Takes the lock of a data directory. It does not cover a directory that is put in its place. Spec: ID-7 */
 export function lockData(directory: string): boolean {
-  return lock(directory, constants.O_DIRECTORY | constants.O_RDONLY) !== null;
+  const file = lock(directory, constants.O_DIRECTORY | constants.O_RDONLY);
+  if (file !== null) dataLocks.push(file);
+  return file !== null;
+}
+
+/** Frees all data directories that this process has locked. For one that prepares a directory for an agent. */
+export function unlockData(): void {
+  for (const file of dataLocks.splice(0)) closeSync(file);
 }
 
 /** The locked file, which stays open and so stays locked; null when another process has the lock. */

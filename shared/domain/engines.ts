@@ -42,7 +42,7 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     logDirectory: "the binary log",
     maxAcknowledgements: 1,
     canCopyReplica: false,
-    rebuildSetting: 'rebuild = "clone" and a clone_command',
+    rebuildSetting: 'rebuild = "clone"',
   },
   mysql: {
     title: "MySQL",

@@ -58,6 +58,8 @@ export const zHostView = z.object({
   /** The coordinator's wall clock. */
   wallMs: z.number(),
   durability: z.enum(["async", "sync"]),
+  /** The key of the peer channel, as each reply to a poll has it. Absent from an earlier coordinator. */
+  peerKey: z.string().optional(),
   members: z.array(
     z.object({
       member: zName,

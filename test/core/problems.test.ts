@@ -220,7 +220,7 @@ describe("of a member", () => {
       return [name, { ...host, poll: { ...host.poll, server: server && { ...server, engine: "mariadb" as const } } }];
     });
     cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts: Object.fromEntries(hosts) } };
-    expect(first(cluster).remedy).toContain('rebuild = "clone" and a clone_command');
+    expect(first(cluster).remedy).toContain('has rebuild = "clone".');
     expect(first(cluster).remedy).not.toContain("rewind");
     const full = { ...NOTHING_SAID, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
     say(cluster, "db2", { server: { engine: "mariadb", health: full } });

@@ -6,11 +6,13 @@ import { ask, refusedWith, stored } from "./service.ts";
 const HOSTS = "/v1/dataservices/alpha/hosts";
 
 it("tells an agent that its token is good, and where the members are, and changes nothing", async ({
-  service: { tokens },
+  service: { tokens, members },
 }) => {
   const before = await stored();
   const view = zHostView.parse(await (await ask(`${HOSTS}/db2`, { token: tokens["db2"]! })).json());
   expect(view).toMatchObject({ host: "db2", isMember: true, durability: "async", wallMs: Date.now() });
+  expect(view.peerKey).toMatch(/^[0-9a-f]{64}$/);
+  expect(view.peerKey).toBe(members.db2.reply?.peerKey);
   const server = { host: "127.0.0.1", port: 5432 };
   expect(view.members).toEqual([
     { member: "db1", role: "primary", server, agent: null },

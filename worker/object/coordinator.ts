@@ -196,7 +196,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const found = this.#find(caller, "poll");
     if (!found.ok) return found;
     const refused = this.#rights.refuseHost(caller, host);
-    return refused ?? hostViewOf(found.value.state, host, this.#clock.read().wallMs);
+    return refused ?? hostViewOf(found.value.state, host, this.#clock.read().wallMs, this.#macs);
   }
 
   /** Starts the operation that an operator asks for, and returns its status. The operation continues by itself. */

@@ -52,7 +52,12 @@ function revokeTokensOf(change: Change<Store>, host: string): void {
   for (const token of change.store.tokens.list()) if (token.host === host) revokeToken(change, token.id);
 }
 
-export function hostViewOf({ durable, live }: ClusterState, host: string, wallMs: number): Answer<HostView> {
+export function hostViewOf(
+  { durable, live }: ClusterState,
+  host: string,
+  wallMs: number,
+  macs: Macs,
+): Answer<HostView> {
   if (!Object.hasOwn(durable.identities, host)) {
     return refuse("unknown-member", `host: '${host}' is no host of '${durable.dataservice}'`);
   }
@@ -63,7 +68,8 @@ export function hostViewOf({ durable, live }: ClusterState, host: string, wallMs
     agent: live.hosts[name]?.poll.peer ?? null,
   }));
   const isMember = Object.hasOwn(durable.members, host);
-  return { ok: true, value: { host, isMember, wallMs, durability: durable.durability, members } };
+  const peerKey = macs.peerKey(durable.dataservice);
+  return { ok: true, value: { host, isMember, wallMs, durability: durable.durability, peerKey, members } };
 }
 
 export function signedReply(macs: Macs, dataservice: string, body: ReplyBody): Reply {

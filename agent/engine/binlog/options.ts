@@ -31,11 +31,13 @@ export interface BinlogOptions {
   configFile: string | null;
   /** How a data directory may be rebuilt whose log has diverged; null to refuse that. */
   rebuild: RebuildOptions | null;
+  /** How `provision` copies, which needs no permission; by default as `rebuild`. */
+  provision?: RebuildOptions;
   log: Logger;
 }
 
 export interface RebuildOptions {
-  /** Copies the primary to $INTERREX_TARGET_DIRECTORY; run by `/bin/sh -c` as the server's account. */
+  /** Copies the primary to $INTERREX_TARGET_DIRECTORY; run by `/bin/sh -c` as the server's account. Empty for the engine's own way. */
   command: string;
   /** Where logs that are outside the data directory are kept. */
   keepDirectory: string;

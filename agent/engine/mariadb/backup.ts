@@ -1,14 +1,16 @@
-/** Copies the primary with `mariadb-backup`, by a command of the operator's. */
+/** Copies the primary with `mariadb-backup`, which its agent runs, or a command of the operator's. */
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { PassThrough } from "node:stream";
 import { Deadline } from "../../os/deadline.ts";
 import { commandAs } from "../../os/account.ts";
 import { Refusal } from "../refusal.ts";
-import { lastOutput, run } from "../../os/programs.ts";
+import { lastOutput, run, type Run } from "../../os/programs.ts";
 import { type Gtid, gtidText, lastOf, parseGtids } from "./gtid.ts";
 import { quoted, ServerConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";
 import { logsNothing, readDefaults } from "../binlog/server/defaults.ts";
+import { backupProgram, NO_PASSWORD } from "./copy-source.ts";
 import { MARIADBD } from "./start.ts";
 import { removeTableLinks } from "../binlog/rebuild/outside.ts";
 import { sizeOf, watchGrowth, FAILED, type Copier, type Rebuilding } from "../binlog/rebuild/rebuild.ts";
@@ -17,22 +19,29 @@ const ANSWER_MS = 5_000;
 const REPORT_EVERY_MS = 1_000;
 
 export const MARIADB_BACKUP: Copier = {
-  name: "clone_command",
-  permission: 'server.rebuild = "clone" and server.clone_command',
+  name: "mariadb-backup",
+  permission: 'server.rebuild = "clone"',
   program: MARIADBD,
   copy: async (control, fresh) => {
     const logs = logsNothing(await readDefaults(control.options, new Deadline(ANSWER_MS)));
     if (logs !== null) throw new Refusal(FAILED, `${logs.found}: ${logs.remedy}`);
-    await askPrimary(control);
-    await copyPrimary(control, fresh, control.allowed?.command ?? "");
+    const { password } = await askPrimary(control);
+    const command = control.allowed?.command ?? "";
+    const beganMs = performance.now();
+    await (command === "" ? fetchFromAgent(control, fresh, password) : runCommand(control, fresh, command));
+    if (!isPrepared(fresh)) await prepare(control, fresh, beganMs);
     await removeTableLinks(fresh);
     const start = await whereItBegins(control, fresh);
     return { directory: fresh, complete: (running) => tellStart(running, start) };
   },
 };
 
-async function copyPrimary(control: Rebuilding, fresh: string, command: string): Promise<void> {
-  const { options, upstream, deadline, signal, onProgress } = control;
+/** Runs a program in the copy's directory, as the server's account. */
+async function step(
+  { options, upstream, deadline, signal }: Rebuilding,
+  { what, fresh, words: [path, ...args] }: { what: string; fresh: string; words: [string, ...string[]] },
+  streams: Pick<Run, "stdin" | "onOutput"> = {},
+): Promise<void> {
   const own = {
     LC_ALL: "C",
     INTERREX_TARGET_DIRECTORY: fresh,
@@ -40,34 +49,71 @@ async function copyPrimary(control: Rebuilding, fresh: string, command: string):
     INTERREX_SOURCE_PORT: String(upstream.port),
     INTERREX_SOURCE_USER: options.replicationUser,
   };
-  const step = async (what: string, words: [string, ...string[]], onOutput = () => {}) => {
-    const [path, ...args] = words;
-    const as = () => commandAs(options.runAs, { path, args, usual: {}, given: {}, own });
-    const end = signal.aborted ? null : await run({ command: as, workingDirectory: fresh, deadline, signal, onOutput });
-    if (end === null || signal.aborted) throw new Refusal("called-off", "the copy was cancelled");
-    if (!end.ok) throw new Refusal(FAILED, `${what}: ${lastOutput(end)}`);
-  };
-  const beganMs = performance.now();
+  const command = () => commandAs(options.runAs, { path, args, usual: {}, given: {}, own });
+  const end = signal.aborted ? null : await run({ command, workingDirectory: fresh, deadline, signal, ...streams });
+  if (end === null || signal.aborted) throw new Refusal("called-off", "the copy was cancelled");
+  if (!end.ok) throw new Refusal(FAILED, `${what}: ${lastOutput(end)}`);
+}
+
+async function runCommand(control: Rebuilding, fresh: string, command: string): Promise<void> {
   // However large the server is: a copy that grows is waited for.
   const stopWatching = watchGrowth(fresh, (progress) => {
-    deadline.beginAgain();
-    onProgress(progress);
+    control.deadline.beginAgain();
+    control.onProgress(progress);
   });
-  await step("clone_command", ["/bin/sh", "-c", command]).finally(stopWatching);
-  if (isPrepared(fresh)) return;
+  await step(control, { what: "clone_command", fresh, words: ["/bin/sh", "-c", command] }).finally(stopWatching);
+}
+
+/** Unpacks what the primary's agent sends. Spec: PEER-5 */
+async function fetchFromAgent(control: Rebuilding, fresh: string, password: string): Promise<void> {
+  const { options, deadline, fetchCopy, onProgress } = control;
+  if (!fetchCopy) throw new Refusal(FAILED, "this agent has no peer channel, over which the copy would come");
+  if (password === "")
+    throw new Refusal(FAILED, `${options.replicationUser} ${NO_PASSWORD.found}: ${NO_PASSWORD.remedy}`);
+  // Needed only afterwards, but a copy can take hours.
+  backupProgram(options, "mariadb-backup");
+  const words: [string, ...string[]] = [backupProgram(options, "mbstream"), "-x", "-C", fresh];
+  const ending = new AbortController();
+  const signal = AbortSignal.any([control.signal, ending.signal]);
+  const stream = new PassThrough();
+  let beganMs = performance.now();
+  let nextReport = new Deadline(0);
+  const onWait = (): void => {
+    deadline.beginAgain();
+    beganMs = performance.now();
+  };
+  const onBytes = (copiedBytes: number, estimate: number): void => {
+    deadline.beginAgain();
+    if (!nextReport.isOver) return;
+    nextReport = new Deadline(REPORT_EVERY_MS);
+    onProgress({ copiedBytes, totalBytes: Math.max(estimate, copiedBytes), forMs: performance.now() - beganMs });
+  };
+  const unpack = async (): Promise<void> => {
+    await step({ ...control, signal }, { what: "mbstream", fresh, words }, { stdin: stream });
+    if (!stream.writableEnded) throw new Refusal(FAILED, "mbstream has exited before the end of the copy");
+  };
+  const both = [unpack(), fetchCopy({ password, into: stream, signal, onWait, onBytes })];
+  try {
+    await Promise.all(both);
+  } finally {
+    ending.abort();
+    await Promise.allSettled(both);
+  }
+}
+
+async function prepare(control: Rebuilding, fresh: string, beganMs: number): Promise<void> {
   const copiedBytes = await sizeOf(fresh);
   let nextReport = new Deadline(0);
   // The copy no longer grows while its redo log is applied, but the program keeps saying how far it is.
-  await step(
-    "mariadb-backup --prepare",
-    ["/usr/bin/env", "mariadb-backup", "--prepare", `--target-dir=${fresh}`],
-    () => {
-      deadline.beginAgain();
-      if (!nextReport.isOver) return;
-      nextReport = new Deadline(REPORT_EVERY_MS);
-      onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
-    },
-  );
+  const onOutput = (): void => {
+    control.deadline.beginAgain();
+    if (!nextReport.isOver) return;
+    nextReport = new Deadline(REPORT_EVERY_MS);
+    control.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
+  };
+  const program = backupProgram(control.options, "mariadb-backup");
+  const what = "mariadb-backup --prepare";
+  await step(control, { what, fresh, words: [program, "--prepare", `--target-dir=${fresh}`] }, { onOutput });
 }
 
 /** Throws if it is no backup at all. */
@@ -91,24 +137,24 @@ async function whereItBegins(control: Rebuilding, fresh: string): Promise<Gtid[]
   const end = lastOf(parseGtids(text));
   if (end === null)
     throw new Refusal(FAILED, "the backup does not say at which GTID it was made: use --binlog-info=on");
-  const before = (await askPrimary(control)).filter(
+  const before = (await askPrimary(control)).log.filter(
     ({ server, sequence }) => server !== end.server && sequence < end.sequence,
   );
   return [...before, end];
 }
 
 /**
- * The log of the server that is copied. Throws a Refusal unless that is a primary: a replica that applies several
+ * The log of the server that is copied, and the password that it has accepted. Throws a Refusal unless that is a primary: a replica that applies several
  * transactions at once can have more or less in its tables than the position says that the backup names.
  */
-async function askPrimary({ upstreamTarget }: Rebuilding): Promise<Gtid[]> {
+async function askPrimary({ upstreamTarget }: Rebuilding): Promise<{ log: Gtid[]; password: string }> {
   const connection = new ServerConnection(upstreamTarget);
   try {
     const row = await connection.askOne(
       "SELECT @@global.gtid_binlog_state AS log, @@global.read_only AS read_only",
       ANSWER_MS,
     );
-    if (Number(row["read_only"]) === 0) return parseGtids(String(row["log"]));
+    if (Number(row["read_only"]) === 0) return { log: parseGtids(String(row["log"])), password: connection.password };
     throw new Refusal(FAILED, "the server to copy is a replica: only the primary's copies are whole");
   } finally {
     connection.discard();

@@ -16,6 +16,7 @@ import { checkConnections } from "../binlog/replication/named-connections.ts";
 import { relayLogOf } from "../binlog/replication/status.ts";
 import { logsNothing, readDefaults, startsReadOnly } from "../binlog/server/defaults.ts";
 import { grant, checkWriters } from "./accounts.ts";
+import { checkCopies } from "./copy-source.ts";
 import { namesRelayLog } from "./start.ts";
 import { isWithoutTables } from "../binlog/server/metadata.ts";
 
@@ -80,6 +81,7 @@ export async function checkServer(
       checkStart(defaults),
       checkRelayLog(defaults, slave),
       ...checkFilesOutside(options, defaults),
+      ...checkCopies(options),
       await checkTable(ask),
       ...(await checkIds(ask)),
       ...(await checkConditions(ask, dialect, options)),
@@ -114,6 +116,7 @@ async function checkEmpty(options: BinlogOptions): Promise<EngineCheck[]> {
     failing("data directory", isEmpty, remedy),
     logs === null ? well("log_bin", "on") : failing("log_bin", logs.found, logs.remedy),
     ...checkFilesOutside(options, defaults),
+    ...checkCopies(options),
   ];
 }
 

@@ -6,6 +6,7 @@ import { createServer, type IncomingMessage, type RequestListener } from "node:h
 import { createServer as createRawServer, type Server, type Socket } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
 import { PeerChannel } from "../../../agent/peer/channel.ts";
+import { HELLO } from "../../../agent/peer/requests.ts";
 import { ANSWER_HEADER, readClaim, signAnswer, SIGNATURE_HEADER } from "../../../agent/peer/signature.ts";
 import { KEY, listenOn, REQUEST, ROUTE } from "./asking.ts";
 
@@ -55,6 +56,9 @@ function answerOf(request: IncomingMessage, { key = KEY, status = 200, body = ""
 function saying(status: number, body: string, signing: Signing | null): RequestListener {
   return (request, response) => {
     request.resume();
+    // Like an agent of an earlier version, which is spoken to in plain HTTP.
+    if (request.url === HELLO.path)
+      return void response.writeHead(404, { [ANSWER_HEADER]: answerOf(request, { status: 404 }) }).end();
     const header = signing && { [ANSWER_HEADER]: answerOf(request, { status, body, ...signing }) };
     response.writeHead(status, header ?? {}).end(body);
   };

@@ -71,7 +71,8 @@ interface Places {
  * stopped. After `clone-stuck` it could not be put back.
  */
 export async function rebuild(control: Rebuilding, copier: Copier): Promise<string> {
-  const { options, allowed } = control;
+  const { options } = control;
+  const allowed = (control.oldAs === "replaced" ? options.provision : null) ?? control.allowed;
   if (allowed === null) {
     const why = "rebuilds are disabled on this host";
     throw new Refusal("rebuild-not-allowed", `${why}: set ${copier.permission}`);
@@ -89,7 +90,7 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
       throw new Refusal(FAILED, "the server accepts writes: fence it first");
     await removeForsaken(data);
     makeLike(fresh, data);
-    const { directory, complete } = await copier.copy(control, fresh);
+    const { directory, complete } = await copier.copy({ ...control, allowed }, fresh);
     places.copy = directory;
     assertNotCancelled(control);
     await stop(control);
@@ -106,11 +107,12 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     throw new Refusal(FAILED, error instanceof Error ? error.message : String(error));
   }
   if (places.copy !== fresh) await rm(fresh, { recursive: true, force: true });
+  const how = allowed.command === "" ? copier.name : "clone_command";
   if (isNew) {
     await rm(places.old, { recursive: true, force: true });
-    return copier.name;
+    return how;
   }
-  return `${copier.name}; the data directory before it is ${places.old}`;
+  return `${how}; the data directory before it is ${places.old}`;
 }
 
 /** Whether a data directory holds no data, but at most what the agent has written there. */
@@ -212,11 +214,11 @@ export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress
   };
 }
 
-/** A file that vanishes meanwhile counts nothing. */
-export async function sizeOf(directory: string): Promise<number> {
+/** A file that vanishes meanwhile counts nothing, like one whose path below `directory` matches `except`. */
+export async function sizeOf(directory: string, except?: RegExp): Promise<number> {
   const names = await readdir(directory, { recursive: true }).catch(() => []);
   let bytes = 0;
-  for (const name of names) {
+  for (const name of names.filter((each) => !except?.test(each))) {
     const found = await lstat(join(directory, name)).catch(() => null);
     if (found?.isFile()) bytes += found.size;
   }

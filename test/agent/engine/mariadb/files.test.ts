@@ -60,7 +60,6 @@ describe("agent.toml", () => {
   test.each([
     [`member_slots = "on"`, "", /server\.member_slots = "on": not supported for MariaDB: remove it/],
     [`rebuild = "rewind"`, "", /use "clone"/],
-    [`rebuild = "clone"`, "", /server\.clone_command is missing/],
     ["", "[connector]\nport = 1\nread_only_port = 2\nread_only_fallback = true", /would let readers write/],
   ])("refuses what MariaDB does not have: %s%s", (server, connector, complaint) => {
     const attempt = () => read(`engine = "mariadb"\n${server}`, connector);

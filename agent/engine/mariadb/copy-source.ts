@@ -1,0 +1,156 @@
+/** Makes copies of this host's server for other hosts: `mariadb-backup` reads the server's files, so it must run here. */
+import { accessSync, constants } from "node:fs";
+import { userInfo } from "node:os";
+import { delimiter, join } from "node:path";
+import { PassThrough, type Writable } from "node:stream";
+import { finished } from "node:stream/promises";
+import { commandAs } from "../../os/account.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { lastOutput, run, type ProgramEnd } from "../../os/programs.ts";
+import { ServerConnection, type ConnectionTarget } from "../binlog/connection/connection.ts";
+import { literalPasswordOf, optionsOf, passwordOf } from "../binlog/connection/option-file.ts";
+import { tlsIn } from "../binlog/connection/tls.ts";
+import { type BinlogOptions, socketPathOf } from "../binlog/options.ts";
+import { FAILED, sizeOf } from "../binlog/rebuild/rebuild.ts";
+import { warning, well } from "../check-result.ts";
+import type { CopySource, EngineCheck } from "../engine.ts";
+import { Refusal } from "../refusal.ts";
+
+const PROGRAMS = ["mariadb-backup", "mbstream"] as const;
+const INSTALL = "install the package mariadb-backup (on Red Hat: MariaDB-backup)";
+export const NO_PASSWORD = {
+  found: "has no password, by which hosts prove that they may have a copy",
+  remedy: "give it one, and write that to server.password_file on each host; or set server.clone_command",
+};
+/** Binary logs, relay logs, the redo log and temporary tables. */
+const NOT_COPIED = /^(?:[^/]+\.\d{6,}|ib_logfile\d+|ibtmp\d+)$/;
+const LOGIN_TIMEOUT_MS = 3_000;
+
+type Place = Pick<BinlogOptions, "binDirectory" | "applicationName">;
+
+function find({ binDirectory }: Place, name: string): string | undefined {
+  const directories = [binDirectory, ...(process.env["PATH"] ?? "/usr/bin").split(delimiter)];
+  return directories.map((directory) => join(directory, name)).find(isProgram);
+}
+
+function isProgram(path: string): boolean {
+  try {
+    accessSync(path, constants.X_OK);
+    return path.startsWith("/");
+  } catch {
+    return false;
+  }
+}
+
+/** The path of a program, beside the server's or in PATH. Throws a Refusal if there is none. */
+export function backupProgram(place: Place, name: (typeof PROGRAMS)[number]): string {
+  const path = find(place, name);
+  if (path === undefined) throw new Refusal(FAILED, `${name} is missing on '${place.applicationName}': ${INSTALL}`);
+  return path;
+}
+
+/** Whether this host can give and take a copy. Says nothing where a command of the operator's makes them. */
+export function checkCopies(options: BinlogOptions): EngineCheck[] {
+  const { provision, passwordFile, replicationUser } = options;
+  if (provision?.command !== "") return [];
+  const name = "copies";
+  const missing = PROGRAMS.find((program) => find(options, program) === undefined);
+  if (missing) return [warning(name, `${missing} is missing, so this host can neither give nor take a copy`, INSTALL)];
+  if (passwordOf(passwordFile, replicationUser) === "")
+    return [warning(name, `${replicationUser} ${NO_PASSWORD.found}`, NO_PASSWORD.remedy)];
+  return [well(name, "by mariadb-backup, over the peer channel")];
+}
+
+/** Spec: PEER-5 */
+export function mariadbCopySource(options: BinlogOptions): CopySource {
+  const { passwordFile, replicationUser, listenHost: host, port, dataDirectory, log } = options;
+  const tls = () => tlsIn(optionsOf(passwordFile, replicationUser));
+  return {
+    password: () => acceptedPassword(passwordFile, { at: { host, port }, user: replicationUser, tls }),
+    prepare: async () => {
+      backupProgram(options, "mariadb-backup");
+      return sizeOf(dataDirectory, NOT_COPIED);
+    },
+    write: async (asker, into, signal) => {
+      log.info({ asker }, "sending a copy of the server");
+      try {
+        await backUp(options, into, signal);
+        log.info({ asker }, "the copy was sent");
+      } catch (error) {
+        const why = signal.aborted ? "the asker has gone, or has stopped reading" : (error as Error).message;
+        log.warn({ asker, why }, "the copy was not sent whole");
+        throw error;
+      }
+    },
+  };
+}
+
+/** Where the file can be read in two ways, the server says which is meant. */
+async function acceptedPassword(file: string | null, target: Omit<ConnectionTarget, "password">): Promise<string> {
+  const [usual, literal] = [passwordOf(file, target.user), literalPasswordOf(file, target.user)];
+  if (literal === usual || literal === "") return usual;
+  const connection = new ServerConnection({ ...target, password: () => usual, otherPassword: () => literal });
+  try {
+    await connection.ask("DO 0", LOGIN_TIMEOUT_MS);
+    return connection.password;
+  } finally {
+    connection.discard();
+  }
+}
+
+interface Login {
+  user: string;
+  password: string;
+}
+
+/**
+ * The program runs as the server's account, because it loads what the server's files name. So it cannot log in as the agent
+ * where `unix_socket` identifies that. MariaDB has an account of the server's own name for that case.
+ */
+async function loginsOf(options: BinlogOptions): Promise<Login[]> {
+  const { user, passwordFile, runAs } = options;
+  const password = await acceptedPassword(passwordFile, { at: { socketPath: socketPathOf(options) }, user });
+  const agents = { user, password };
+  if (runAs?.name === undefined || user !== userInfo().username) return [agents];
+  const servers = { user: runAs.name, password: passwordOf(passwordFile, runAs.name) };
+  return password === "" ? [servers, agents] : [agents, servers];
+}
+
+async function backUp(options: BinlogOptions, into: Writable, signal: AbortSignal): Promise<void> {
+  const failures: string[] = [];
+  let hasBegun = false;
+  const stdout = new PassThrough().once("data", () => (hasBegun = true));
+  stdout.pipe(into, { end: false });
+  for (const login of await loginsOf(options)) {
+    signal.throwIfAborted();
+    const end = await runBackup(options, login, { stdout, signal });
+    if (end.ok) return finished(stdout.end(), { signal });
+    failures.push(`mariadb-backup as ${login.user}: ${lastOutput(end)}`);
+    if (hasBegun) break;
+  }
+  stdout.unpipe(into);
+  throw new Error(failures.join("; "));
+}
+
+function runBackup(
+  options: BinlogOptions,
+  { user, password }: Login,
+  { stdout, signal }: { stdout: Writable; signal: AbortSignal },
+): Promise<ProgramEnd> {
+  const { configFile, dataDirectory, runAs } = options;
+  const path = backupProgram(options, "mariadb-backup");
+  const args = [
+    ...(configFile === null ? [] : [`--defaults-file=${configFile}`]),
+    "--backup",
+    "--stream=mbstream",
+    `--datadir=${dataDirectory}`,
+    "--host=localhost",
+    `--socket=${socketPathOf(options)}`,
+    `--user=${user}`,
+  ];
+  // Arguments can be read by every account of the host.
+  const own = { LC_ALL: "C", ...(password !== "" && { MYSQL_PWD: password }) };
+  const command = () => commandAs(runAs, { path, args, usual: {}, given: {}, own });
+  // The asker has the deadline, and closes the connection when it is over.
+  return run({ command, workingDirectory: "/", stdout, signal, deadline: new Deadline(Number.POSITIVE_INFINITY) });
+}

@@ -1,0 +1,83 @@
+/**
+ * Opens connections to peers. Each is encrypted, unless the peer has just proved that it is too old for that. A failed
+ * handshake proves nothing, because anybody on the wire can cause one.
+ * Spec: PEER-4
+ */
+import { randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { Agent, request } from "node:http";
+import { connect, type LookupFunction, type Socket } from "node:net";
+import { type Addressed, askPeer, headersOf, settleAtTheEnd, TUNNEL } from "./asking.ts";
+import { HELLO } from "./requests.ts";
+import { secure } from "./tls.ts";
+
+export const CONNECT_TIMEOUT_MS = 3_000;
+
+export interface Connecting {
+  /** Ends the attempt. It has no effect on a connection that was returned. */
+  signal: AbortSignal;
+  lookup?: LookupFunction | undefined;
+}
+
+/** A `TLSSocket`, or a plain one to an agent of protocol version 1 or 2. */
+export async function connectTo(peer: Addressed, connecting: Connecting): Promise<Socket> {
+  const socket = await dial(peer, connecting);
+  try {
+    return await closedOnAbort(socket, connecting.signal, secure(socket, peer));
+  } catch (error) {
+    socket.destroy();
+    connecting.signal.throwIfAborted();
+    if (await isTooOld(peer, new Agent({ lookup: connecting.lookup }), connecting.signal))
+      return dial(peer, connecting);
+    const { code, message } = error as NodeJS.ErrnoException;
+    throw new Error(`'${peer.to}' encrypts, but the TLS handshake failed (${code ?? message})`, { cause: error });
+  }
+}
+
+/** Only an agent that does not know this request signs a 404 for it. The request holds nothing worth reading. */
+export async function isTooOld(peer: Addressed, agent: Agent, signal?: AbortSignal): Promise<boolean> {
+  const asking = { agent, timeoutMs: CONNECT_TIMEOUT_MS, signal };
+  const { status } = await askPeer(peer, { ...HELLO, body: randomUUID() }, asking);
+  return status === 404;
+}
+
+async function dial({ endpoint }: Addressed, { signal, lookup }: Connecting): Promise<Socket> {
+  const socket = connect({ ...endpoint, lookup, noDelay: true });
+  // Whoever uses the connection learns of its end by `close`.
+  socket.on("error", () => {});
+  await closedOnAbort(socket, signal, once(socket, "connect", { signal }));
+  return socket;
+}
+
+async function closedOnAbort<T>(socket: Socket, signal: AbortSignal, work: Promise<T>): Promise<T> {
+  const close = (): void => void socket.destroy();
+  if (signal.aborted) close();
+  signal.addEventListener("abort", close);
+  try {
+    return await work;
+  } finally {
+    signal.removeEventListener("abort", close);
+  }
+}
+
+/** A connection to the coordinator through a peer, which passes the bytes on without reading them. */
+export async function tunnelThrough(peer: Addressed, connecting: Connecting): Promise<Socket> {
+  const connection = await connectTo(peer, connecting);
+  const { signal } = connecting;
+  const headers = headersOf(peer, { ...TUNNEL, body: "" });
+  return new Promise((resolve, reject) => {
+    const outgoing = request({ ...peer.endpoint, ...TUNNEL, createConnection: () => connection, headers, signal });
+    outgoing.once("connect", (response, socket) => {
+      if (response.statusCode === 200) return resolve(socket);
+      socket.destroy();
+      reject(new Error(`'${peer.to}' carries nothing: HTTP ${response.statusCode}`));
+    });
+    outgoing.once("response", (response) => {
+      connection.destroy();
+      reject(new Error(`'${peer.to}' carries nothing: HTTP ${response.statusCode}`));
+    });
+    outgoing.on("error", reject);
+    settleAtTheEnd(outgoing, reject);
+    outgoing.end();
+  });
+}
