@@ -7,8 +7,8 @@ import { createHmac } from "node:crypto";
 import type { Socket } from "node:net";
 import { connect, createSecureContext, createServer, type SecureContext, type TLSSocket } from "node:tls";
 
-/** OpenSSL takes a pre-shared key only for a cipher with SHA-256. */
-const PROTOCOL = { minVersion: "TLSv1.3", ciphers: "TLS_AES_128_GCM_SHA256" } as const;
+/** OpenSSL takes a pre-shared key only for a cipher with SHA-256. With one curve on both sides no handshake needs a second try. */
+const PROTOCOL = { minVersion: "TLSv1.3", ciphers: "TLS_AES_128_GCM_SHA256", ecdhCurve: "prime256v1" } as const;
 const IDENTITY = "interrex";
 /** The first byte of a TLS handshake. No HTTP request begins with it. */
 const HANDSHAKE = 0x16;

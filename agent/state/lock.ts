@@ -28,7 +28,8 @@ const REMEDIES: Record<string, string> = {
   ENOSPC: "free some space on its disk",
 };
 
-const dataLocks: number[] = [];
+/** One list for the process, although each bundle has its own copy of this module. */
+const dataLocks = ((globalThis as Record<symbol, number[] | undefined>)[Symbol.for("interrex.dataLocks")] ??= []);
 
 /** It is unknown whether the lock is held; the message says why, and what to do. */
 export class LockError extends Error {}

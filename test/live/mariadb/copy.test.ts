@@ -151,6 +151,21 @@ test("a missing mariadb-backup is named with its host, by a copy and by the chec
   });
 });
 
+test.runIf(process.getuid?.() === 0)("an agent that logs in as root by its socket makes a copy as well", async () => {
+  await sql(
+    db1,
+    "SET sql_log_bin = 0",
+    "ALTER USER root@localhost IDENTIFIED VIA unix_socket",
+    "CREATE USER nobody@localhost IDENTIFIED VIA unix_socket",
+    "GRANT RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR ON *.* TO nobody@localhost",
+  );
+  const source = await makeCopySource({ ...db1.config.server!, user: "root" }, "db1", log);
+  let bytes = 0;
+  const into = new PassThrough().on("data", (chunk: Buffer) => (bytes += chunk.length));
+  await source?.write("db2", into, AbortSignal.timeout(STEP_MS));
+  expect(bytes).toBeGreaterThan(ROWS * 500);
+});
+
 test("a copy that is cancelled leaves nothing behind", async () => {
   const copying = { ...UNWATCHED, onProgress: () => db2.engine.cancelCopy() };
   expect(await db2.engine.provision(db1.engine.endpoint, STEP_MS, copying)).toMatchObject({ code: "called-off" });
