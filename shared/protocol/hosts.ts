@@ -60,6 +60,13 @@ export const zHostView = z.object({
   durability: z.enum(["async", "sync"]),
   /** The key of the peer channel, as each reply to a poll has it. Absent from an earlier coordinator. */
   peerKey: z.string().optional(),
+  /** What the members' servers are; absent until one has reported. */
+  engine: z.enum(["postgres", "mariadb", "mysql"]).optional(),
+  /** For the login that `rex agent setup --join` makes for replicas; only members get it. */
+  replicationPassword: z
+    .string()
+    .regex(/^[0-9a-f]+$/)
+    .optional(),
   members: z.array(
     z.object({
       member: zName,

@@ -13,6 +13,7 @@ it("tells an agent that its token is good, and where the members are, and change
   expect(view).toMatchObject({ host: "db2", isMember: true, durability: "async", wallMs: Date.now() });
   expect(view.peerKey).toMatch(/^[0-9a-f]{64}$/);
   expect(view.peerKey).toBe(members.db2.reply?.peerKey);
+  expect(view).toMatchObject({ engine: "postgres", replicationPassword: expect.stringMatching(/^[0-9a-f]{32}$/) });
   const server = { host: "127.0.0.1", port: 5432 };
   expect(view.members).toEqual([
     { member: "db1", role: "primary", server, agent: null },
@@ -25,6 +26,7 @@ it("tells an agent that its token is good, and where the members are, and change
 it("answers before anybody has polled, and a host without a server too", async ({ unfounded: { tokens } }) => {
   const view = zHostView.parse(await (await ask(`${HOSTS}/app1`, { token: tokens["app1"]! })).json());
   expect(view.isMember).toBe(false);
+  expect(view).not.toHaveProperty("replicationPassword");
   expect(view.members.map(({ member, server }) => [member, server])).toEqual([
     ["db1", null],
     ["db2", null],

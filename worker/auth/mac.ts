@@ -9,7 +9,7 @@ import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher
 const MAC_DIGITS = 64;
 
 /** Each purpose has a key of its own, so that a MAC that was made for one is not accepted for another. */
-type Purpose = "token" | "version" | "lease-ended" | "peer-channel" | "installation";
+type Purpose = "token" | "version" | "lease-ended" | "peer-channel" | "installation" | "replication";
 
 export interface Macs {
   /** The MAC of a token's public part: the last 24 digits of its text. */
@@ -24,6 +24,8 @@ export interface Macs {
   installation(dataservice: string, number: number): string;
   /** The key with which the agents of a dataservice authenticate each other, 64 hexadecimal digits. */
   peerKey(dataservice: string): string;
+  /** The password of the login that `rex agent setup --join` makes for replicas, 32 hexadecimal digits. */
+  replicationPassword(dataservice: string): string;
 }
 
 export function macsOf(secret: string): Macs {
@@ -33,6 +35,7 @@ export function macsOf(secret: string): Macs {
     "lease-ended": keyOf(secret, "lease-ended"),
     "peer-channel": keyOf(secret, "peer-channel"),
     installation: keyOf(secret, "installation"),
+    replication: keyOf(secret, "replication"),
   };
   const mac = (purpose: Purpose, parts: (string | number)[]): string =>
     createHmac("sha256", keys[purpose]).update(parts.join("\n")).digest("hex");
@@ -47,6 +50,8 @@ export function macsOf(secret: string): Macs {
       const isOurs = equalInConstantTime(signed.slice(0, MAC_DIGITS), mac("version", [dataservice, text]));
       return isOurs ? voucherOfText(text) : null;
     },
+    // MySQL takes no longer one for a replica.
+    replicationPassword: (dataservice) => mac("replication", [dataservice]).slice(0, 32),
     leaseEnded: (dataservice, epoch) => mac("lease-ended", [dataservice, epoch]),
     installation: (dataservice, number) => mac("installation", [dataservice, number]),
     peerKey: (dataservice) => mac("peer-channel", [dataservice]),

@@ -69,7 +69,12 @@ export function hostViewOf(
   }));
   const isMember = Object.hasOwn(durable.members, host);
   const peerKey = macs.peerKey(durable.dataservice);
-  return { ok: true, value: { host, isMember, wallMs, durability: durable.durability, peerKey, members } };
+  const engine = Object.values(live.hosts).find(({ poll }) => poll.server)?.poll.server?.engine;
+  const more = {
+    ...(engine && { engine }),
+    ...(isMember && { replicationPassword: macs.replicationPassword(durable.dataservice) }),
+  };
+  return { ok: true, value: { host, isMember, wallMs, durability: durable.durability, peerKey, members, ...more } };
 }
 
 export function signedReply(macs: Macs, dataservice: string, body: ReplyBody): Reply {
