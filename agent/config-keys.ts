@@ -4,6 +4,7 @@ import * as z from "zod";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { isUnit, parseBoolean, VALUE_TYPES } from "#shared/domain/values.ts";
+import { isProxySetting, PROXY_RULE } from "#shared/net/proxy.ts";
 import { zName } from "#shared/protocol/wire.ts";
 
 /** Also takes `5s`, `on` and `True` without the quotes that TOML requires. Throws a TomlError. */
@@ -169,7 +170,14 @@ export const zConfig = z.strictObject({
   host: zTypedName.describe("this host's name in it"),
   coordinator: z
     .url({ protocol: /^https?$/, error: "must be an http or https address" })
-    .describe("the coordinator's address, https or http"),
+    .describe("the coordinator's address, https or http. It may have a path"),
+  ca_file: zText.optional().describe("the certificate of the coordinator's CA as PEM, if that is no public one"),
+  proxy: zText
+    .refine(isProxySetting, `must be ${PROXY_RULE}`)
+    .optional()
+    .describe(
+      "an egress proxy on the way to the coordinator, or `none`. By default `HTTPS_PROXY` and `NO_PROXY` decide",
+    ),
   token: zText.optional().describe("this host's token. Then `agent.toml` must have mode 600"),
   token_file: zText.optional().describe("a file with the token, mode 600. Give this or `token`"),
   state_directory: zText.describe(

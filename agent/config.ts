@@ -7,6 +7,7 @@ import type * as z from "zod";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
+import { certificatesIn } from "#shared/net/certificates.ts";
 import type { Fault } from "./engine/engine.ts";
 import { parseToml, TABLES, zConfig, type zConnector, type zServer } from "./config-keys.ts";
 
@@ -32,6 +33,8 @@ export const SERVER_PATHS = [
 const POSTGRES_ONLY = ["database", "member_slots", "foreign_slots"] as const;
 export type AgentConfig = Omit<z.infer<typeof zConfig>, "token" | "token_file" | "server"> & {
   token: string;
+  /** What `ca_file` holds. */
+  ca?: string;
   server?: ServerConfig;
   /** Problems in the file that do not stop the agent. */
   warnings: Fault[];
@@ -64,6 +67,7 @@ export function readConfig(path: string): AgentConfig {
   return {
     ...config,
     ...(connector && { connector }),
+    ...(config.ca_file !== undefined && { ca: readCa(path, base, config.ca_file) }),
     token,
     warnings: inline === undefined ? [] : exposedToken(path),
     state_directory,
@@ -144,6 +148,20 @@ function readToml(path: string): unknown {
   }
 }
 
+function readCa(path: string, base: string, file: string): string {
+  const remedy = "put the certificate of the coordinator's CA there, as PEM";
+  let text: string;
+  try {
+    text = readFileSync(within(base, file), "utf8");
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    throw new ConfigError([`${path}: ca_file = "${file}" cannot be read (${code}): ${remedy}`]);
+  }
+  const certificates = certificatesIn(text);
+  if (certificates.length > 0) return certificates.join("");
+  throw new ConfigError([`${path}: ca_file = "${file}" holds no certificate: ${remedy}`]);
+}
+
 function readToken(path: string, base: string, inline: string | undefined, file: string | undefined): string {
   if ((inline === undefined) === (file === undefined)) {
     throw new ConfigError([
@@ -202,7 +220,7 @@ function complaints(path: string, issue: z.core.$ZodIssue, raw: unknown): string
   const key = issue.path.join(".");
   const value = issue.path.reduce<unknown>((at, part) => (at as Record<PropertyKey, unknown> | undefined)?.[part], raw);
   if (value === undefined) return [`${path}: ${key} is missing: add it`];
-  const shown = /token|password/.test(key) ? "..." : JSON.stringify(value);
+  const shown = /token|password|^proxy$/.test(key) ? "..." : JSON.stringify(value);
   return [`${path}: ${key} = ${shown}: ${issue.message}`];
 }
 

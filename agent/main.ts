@@ -369,7 +369,7 @@ async function openPeerChannel(
   const host = config.peer?.host ?? config.server?.host ?? "127.0.0.1";
   const port = config.peer?.port ?? 0;
   const onFailure = (peer: string, error: Error) => log.debug({ peer, error: error.message }, "peer not reached");
-  const coordinator = destinationOf(config.coordinator);
+  const coordinator = destinationOf(config.coordinator, config.proxy);
   const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
   const copySource = config.server ? await makeCopySource(config.server, config.host, log) : null;
   const peers: { channel: PeerChannel | null } = { channel: null };

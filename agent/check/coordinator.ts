@@ -1,7 +1,8 @@
 /** Checks how long the coordinator's certificate is valid: after its end no agent can reach the coordinator. */
-import { isIP } from "node:net";
-import { connect } from "node:tls";
 import { USER_AGENT } from "#shared/domain/version.ts";
+import { handshake } from "#shared/net/certificates.ts";
+import { isLoopback } from "#shared/net/proxy.ts";
+import { fetchBy, urlOf, wayTo, type Way } from "#shared/net/way.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { checkEnd, failing, warning, well } from "../engine/check-result.ts";
@@ -12,29 +13,18 @@ import { checkClock } from "./clock.ts";
 const TLS_TIMEOUT_MS = 2_000;
 
 /** Empty if no TLS connection comes about: the coordinator's own check reports that. Never rejects. */
-export async function checkCertificate(url: URL): Promise<EngineCheck[]> {
-  if (url.protocol !== "https:") return [];
-  const host = url.hostname.replace(/^\[(.*)\]$/, "$1");
-  const address = { host, port: Number(url.port || 443), ...(isIP(host) === 0 && { servername: host }) };
-  // Nothing is sent on this connection, so the certificate need not be trusted.
-  const socket = connect({ ...address, rejectUnauthorized: false });
-  try {
-    const validTo = await new Promise<string | null>((resolve) => {
-      socket.setTimeout(TLS_TIMEOUT_MS, () => resolve(null));
-      socket.once("error", () => resolve(null));
-      socket.once("secureConnect", () => resolve(socket.getPeerCertificate().valid_to));
-    });
-    if (validTo === null) return [];
-    return [
-      checkEnd("coordinator's certificate", validTo, {
-        consequence: "no agent can connect after that",
-        remedy: "renew it",
-      }),
-    ];
-  } finally {
-    socket.destroy();
-  }
+export async function checkCertificate(way: Way): Promise<EngineCheck[]> {
+  if (way.url.protocol !== "https:") return isLoopback(way.url) ? [] : [UNENCRYPTED];
+  const [own] = (await handshake(way, AbortSignal.timeout(TLS_TIMEOUT_MS)).catch(() => null))?.chain ?? [];
+  const ending = { consequence: "no agent can connect after that", remedy: "renew it" };
+  return own ? [checkEnd("coordinator's certificate", own.validTo, ending)] : [];
 }
+
+const UNENCRYPTED = warning(
+  "encryption",
+  "the coordinator is reached by plain http, so tokens and the peer key cross the network in the clear",
+  "type `rex coordinator setup --tls --apply` on its host; then write https into `coordinator`, name a copy of its ca.pem in `ca_file`, and restart the agent (docs/operate/tls.md)",
+);
 
 const TIMEOUT_MS = 3_000;
 
@@ -53,12 +43,12 @@ interface Answer {
 
 /** Never rejects. */
 export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAnswer> {
-  const base = config.coordinator.endsWith("/") ? config.coordinator : `${config.coordinator}/`;
-  const healthUrl = new URL("healthz", base);
-  const hostUrl = new URL(`v1/dataservices/${config.dataservice}/hosts/${config.host}`, base);
+  const way = wayTo(config.coordinator, config);
+  const healthUrl = urlOf(way, "healthz");
+  const hostPath = `v1/dataservices/${config.dataservice}/hosts/${config.host}`;
   const authorization = `Bearer ${config.token}`;
-  const certificate = checkCertificate(healthUrl);
-  const [health, host] = await Promise.allSettled([ask(healthUrl), ask(hostUrl, { authorization })]);
+  const certificate = checkCertificate(way);
+  const [health, host] = await Promise.allSettled([ask(way, "healthz"), ask(way, hostPath, { authorization })]);
   if (health.status === "rejected") return { checks: [unreachable(healthUrl, health.reason)], view: null };
   const { status, body } = health.value;
   if (status !== 200) {
@@ -78,10 +68,10 @@ export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAn
   return { checks: [...reached, checkToken(config, host.value), checkClock("the coordinator", clock)], view };
 }
 
-async function ask(url: URL, headers: Record<string, string> = {}): Promise<Answer> {
+async function ask(way: Way, path: string, headers: Record<string, string> = {}): Promise<Answer> {
   const sentMs = Date.now();
   // The token is sent to the configured address only.
-  const response = await fetch(url, {
+  const response = await fetchBy(way, path, {
     headers: { ...headers, "user-agent": USER_AGENT.agent },
     redirect: "manual",
     signal: AbortSignal.timeout(TIMEOUT_MS),
@@ -98,7 +88,7 @@ function unreachable(url: URL, error: unknown): EngineCheck {
 }
 
 function reasonOf(error: unknown): { found: string; remedy: string } {
-  // `fetch` wraps the system's error.
+  // The system's error, or the deadline's, is wrapped.
   const inner = (error as Error | null)?.cause ?? error;
   const { means, remedy } = UNREACHABLE[causeOf(inner)];
   const what = causeOf(inner) === "timeout" ? `no whole answer came within ${TIMEOUT_MS / 1_000} s` : means;

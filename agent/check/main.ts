@@ -2,19 +2,21 @@
 import { createInterface } from "node:readline";
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
+import { fetchBy, wayTo } from "#shared/net/way.ts";
 import type { CheckOrder } from "./on-request.ts";
 import { checkResults } from "./results.ts";
 
 async function report(order: CheckOrder): Promise<void> {
   const { coordinator, dataservice, host, token } = order.config;
   const results = await checkResults(order);
-  const base = coordinator.endsWith("/") ? coordinator : `${coordinator}/`;
+  const way = wayTo(coordinator, order.config);
   // The token is sent to the configured address only.
-  const response = await fetch(new URL(`v1/dataservices/${dataservice}/hosts/${host}/check`, base), {
+  const response = await fetchBy(way, `v1/dataservices/${dataservice}/hosts/${host}/check`, {
     method: "PUT",
     headers: { authorization: `Bearer ${token}`, "user-agent": USER_AGENT.agent, "content-type": "application/json" },
     body: JSON.stringify({ id: order.id, results }),
     redirect: "manual",
+    signal: AbortSignal.timeout(CHECK_TIMEOUT_MS),
   });
   if (!response.ok) throw new Error(`the coordinator answers ${response.status}`);
 }

@@ -4,13 +4,13 @@
  * is: no error can say that a reign is over, only a reply can.
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
-import { Agent as HttpAgent, request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
-import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
-import { isIP, type LookupFunction, type Socket } from "node:net";
-import { connect as connectTls } from "node:tls";
+import { type Agent, request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
+import { request as httpsRequest } from "node:https";
+import type { LookupFunction } from "node:net";
 import { urlToHttpOptions } from "node:url";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
+import { agentFor, secure, urlOf, wayTo, type Way, type WayOptions } from "#shared/net/way.ts";
 import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
 import { zReply } from "#shared/protocol/wire.ts";
 import { Deadline } from "../os/deadline.ts";
@@ -39,28 +39,31 @@ const MAX_REPLY_BYTES = 1_048_576;
 const NEW_CONNECTION_TIMES = 2;
 
 export class CoordinatorClient {
-  readonly #url: URL;
+  readonly #way: Way;
   readonly #address: RequestOptions;
   readonly #token: string;
   readonly #timeoutMs: number;
-  readonly #agent: HttpAgent | HttpsAgent;
+  readonly #agent: Agent;
   #isDetoured = false;
 
-  constructor(options: {
-    coordinator: string;
-    dataservice: string;
-    token: string;
-    timeoutMs: number;
-    /** Resolves the coordinator's name; the system's resolver by default. */
-    lookup?: LookupFunction;
-  }) {
-    const base = options.coordinator.endsWith("/") ? options.coordinator : `${options.coordinator}/`;
-    this.#url = new URL(`v1/dataservices/${options.dataservice}/poll`, base);
-    this.#address = urlToHttpOptions(this.#url);
+  constructor(
+    options: WayOptions & {
+      coordinator: string;
+      dataservice: string;
+      token: string;
+      timeoutMs: number;
+      /** Resolves the coordinator's name; the system's resolver by default. */
+      lookup?: LookupFunction;
+    },
+  ) {
+    this.#way = wayTo(options.coordinator, options);
+    this.#address = urlToHttpOptions(urlOf(this.#way, `v1/dataservices/${options.dataservice}/poll`));
     this.#token = options.token;
     this.#timeoutMs = options.timeoutMs;
     const keep = { keepAlive: true, maxSockets: 2, noDelay: true, lookup: options.lookup };
-    this.#agent = this.#url.protocol === "https:" ? new HttpsAgent(keep) : new HttpAgent(keep);
+    // A little less than the poll has, so that its error names a silent proxy.
+    const connectMs = Math.floor(options.timeoutMs * NEW_CONNECTION_TIMES * 0.9);
+    this.#agent = agentFor(this.#way, { ...keep, connectMs });
   }
 
   /**
@@ -106,7 +109,7 @@ export class CoordinatorClient {
   }
 
   async #post(text: string, detour: Detour | null): Promise<Answer> {
-    const isSecure = this.#url.protocol === "https:";
+    const isSecure = this.#way.url.protocol === "https:";
     const send = isSecure ? httpsRequest : httpRequest;
     const headers = {
       authorization: `Bearer ${this.#token}`,
@@ -122,7 +125,7 @@ export class CoordinatorClient {
     const way =
       socket === null
         ? { agent: this.#agent }
-        : { createConnection: () => (isSecure ? secured(socket, this.#url.hostname) : socket) };
+        : { createConnection: () => (isSecure ? secure(socket, this.#way) : socket) };
     return new Promise((resolve, reject) => {
       const request = send({ ...this.#address, method: "POST", ...way, headers }, (response) => {
         const chunks: Buffer[] = [];
@@ -163,11 +166,6 @@ function answerOf({ statusCode = 0, headers }: IncomingMessage, body: string): A
     signature: typeof signature === "string" ? signature : undefined,
     location: headers.location,
   };
-}
-
-function secured(socket: Socket, hostname: string): Socket {
-  const host = hostname.startsWith("[") ? hostname.slice(1, -1) : hostname;
-  return connectTls({ socket, host, ...(isIP(host) === 0 && { servername: host }) });
 }
 
 /** The reply in an answer; throws a BadAnswer when it is no reply to this poll. Spec: POLL-3, POLL-5 */

@@ -5,6 +5,7 @@
  * again. They are told apart only for people: each is logged once per outage, with what to look at.
  */
 import type { Logger } from "pino";
+import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import type { PollOutcome } from "./client.ts";
 
 /** `means` completes "the coordinator is unreachable: ..."; `remedy` is what a person looks at first. */
@@ -35,8 +36,17 @@ export const UNREACHABLE = {
     remedy: "check the coordinator's log and proxies between, and whether `coordinator` should say https",
   },
   certificate: {
-    means: "its certificate is not to be trusted, or is another host's",
-    remedy: "renew the certificate, or check the name in `coordinator`: nothing is sent until then",
+    means: "its certificate is not valid now, or is another host's",
+    remedy:
+      "check its dates and this host's clock, and that it has the name in `coordinator` (`rex coordinator setup --tls-name` adds one)",
+  },
+  "unknown-ca": {
+    means: "its certificate is signed by a CA that this host does not trust",
+    remedy: "`ca_file` must name a file with that CA's certificate, such as ca.pem of the coordinator's data folder",
+  },
+  proxy: {
+    means: "the egress proxy does not lead to it",
+    remedy: "check `proxy`, or HTTPS_PROXY and NO_PROXY, and that the proxy allows CONNECT to this port",
   },
   tls: {
     means: "no secure connection came about",
@@ -109,11 +119,7 @@ const CAUSES: Record<string, UnreachableCause> = {
   ECONNABORTED: "hung-up",
   ENOTCONN: "hung-up",
   EPIPE: "hung-up",
-  DEPTH_ZERO_SELF_SIGNED_CERT: "certificate",
-  SELF_SIGNED_CERT_IN_CHAIN: "certificate",
-  UNABLE_TO_GET_ISSUER_CERT: "certificate",
-  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: "certificate",
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: "certificate",
+  ERR_PROXY: "proxy",
   ERR_TLS_CERT_ALTNAME_INVALID: "certificate",
   EPROTO: "tls",
   EMFILE: "out-of-resources",
@@ -142,6 +148,7 @@ export function causeOf(error: unknown): UnreachableCause {
   if (error instanceof BadAnswer) return error.why;
   if ((error as Error | null)?.name === "TimeoutError") return "timeout";
   const code = codeOf(error);
+  if (isUnknownIssuer(code)) return "unknown-ca";
   return CAUSES[code] ?? BEGINNINGS.find(([beginning]) => code.startsWith(beginning))?.[1] ?? "other";
 }
 

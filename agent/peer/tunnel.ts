@@ -2,13 +2,11 @@
  * Carries a peer's poll to the coordinator. The coordinator's address comes from this agent's own configuration, never
  * from the request. The bytes are passed on unchanged, in both directions, for as long as one poll may take.
  */
-import { connect, type LookupFunction, type Socket } from "node:net";
+import type { LookupFunction, Socket } from "node:net";
+import { dial, type Destination } from "#shared/net/dial.ts";
+import { wayTo } from "#shared/net/way.ts";
 
-/** The address in a coordinator's URL. */
-export interface Destination {
-  host: string;
-  port: number;
-}
+export type { Destination };
 
 /** One poll and its answer are far smaller. */
 const MAX_BYTES = 4_194_304;
@@ -16,10 +14,10 @@ const LIFE_MS = 5_000;
 /** How many polls are carried at one time. */
 const MAX_CARRIED = 16;
 
-export function destinationOf(coordinator: string): Destination {
-  const { protocol, hostname, port } = new URL(coordinator);
-  const host = hostname.startsWith("[") ? hostname.slice(1, -1) : hostname;
-  return { host, port: port === "" ? (protocol === "https:" ? 443 : 80) : Number(port) };
+/** `configured`: the key `proxy`. */
+export function destinationOf(coordinator: string, configured?: string): Destination {
+  const { host, port, proxy } = wayTo(coordinator, { proxy: configured });
+  return { host, port, proxy };
 }
 
 export class Carrier {
@@ -36,32 +34,32 @@ export class Carrier {
   carry(asker: Socket, head: Buffer): void {
     if (this.#carried.size >= MAX_CARRIED) return refuseTunnel(asker, "503 busy");
     this.#carried.add(asker);
-    const onward = connect({ ...this.#destination, lookup: this.#lookup });
+    const ended = new AbortController();
+    let onward: Socket | undefined;
     const timer = setTimeout(() => end(), LIFE_MS);
     const end = (): void => {
       clearTimeout(timer);
       this.#carried.delete(asker);
       asker.destroy();
-      onward.destroy();
+      ended.abort();
+      onward?.destroy();
     };
     let size = 0;
     const count = (chunk: Buffer): void => {
       size += chunk.length;
       if (size > MAX_BYTES) end();
     };
-    for (const socket of [asker, onward]) {
-      socket.setNoDelay(true);
-      socket.on("error", end);
-      socket.on("close", end);
-    }
-    onward.once("connect", () => {
+    asker.setNoDelay(true).on("error", end).on("close", end);
+    const pass = (socket: Socket): void => {
+      onward = socket.on("error", end).on("close", end);
+      if (ended.signal.aborted) return end();
       asker.write("HTTP/1.1 200 carried\r\n\r\n");
-      onward.write(head);
+      socket.write(head);
       asker.on("data", count);
-      onward.on("data", count);
-      asker.pipe(onward);
-      onward.pipe(asker);
-    });
+      socket.on("data", count);
+      asker.pipe(socket).pipe(asker);
+    };
+    dial(this.#destination, { signal: ended.signal, lookup: this.#lookup }).then(pass, end);
   }
 
   close(): void {

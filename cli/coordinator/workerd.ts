@@ -77,7 +77,7 @@ export async function serve(
  * Gives the coordinator priority over other processes of its host, as far as the account may, because every member
  * depends on it. If the kernel divides processor time by session, the session's priority counts.
  */
-function goAhead({ pid }: ChildProcess): void {
+export function goAhead({ pid }: { pid?: number | undefined }): void {
   if (pid === undefined) return;
   try {
     setPriority(pid, AHEAD);

@@ -15,11 +15,12 @@ const LAYERS: [folder: string, layers: string][] = [
   ["", "cli  web"],
   ["", "shared/core|cli"],
   ["", "shared/core|web"],
+  ["", "shared/net|worker"],
   ["", "shared/core/cluster|agent"],
   // Planted faults are hunted in a copy that has only shared/ and sim/ beside these tests.
   ["", "test/core|test/domain|agent|worker|cli"],
   ["", "test/core|test/domain|harness"],
-  ["shared/", "domain  core|protocol"],
+  ["shared/", "domain  core|protocol|net"],
   ["shared/core/", "cluster|member"],
   ["shared/core/", "member  shell|cluster"],
   [

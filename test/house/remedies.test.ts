@@ -102,6 +102,7 @@ const NOT_TYPED: Record<string, string[]> = {
   ],
   "it changes the machine that runs the tests, or opens a port beyond loopback": [
     "timedatectl",
+    "rex coordinator setup",
     "systemctl disable",
     "systemctl edit",
     "systemctl mask",

@@ -7,6 +7,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { wayTo } from "#shared/net/way.ts";
 import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { agentChecks, showChecks } from "../../../agent/check/check.ts";
@@ -156,7 +157,7 @@ test.each([
   secured.listen(0, "127.0.0.1");
   await once(secured, "listening");
   const url = new URL(`https://127.0.0.1:${(secured.address() as AddressInfo).port}/healthz`);
-  expect(await checkCertificate(url)).toMatchObject([{ name: "coordinator's certificate", level }]);
+  expect(await checkCertificate(wayTo(url))).toMatchObject([{ name: "coordinator's certificate", level }]);
   secured.close();
 });
 

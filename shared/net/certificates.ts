@@ -1,0 +1,58 @@
+/** The certificates of a coordinator, as its clients see them. */
+import { X509Certificate } from "node:crypto";
+import { once } from "node:events";
+import type { DetailedPeerCertificate } from "node:tls";
+import { dial } from "./dial.ts";
+import { secure, type Way } from "./way.ts";
+
+/** The certificates in a PEM text; none if one of them is damaged. */
+export function certificatesIn(pem: string): X509Certificate[] {
+  try {
+    const blocks = pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
+    return blocks.map((block) => new X509Certificate(block));
+  } catch {
+    return [];
+  }
+}
+
+/** SHA-256 of a certificate, as 64 hexadecimal digits. */
+export function fingerprintOf({ fingerprint256 }: X509Certificate): string {
+  return fingerprint256.replaceAll(":", "").toLowerCase();
+}
+
+export interface Handshake {
+  /** The server's certificate, and then its issuers. */
+  chain: X509Certificate[];
+  /** The code of the error that a request would get for it; null if it is trusted. */
+  distrust: string | null;
+}
+
+/** Looks at the coordinator's certificates, trusted or not. Nothing is sent on the connection. */
+export async function handshake(way: Way, signal: AbortSignal): Promise<Handshake> {
+  const socket = secure(await dial(way, { signal }), way, { rejectUnauthorized: false });
+  try {
+    await once(socket, "secureConnect", { signal });
+    // A root is its own issuer.
+    const seen = new Set<DetailedPeerCertificate>();
+    let next: DetailedPeerCertificate | undefined = socket.getPeerCertificate(true);
+    for (; next?.raw && !seen.has(next); next = next.issuerCertificate) seen.add(next);
+    const chain = [...seen].map(({ raw }) => new X509Certificate(raw));
+    return { chain, distrust: socket.authorized ? null : String(socket.authorizationError) };
+  } finally {
+    socket.destroy();
+  }
+}
+
+const UNKNOWN_ISSUER = new Set([
+  "DEPTH_ZERO_SELF_SIGNED_CERT",
+  "SELF_SIGNED_CERT_IN_CHAIN",
+  "UNABLE_TO_GET_ISSUER_CERT",
+  "UNABLE_TO_GET_ISSUER_CERT_LOCALLY",
+  "UNABLE_TO_VERIFY_LEAF_SIGNATURE",
+  "CERT_SIGNATURE_FAILURE",
+]);
+
+/** Whether an error's code means that no trusted CA has signed the certificate. */
+export function isUnknownIssuer(code: string): boolean {
+  return UNKNOWN_ISSUER.has(code);
+}

@@ -1,0 +1,71 @@
+/** Which egress proxy leads to a coordinator: the one that is configured, else the one that the environment names. */
+import { BlockList, isIP } from "node:net";
+
+export interface Proxy {
+  url: URL;
+  /**
+   * A configured proxy is the `only` way. The environment may be meant for other programs, and must not cut an agent off. So its
+   * proxy is tried beside a direct connection: `first` for https, and `second` for http, whose tokens it could read.
+   */
+  order: "only" | "first" | "second";
+}
+
+export type Environment = Record<string, string | undefined>;
+
+/** The configured value that switches the environment's proxy off. */
+const NONE = "none";
+export const PROXY_RULE = `an address such as http://proxy.example.com:3128, or "${NONE}"`;
+
+export function isProxySetting(text: string): boolean {
+  return text === NONE || parseProxy(text) !== null;
+}
+
+/** Undefined for a direct connection. A variable that names no HTTP proxy is ignored. */
+export function proxyFor(target: URL, configured: string | undefined, environment: Environment): Proxy | undefined {
+  if (configured !== undefined) {
+    const url = configured === NONE ? null : parseProxy(configured);
+    return url ? { url, order: "only" } : undefined;
+  }
+  const variable = (name: string): string => environment[name] || environment[name.toUpperCase()] || "";
+  const isSecure = target.protocol === "https:";
+  const url = parseProxy(variable(isSecure ? "https_proxy" : "http_proxy"));
+  if (!url || isLoopback(target) || isExempt(target, variable("no_proxy"))) return undefined;
+  return { url, order: isSecure ? "first" : "second" };
+}
+
+/** As curl does, this takes `proxy:3128` for `http://proxy:3128`. */
+function parseProxy(text: string): URL | null {
+  const whole = text.includes("://") ? text.trim() : `http://${text.trim()}`;
+  return /^https?:\/\/./i.test(whole) && URL.canParse(whole) ? new URL(whole) : null;
+}
+
+/** Where a URL leads. An IPv6 address has no brackets. */
+export function endpointOf({ protocol, hostname, port }: URL): { host: string; port: number } {
+  return { host: hostname.replace(/^\[(.*)\]$/, "$1"), port: Number(port || (protocol === "https:" ? 443 : 80)) };
+}
+
+export function isLoopback({ hostname }: URL): boolean {
+  return /^(127(\.\d+){3}|\[::1\]|0\.0\.0\.0|(.*\.)?localhost\.?)$/.test(hostname);
+}
+
+/** `NO_PROXY` lists `*`, domains, addresses and networks. A domain or an address may have a port. */
+function isExempt(target: URL, list: string): boolean {
+  const { host, port } = endpointOf(target);
+  const entries = list.toLowerCase().split(/[\s,]+/);
+  return entries.some((entry) => {
+    if (entry === "*") return true;
+    const bare = isIP(entry) === 0 ? entry.replace(new RegExp(`:${port}$`), "").replace(/^\[(.*)\]$/, "$1") : entry;
+    if (isIP(host) !== 0) return isInNetwork(host, bare);
+    const domain = bare.replace(/^\*?\./, "");
+    return domain !== "" && `.${host}`.endsWith(`.${domain}`);
+  });
+}
+
+function isInNetwork(address: string, network: string): boolean {
+  const [family, size] = isIP(address) === 4 ? (["ipv4", 32] as const) : (["ipv6", 128] as const);
+  const [first = "", bits = String(size)] = network.split("/");
+  if (isIP(first) !== isIP(address) || !/^\d+$/.test(bits) || Number(bits) > size) return false;
+  const list = new BlockList();
+  list.addSubnet(first, Number(bits), family);
+  return list.check(address, family);
+}

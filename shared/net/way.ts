@@ -1,0 +1,92 @@
+/** How agents and the console reach a coordinator: its address with any path prefix, the CA that they trust, and a proxy. */
+import { once } from "node:events";
+import { Agent as HttpAgent, request as httpRequest, type AgentOptions, type IncomingMessage } from "node:http";
+import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
+import { isIP, type Socket } from "node:net";
+import { Readable, type Duplex } from "node:stream";
+import { connect, type ConnectionOptions, type TLSSocket } from "node:tls";
+import { callbackify } from "node:util";
+import { dial, type Destination } from "./dial.ts";
+import { endpointOf, proxyFor, type Environment } from "./proxy.ts";
+
+export interface Way extends Destination {
+  /** Ends in a slash. */
+  url: URL;
+  /** PEM. It replaces the public CAs. */
+  ca: string | undefined;
+}
+
+export interface WayOptions {
+  ca?: string | undefined;
+  /** The configured proxy; without it the environment decides. */
+  proxy?: string | undefined;
+}
+
+export function wayTo(address: string | URL, { ca, proxy }: WayOptions = {}, env: Environment = process.env): Way {
+  const url = new URL(address);
+  url.pathname = url.pathname.replace(/\/*$/, "/");
+  return { url, ...endpointOf(url), ca, proxy: proxyFor(url, proxy, env) };
+}
+
+/** The address as people write it: with its prefix, without a last slash or a password. */
+export function addressOf({ origin, pathname }: URL): string {
+  return origin + pathname.replace(/\/+$/, "");
+}
+
+/** A route of the API, below the prefix. */
+export function urlOf({ url }: Way, path: string): URL {
+  return new URL(path.replace(/^\//, ""), url);
+}
+
+/** Starts TLS on a connection that leads to the coordinator. */
+export function secure(socket: Socket, { host, ca }: Way, more: ConnectionOptions = {}): TLSSocket {
+  return connect({ socket, host, ca, ...(isIP(host) === 0 && { servername: host }), ...more });
+}
+
+/** The connections of requests. `connectMs` limits the wait for a proxy. */
+export function agentFor(way: Way, { connectMs, ...options }: AgentOptions & { connectMs: number }): HttpAgent {
+  const isSecure = way.url.protocol === "https:";
+  const agent = isSecure ? new HttpsAgent({ ...options, ca: way.ca }) : new HttpAgent(options);
+  if (!way.proxy) return agent;
+  const open = callbackify(async (): Promise<Duplex> => {
+    const socket = await dial(way, { signal: AbortSignal.timeout(connectMs), lookup: options.lookup });
+    return isSecure ? secure(socket, way) : socket;
+  });
+  agent.createConnection = (_, done): undefined => {
+    if (done) open(done);
+  };
+  return agent;
+}
+
+export interface Asked {
+  method?: string;
+  headers: Record<string, string>;
+  body?: string | null;
+  /** None is ever followed, because it could carry the token to another host. */
+  redirect: "error" | "manual";
+  signal: AbortSignal;
+}
+
+/** Less than callers wait for an answer, so that the error names a silent proxy. */
+const CONNECT_TIMEOUT_MS = 2_500;
+const WITHOUT_BODY = new Set([204, 205, 304]);
+
+/** `fetch`, which by itself takes neither a CA nor a proxy. */
+export async function fetchBy(way: Way, path: string, asked: Asked): Promise<Response> {
+  const url = urlOf(way, path);
+  if (way.ca === undefined && !way.proxy) return fetch(url, asked);
+  const { method = "GET", headers, body, redirect, signal } = asked;
+  const agent = agentFor(way, { connectMs: CONNECT_TIMEOUT_MS });
+  const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { method, headers, signal, agent });
+  // After the answer has begun, its stream reports errors.
+  request.on("error", () => {}).end(body ?? undefined);
+  const [answer] = (await once(request, "response", { signal })) as [IncomingMessage];
+  const { statusCode: status = 0 } = answer;
+  if (redirect === "error" && status >= 300 && answer.headers.location !== undefined) {
+    request.destroy();
+    throw new Error("unexpected redirect");
+  }
+  const fields = Object.entries(answer.headers).map(([name, value]): [string, string] => [name, String(value)]);
+  if (WITHOUT_BODY.has(status)) answer.resume();
+  return new Response(WITHOUT_BODY.has(status) ? null : Readable.toWeb(answer), { status, headers: fields });
+}
