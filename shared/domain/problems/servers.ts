@@ -91,13 +91,16 @@ export const SERVER_PROBLEMS = {
   }),
   /** `names`: the settings. Their values are not reported, so it is not known whether one is raised. */
   "restart-pending": server({
-    detail: ({ member, said }) => `Settings of ${member} wait for a restart of its server: ${said}`,
+    detail: ({ member, said, names }) =>
+      names.length === 0 && said.startsWith("/")
+        ? `The server of ${member} still runs the program that its package has replaced: ${said}`
+        : `Settings of ${member} wait for a restart of its server: ${said}`,
     remedy: ({ isPrimary, names }) => {
       const required = isPrimary ? names.filter((name) => NOT_LOWER_ON_STANDBYS.includes(name)) : [];
       const first = `If you raise ${listed(required)}, do so on every replica first: one with less than its primary stops replaying WAL. `;
       return say`${required.length === 0 ? "" : first}Type ${rex("restart --rolling --pending")}: no client is refused meanwhile.`;
     },
-    note: "Until then it runs with the old values.",
+    note: "Until then it runs with the old values. A program that a package has replaced is reported in the same way.",
   }),
   "promise-missing": server({
     detail: ({ member, said }) => `${member} had to stop writing: ${said}.`,

@@ -29,6 +29,7 @@ import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { DisabledEvents } from "../server/events.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
 import type { LogReader } from "./log-reader.ts";
+import { ReplacedProgram } from "../../replaced-program.ts";
 
 const PURGE = { looks: 10, pauseMs: 10 };
 const FACTS_SQL = `
@@ -88,6 +89,7 @@ export class Probe {
   #dead: Promise<Ends> | null = null;
   /** How a replica logs in to its upstream; null if it follows nobody. */
   login: { user: string; isRefused: boolean } | null = null;
+  #program: ReplacedProgram | undefined;
   /** The streams of the replicas that acknowledge, while commits wait for one of them; null while none waits. */
   waiting: { streams: string } | null = null;
   /** Whether commits are to wait for a replica, and do not because the log has stopped. */
@@ -254,6 +256,8 @@ export class Probe {
     if (this.#hasLogStopped) missing.push(problemReport("log-stopped", "the server could not rotate it"));
     if (!logsAll) missing.push(problemReport("log-incomplete", "log_bin and log_slave_updates are not both on"));
     missing.push(...log.troubles, ...this.#applier.troubles(isReadOnly ? slave : undefined, isAtRest));
+    const replaced = (this.#program ??= new ReplacedProgram(dataDirectory)).trouble;
+    if (replaced) disks.push(replaced);
     const troubles = [...missing, ...this.#replicationTroubles(isReadOnly ? slave : undefined), ...disks, ...events];
     return {
       engine: dialect.engine,

@@ -40,6 +40,7 @@ import { ServerCertificate } from "./server-certificate.ts";
 import { endAwaitingSnapshot } from "../server/awaits-snapshot.ts";
 import { isWithoutCluster } from "../server/version.ts";
 import { fullTrouble, pauseTrouble, refusalTrouble, stoppingTrouble, standbyNamesTrouble } from "./troubles.ts";
+import { ReplacedProgram } from "../../replaced-program.ts";
 
 /** How long after a refused replication connection the next one is tried. */
 const ASK_AGAIN_MS = 10_000;
@@ -55,6 +56,7 @@ export class Probe {
   readonly #plain: ServerConnection;
   readonly #histories: TimelineHistories;
   readonly #deadLog: DeadLog;
+  #program: ReplacedProgram | undefined;
   readonly #certificate: ServerCertificate;
   readonly #extent: LogExtent;
   readonly #target: ConnectionTarget;
@@ -308,7 +310,7 @@ export class Probe {
           standbyNamesTrouble(row, this.#dataDirectory),
           this.#certificate.trouble(row),
           this.#loaded.pending === ""
-            ? null
+            ? (this.#program ??= new ReplacedProgram(this.#dataDirectory)).trouble
             : problemReport("restart-pending", this.#loaded.pending, this.#loaded.pending.split(", ")),
         ]),
         commitWaitMs: this.#commits.after(writtenOf(row) ?? "none"),
