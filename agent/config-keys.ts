@@ -77,7 +77,12 @@ export const zServer = z.strictObject({
   run_as: zText
     .optional()
     .describe("the account that the server runs as; by default the agent's. Required when the agent runs as root"),
-  log_file: zText.describe("the server's error log, once the agent has started it"),
+  log_file: zText
+    .optional()
+    .describe(
+      "the server's error log, once the agent has started it. By default MariaDB and MySQL write to the journal, PostgreSQL into the state directory",
+    ),
+  unit: zText.optional().describe("its systemd service, into whose control group the agent moves it"),
   config_file: zText
     .optional()
     .describe("`postgresql.conf`, if it is outside the data directory; by default the one of the last start"),

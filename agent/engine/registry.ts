@@ -1,4 +1,6 @@
 /** Makes the engine that a configuration describes. What else differs by engine is in `shared/domain/engines.ts`. */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
 import type { Logger } from "pino";
 import { ConfigError, type ServerConfig } from "../config.ts";
 import type { CopySource, Engine } from "./engine.ts";
@@ -33,7 +35,9 @@ export async function makeCopySource(server: ServerConfig, host: string, log: Lo
 /** Throws as `optionsOf` does. */
 export function binlogOptionsOf(server: ServerConfig, host: string, log: Logger): BinlogOptions {
   const provision = { command: server.clone_command ?? "", keepDirectory: server.keep_directory };
-  return { ...commonOptionsOf(server, host, log), provision, rebuild: server.rebuild === "clone" ? provision : null };
+  const common = commonOptionsOf(server, host, log);
+  const isJournal = server.log_file === undefined && common.runAs !== null && existsSync("/run/systemd/journal/stdout");
+  return { ...common, isJournal, provision, rebuild: server.rebuild === "clone" ? provision : null };
 }
 
 /** Throws a ConfigError where the host has no such account, or hides its processes. */
@@ -62,7 +66,7 @@ function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<
     applicationName: host,
     runAs: server.run_as === undefined ? accountOfRoot() : accountOf(server.run_as),
     probeTimeoutMs: server.probe_timeout_ms,
-    logFile: server.log_file,
+    logFile: server.log_file ?? join(server.state_directory ?? server.data_directory, `${server.engine}.log`),
     log,
   };
 }
@@ -77,7 +81,7 @@ export function socketDirectoriesOf(server: ServerConfig): string[] {
     : socketDirectories(placeOf(server));
 }
 
-function placeOf(server: ServerConfig) {
+export function placeOf(server: ServerConfig) {
   return {
     dataDirectory: server.data_directory,
     binDirectory: server.bin_directory,

@@ -6,7 +6,8 @@ import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/c
 import { readBootId, readClocks } from "../os/clocks.ts";
 import { ConfigError, type AgentConfig, type ServerConfig } from "../config.ts";
 import type { EngineCheck, Fault } from "../engine/engine.ts";
-import { socketDirectoriesOf } from "../engine/registry.ts";
+import { admitsOnly } from "../engine/postgres/files/socket-rules.ts";
+import { placeOf, socketDirectoriesOf } from "../engine/registry.ts";
 import { processSeen, serverProcesses } from "../os/processes.ts";
 import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
 import { OtherPorts, unixListeners, tcpListeners } from "./listeners.ts";
@@ -114,13 +115,14 @@ function whyRefused({ code, detail }: { code: string; detail: string }): Fault {
 
 /** The firewall does not filter Unix sockets. */
 function whySocketOpen(server: ServerConfig): Fault | null {
+  if (server.engine === "postgres" && admitsOnly(placeOf(server), server.user)) return null;
   return socketDirectoriesOf(server).reduce<Fault | null>((why, each) => why ?? whyOpen(each, server), null);
 }
 
 function whyOpen(directory: string, { data_directory, socket_directory }: ServerConfig): Fault | null {
   const remedy =
     directory === socket_directory
-      ? "give the server's account a directory of mode 700"
+      ? "`rex agent setup --firewall --apply` leaves the socket to administrators; or give the server's account a directory of mode 700"
       : `take it out of unix_socket_directories, or set kernel_door = "require": then the server listens in ${socket_directory} alone`;
   if (directory.startsWith("@")) return { found: `${directory} can be reached by others, who would bypass it`, remedy };
   try {

@@ -27,6 +27,8 @@ export interface BinlogOptions {
   probeTimeoutMs: number;
   /** The server's stdout and stderr are appended to this file. */
   logFile: string;
+  /** The server writes to the journal instead. */
+  isJournal?: boolean;
   /** The server's option file, if it does not read the usual ones. */
   configFile: string | null;
   /** How a data directory may be rebuilt whose log has diverged; null to refuse that. */

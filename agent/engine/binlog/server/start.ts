@@ -1,9 +1,10 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
 import type { Task } from "../../driver.ts";
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { chownSync, closeSync, fstatSync, mkdirSync, openSync, readSync } from "node:fs";
 import { extname, join, resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import { promisify } from "node:util";
 import { Deadline } from "../../../os/deadline.ts";
 import { inOrderOfMemory, stepBack } from "../../../os/priority.ts";
 import { commandAs } from "../../../os/account.ts";
@@ -52,7 +53,7 @@ export async function startServer(context: StartContext, program: Program): Prom
   if (!isGone()) return awaitRunning();
   assertNotCancelled({ signal });
   program.beforeStart?.(options.dataDirectory);
-  const log = openSync(options.logFile, "a+", 0o600);
+  const log = openSync(options.isJournal === true ? "/dev/null" : options.logFile, "a+", 0o600);
   try {
     const beforeBytes = fstatSync(log).size;
     const child = spawnServer(options, { ...program, args: [...program.args, ...named] }, log);
@@ -66,7 +67,7 @@ export async function startServer(context: StartContext, program: Program): Prom
     child.unref();
     await untilAnswering(context, () => life.end).catch(async (error: unknown) => {
       if (life.end === null) throw error;
-      const said = lastLines(log, beforeBytes);
+      const said = options.isJournal === true ? await lastLinesOf(child.pid) : lastLines(log, beforeBytes);
       const why = said.includes("[ERROR]") ? said : (await lastLinesElsewhere(options, program)) || said;
       throw new Refusal("exited", `${life.end}: ${why}`);
     });
@@ -94,7 +95,10 @@ function spawnServer(options: BinlogOptions, program: Program, log: number) {
     given: {},
     own: {},
   });
-  const { file, args, env } = command;
+  const { env } = command;
+  // It connects the output to the journal, and becomes the server.
+  const journal = options.isJournal === true ? ["systemd-cat", `--identifier=${program.name}`] : [];
+  const [file = "", ...args] = [...journal, command.file, ...command.args];
   // Its working directory lets a fence find it at once.
   const start = () => spawn(file, args, { cwd: dataDirectory, detached: true, stdio: ["ignore", log, log], env });
   const child = inOrderOfMemory(true, start);
@@ -157,7 +161,22 @@ function lastLines(log: number, fromByte: number): string {
   const startByte = Math.max(fromByte, sizeBytes - LOG_TAIL_BYTES);
   const buffer = Buffer.alloc(sizeBytes - startByte);
   readSync(log, buffer, 0, buffer.length, startByte);
-  const lines = buffer.toString("utf8").trim().split("\n");
+  return complaintsIn(buffer.toString("utf8"));
+}
+
+/** The same from the journal; "" if that cannot be read. */
+async function lastLinesOf(pid: number | undefined): Promise<string> {
+  const journalctl = (...words: string[]) => promisify(execFile)("journalctl", words, { timeout: DEFAULTS_MS });
+  try {
+    await journalctl("--sync");
+    return complaintsIn((await journalctl("--boot", "--lines=40", "--output=cat", `_PID=${pid}`)).stdout);
+  } catch {
+    return "";
+  }
+}
+
+function complaintsIn(text: string): string {
+  const lines = text.trim().split("\n");
   const complaints = lines.filter((line) => line.includes("[ERROR]"));
   return (complaints.length > 0 ? complaints : lines).slice(-TOLD_LINES).join(" | ");
 }

@@ -197,8 +197,12 @@ export function configuredConninfo(dataDirectory: string): string | null {
 /** While `standby.signal` exists, every start of the server is read-only, as a standby. Spec: OPEN-4 */
 export function ensureStandbySignal(dataDirectory: string): void {
   const path = join(dataDirectory, "standby.signal");
-  if (!existsSync(path)) writeDurably(path, "");
+  if (!existsSync(path)) writeDurably(path, WHY_ON_A_PRIMARY);
 }
+
+/** The server does not read the file. */
+const WHY_ON_A_PRIMARY =
+  "Interrex keeps this file on the primary too, so that every start is read-only. pg_lsclusters therefore says 'recovery' on every host: `rex ls` names the primary.\n";
 
 export function hasStandbySignal(dataDirectory: string): boolean {
   return existsSync(join(dataDirectory, "standby.signal"));

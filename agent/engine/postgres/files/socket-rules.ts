@@ -1,0 +1,27 @@
+/** Whom `pg_hba.conf` lets in by a Unix socket, which the lease firewall does not filter. */
+import { readFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { operatorSetting } from "./operator-arguments.ts";
+
+/** False also if the file cannot be read. */
+export function admitsOnly(server: Parameters<typeof operatorSetting>[0], administrator: string): boolean {
+  try {
+    const file = resolve(server.dataDirectory, operatorSetting(server, "hba_file") ?? "pg_hba.conf");
+    return isOnlyFor(readFileSync(file, "utf8"), administrator);
+  } catch {
+    return false;
+  }
+}
+
+/** Whether nobody else gets in by a socket, except to replicate. What is not plain, such as an include, counts as open. */
+export function isOnlyFor(rules: string, administrator: string): boolean {
+  for (const line of rules.split(/\r?\n/)) {
+    if (line.endsWith("\\") || /^[^#]*"[^"]*#/.test(line)) return false;
+    const [type = "", database, user, method] = line.replace(/#.*/, "").trim().split(/\s+/);
+    if (type === "" || type.startsWith("host")) continue;
+    if (type !== "local") return false;
+    if (method === "reject" && database === "all" && user === "all") return true;
+    if (method !== "reject" && database !== "replication" && user !== administrator) return false;
+  }
+  return true;
+}
