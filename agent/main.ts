@@ -34,6 +34,8 @@ import { makeCopySource, makeEngine } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
 import { LogStream, stderrOut, logEvent } from "./process/log.ts";
+import { keepUnitTidy } from "./service/control-groups.ts";
+import { ServiceLink } from "./service/link.ts";
 import { startShell } from "./shell.ts";
 import { askSystem, NameService } from "./coordinator/name-service.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
@@ -233,6 +235,8 @@ async function serve(parts: {
   const monitoring = config.monitoring
     ? new Monitoring({ ...config.monitoring, hasServer: engine !== null, connectorReport, log })
     : null;
+  const service = config.server ? new ServiceLink(config.state_directory, log, pollSoon) : null;
+  const tidy = config.server ? keepUnitTidy(config.server, config.state_directory, log) : null;
   let hasPolled = false;
   let end: (status: number) => void = () => {};
   const ended = new Promise<number>((resolve) => {
@@ -245,7 +249,11 @@ async function serve(parts: {
       get peers() {
         return peers.channel;
       },
-      guard: (state) => guardian?.tell(state),
+      service,
+      guard: (state) => {
+        guardian?.tell(state);
+        tidy?.(state.live.view.report.state);
+      },
       poll: (poll, isAlone) => client.poll(poll, isAlone || client.isDetoured ? peers.channel?.detours() : []),
       keep: (durable, fsync) => file.write(durable, fsync),
       connectorReport,
@@ -283,6 +291,7 @@ async function serve(parts: {
   shell.stop();
   checks.obey(undefined);
   monitoring?.close();
+  service?.close();
   guardian?.stop();
   client.close();
   names.close();

@@ -14,6 +14,7 @@ import type { Engine, EngineOutcome } from "./engine/engine.ts";
 import { ordersOf } from "./engine/conditions.ts";
 import type { PeerPort } from "./peer/port.ts";
 import { Routes } from "./coordinator/routes.ts";
+import type { ServiceLink } from "./service/link.ts";
 import { StateFileError } from "./state/state-file.ts";
 
 const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
@@ -24,6 +25,8 @@ export interface HostPorts {
   engine: Engine | null;
   /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
+  /** The orders of the server's service unit; null on a host without a server. */
+  service?: Pick<ServiceLink, "order" | "hear"> | null;
   /** `isAlone`: the coordinator has not answered for a while, so the poll also goes through peers. */
   poll: (poll: Poll, isAlone: boolean) => Promise<PollOutcome>;
   /** The agents on other hosts; null while there is no peer channel. */
@@ -45,7 +48,8 @@ export interface HostPorts {
 
 /** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
 export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
-  const { engine, firewall, connectorReport } = ports;
+  const { engine, firewall, service, connectorReport } = ports;
+  let starts = 0;
   const orders = () => ordersOf(shell.state);
   const shell: AgentShell = new AgentShell(
     {
@@ -59,16 +63,27 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       keep: (durable, fsync) => isKept(ports, durable, fsync),
       guard: ports.guard,
       hasServer: engine !== null,
-      observe: (then) => void engine?.observe({ mayRestart: mayRestart(shell.state), orders }).then(then),
-      run: (task, { mayOpen, mayReplace, onProgress }, then) =>
+      observe: (then) =>
+        void engine?.observe({ mayRestart: mayRestart(shell.state) && service?.order !== "stop", orders }).then(then),
+      run: (task, { mayOpen, mayReplace, onProgress }, then) => {
+        const count = Number(task.kind === "start" || task.kind === "restart");
+        starts += count;
         void run(ports, task, {
           mayOpen: () => new Promise(mayOpen),
           mayReplace: () => new Promise(mayReplace),
           onProgress,
-        }).then(then),
+        }).then((outcome) => {
+          starts -= count;
+          then(outcome);
+        });
+      },
       cancelCopy: () => engine?.cancelCopy(),
       setFirewall: (rule, then) => void (firewall?.set(rule) ?? Promise.resolve(NO_FIREWALL)).then(then),
-      aboutHost: () => ({ connector: connectorReport(), peer: ports.peers?.endpoint ?? null }),
+      aboutHost: () => ({
+        connector: connectorReport(),
+        peer: ports.peers?.endpoint ?? null,
+        hostOrder: service?.order,
+      }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),
       letsClientsThrough: () => routes.letsClientsThrough,
       nudge: (hosts) => ports.peers?.nudge(hosts),
@@ -83,6 +98,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     const outcome = await ports.poll(poll, isAlone);
     if (shell.isStopped) return;
     ports.onPollOutcome(outcome);
+    service?.hear(poll, outcome, starts > 0);
     if (outcome.kind !== "reply") {
       void routes.askPeers();
       return then(null);

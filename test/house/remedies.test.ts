@@ -63,7 +63,7 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
   "mariadb/accounts.ts": [[...MARIADB, ...CONDITIONS], 2],
   "mysql/conditions.ts": [CONDITIONS, 3],
   "problems/dataservice.ts": [CORE, 6],
-  "problems/members.ts": [CORE, 9],
+  "problems/members.ts": [[...CORE, "test/hosts/story.ts"], 10],
   "problems/obstacles.ts": [CORE, 7],
   "problems/servers.ts": [
     [

@@ -1,0 +1,51 @@
+/** The agent's side of `systemctl stop` and `start`: it passes the order on to the coordinator, and answers it. */
+import { mkdirSync, watch, type FSWatcher } from "node:fs";
+import type { Logger } from "pino";
+import type { HostOrder, Poll } from "#shared/domain/messages.ts";
+import type { PollOutcome } from "../coordinator/client.ts";
+import { OrderFiles } from "./order.ts";
+
+/** After so many polls in a row without a reply no switch is to be expected. */
+const UNANSWERED_POLLS = 3;
+
+export class ServiceLink {
+  readonly #files: OrderFiles;
+  readonly #log: Logger;
+  #watcher: FSWatcher | null = null;
+  #unanswered = 0;
+
+  /** `onOrder`: there may be a new one. Where that cannot be watched, the next poll finds it. */
+  constructor(stateDirectory: string, log: Logger, onOrder: () => void) {
+    this.#files = new OrderFiles(stateDirectory);
+    this.#log = log;
+    try {
+      mkdirSync(this.#files.directory, { recursive: true, mode: 0o700 });
+      this.#watcher = watch(this.#files.directory, (_event, name) => name === "order" && onOrder());
+      this.#watcher.on("error", () => this.close()).unref();
+    } catch (error) {
+      log.debug({ error: String(error) }, "orders of the server's service are not watched");
+    }
+  }
+
+  get order(): HostOrder | undefined {
+    return this.#files.order;
+  }
+
+  /** `isStarting`: a start is under way, whose process the unit might not find yet. Spec: SERVICE-1 */
+  hear({ hostOrder: order, server }: Poll, outcome: PollOutcome, isStarting: boolean): void {
+    this.#unanswered = order === undefined || outcome.kind === "reply" ? 0 : this.#unanswered + 1;
+    if (order === undefined) return;
+    const state = server?.report.state;
+    const mayStop = outcome.kind === "reply" ? outcome.reply.mayStop === true : this.#unanswered >= UNANSWERED_POLLS;
+    const isDone = order === "start" ? state === "running" : mayStop && !(isStarting && state === "stopped");
+    try {
+      if (isDone) this.#files.answer(order);
+    } catch (error) {
+      this.#log.warn({ error: String(error) }, "the server's service cannot be answered, and waits until its timeout");
+    }
+  }
+
+  close(): void {
+    this.#watcher?.close();
+  }
+}
