@@ -2,10 +2,16 @@
 import { statSync } from "node:fs";
 import { on, type Host } from "./host.ts";
 import type { Account, ServerFacts, Stream } from "./server.ts";
+import { SetupError } from "./changes.ts";
 
 /** The account that owns a data directory. */
 export async function accountOf(host: Host, dataDirectory: string): Promise<Account> {
-  const { uid, gid } = statSync(on(host, dataDirectory));
+  const stat = statSync(on(host, dataDirectory), { throwIfNoEntry: false });
+  if (stat === undefined) {
+    const make = `install -d -m 700 -o ACCOUNT -g ACCOUNT ${dataDirectory}`;
+    throw new SetupError([`${dataDirectory} is missing: mount its disk, or make it for the server's account: ${make}`]);
+  }
+  const { uid, gid } = stat;
   const id = await host.run("id", ["--name", "--user", String(uid)]);
   const name = id.status === 0 ? id.stdout.trim() : String(uid);
   const entry = await host.run("getent", ["passwd", name]);

@@ -1,8 +1,10 @@
 /** The changes that this host still needs, and how each of them is made. */
+import { randomUUID } from "node:crypto";
 import { fchmodSync, fchownSync, fsyncSync, mkdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { replaceWhole, syncDirectory } from "../os/files.ts";
 import type { Host } from "./host.ts";
+import type { LocalServer } from "./server.ts";
 
 export interface Change {
   /** What it does, in the imperative: `write /etc/interrex/agent.toml`. */
@@ -50,7 +52,7 @@ export function textOf(path: string): string | null {
 
 interface FileContent {
   path: string;
-  content: string;
+  content: string | Buffer;
   mode: number;
   /** By default this process's account. */
   owner?: { uid: number; gid: number };
@@ -70,7 +72,8 @@ export function putFile({ path, content, mode, owner }: FileContent): void {
     fchmodSync(file, mode);
     fsyncSync(file);
   };
-  replaceWhole(path, { temporary: `${path}.interrex`, content, finish });
+  // Whoever owns the directory must not be able to put a link there beforehand.
+  replaceWhole(path, { temporary: `${path}.${randomUUID()}`, content, finish });
   syncDirectory(dirname(path));
 }
 
@@ -84,6 +87,22 @@ export async function systemctl(host: Host, ...words: string[]): Promise<string>
   const { status, stdout, stderr } = await host.run("systemctl", words);
   if (status !== 0) throw new SetupError([`systemctl ${words.join(" ")}: ${stderr.trim() || `status ${status}`}`]);
   return stdout.trim();
+}
+
+/** For settings that only a start reads. A server with sessions is left to its operator. */
+export function restartOrAsk(
+  host: Host,
+  { starter }: LocalServer,
+  isIdle: boolean,
+): { changes: Change[]; tasks: Task[] } {
+  const unit = host.hasSystemd && starter.kind !== "nobody" ? starter.unit : null;
+  if (isIdle && unit !== null) {
+    const apply = async (): Promise<void> => void (await systemctl(host, "restart", unit));
+    return { changes: [{ what: `restart ${unit}: nobody is connected`, details: [], apply }], tasks: [] };
+  }
+  const why =
+    "The server needs a restart before other hosts can replicate from it. Do that when it suits its clients, then type this again";
+  return { changes: [], tasks: [{ why, lines: unit === null ? [] : [`systemctl restart ${unit}`] }] };
 }
 
 /** The answer of `systemctl is-enabled` or `is-active`, whose exit status is an error for every answer but yes. */

@@ -3,11 +3,12 @@ import { existsSync } from "node:fs";
 import type * as z from "zod";
 import { resolve } from "node:path";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
+import { proxyFor } from "#shared/net/proxy.ts";
 import { SERVER_PATHS } from "../config.ts";
 import { beforeFile } from "./before.ts";
 import { SetupError, textOf, unitIs, writeFile, type Change } from "./changes.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
-import { agentFile, tokenFile, type Host } from "./host.ts";
+import { agentFile, proxyFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer, SetupEngine, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { parseToml, TABLES, zConfig } from "../config-keys.ts";
@@ -94,11 +95,24 @@ export function configFiles(
   const [path, tokenPath] = [agentFile(host), tokenFile(host)];
   const differs = configured === null ? [] : differences(configured, values);
   const isSame = configured !== null && differs.length === 0;
-  const tokenChange = writeFile(
-    { path: tokenPath, content: `${token}\n`, mode: 0o600 },
-    `copy the token to ${tokenPath}`,
-  );
-  if (isSame) return tokenChange;
+  const beside = [
+    ...writeFile({ path: tokenPath, content: `${token}\n`, mode: 0o600 }, `copy the token to ${tokenPath}`),
+    ...keepProxy(host, values),
+  ];
+  if (isSame) return beside;
   const what = configured === null ? `write ${path}` : `change ${path}`;
-  return [...tokenChange, ...writeFile({ path, content: renderConfig(values), mode: 0o600 }, what, differs)];
+  return [...beside, ...writeFile({ path, content: renderConfig(values), mode: 0o600 }, what, differs)];
+}
+
+function keepProxy(host: Host, { top }: ConfigValues): Change[] {
+  const coordinator = String(top["coordinator"]);
+  const isAsked =
+    host.hasSystemd && top["proxy"] === undefined && coordinator.startsWith("https:") && URL.canParse(coordinator);
+  const proxy = isAsked ? proxyFor(new URL(coordinator), undefined, process.env) : undefined;
+  if (proxy === undefined) return [];
+  const path = proxyFile(host);
+  return writeFile(
+    { path, content: `HTTPS_PROXY=${proxy.url.href}\n`, mode: 0o600 },
+    `keep this shell's HTTPS_PROXY in ${path}`,
+  );
 }

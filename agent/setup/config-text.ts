@@ -14,6 +14,9 @@ const COMMENTS: Record<string, string> = {
   host: "this host's name in it",
   coordinator: "where the coordinator answers",
   token_file: "the file with this host's token; only root may read it",
+  ca_file: "the certificate of the authority that has signed the coordinator's",
+  proxy: "the egress proxy on the way there, or none",
+  log_format: "text: sentences, for the journal; or json",
   state_directory: "the directory of the agent's state: never copy it to another host",
   server: "The database server of this host.",
   "server.data_directory": "its data",
@@ -27,6 +30,7 @@ const COMMENTS: Record<string, string> = {
   "server.replication_user": "as whom replicas log in",
   "server.password_file": "the password for that; nobody else may read the file",
   "server.run_as": "the account that the server runs as",
+  "server.unit": "its service, in whose control group it runs",
   "server.log_file": "the server's error log, once the agent has started the server",
   "server.rebuild": "what `recover` may do when it has diverged: refuse or clone; on PostgreSQL also rewind",
   "server.clone_command": "copies the primary into an empty directory",
@@ -94,7 +98,8 @@ export function differences(before: ConfigValues, after: ConfigValues): string[]
   const [old, now] = [flat(before), flat(after)];
   return [...new Set([...Object.keys(old), ...Object.keys(now)])].flatMap((key) => {
     if (old[key] === now[key]) return [];
-    const shown = (value: Value | undefined): string => (value === undefined ? "not there" : rendered(value));
+    const shown = (value: Value | undefined): string =>
+      value === undefined ? "not there" : rendered(value).replace(/\/\/[^/]*@/, "//***@");
     return [`${key}: ${shown(old[key])} becomes ${shown(now[key])}`];
   });
 }

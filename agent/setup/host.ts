@@ -90,5 +90,8 @@ export function identityOf(host: Pick<Host, "root">, directory: string): string 
 
 export const agentFile = (host: Host): string => join(host.configuration, "agent.toml");
 export const tokenFile = (host: Host): string => join(host.configuration, "token");
+/** The egress proxy of the shell in which setup was typed: a unit does not see its variables. */
+export const proxyFile = (host: Host): string => join(host.configuration, "proxy.env");
+export const caFile = (host: Host): string => join(host.configuration, "ca.pem");
 /** The passwords of the accounts with which MariaDB's agents log in. */
 export const passwordsFile = (host: Host): string => join(host.configuration, "passwords");

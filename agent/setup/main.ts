@@ -4,6 +4,9 @@ import { StateFileError } from "../state/state-file.ts";
 import { indented, SetupError, taskLines, type Change, type Task } from "./changes.ts";
 import { planCoordinator, type CoordinatorWords } from "./coordinator.ts";
 import { thisHost, type Host } from "./host.ts";
+import { planJoin } from "./join.ts";
+import { serve, type ServiceVerb } from "./service.ts";
+import { confirm, hasTerminal, readJoinLine } from "./terminal.ts";
 import { planRemoval } from "./remove.ts";
 import { planSetup, type Plan } from "./setup.ts";
 import type { SetupOptions } from "./server.ts";
@@ -11,11 +14,30 @@ import type { SetupOptions } from "./server.ts";
 interface How {
   apply: boolean;
   json: boolean;
+  /** Without `apply`: whether the person is asked. */
+  mayAsk?: boolean;
 }
 
 /** Exit statuses: 0 all that can be done is done, or was shown; 1 something prevents it. */
 export function setupMain(words: SetupOptions, how: How, host: Host = ownHost()): Promise<number> {
-  return carryOut(host, how, () => planSetup(host, words));
+  const { join } = words;
+  if (join === undefined) return carryOut(host, how, () => planSetup(host, words));
+  // The line was pasted once, and should not be needed twice.
+  const mayAsk = !how.apply && !how.json && hasTerminal();
+  return carryOut(host, { ...how, mayAsk }, async () => planJoin(host, words, await readJoinLine(join)));
+}
+
+/** systemd takes 1 and 2 for the server's own exit statuses. */
+const UNAVAILABLE = 69;
+
+export async function serviceMain(verb: ServiceVerb, host: Host = ownHost()): Promise<number> {
+  try {
+    await serve(host, verb);
+    return 0;
+  } catch (error) {
+    host.complain(`${error instanceof Error ? error.message : String(error)}\n`);
+    return UNAVAILABLE;
+  }
 }
 
 export function removeMain(how: How, host: Host = ownHost()): Promise<number> {
@@ -31,17 +53,29 @@ function ownHost(): Host {
   return thisHost(realpathSync(process.argv[1] ?? ""));
 }
 
-async function carryOut(host: Host, how: How, look: () => Promise<Plan>): Promise<number> {
+async function carryOut(host: Host, given: How, look: () => Promise<Plan>): Promise<number> {
   const done: string[] = [];
+  const how = { ...given };
   try {
     if (!host.isRoot)
       throw new SetupError(["this looks at processes and files that only root may see: type it as root"]);
-    const plan = await look();
+    let plan = await look();
     if (!how.json) host.write(renderFound(plan));
-    if (how.apply) plan.mayBegin?.();
-    if (how.apply) await apply(host, plan.changes, { done, json: how.json });
-    if (how.apply) await plan.finish?.();
-    host.write(how.json ? renderJson(plan, done) : renderRest(plan, how));
+    if (how.mayAsk === true && plan.changes.length > 0) {
+      host.write(`${toBeDone(plan).join("\n")}\n`);
+      how.apply = await confirm();
+      if (!how.apply) host.write("Nothing was changed.\n");
+      if (!how.apply) return 0;
+    }
+    while (how.apply) {
+      plan.mayBegin?.();
+      await apply(host, plan.changes, { done, json: how.json });
+      await plan.finish?.();
+      if (plan.next === undefined) break;
+      plan = await plan.next.plan();
+      if (!how.json) host.write(`\n${renderFound(plan)}`);
+    }
+    host.write(how.json ? renderJson(plan, how.apply ? done : null) : renderRest(plan, how, done));
     return 0;
   } catch (error) {
     if (!(error instanceof SetupError) && !(error instanceof StateFileError)) throw error;
@@ -65,15 +99,18 @@ async function apply(host: Host, changes: Change[], { done, json }: { done: stri
 }
 
 function renderFound({ found }: Plan): string {
-  return `${found.join("\n")}\n`;
+  return found.map((line) => `${line}\n`).join("");
 }
 
-function renderRest({ changes, tasks }: Plan, { apply: isApplied }: How): string {
-  const lines: string[] = [];
-  if (!isApplied && changes.length > 0) {
-    lines.push("", "To be done:");
-    for (const { what, details } of changes) lines.push(`  ${what}`, ...details.map(indented));
-  }
+function toBeDone({ changes, next }: Plan): string[] {
+  const lines = changes.flatMap(({ what, details }) => [`  ${what}`, ...details.map(indented)]);
+  return changes.length === 0 ? [] : ["", "To be done:", ...lines, ...(next ? [`  then ${next.what}`] : [])];
+}
+
+function renderRest(plan: Plan, { apply: isApplied }: How, done: string[]): string {
+  const { tasks } = plan;
+  const changes = isApplied ? done : plan.changes;
+  const lines = isApplied ? [] : toBeDone(plan);
   const needed = tasks.filter(({ isAdvice }) => isAdvice !== true);
   const advice = tasks.filter(({ isAdvice }) => isAdvice === true);
   lines.push(...listed("Left to you:", needed), ...listed("Worth doing:", advice));
@@ -88,7 +125,7 @@ function listed(title: string, tasks: Task[]): string[] {
   return ["", title, ...taskLines(tasks)];
 }
 
-function renderJson({ found, changes, tasks }: Plan, done: string[]): string {
-  const open = changes.map(({ what, details }) => ({ what, details })).slice(done.length);
-  return `${JSON.stringify({ ok: true, found, done, changes: open, tasks })}\n`;
+function renderJson({ found, changes, tasks }: Plan, done: string[] | null): string {
+  const open = done === null ? changes.map(({ what, details }) => ({ what, details })) : [];
+  return `${JSON.stringify({ ok: true, found, done: done ?? [], changes: open, tasks })}\n`;
 }

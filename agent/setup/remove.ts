@@ -9,7 +9,7 @@ import { engineIn, readConfigured } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { endAgent, endGuardian, openPort } from "./end-agent.ts";
 import { readState } from "./guards.ts";
-import { agentFile, tokenFile, type Host } from "./host.ts";
+import { agentFile, caFile, proxyFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import type { Plan } from "./setup.ts";
 import { findServers, serverAt, softwareOf } from "./software.ts";
@@ -41,7 +41,7 @@ export async function planRemoval(host: Host): Promise<Plan> {
     ...(found ? await openPort(tableOf(configured, found), stateDirectory) : []),
     ...(found ? await softwareOf(found.server).giveBack(host, found, { before, isFounded }) : []),
     ...unitFiles(host),
-    ...[tokenFile(host), beforeFile(host), agentFile(host)].flatMap(deleteFile),
+    ...[tokenFile(host), caFile(host), proxyFile(host), beforeFile(host), agentFile(host)].flatMap(deleteFile),
   ];
   return { found: sentences(configured, found), changes, tasks: tasksAfter(stateDirectory, state, found) };
 }

@@ -1,4 +1,6 @@
 /** A database server of this host, and what setup asks of each software: PostgreSQL and MariaDB. */
+import type { Endpoint } from "#shared/domain/messages.ts";
+import type { AgentConfig } from "../config.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import type { Before } from "./before.ts";
@@ -37,8 +39,6 @@ export interface ServerFacts {
   socketDirectory: string;
   /** Null where the server finds it by itself. */
   configFile: string | null;
-  /** Where the number of the server's main process stands: in any of these files. */
-  pidFiles: string[];
   /** The account that owns the data directory. */
   account: Account;
   role: "primary" | "replica" | "down";
@@ -86,6 +86,8 @@ export interface Software {
   title: string;
   /** Ends the server in good order. */
   stopSignal: "INT" | "TERM";
+  /** Whether SIGHUP has it read its configuration again. */
+  canReload: boolean;
   /** The servers that a package or a unit of this host knows. */
   packaged: (host: Host) => Promise<LocalServer[]>;
   /** The main process of the server of a data directory; null when it is down. */
@@ -111,8 +113,37 @@ export interface Software {
   startReadOnly: (host: Host, found: FoundServer) => Change[];
   /** Takes everything of Interrex's out of the server. `isFounded`: whether its agent has changed anything in it. */
   giveBack: (host: Host, found: FoundServer, from: { before: Before | null; isFounded: boolean }) => Promise<Change[]>;
+  /** Makes a server where the software is installed without one; null if it cannot. */
+  create: (host: Host) => Change | null;
+  /** Whether nobody has stored anything in the server, and nobody is connected. */
+  isUnused: (host: Host, found: FoundServer) => Promise<boolean>;
+  /** Settings, rules and the login, so that any member can replicate from any other. */
+  arrange: (host: Host, found: FoundServer, wanted: Arrangement) => Promise<Arranged>;
+  /** Lets the login of `arrange` in from these networks. */
+  admit: (host: Host, found: FoundServer, allow: string[]) => Change[];
+  /** Leaves the Unix socket to administrators, as the lease firewall needs it: if that shuts nobody out, or `isWanted`. */
+  closeSocket: (host: Host, found: FoundServer, isWanted: boolean) => Promise<Change[]>;
+  /** Has the primary keep its log for a copy. Returns what undoes that. */
+  holdLog: (config: AgentConfig, primary: Endpoint) => Promise<() => Promise<void>>;
   /** What is left to a person after the removal. */
   tasksAfter: (found: FoundServer, isFounded: boolean) => Task[];
+}
+
+export interface Arrangement {
+  member: string;
+  isPrimary: boolean;
+  /** Its data is about to be replaced by a copy of the primary. */
+  isCopied: boolean;
+  /** Null if replicas log in with an account of the operator's. */
+  login: { name: string; password: string } | null;
+  allow: string[] | undefined;
+}
+
+export interface Arranged {
+  changes: Change[];
+  tasks: Task[];
+  /** What the agent's configuration then says. */
+  words: Pick<SetupOptions, "rebuild" | "replicationUser" | "passwordFile">;
 }
 
 /** What an operator typed after `rex agent setup`. */
@@ -121,6 +152,17 @@ export interface SetupOptions {
   host?: string | undefined;
   coordinator?: string | undefined;
   tokenFile?: string | undefined;
+  /** Where the join line is: `-` for standard input. */
+  join?: string | undefined;
+  /** Null: the coordinator needs none any more. */
+  caFile?: string | null | undefined;
+  replicationUser?: string | undefined;
+  passwordFile?: string | undefined;
+  /** The networks from which replicas may log in. */
+  allow?: string[] | undefined;
+  hasFirewall?: boolean;
+  /** The agent is restarted although none of its files has changed. */
+  isAgentOutdated?: boolean;
   /** `15/main` */
   cluster?: string | undefined;
   dataDirectory?: string | undefined;

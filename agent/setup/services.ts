@@ -7,7 +7,6 @@ import { SetupError, systemctl, unitIs, writeFile, type Change, type Task } from
 import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
-import { softwareOf } from "./software.ts";
 import { unitOf } from "../os/processes.ts";
 import * as units from "./units.ts";
 
@@ -23,7 +22,7 @@ export async function services(
   const facts = unitFacts(values, found);
   const texts = [
     { name: units.AGENT_UNIT, content: units.agentUnit(host, facts) },
-    ...(facts.server ? [{ name: units.SHUTDOWN_UNIT, content: units.shutdownUnit(facts.server) }] : []),
+    ...(found ? [{ name: units.SHUTDOWN_UNIT, content: units.shutdownUnit(host, facts) }] : []),
   ];
   const files = texts.flatMap(({ name, content }) => unitFile(host, name, content));
   const isOutdated = isChanged || (host.hasSystemd && files.length > 0) || isOlder(host, facts.stateDirectory);
@@ -42,13 +41,15 @@ const POLL_EVERY_MS = 50;
 /** A file that changed this shortly after the agent's start counts as changed before it. */
 const SAME_MOMENT_MS = 1_000;
 
-/** Whether the agent was started before its files were changed, by an operator or by an interrupted setup. */
+/** Whether the agent was started before its files were changed, by an operator, an upgrade or an interrupted setup. */
 function isOlder(host: Host, stateDirectory: string): boolean {
   const pid = agentPid(stateDirectory);
   if (pid === null) return false;
   const files = [agentFile(host), tokenFile(host), join(host.units, units.AGENT_UNIT)];
   const changedMs = Math.max(...files.map((path) => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0));
-  return changedMs > startedMs(pid) + SAME_MOMENT_MS;
+  // A package keeps the time at which its files were built.
+  const installedMs = statSync(host.rex, { throwIfNoEntry: false })?.ctimeMs ?? 0;
+  return Math.max(changedMs, installedMs) > startedMs(pid) + SAME_MOMENT_MS;
 }
 
 /** Two units would start two agents, and one would wait for the other's end. */
@@ -124,16 +125,10 @@ export function unitFile(host: Host, name: string, content: string): Change[] {
 }
 
 export function unitFacts({ top }: ConfigValues, found: FoundServer | null): units.UnitFacts {
-  const starter = found?.server.starter;
   return {
     dataservice: String(top["dataservice"]),
     host: String(top["host"]),
     stateDirectory: String(top["state_directory"]),
-    server: found && {
-      pidFiles: found.facts.pidFiles,
-      stopSignal: softwareOf(found.server).stopSignal,
-      account: found.facts.account.name,
-      unit: starter && starter.kind !== "nobody" ? starter.unit : null,
-    },
+    dataDirectory: found?.server.dataDirectory ?? null,
   };
 }

@@ -27,6 +27,8 @@ export interface Plan {
   mayBegin?: () => void;
   /** Done after the changes, also when there are none. */
   finish?: () => Promise<void>;
+  /** What can only be planned once the changes are made. */
+  next?: { what: string; plan: () => Promise<Plan> };
 }
 
 /** Looks at the host and changes nothing. Throws a SetupError if a person must decide first. Spec: FOUND-9 */
@@ -34,15 +36,28 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
   const configured = readConfigured(host);
   const found = await findServer(host, words, configured);
   mustBeSame(host, configured, found);
-  const addresses = findAddresses(found?.facts ?? null, establishedLinks(), ownAddresses());
-  const values = chooseValues(host, { words, configured, found, addresses, taken: takenPorts() });
+  const rules = found === null ? [] : await rulesFor(host, found, words);
+  if (rules.length > 0) {
+    // An agent judges at its start whether it can have a firewall.
+    const next = {
+      what: "bring the agent up to date",
+      plan: () => planSetup(host, { ...words, isAgentOutdated: words.hasFirewall === true }),
+    };
+    return { found: [], changes: rules, tasks: [], next };
+  }
+  const addresses = addressesOf(found);
+  const values = valuesFor(host, words, { found, configured });
   const token = readToken(host, words);
   const state = readState(values);
   mustNotFence({ values, state, found });
 
   const isFounded = state?.founded === true;
   const files = [...(await keepBefore(host, found)), ...configFiles(host, { values, configured, token })];
-  const service = await services(host, { values, found, isChanged: files.length > 0 });
+  const service = await services(host, {
+    values,
+    found,
+    isChanged: files.length > 0 || words.isAgentOutdated === true,
+  });
   const start = await startOf(host, { found, values, isFounded });
   const checks = await tryOut(host, values, token);
   const software = found && softwareOf(found.server);
@@ -62,7 +77,25 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
 
 const NO_SERVER = "No database server: this host gets a connector alone.";
 
-async function findServer(
+async function rulesFor(host: Host, found: FoundServer, { allow, hasFirewall }: SetupOptions): Promise<Change[]> {
+  const software = softwareOf(found.server);
+  const admitted = allow === undefined ? [] : software.admit(host, found, allow);
+  return [...admitted, ...(hasFirewall === true ? await software.closeSocket(host, found, true) : [])];
+}
+
+function addressesOf(found: FoundServer | null): FoundAddress[] {
+  return findAddresses(found?.facts ?? null, establishedLinks(), ownAddresses());
+}
+
+export function valuesFor(
+  host: Host,
+  words: SetupOptions,
+  { found, configured }: { found: FoundServer | null; configured: ConfigValues | null },
+): ConfigValues {
+  return chooseValues(host, { words, configured, found, addresses: addressesOf(found), taken: takenPorts() });
+}
+
+export async function findServer(
   host: Host,
   words: SetupOptions,
   configured: ConfigValues | null,
@@ -83,10 +116,11 @@ function sentences({ server, facts }: FoundServer, { tables }: ConfigValues, add
   const role = { primary: "runs and accepts writes", replica: "runs as a replica", down: "is down" }[facts.role];
   const host = tables["server"]?.["host"];
   const from = addresses.find(({ address }) => address === host)?.from;
-  const user = facts.replicationUser;
+  const named = tables["server"]?.["replication_user"];
+  const user =
+    facts.replicationUser?.name === named ? facts.replicationUser : named && { name: named, from: "agent.toml" };
   const unit = starter.kind === "nobody" ? null : starter.unit;
   const around = mainProcess === null ? null : unitOf(mainProcess);
-  const isInUnit = unit !== null && around === unit;
   const isOthers = unit === null && around !== null && !isOwnUnit(around) && !isManagersUnit(around);
   return [
     `${softwareOf(server).title} ${name} ${role}. Its data: ${dataDirectory}.${facts.configFile ? ` Its configuration: ${facts.configFile}.` : ""}`,
@@ -94,9 +128,6 @@ function sentences({ server, facts }: FoundServer, { tables }: ConfigValues, add
     `The other hosts reach it at ${host}, port ${facts.port}${from === undefined ? "" : ` (${from})`}.`,
     `Open between the hosts: ports ${[facts.port, tables["peer"]?.["port"]].filter(Boolean).join(" and ")} (TCP).`,
     ...(user ? [`Replicas log in as ${user.name} (${user.from}).`] : []),
-    ...(isInUnit
-      ? [`It still runs in ${unit}, so an upgrade of its package can stop it. The agent then starts it again.`]
-      : []),
     ...(isOthers
       ? [
           `It runs in ${around}, whose main process is another program. If that starts the server, have it stop doing so.`,

@@ -10,7 +10,7 @@ import { POSTGRES } from "../engine/postgres/setup/software.ts";
 import type { LocalServer, SetupEngine, Software, SetupOptions } from "./server.ts";
 import { isOwnUnit } from "./unit-files.ts";
 
-const ALL: Record<SetupEngine, Software> = { postgres: POSTGRES, mariadb: MARIADB };
+export const ALL: Record<SetupEngine, Software> = { postgres: POSTGRES, mariadb: MARIADB };
 
 export function softwareOf({ engine }: Pick<LocalServer, "engine">): Software {
   return ALL[engine];

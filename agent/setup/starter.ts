@@ -1,70 +1,88 @@
 /** Passes the server's start from its package to the agent, and back. */
-import { lstatSync, statSync } from "node:fs";
+import { statSync } from "node:fs";
 import { join } from "node:path";
-import { putFile, SetupError, systemctl, textOf, unitIs, type Change } from "./changes.ts";
+import { deleteFile, putFile, systemctl, textOf, unitIs, writeFile, type Change } from "./changes.ts";
+import { OrderFiles } from "../service/order.ts";
 import { on, type Host } from "./host.ts";
 import type { FoundServer, Starter } from "./server.ts";
 import { softwareOf } from "./software.ts";
+import { DROP_IN, serverDropIn, wantingDropIn } from "./units.ts";
 
-/** Where systemd also looks for an administrator's units, before it looks for those of packages. */
-const OWN_UNITS = "/usr/local/lib/systemd/system";
+const DEBIANS_UNIT = "postgresql.service";
 
-/** Only the next start changes: whatever runs is not affected. */
+/** Whatever runs is not affected. */
 export async function takeStart(host: Host, found: FoundServer): Promise<Change[]> {
-  const { server } = found;
-  const { starter } = server;
-  const command = softwareOf(server).startCommand(host, found);
+  const { starter } = found.server;
+  if (starter.kind === "nobody") return [];
+  if (host.hasSystemd) return redirectUnit(host, found, starter);
+  if (starter.kind !== "debian") return [];
+  const command = softwareOf(found.server).startCommand(host, found);
+  const path = on(host, starter.startFile);
+  const before = textOf(path) ?? "";
+  if (startWord(before) === "disabled") return [];
+  const what = `leave the server's start to the agent: '${startWord(before)}' becomes 'disabled' in ${path}`;
   const details = [`in MAINTENANCE you start it yourself: ${command}`];
-  switch (starter.kind) {
-    case "debian": {
-      const path = on(host, starter.startFile);
-      const before = textOf(path) ?? "";
-      if (startWord(before) === "disabled") return [];
-      const what = `leave the server's start to the agent: '${startWord(before)}' becomes 'disabled' in ${path}`;
-      return [{ what, details, apply: () => replaceText(host, path, disableStart(before, command)) }];
-    }
-    case "unit":
-      return maskUnit(host, starter.unit, details);
-    case "nobody":
-      return [];
-  }
+  return [{ what, details, apply: () => replaceText(host, path, disableStart(before, command)) }];
 }
 
-async function maskUnit(host: Host, unit: string, details: string[]): Promise<Change[]> {
-  if (!host.hasSystemd || (await unitIs(host, "is-enabled", unit)) === "masked") return [];
-  mustBeMaskable(join(host.units, unit));
-  return [
-    {
-      what: `leave the server's start to the agent: mask ${unit}`,
-      details,
-      apply: async () => {
-        await systemctl(host, "disable", unit);
-        await systemctl(host, "mask", unit);
-      },
-    },
+/** Earlier versions have masked the unit, or disabled the cluster. That is undone once the drop-in is in force. */
+async function redirectUnit(
+  host: Host,
+  { server }: FoundServer,
+  starter: Exclude<Starter, { kind: "nobody" }>,
+): Promise<Change[]> {
+  const { unit } = starter;
+  const [own, debians] = dropInsOf(host, starter);
+  const what = `leave the server's start to the agent: write ${own}`;
+  const details = [
+    `systemctl start, stop and restart of ${unit} then go through the agent, with a switch first on the primary`,
   ];
+  const files = [
+    ...writeFile({ path: own, content: serverDropIn(host, softwareOf(server)), mode: 0o644 }, what, details),
+    ...(debians ? writeFile({ path: debians, content: wantingDropIn(unit), mode: 0o644 }, `write ${debians}`) : []),
+  ];
+  const freed = await letStart(host, starter, true);
+  // A unit that is not active is not stopped, by a package or by the host's shutdown.
+  const isStopped = new OrderFiles(host.state).order === "stop";
+  const isToStart = !isStopped && !/^(active|activating|reloading)$/.test(await unitIs(host, "is-active", unit));
+  if (files.length + freed.length === 0 && !isToStart) return [];
+  const systemd = (...words: string[]): Change => ({
+    what: `systemctl ${words.join(" ")}`,
+    details: [],
+    apply: async () => void (await systemctl(host, ...words)),
+  });
+  return [...files, systemd("daemon-reload"), ...freed, ...(isToStart ? [systemd("start", "--no-block", unit)] : [])];
 }
 
-/** A mask is a link in place of an administrator's file, and systemd does not overwrite such a file. */
-function mustBeMaskable(path: string): void {
-  if (lstatSync(path, { throwIfNoEntry: false })?.isFile() !== true) return;
-  throw new SetupError([
-    `once the dataservice is bootstrapped only the agent may start the server, and systemd cannot mask its unit while ${path} is there`,
-    "nothing was changed. Move the file to where it still comes before the package's, then type this again:",
-    `  mkdir -p ${OWN_UNITS}`,
-    `  mv ${path} ${OWN_UNITS}/`,
-    "  systemctl daemon-reload",
-  ]);
+function dropInsOf(host: Host, starter: Exclude<Starter, { kind: "nobody" }>): [string, string?] {
+  const pathOf = (unit: string): string => join(host.units, `${unit}.d`, DROP_IN);
+  return starter.kind === "debian" ? [pathOf(starter.unit), pathOf(DEBIANS_UNIT)] : [pathOf(starter.unit)];
 }
 
 /** `wasEnabled`: whether the unit started the server with the host. */
 export async function giveStartBack(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
+  if (starter.kind === "nobody") return [];
+  const files = dropInsOf(host, starter).flatMap((path) => (path === undefined ? [] : deleteFile(path)));
+  const isToDisable = starter.kind === "unit" && !wasEnabled;
+  const apply = async (): Promise<void> => {
+    await systemctl(host, "daemon-reload");
+    if (isToDisable) await systemctl(host, "disable", starter.unit);
+  };
+  const back = { what: `give the server's start back to ${starter.unit}`, details: [], apply };
+  return [
+    ...files,
+    ...(files.length > 0 && host.hasSystemd ? [back] : []),
+    ...(await letStart(host, starter, wasEnabled)),
+  ];
+}
+
+async function letStart(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
   switch (starter.kind) {
     case "debian": {
       const path = on(host, starter.startFile);
       const after = enableStart(textOf(path) ?? "");
       if (after === null) return [];
-      const what = `give the server's start back to ${starter.unit}: '${startWord(after)}' in ${path}`;
+      const what = `let ${starter.unit} start again: '${startWord(after)}' in ${path}`;
       return [{ what, details: [], apply: () => replaceText(host, path, after) }];
     }
     case "unit": {
@@ -76,7 +94,7 @@ export async function giveStartBack(host: Host, starter: Starter, wasEnabled: bo
       const apply = async (): Promise<void> => {
         for (const word of words) await systemctl(host, word, unit);
       };
-      return [{ what: `give the server's start back to ${unit}: ${words.join(" and ")} it`, details: [], apply }];
+      return [{ what: `${words.join(" and ")} ${unit}`, details: [], apply }];
     }
     case "nobody":
       return [];
@@ -90,7 +108,7 @@ async function replaceText(host: Host, path: string, content: string): Promise<v
   if (host.hasSystemd) await systemctl(host, "daemon-reload");
 }
 
-// The `start.conf` of a Debian cluster, in which one word says what may start it. `manual` only stops
+// Without systemd: the `start.conf` of a Debian cluster, in which one word says what may start it. `manual` only stops
 // `postgresql.service`. With `disabled` the tools always refuse: at boot, in an upgrade, and when a person calls
 // `pg_ctlcluster`.
 

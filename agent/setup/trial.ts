@@ -1,11 +1,14 @@
 /** Runs the agent's own checks on a configuration before it is written. */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { ConfigError } from "../config.ts";
+import { dirname, join } from "node:path";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { askCoordinator } from "../check/coordinator.ts";
+import type { SetupOptions } from "./server.ts";
+import { ConfigError, readConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { levelOf, foundBy } from "../engine/check-result.ts";
-import { SetupError, type Task } from "./changes.ts";
+import { SetupError, taskLines, type Task } from "./changes.ts";
 import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
 
@@ -13,14 +16,46 @@ import { agentFile, type Host } from "./host.ts";
 const OWN_BUSINESS = new Set(["no unit that starts it", "start by hand", "interrex.service"]);
 
 /** Throws a SetupError if the agent would not even start. */
-export async function tryOut(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {
+export function tryOut(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {
+  return withTrialFile(host, values, token, host.check);
+}
+
+/** What the coordinator tells a host that has no configuration yet. Throws a SetupError that says why it does not. */
+export async function lookAtDataservice(
+  host: Host,
+  words: SetupOptions,
+  { token, ca }: { token: string; ca: string | null },
+): Promise<HostView> {
+  const { coordinator = "", dataservice = "", host: name = "" } = words;
+  const top = {
+    coordinator,
+    dataservice,
+    host: name,
+    state_directory: ".",
+    ...(words.caFile && { ca_file: ca === null ? words.caFile : "ca.pem" }),
+  };
+  const { view, checks } = await withTrialFile(host, { top, tables: { connector: { port: 0 } } }, token, (file) => {
+    if (ca !== null) writeFileSync(join(dirname(file), "ca.pem"), ca);
+    return askCoordinator(readConfig(file));
+  });
+  if (view !== null) return view;
+  throw new SetupError([`${name} cannot join ${dataservice}. Nothing was changed.`, ...taskLines(tasksOf(checks))]);
+}
+
+/** `use` gets a configuration file with these values. Its ConfigError becomes a SetupError. */
+export async function withTrialFile<T>(
+  host: Host,
+  values: ConfigValues,
+  token: string,
+  use: (file: string) => Promise<T>,
+): Promise<T> {
   const directory = mkdtempSync(join(tmpdir(), "interrex-setup-"));
   const file = join(directory, "agent.toml");
   try {
     const tokenPath = join(directory, "token");
     writeFileSync(tokenPath, `${token}\n`, { mode: 0o600 });
     writeFileSync(file, renderConfig({ ...values, top: { ...values.top, token_file: tokenPath } }), { mode: 0o600 });
-    return await host.check(file);
+    return await use(file);
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error;
     throw new SetupError(error.lines.map((line) => line.replaceAll(file, agentFile(host))));

@@ -1,9 +1,11 @@
 /** The texts of the service units. docs/internals/decisions/0033 gives the reasons. */
-import type { Host } from "./host.ts";
-import { agentFile } from "./host.ts";
+import { type Host, agentFile, proxyFile } from "./host.ts";
+import { AGENT_UNIT } from "../service/control-groups.ts";
 import { quoted, text } from "./unit-syntax.ts";
+import type { Software } from "./server.ts";
 
-export const AGENT_UNIT = "interrex-agent.service";
+export { AGENT_UNIT };
+
 /** Stops the server in good order when its host shuts down. */
 export const SHUTDOWN_UNIT = "interrex-shutdown.service";
 /** Passes the server's start to the agent when the dataservice is founded. */
@@ -22,36 +24,32 @@ export interface UnitFacts {
   dataservice: string;
   host: string;
   stateDirectory: string;
-  server: {
-    /** Where the number of its main process stands. */
-    pidFiles: string[];
-    /** Ends it in good order. */
-    stopSignal: "INT" | "TERM";
-    account: string;
-    /** The unit that starts the server until the agent does; null without one. */
-    unit: string | null;
-  } | null;
+  /** Null without a server. */
+  dataDirectory: string | null;
 }
 
-export function agentUnit(host: Host, { dataservice, host: name, server }: UnitFacts): string {
-  const after = ["network-online.target", ...(server?.unit ? [server.unit] : [])].join(" ");
+export function agentUnit(host: Host, facts: UnitFacts): string {
+  const { dataservice, host: name } = facts;
   return text([
     ...HEAD,
     "[Unit]",
     `Description=Interrex agent of ${name} in ${dataservice}`,
     "Wants=network-online.target",
-    `After=${after}`,
+    "After=network-online.target",
+    mountsOf(facts),
     "# Restarted without a limit: without the agent the server stops when the lease ends.",
     "StartLimitIntervalSec=0",
     "",
     "[Service]",
     `ExecStart=${[host.node, host.rex, "agent", "--config", agentFile(host)].map(quoted).join(" ")}`,
+    `EnvironmentFile=-${proxyFile(host)}`,
+    "SyslogIdentifier=interrex-agent",
     "Restart=always",
     "# Well within a lease.",
     "RestartSec=500ms",
     "# From its first moment: on a busy host it would take seconds to start, and its lease may be running out.",
     "Nice=-10",
-    "# The server and its guardian live in this control group too, and go on when the agent ends.",
+    "# The server and its guardian begin in this control group, and continue when the agent ends.",
     "KillMode=process",
     "OOMPolicy=continue",
     "# The kernel ends the agent late when memory runs out. Processes that it starts get their own score.",
@@ -68,22 +66,28 @@ export function agentUnit(host: Host, { dataservice, host: name, server }: UnitF
   ]);
 }
 
-/** This unit stops before the agent's, so that the agent can still report that the server has ended in good order. */
-export function shutdownUnit({ pidFiles, stopSignal, account, unit }: NonNullable<UnitFacts["server"]>): string {
+function mountsOf({ stateDirectory, dataDirectory }: UnitFacts): string {
+  const paths = [stateDirectory, ...(dataDirectory === null ? [] : [dataDirectory])];
+  return `RequiresMountsFor=${paths.map((path) => `"${path.replaceAll("%", "%%")}"`).join(" ")}`;
+}
+
+/** This unit stops before the agent's, also where the server has no service of its own, or that has failed. */
+export function shutdownUnit(host: Host, facts: UnitFacts): string {
   return text([
     ...HEAD,
     "[Unit]",
-    "Description=Stops the database server in good order when this host shuts down",
-    `After=${[AGENT_UNIT, "network-online.target", ...(unit ? [unit] : [])].join(" ")}`,
+    "Description=Hands the primary over, and stops the database server, when this host shuts down",
+    `After=${AGENT_UNIT} network-online.target`,
+    mountsOf(facts),
     "# Only the host's own end stops the server.",
     "RefuseManualStop=yes",
     "",
     "[Service]",
     "Type=oneshot",
     "RemainAfterExit=yes",
-    `User=${account}`,
     "ExecStart=/bin/true",
-    `ExecStop=/bin/sh -c '${stopScript(pidFiles, stopSignal)}'`,
+    `ExecStop=${serviceLine(host, "stop")}`,
+    "SyslogIdentifier=interrex-shutdown",
     "TimeoutStopSec=1h",
     "",
     "[Install]",
@@ -91,18 +95,44 @@ export function shutdownUnit({ pidFiles, stopSignal, account, unit }: NonNullabl
   ]);
 }
 
-/**
- * Waits for this one process only, because the agent may have started the server again, read-only. After that the agent
- * has a second to report the end.
- */
-function stopScript(pidFiles: string[], stopSignal: string): string {
-  const files = pidFiles.map((file) => `"${file.replaceAll("%", "%%")}"`).join(" ");
-  return [
-    `for file in ${files}; do read -r pid < "$$file" && kill -${stopSignal} "$$pid" || continue`,
-    `while kill -0 "$$pid" 2>/dev/null; do sleep 0.1; done`,
-    "done",
-    "sleep 1",
-  ].join("; ");
+/** Drop-ins are read in the order of their names, and the last word counts. */
+export const DROP_IN = "zz-interrex.conf";
+
+/** The drop-in with which the server's own service asks the agent, and no longer starts the server itself. */
+export function serverDropIn(host: Host, { title, canReload }: Pick<Software, "title" | "canReload">): string {
+  const note = canReload ? "; `rex ls` names the primary, pg_lsclusters cannot" : "";
+  const verbs = [["Start", "start"], ["Stop", "stop"], ...(canReload ? [["Reload", "reload"]] : [])];
+  return text([
+    ...HEAD,
+    "[Unit]",
+    `Description=${title}, controlled by Interrex${note}`,
+    `Wants=${AGENT_UNIT}`,
+    `After=${AGENT_UNIT}`,
+    "",
+    "[Service]",
+    "Type=oneshot",
+    "RemainAfterExit=yes",
+    "Restart=no",
+    "PIDFile=",
+    "ExecStartPre=",
+    ...verbs.flatMap(([key, verb = ""]) => [`Exec${key}=`, `Exec${key}=+${serviceLine(host, verb)}`]),
+    "TimeoutStartSec=20min",
+    "TimeoutStopSec=1h",
+    "# The agent moves the server here, and deals with its end. One that this unit has started must not fail the unit.",
+    "Delegate=yes",
+    "KillMode=process",
+    "OOMPolicy=continue",
+    "SuccessExitStatus=1 2 SIGKILL SIGABRT SIGSEGV SIGBUS SIGQUIT",
+  ]);
+}
+
+/** Debian's `postgresql.service` stands for all clusters, and starts only those whose `start.conf` says `auto`. */
+export function wantingDropIn(unit: string): string {
+  return text([...HEAD, "[Unit]", `Wants=${unit}`]);
+}
+
+function serviceLine(host: Host, verb: string): string {
+  return [host.node, host.rex, "agent", "service", verb].map(quoted).join(" ");
 }
 
 export function takeoverPath({ stateDirectory }: UnitFacts): string {

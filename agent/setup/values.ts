@@ -22,11 +22,15 @@ interface Sources {
 
 /** Throws a SetupError that names everything which only a person can say. */
 export function chooseValues(host: Host, { words, configured, found, addresses, taken }: Sources): ConfigValues {
-  const { token: _, ...kept } = configured?.top ?? {};
+  const { token: _, ca_file: caBefore, ...kept } = configured?.top ?? {};
+  const caFile = words.caFile === undefined ? caBefore : words.caFile;
   const top: Table = {
     ...needed(words, kept),
     token_file: tokenFile(host),
+    ...(caFile && { ca_file: caFile }),
     state_directory: kept["state_directory"] ?? host.state,
+    // Programs may read the log of an agent that is there already.
+    ...(configured === null && host.hasSystemd && { log_format: "text" }),
   };
   const before = configured?.tables ?? {};
   const address = (words.address ?? before["server"]?.["host"]) as string | undefined;
@@ -80,6 +84,9 @@ function serverTable(host: Host, found: FoundServer, address: string, rebuild = 
     ]);
   }
   const { passwordFile, replicationUser } = facts;
+  const unit = host.hasSystemd && server.starter.kind !== "nobody" ? server.starter.unit : null;
+  // That is where its unit has sent its output.
+  const isJournal = unit !== null && server.engine === "mariadb";
   return {
     ...values(found),
     data_directory: dataDirectory,
@@ -91,7 +98,8 @@ function serverTable(host: Host, found: FoundServer, address: string, rebuild = 
     ...(replicationUser !== null && { replication_user: replicationUser.name }),
     ...(passwordFile !== null && { password_file: passwordFile }),
     run_as: facts.account.name,
-    log_file: server.logFile ?? join(host.state, `${title.toLowerCase()}.log`),
+    ...(unit !== null && { unit }),
+    ...(!isJournal && { log_file: server.logFile ?? join(host.state, `${title.toLowerCase()}.log`) }),
     rebuild,
   };
 }
@@ -105,8 +113,11 @@ function keptOf(before: Table | undefined, found: Table): Table {
 }
 
 /** What was typed overrides what the file has. */
-function typed({ address, rebuild }: SetupOptions): Table {
-  return { ...(address !== undefined && { host: address }), ...(rebuild !== undefined && { rebuild }) };
+function typed({ address, rebuild, replicationUser, passwordFile }: SetupOptions): Table {
+  const values = { host: address, rebuild, replication_user: replicationUser, password_file: passwordFile };
+  return Object.fromEntries(
+    Object.entries(values).filter((entry): entry is [string, string] => entry[1] !== undefined),
+  );
 }
 
 function connectorTable(

@@ -1,4 +1,6 @@
 /** Parses `rex agent setup` and `rex agent remove`. */
+import { isIP } from "node:net";
+import { resolve } from "node:path";
 import { failure, usageFailure } from "../failure.ts";
 import type { Call, OptionSpec } from "./command.ts";
 import { optionText, parseValue, parseName } from "./operands.ts";
@@ -8,15 +10,26 @@ export const SETUP_DETAILS = [
   "setup   finds this host's database server and shows what its agent needs; with --apply it does that: configuration,",
   "        service units, and the server's start left to the agent. No session notices. It may be typed again at any time.",
   "remove  shows what is given back, and gives it back with --apply: the server continues, and is its package's again.",
+  "service is what the server's own unit runs for `systemctl start`, `stop` and `reload`: type those.",
   "",
-  "The first setup on a host needs --dataservice, --host, --coordinator and --token-file; later ones know them.",
+  "The first setup on a host needs --join, which reads this host's line of `rex create --join`. It also arranges the",
+  "replication login, rebuilds and the lease firewall, and replaces an unused server by a copy of the primary.",
+  "With --dataservice, --host, --coordinator and --token-file instead, all that is left to you. Later setups need none of them.",
 ];
 
 export const SETUP_OPTIONS: OptionSpec[] = [
+  { flags: "--join [file]", summary: "setup: this host's line of `rex create --join`; by default from standard input" },
   { flags: "--dataservice <name>", summary: "setup: the dataservice that this host belongs to" },
   { flags: "--host <name>", summary: "setup: this host's name in it" },
   { flags: "--coordinator <url>", summary: "setup: the coordinator's address" },
   { flags: "--token-file <file>", summary: "setup: this host's token, as `rex create` printed it" },
+  { flags: "--ca-file <file>", summary: "setup: the certificate of the private CA that has signed the coordinator's" },
+  { flags: "--replication-user <name>", summary: "setup: replicas log in with this account of yours" },
+  {
+    flags: "--allow <networks>",
+    summary: "setup: from where PostgreSQL lets the login of --join in (default samenet)",
+  },
+  { flags: "--firewall", summary: "setup: leave the server's Unix socket to administrators, for the lease firewall" },
   { flags: "--cluster <name>", summary: "setup: which server, where there are several: 15/main" },
   { flags: "--data-directory <dir>", summary: "setup: the same by its data directory" },
   { flags: "--address <address>", summary: "setup: by which the other hosts reach this one" },
@@ -33,7 +46,7 @@ export type Deed = "setup" | "remove";
 
 const USAGE: Record<Deed, string> = {
   setup:
-    "agent setup --dataservice NAME --host NAME --coordinator URL --token-file FILE [--apply]; `rex help agent` has more",
+    "agent setup --join [--apply], or --dataservice NAME --host NAME --coordinator URL --token-file FILE [--apply]; `rex help agent` has more",
   remove: "agent remove [--apply]",
 };
 
@@ -45,14 +58,14 @@ export function deedOf({ operands: [word, ...extra] }: Call): Deed | null {
 }
 
 /** The options of `setup`, each checked by itself. */
-export function parseSetup(call: Call): Record<string, string | number | boolean> {
+export function parseSetup(call: Call): Record<string, string | number | boolean | string[]> {
   mustKnow(
     call,
     "setup",
     SETUP_OPTIONS.map(({ flags }) => nameOf(flags)),
   );
-  const words: Record<string, string | number | boolean> = {};
-  for (const name of ["coordinator", "tokenFile", "cluster", "dataDirectory", "address"]) {
+  const words: ReturnType<typeof parseSetup> = {};
+  for (const name of ["coordinator", "tokenFile", "cluster", "dataDirectory", "address", "replicationUser"]) {
     const text = optionText(call, name);
     if (text !== undefined) words[name] = text;
   }
@@ -77,7 +90,37 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
     if (text !== undefined) words[name] = parsePort(text, flag);
   }
   if (call.options["withoutServer"] === true) words["isWithoutServer"] = true;
+  if (call.options["firewall"] === true) words["hasFirewall"] = true;
+  const { join, caFile, allow } = call.options;
+  if (join !== undefined) words["join"] = join === true ? "-" : join;
+  if (typeof caFile === "string") words["caFile"] = resolve(caFile);
+  if (typeof allow === "string")
+    words["allow"] = allow
+      .split(/[\s,]+/)
+      .filter(Boolean)
+      .map(parseNetwork);
   return words;
+}
+
+/** As `pg_hba.conf` writes it. */
+function parseNetwork(text: string): string {
+  const [address = "", bits, ...more] = text.toLowerCase().split("/");
+  const most = isIP(address) === 4 ? 32 : 128;
+  if (bits === undefined && ["all", "samenet"].includes(address)) return address;
+  if (isIP(address) !== 0 && more.length === 0 && /^\d+$/.test(bits ?? "0") && Number(bits ?? 0) <= most)
+    return `${address}/${bits ?? most}`;
+  throw failure(
+    "usage",
+    `--allow has '${text}'`,
+    "give networks such as 10.0.0.0/16, between commas, or samenet or all",
+  );
+}
+
+/** `start`, `stop` or `reload`; null if the words ask for something else. */
+export function serviceVerbOf({ operands: [word, verb = "", ...extra] }: Call): string | null {
+  if (word !== "service") return null;
+  if (["start", "stop", "reload"].includes(verb) && extra.length === 0) return verb;
+  throw usageFailure("'agent service' wants start, stop or reload", "agent service {start | stop | reload}");
 }
 
 export function parseRemove(call: Call): void {

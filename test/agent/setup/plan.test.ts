@@ -1,5 +1,5 @@
 /** The whole way on a host of Red Hat's: what is done, in which order, and what is said. */
-import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { chmodSync, existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -83,7 +83,7 @@ describe("a first setup", () => {
     const asked = commands();
     expect(asked).toContain("systemctl start interrex-agent.service");
     expect(asked).toContain("systemctl enable --now interrex-takeover.path");
-    expect(asked.join()).not.toContain("mask");
+    expect(existsSync(join(host.units, "postgresql-15.service.d"))).toBe(false);
     const text = readFileSync(fileOf("agent.toml"), "utf8");
     expect(text).toContain('rebuild = "clone"');
     // The agent's own copies tablespaces, too.
@@ -92,20 +92,6 @@ describe("a first setup", () => {
     expect(["agent.toml", "token", "before.json"].map((name) => statSync(fileOf(name)).mode & 0o777)).toEqual([
       0o600, 0o600, 0o600,
     ]);
-  });
-
-  test("changes nothing while an administrator's own unit is in the way of a mask", async () => {
-    const unit = "postgresql-15.service";
-    const text = "[Service]\nEnvironment=PGDATA=/var/lib/pgsql/15/data\n";
-    host.put(`etc/systemd/system/${unit}`, text);
-    expect(await setupMain(words(), APPLY, host)).toBe(1);
-    expect(said()).toContain(`mv ${host.units}/${unit} /usr/local/lib/systemd/system/`);
-    expect(existsSync(host.configuration)).toBe(false);
-    expect(commands()).toEqual([]);
-
-    rmSync(join(host.units, unit));
-    host.put(`/usr/local/lib/systemd/system/${unit}`, text);
-    expect(await setupMain(words(), APPLY, host)).toBe(0);
   });
 
   test("leaves the start to the agent, too, when the dataservice was bootstrapped meanwhile", async () => {
@@ -188,17 +174,24 @@ describe("once the dataservice is bootstrapped", () => {
     commands();
   });
 
-  test("the same command, without its words, masks the server's unit, after the agent has been enabled", async () => {
+  test("the same command, without its words, has the server's unit ask the agent, after the agent has been enabled", async () => {
     expect(await setupMain({}, APPLY, host)).toBe(0);
     const asked = commands();
-    expect(asked).toContain("systemctl mask postgresql-15.service");
+    const dropIn = readFileSync(join(host.units, "postgresql-15.service.d/zz-interrex.conf"), "utf8");
+    expect(dropIn).toContain("ExecStop=\nExecStop=+/bin/sh /bin/sh agent service stop\n");
     expect(asked.indexOf("systemctl enable interrex-agent.service")).toBeLessThan(
-      asked.indexOf("systemctl mask postgresql-15.service"),
+      asked.indexOf("systemctl start --no-block postgresql-15.service"),
     );
     expect(existsSync(join(host.units, "interrex-takeover.path"))).toBe(false);
   });
 
-  test("a removal enables a unit that a setup has disabled, and could not mask any more", async () => {
+  test("a unit that an earlier version has masked is unmasked once its drop-in is in force", async () => {
+    host.run = withAnswer(host.run, "systemctl is-enabled postgresql-15.service", "masked\n");
+    expect(await setupMain({}, APPLY, host)).toBe(0);
+    expect(said()).toMatch(/zz-interrex.conf[^]*daemon-reload[^]*unmask and enable postgresql-15.service/);
+  });
+
+  test("a removal enables a unit that an earlier version has disabled, and could not mask any more", async () => {
     writeFileSync(fileOf("before.json"), JSON.stringify({ unit: "postgresql-15.service", wasEnabled: true }));
     expect(await removeMain(APPLY, host)).toBe(0);
     expect(commands()).toContain("systemctl enable postgresql-15.service");

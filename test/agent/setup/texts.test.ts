@@ -6,11 +6,13 @@ import { parse } from "smol-toml";
 import { afterEach, describe, expect, test } from "vitest";
 import { readConfig } from "../../../agent/config.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues } from "../../../agent/setup/config-text.ts";
-import { filesOf, giveSettingsBack } from "../../../agent/engine/postgres/setup/remove.ts";
+import { filesOf, giveSettingsBack, withoutPasswords } from "../../../agent/engine/postgres/setup/remove.ts";
 import * as units from "../../../agent/setup/units.ts";
 import { COORDINATOR_UNIT, coordinatorUnit } from "../../../agent/setup/coordinator-unit.ts";
 import { settle } from "../../../agent/engine/postgres/files/configuration.ts";
 import { REX } from "../../../harness/rex.ts";
+import { isOnlyFor } from "../../../agent/engine/postgres/files/socket-rules.ts";
+import { withBlock } from "../../../agent/setup/blocks.ts";
 import { fileHost, type FileHost } from "./fixtures.ts";
 
 let host: FileHost | null = null;
@@ -75,16 +77,16 @@ describe("agent.toml", () => {
 describe("the units", () => {
   test.skipIf(!existsSync(ANALYZE))("are understood by systemd, also with odd names", () => {
     const files = (host = fileHost({}, { node: process.execPath, rex: REX }));
-    const server = {
-      pidFiles: ["/srv/100% mine/data/postmaster.pid"],
-      stopSignal: "INT" as const,
-      account: "root",
-      unit: "postgresql@15-main.service",
+    const facts = {
+      dataservice: "alpha",
+      host: "db1",
+      stateDirectory: "/var/lib/interrex",
+      dataDirectory: "/srv/100% mine/data",
     };
-    const facts = { dataservice: "alpha", host: "db1", stateDirectory: "/var/lib/interrex", server };
     const texts = {
       [units.AGENT_UNIT]: units.agentUnit(files, facts),
-      [units.SHUTDOWN_UNIT]: units.shutdownUnit(server),
+      [units.SHUTDOWN_UNIT]: units.shutdownUnit(files, facts),
+      "server.service": units.serverDropIn(files, { title: "PostgreSQL", canReload: true }),
       [units.TAKEOVER_PATH]: units.takeoverPath(facts),
       [units.TAKEOVER_UNIT]: units.takeoverUnit(files),
       [COORDINATOR_UNIT]: coordinatorUnit(files, { port: 443, host: "127.0.0.1" }),
@@ -100,7 +102,12 @@ describe("the units", () => {
 
   test("let server and guardian outlive the agent", () => {
     const files = (host = fileHost());
-    const text = units.agentUnit(files, { dataservice: "alpha", host: "app1", stateDirectory: "/s", server: null });
+    const text = units.agentUnit(files, {
+      dataservice: "alpha",
+      host: "app1",
+      stateDirectory: "/s",
+      dataDirectory: null,
+    });
     for (const line of ["KillMode=process", "OOMPolicy=continue", "Restart=always"])
       expect(text).toContain(`\n${line}\n`);
     expect(text).toContain(`agent --config ${files.configuration}/agent.toml`);
@@ -134,4 +141,32 @@ describe("a server's settings after the removal", () => {
     expect(filesOf([conninfo])).toEqual(["interrex.upstream.conf", "interrex.slots.conf", "interrex.passwords.conf"]);
     expect(filesOf([needed])).toEqual(["interrex.upstream.conf", "interrex.slots.conf"]);
   });
+});
+
+test.each([
+  ["host=a password=s3cret user=r", "host=a password=*** user=r"],
+  [String.raw`password = 'two \' words' sslpassword=k`, "password = *** sslpassword=***"],
+  ["postgresql://r:s3cret@a/db", "postgresql://r:***@a/db"],
+])("a removal shows %s without its password", (conninfo, shown) => {
+  expect(withoutPasswords(conninfo)).toBe(shown);
+});
+
+test("a block in the operator's file is written once, and changed in its place", () => {
+  const block = { title: "rules", lines: ["a"], place: "first" } as const;
+  const moved = `mine\n${withBlock("theirs", block)}`;
+  expect(withBlock(moved, block)).toBe(moved);
+  expect(withBlock(moved, { ...block, lines: ["b"] })).toBe("mine\n# Interrex: rules\nb\n# Interrex: end\ntheirs");
+  expect(withBlock("theirs", { ...block, place: "last" })).toBe("theirs\n# Interrex: rules\na\n# Interrex: end\n");
+});
+
+// Spec: KERNEL-5
+test.each([
+  ["local all postgres peer\r\nlocal replication all peer\r\nhost all all ::1/128 md5 # mine", true],
+  ["local all postgres peer\nlocal all all reject\nlocal all all peer\ninclude more.conf", true],
+  ["local all postgres peer\nlocal all all peer", false],
+  ["local app all reject\nlocal all postgres,app trust", false],
+  ["local replication,app all peer", false],
+  ["include_dir rules.d\nlocal all all reject", false],
+])("%j leaves the socket to the administrator: %s", (rules, isSo) => {
+  expect(isOnlyFor(rules, "postgres")).toBe(isSo);
 });

@@ -6,8 +6,8 @@ import { promisify } from "node:util";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { runProgram, thisHost, type Host } from "../../../agent/setup/host.ts";
-import { removeMain, setupMain } from "../../../agent/setup/main.ts";
+import { thisHost, type Host } from "../../../agent/setup/host.ts";
+import { removeMain, serviceMain, setupMain } from "../../../agent/setup/main.ts";
 import type { Client } from "../../../cli/client.ts";
 import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
@@ -16,18 +16,17 @@ import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
 import { until } from "../../../harness/until.ts";
 import { hasMariadb, PackagedMariadb } from "../mariadb/packaged.ts";
 import { LONG_LEASE, PATIENT } from "../support/patience.ts";
-import { ServiceManager } from "./service-manager.ts";
+import { AgentByHand } from "./agent-by-hand.ts";
 
 const run = promisify(execFile);
 const PATIENCE = { deadlineMs: 60_000, everyMs: 50 };
-const AGENT_UNIT = "interrex-agent.service";
 const APPLY = { apply: true, json: false };
 
 interface Site {
   name: string;
   server: PackagedMariadb;
   host: Host;
-  manager: ServiceManager;
+  agent: AgentByHand;
   /** What was said since the last question. */
   said: string;
 }
@@ -69,7 +68,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
 
   afterAll(async () => {
     session?.destroy();
-    for (const { manager } of sites) await manager.close();
+    for (const { agent } of sites) await agent.end();
     await coordinator?.end();
     const left = await clearDirectory(directory, { files: [], segments: [] });
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
@@ -79,7 +78,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     const home = join(directory, name);
     const settings = [`server_id = ${serverId}`, "log_bin = binlog", "log_slave_updates = 1"];
     const server = new PackagedMariadb(home, port, settings);
-    const manager = new ServiceManager(join(home, "units"), home);
+    const agent = new AgentByHand(home);
     const say = (text: string) => void (site.said += text);
     const host: Host = {
       ...thisHost(REX),
@@ -87,12 +86,11 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       state: join(home, "state"),
       units: join(home, "units"),
       packagedUnits: [server.unitDirectory],
-      hasSystemd: true,
+      hasSystemd: false,
       write: say,
       complain: say,
-      run: (program, args) => (program === "systemctl" ? manager.ask(args) : runProgram(program, args)),
     };
-    const site: Site = { name, server, host, manager, said: "" };
+    const site: Site = { name, server, host, agent, said: "" };
     return site;
   }
 
@@ -131,7 +129,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     untilStatus("all ONLINE", ({ primary, datasources, problems }) => {
       const others = datasources.filter(({ state, replicator }) => state !== "online" || replicator.state !== "online");
       if (primary === null)
-        return `there is no primary: ${JSON.stringify(problems)}\n${sites.map(({ manager }) => manager.logs).join("\n")}`;
+        return `there is no primary: ${JSON.stringify(problems)}\n${sites.map(({ agent }) => agent.log).join("\n")}`;
       return others.length === 0 ? null : others.map(({ member, state }) => `${member} is ${state}`).join(", ");
     });
 
@@ -175,9 +173,10 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     for (const site of sites) {
       const { status, text } = await saying(site, () => setupMain(wordsOf(site), APPLY, site.host));
       expect({ status, text }).toMatchObject({ status: 0 });
+      await site.agent.start(text);
       // All these hosts are one machine: the next one must not choose the same port for its peer channel.
       await until(`the agent of ${site.name} listens`, PATIENCE, () =>
-        site.manager.logs.includes("agent started") ? { found: true } : { missing: site.manager.logs },
+        site.agent.log.includes("agent started") ? { found: true } : { missing: site.agent.log },
       );
       await write();
     }
@@ -190,9 +189,8 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
 
   test("start read-only, and by their agent alone, from then on", async () => {
     for (const site of sites) {
-      const { host, manager, server } = site;
+      const { host, server } = site;
       expect(await saying(site, () => setupMain({}, APPLY, host))).toMatchObject({ status: 0 });
-      expect(manager.asked).toContain("mask mariadb.service");
       const options = readFileSync(join(server.optionDirectory, "zz-interrex.cnf"), "utf8");
       for (const line of ["read-only = 1", "init-rpl-role = MASTER"]) expect(options).toContain(line);
     }
@@ -211,10 +209,10 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
   });
 
   test("continue while their agent is restarted, and so does the guardian", async () => {
-    const { host, manager, server } = siteOf("db1");
+    const { host, agent, server } = siteOf("db1");
     const guardian = () => readFileSync(join(host.state, "guardian.pid"), "utf8");
     const lives = [server.pid, guardian()];
-    await manager.ask(["restart", AGENT_UNIT]);
+    await agent.start();
     await untilOnline();
     expect([server.pid, guardian()]).toEqual(lives);
     await write();
@@ -238,6 +236,17 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     expect(settings).toEqual({ days: 10, ro: 1 });
   });
 
+  // Spec: SERVICE-1, SERVICE-3
+  test("are stopped as by their service, the primary after a switch, and started again", async () => {
+    const site = siteOf(String((await untilOnline()).primary));
+    expect(await saying(site, () => serviceMain("stop", site.host))).toMatchObject({ status: 0 });
+    expect(site.server.pid).toBeNull();
+    const [last] = await client.operations("shop");
+    expect(last).toMatchObject({ kind: "switch", state: "succeeded" });
+    expect(await saying(site, () => serviceMain("start", site.host))).toMatchObject({ status: 0 });
+    expect((await untilOnline()).primary).not.toBe(site.name);
+  });
+
   test("are their package's again after the removal, and continue", async () => {
     await client.command("shop", { command: "set-policy", policy: "maintenance" });
     for (const site of sites) {
@@ -247,18 +256,12 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
         return policy === "maintenance" ? { found: true } : { missing: policy };
       });
       const { pid } = server;
-      const shutdown = readFileSync(join(host.units, "interrex-shutdown.service"), "utf8");
       const { status, text } = await saying(site, () => removeMain(APPLY, host));
       expect({ status, text }).toMatchObject({ status: 0 });
-      expect(site.manager.asked).toContain("unmask mariadb.service");
       expect(server.pid).toBe(pid);
       expect(readdirSync(server.optionDirectory)).not.toContain("zz-interrex.cnf");
       expect(existsSync(join(server.dataDirectory, "interrex.json"))).toBe(false);
       expect(existsSync(join(host.configuration, "agent.toml"))).toBe(false);
-      // What its host's shutdown would have done.
-      const script = /^ExecStop=\/bin\/sh -c '(.*)'$/m.exec(shutdown)?.[1]?.replaceAll("$$", () => "$") ?? "";
-      await run("/bin/sh", ["-c", script]);
-      expect(server.pid).toBeNull();
     }
   });
 
@@ -266,6 +269,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     const site = siteOf("db3");
     const { server } = site;
     const wanted = server.socket;
+    await server.stop();
     rmSync(site.host.state, { recursive: true });
     // As Red Hat's package has both.
     server.socketName = "mysql.sock";

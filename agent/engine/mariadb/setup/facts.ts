@@ -1,6 +1,6 @@
 /** What a MariaDB server says of itself or, while it is down, what its option files say. */
 import { existsSync } from "node:fs";
-import { basename, dirname, join, resolve } from "node:path";
+import { basename, dirname } from "node:path";
 import { listeningSocketOf } from "../../../os/sockets.ts";
 import { quoted, ServerConnection, textOf, type Row } from "../../binlog/connection/connection.ts";
 import { optionsOf as optionsOfAccount, passwordOf } from "../../binlog/connection/option-file.ts";
@@ -57,7 +57,6 @@ async function factsInFiles(
     port: Number(options.get("port") ?? 3306),
     socketDirectory: dirname(socket),
     configFile: defaultsFileOf(host, server),
-    pidFiles: pidFilesIn(options, { dataDirectory, socket }),
     account: await accountOf(host, dataDirectory),
     role: "down",
     upstream: null,
@@ -69,12 +68,6 @@ async function factsInFiles(
     unfit: otherSocket(socket),
     trouble: null,
   };
-}
-
-/** That of its operator, and that with which the agent starts it. Debian's package has the same for both. */
-function pidFilesIn(options: Options, { dataDirectory, socket }: { dataDirectory: string; socket: string }): string[] {
-  const agents = join(dirname(socket), "mysqld.pid");
-  return [...new Set([resolve(dataDirectory, options.get("pid-file") ?? agents), agents])];
 }
 
 /** The agent looks for the socket under Debian's name. */

@@ -11,7 +11,7 @@ import { isEmptyDirectory } from "../../../setup/unit-files.ts";
 import { optionDirectory } from "./find.ts";
 
 /** What a running server can be told, as a statement says it. */
-const LIVE: Readonly<Record<string, string>> = {
+export const LIVE: Readonly<Record<string, string>> = {
   binlog_format: "'ROW'",
   gtid_strict_mode: "1",
   sync_binlog: "1",

@@ -4,6 +4,7 @@ import { processSeen } from "../../../os/processes.ts";
 import { deleteFile, type Change, writeFile } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { Software, ServerFacts } from "../../../setup/server.ts";
+import { arrange, closeSocket, isUnused, openSocket } from "./arrange.ts";
 import { ADMINISTRATOR, factsOf, connectionTo } from "./facts.ts";
 import { packagedServers, serverAt, optionDirectory } from "./find.ts";
 import { mustBeFit, MANY_ERRORS } from "./requirements.ts";
@@ -18,6 +19,7 @@ const AGENTS_FILE = "interrex.json";
 export const MARIADB: Software = {
   title: "MariaDB",
   stopSignal: "TERM",
+  canReload: false,
   packaged: packagedServers,
   mainProcess: processSeen,
   at: serverAt,
@@ -36,8 +38,17 @@ export const MARIADB: Software = {
   startReadOnly: (host, { facts }) => startReadOnly(host, facts),
   giveBack: async (host, { server, facts }) => [
     ...[readOnlyFile(host, facts)].flatMap((path) => (path === null ? [] : deleteFile(path))),
+    ...openSocket(host).flatMap(deleteFile),
     ...deleteFile(on(host, join(server.dataDirectory, AGENTS_FILE))),
   ],
+  // Its package makes a server.
+  create: () => null,
+  isUnused,
+  arrange,
+  admit: () => [],
+  closeSocket,
+  // Binary logs are kept for days.
+  holdLog: async () => async () => {},
   tasksAfter: (_found, isFounded) =>
     isFounded
       ? [

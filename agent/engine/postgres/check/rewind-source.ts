@@ -7,13 +7,15 @@ import { remedyFor } from "./remedies.ts";
 
 const ASK_MS = 2_000;
 /** The functions that pg_rewind calls on its source (its manual, "Notes"). */
-const FUNCTIONS = [
+export const FUNCTIONS = [
   "pg_ls_dir(text, boolean, boolean)",
   "pg_stat_file(text, boolean)",
   "pg_read_binary_file(text)",
   "pg_read_binary_file(text, bigint, bigint, boolean)",
 ];
-const MAY_READ = FUNCTIONS.map((each) => `has_function_privilege(oid, 'pg_catalog.${each}', 'execute')`).join(" AND ");
+export const MAY_READ = FUNCTIONS.map((each) => `has_function_privilege(oid, 'pg_catalog.${each}', 'execute')`).join(
+  " AND ",
+);
 /** The roles that could be a member's, and whether each may call them. */
 export const READERS_SQL = `SELECT json_object_agg(rolname, ${MAY_READ}) AS readers FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)`;
 

@@ -57,12 +57,14 @@ async function checkStart(dataDirectory: string): Promise<EngineCheck[]> {
   const unit = `postgresql@${cluster.version}-${cluster.name}.service`;
   const word = startWord(cluster.configFile.replace(/postgresql\.conf$/, "start.conf"));
   if (word !== "auto") return [well(name, `start.conf of ${cluster.version} ${cluster.name} says ${word}`)];
-  if ((await propertiesOf(unit))["LoadState"] === "masked") return [well(name, `${unit} is masked`)];
+  const { LoadState: state, DropInPaths: dropIns = "" } = await propertiesOf(unit);
+  if (state === "masked") return [well(name, `${unit} is masked`)];
+  if (dropIns.includes("interrex")) return [well(name, `${unit} asks the agent`)];
   return [
     warning(
       name,
       `${unit} still starts PostgreSQL at boot and in package upgrades. After the bootstrap only the agent may`,
-      `systemctl mask ${unit}, when the dataservice is bootstrapped`,
+      "rex agent setup --apply, when the dataservice is bootstrapped",
     ),
   ];
 }
@@ -78,7 +80,7 @@ function startWord(path: string): string {
 
 /** Empty where there is no systemd. */
 async function propertiesOf(unit: string): Promise<Record<string, string>> {
-  const words = ["show", "--property=Restart,KillMode,MainPID,LoadState", unit];
+  const words = ["show", "--property=Restart,KillMode,MainPID,LoadState,DropInPaths", unit];
   try {
     const { stdout } = await run("systemctl", words, { timeout: COMMAND_TIMEOUT_MS });
     return Object.fromEntries(stdout.split("\n").map((line) => line.split("=", 2) as [string, string]));

@@ -108,7 +108,6 @@ function factsInFiles(host: Host, server: LocalServer, account: Account): Server
     port: Number(setting("port", "5432")),
     socketDirectory: socketDirectory.trim(),
     configFile: packaged,
-    pidFiles: [join(dataDirectory, "postmaster.pid")],
     listenAddresses: setting("listen_addresses", "localhost"),
     account,
     role: "down",

@@ -4,6 +4,7 @@ import { dirname, join, resolve } from "node:path";
 import { on, type Host } from "../../../setup/host.ts";
 import type { LocalServer } from "../../../setup/server.ts";
 import { isEmptyDirectory, namesIn, unitNames, unitText } from "../../../setup/unit-files.ts";
+import { SetupError, type Change } from "../../../setup/changes.ts";
 
 export async function packagedServers(host: Host): Promise<LocalServer[]> {
   const { status, stdout } = await host.run("pg_lsclusters", ["--no-header"]);
@@ -84,6 +85,18 @@ function programsOf(host: Host, dataDirectory: string): string | null {
   const places = [`/usr/lib/postgresql/${major}/bin`, `/usr/pgsql-${major}/bin`, "/usr/bin"];
   const all = started === undefined ? places : [dirname(started), ...places];
   return all.find((place) => existsSync(on(host, join(place, "postgres")))) ?? null;
+}
+
+/** With Debian's tools; null without them, or where several versions are installed. */
+export function createCluster(host: Host): Change | null {
+  const version = onlyVersion(host);
+  if (!existsSync(on(host, `/usr/lib/postgresql/${version}/bin/initdb`))) return null;
+  const words = [version, "main", "--start"];
+  const apply = async (): Promise<void> => {
+    const { status, stderr } = await host.run("pg_createcluster", words);
+    if (status !== 0) throw new SetupError([`pg_createcluster: ${stderr.trim()}`]);
+  };
+  return { what: `pg_createcluster ${words.join(" ")}`, details: [], apply };
 }
 
 /** The version that a new server will have: the only one that is installed; empty where there are several. */

@@ -53,11 +53,18 @@ export function giveServerBack(
     const gone = now.filter(({ name, value }) => !after.some((each) => each.name === name && each.value === value));
     const details = gone.map(({ name }) => {
       const other = after.find((each) => each.name === name);
-      return other ? `${name}: '${other.value}' again` : `${name}: gone`;
+      return other ? `${name}: '${withoutPasswords(other.value)}' again` : `${name}: gone`;
     });
     changes.push({ what: `take Interrex's settings out of ${path}`, details, apply });
   }
   return [...changes, ...filesOf(after).flatMap((name) => deleteFile(join(dataDirectory, name)))];
+}
+
+/** In a connection string of either form. */
+export function withoutPasswords(value: string): string {
+  return value
+    .replaceAll(/(password\s*=\s*)(?:'(?:\\.|[^'\\])*'|(?:\\.|\S)+)/gi, "$1***")
+    .replace(/(:\/\/[^:@/]*:)[^@]*@/, "$1***@");
 }
 
 /** The agent's files in a data directory. A replica's connection to its primary may still read the password file. */

@@ -10,7 +10,8 @@ import { on } from "../../../setup/host.ts";
 import type { Software, ServerFacts, FoundServer } from "../../../setup/server.ts";
 import { tasksOf } from "../../../setup/trial.ts";
 import { factsOf, connectionTo } from "./facts.ts";
-import { packagedServers, serverAt } from "./find.ts";
+import { admit, arrange, closeSocket, holdLog, isUnused } from "./arrange.ts";
+import { createCluster, packagedServers, serverAt } from "./find.ts";
 import { giveServerBack } from "./remove.ts";
 import { isInner, networkOf } from "../../../setup/address.ts";
 import type { EngineCheck } from "../../engine.ts";
@@ -19,6 +20,7 @@ import type { Table } from "../../../setup/config-text.ts";
 export const POSTGRES: Software = {
   title: "PostgreSQL",
   stopSignal: "INT",
+  canReload: true,
   packaged: packagedServers,
   mainProcess: (dataDirectory) => {
     try {
@@ -58,6 +60,12 @@ export const POSTGRES: Software = {
           ...giveServerBack(on(host, server.dataDirectory), before?.settings ?? [], facts.role),
         ]
       : [],
+  create: createCluster,
+  isUnused,
+  arrange,
+  admit,
+  closeSocket,
+  holdLog,
   tasksAfter: ({ server, facts }, isFounded) => {
     const signalFile = join(server.dataDirectory, "standby.signal");
     if (facts.role !== "down" || !isFounded || !existsSync(signalFile)) return [];
@@ -101,7 +109,12 @@ export function replicationTasks(found: FoundServer, table: Table, checks: reado
   // Once the coordinator knows the other members, the checks test each of them by its address.
   const areOthersKnown = checks.some(({ name }) => name.endsWith("may stream from here"));
   const rules = areOthersKnown ? [] : rule(found, address);
-  return [...reach(found, address), ...role(found), ...password(found, table), ...rules];
+  return [
+    ...reach(found, address),
+    ...(table["replication_user"] === undefined ? role(found) : []),
+    ...password(found, table),
+    ...rules,
+  ];
 }
 
 function reach({ server, facts }: FoundServer, address: string): Task[] {

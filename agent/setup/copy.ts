@@ -1,0 +1,85 @@
+/** Makes an unused server a replica, by the copy that `provision` makes. */
+import { pino } from "pino";
+import { copyLeftMs, copyText, type CopyProgress } from "#shared/domain/copy-progress.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { always, type Engine, type EngineOutcome } from "../engine/engine.ts";
+import { Deadline } from "../os/deadline.ts";
+import { SetupError, systemctl, type Change } from "./changes.ts";
+import type { ConfigValues } from "./config-text.ts";
+import type { Host } from "./host.ts";
+import type { FoundServer } from "./server.ts";
+import { softwareOf } from "./software.ts";
+import { withTrialFile } from "./trial.ts";
+import { readConfig } from "../config.ts";
+import { engineForCopy } from "../engine-for-copy.ts";
+
+/** For each step, and for a copy that makes no progress. */
+const STEP_MS = 600_000;
+const TELL_EVERY_MS = 2_000;
+const ORDERLY_STOP = { fastMs: STEP_MS, killMs: STEP_MS + 10_000, deadlineMs: STEP_MS + 20_000 };
+
+interface Copying {
+  found: FoundServer;
+  values: () => ConfigValues;
+  token: string;
+}
+
+/** `reported` resolves when the primary's agent has been heard. */
+export function copyPrimary(host: Host, { found, values, token }: Copying, reported: () => Promise<HostView>): Change {
+  const { starter, dataDirectory } = found.server;
+  const unit = host.hasSystemd && starter.kind !== "nobody" ? starter.unit : null;
+  const software = softwareOf(found.server);
+  const apply = async (): Promise<void> => {
+    const view = await reported();
+    const primary = view.members.find(({ role }) => role === "primary")?.server;
+    if (!primary) throw new SetupError(["the dataservice has no primary just now: type this again"]);
+    const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
+    const release = await software.holdLog(config, primary);
+    const engine = await engineForCopy(config, view, pino({ level: "silent" }));
+    const cancel = (): void => engine.cancelCopy();
+    for (const name of ENDING) process.on(name, cancel);
+    try {
+      if (unit !== null) await systemctl(host, "stop", unit);
+      await must("the unused server does not stop", engine.fence(ORDERLY_STOP));
+      await must(
+        "the copy has failed",
+        engine.provision(primary, STEP_MS, { mayReplace: always, onProgress: teller(host) }),
+      );
+    } catch (error) {
+      await Promise.all([release(), engine.close()]);
+      // Only a server that runs shows that it is unused.
+      if (unit !== null && found.server.mainProcess !== null) await host.run("systemctl", ["start", unit]);
+      throw error;
+    } finally {
+      for (const name of ENDING) process.off(name, cancel);
+    }
+    for (const change of software.startReadOnly(host, found)) await change.apply();
+    await follow(engine, primary, unit === null).finally(() => engine.close());
+    // Until the bootstrap its package runs it.
+    if (unit !== null) await systemctl(host, "start", unit);
+  };
+  const details = [`what is there now stays beside it, as ${dataDirectory}.replaced-TIME`];
+  return { what: `copy the primary into ${dataDirectory}, and start it as a replica`, details, apply };
+}
+
+const ENDING = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
+
+async function follow(engine: Engine, primary: Engine["endpoint"], staysUp: boolean): Promise<void> {
+  await must("the copy does not start", engine.start(STEP_MS));
+  await must("the copy does not follow the primary", engine.follow(primary, STEP_MS));
+  if (!staysUp) await must("the copy does not stop", engine.fence(ORDERLY_STOP));
+}
+
+async function must(failure: string, work: Promise<EngineOutcome>): Promise<void> {
+  const outcome = await work;
+  if (!outcome.ok) throw new SetupError([`${failure} (${outcome.code}): ${outcome.detail}`]);
+}
+
+function teller(host: Host): (progress: CopyProgress) => void {
+  let next = new Deadline(TELL_EVERY_MS / 2);
+  return (progress) => {
+    if (!next.isOver) return;
+    next = new Deadline(TELL_EVERY_MS);
+    host.complain(`copying: ${copyText({ ...progress, leftMs: copyLeftMs(progress) })}\n`);
+  };
+}

@@ -1,0 +1,190 @@
+/** `rex agent setup --join`: makes this host's server fit for its dataservice, a copy if need be, before the agent is set up. */
+import { hostname } from "node:os";
+import { setTimeout as pause } from "node:timers/promises";
+import { ENGINES } from "#shared/domain/engines.ts";
+import type { HostView } from "#shared/protocol/hosts.ts";
+import { Deadline } from "../os/deadline.ts";
+import { SetupError, writeFile, type Change } from "./changes.ts";
+import { readConfigured } from "./config-files.ts";
+import { copyPrimary } from "./copy.ts";
+import { caFile, tokenFile, type Host } from "./host.ts";
+import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
+import { findServer, planSetup, valuesFor, type Plan } from "./setup.ts";
+import { ALL, findServers, softwareOf } from "./software.ts";
+import { lookAtDataservice } from "./trial.ts";
+import { fetchCa } from "../coordinator/fetch-ca.ts";
+import { parseJoin, type Join } from "#shared/protocol/join.ts";
+
+/** The account with which replicas log in, unless the operator names another. */
+const LOGIN = "interrex";
+const CONNECTOR_PORTS = { postgres: 6432, mariadb: 3306 };
+/** The hosts may be set up in any order, or all at once. */
+const PRIMARY_MS = 600_000;
+const ASK_EVERY_MS = 500;
+
+interface Joining {
+  words: SetupOptions;
+  token: string;
+  /** The token and the CA's certificate. */
+  files: () => Change[];
+  look: () => Promise<HostView>;
+}
+
+/** `text` holds the join line of this host. Looks at the host, and changes nothing. Spec: FOUND-11 */
+export async function planJoin(host: Host, typed: SetupOptions, text: string): Promise<Plan> {
+  const { coordinator, fingerprint, dataservice, host: name, token } = lineIn(text, typed.host);
+  const ca =
+    fingerprint === null ? null : await fetchCa(typed.coordinator ?? coordinator, fingerprint).catch(unreached);
+  const words = {
+    coordinator,
+    ...typed,
+    dataservice,
+    host: name,
+    caFile: ca === null ? (typed.caFile ?? null) : caFile(host),
+  };
+  const files = (): Change[] => [
+    ...writeFile({ path: tokenFile(host), content: `${token}\n`, mode: 0o600 }, `copy the token to ${tokenFile(host)}`),
+    ...(ca === null ? [] : writeFile({ path: caFile(host), content: ca, mode: 0o644 }, `write ${caFile(host)}`)),
+  ];
+  const joining = { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
+  const view = await joining.look();
+  // A host that has joined before only gets the new address and token.
+  if (readConfigured(host) !== null) return then(host, { found: [], changes: files() }, words);
+  return view.isMember ? planMember(host, joining, view) : planRouter(host, joining, view);
+}
+
+function unreached(error: unknown): never {
+  throw new SetupError([error instanceof Error ? error.message : String(error)]);
+}
+
+/** The text may be all that `rex create --join` has printed. */
+function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()): Join {
+  const words = text.split(/\s+/).filter((word) => word.startsWith("rex_join_"));
+  const lines = (words.length > 1 ? words : [text]).map((word) => {
+    const parsed = parseJoin(word);
+    if ("refusal" in parsed) throw new SetupError([`--join: ${parsed.refusal}`]);
+    return parsed;
+  });
+  const line = lines.length === 1 ? lines[0] : lines.find(({ host }) => host === wanted);
+  if (line) return line;
+  throw new SetupError([
+    `--join: there are lines for ${lines.map(({ host }) => host).join(", ")}: say by --host which is this host's`,
+  ]);
+}
+
+/** The agent is planned when the server is as it should be. */
+async function then(host: Host, first: Omit<Plan, "tasks"> & Partial<Plan>, words: SetupOptions): Promise<Plan> {
+  const { tasks = [] } = first;
+  const next = async (): Promise<Plan> => {
+    const plan = await planSetup(host, words);
+    return { ...plan, tasks: [...tasks, ...plan.tasks] };
+  };
+  if (first.changes.length === 0) return next();
+  return { ...first, tasks, next: { what: "set up this host's agent, and start it", plan: next } };
+}
+
+async function planRouter(host: Host, { words, files, look }: Joining, first: HostView): Promise<Plan> {
+  const { engine: seen } = words.engine ? first : await awaitView(host, look, "a member", ({ engine }) => !!engine);
+  const engine = words.engine ?? (seen === "postgres" ? "postgres" : "mariadb");
+  const port = CONNECTOR_PORTS[engine];
+  const ports = words.connectorPort === undefined ? { connectorPort: port, readOnlyPort: port + 1 } : {};
+  const found = [`This host is the router ${words.host} of ${words.dataservice}.`];
+  return then(host, { found, changes: files() }, { ...ports, ...words, engine, isWithoutServer: true });
+}
+
+async function planMember(host: Host, joining: Joining, view: HostView): Promise<Plan> {
+  const { words, token, files, look } = joining;
+  const primary = view.members.find(({ role }) => role === "primary")?.member;
+  const isPrimary = primary === words.host;
+  const intro = `This host is ${words.host} of ${words.dataservice}, ${isPrimary ? "the primary" : `a replica of ${primary}`}.`;
+  const isNamed = words.cluster !== undefined || words.dataDirectory !== undefined;
+  if (!isNamed && (await findServers(host)).length === 0) {
+    const next = {
+      what: "make it fit for the dataservice, and set up its agent",
+      plan: () => planMember(host, joining, view),
+    };
+    return { found: [intro], changes: [createServer(host, view)], tasks: [], next };
+  }
+  const found = await findServer(host, words, null);
+  if (found === null)
+    throw new SetupError([`${words.host} is a member, and needs a server: leave --without-server out`]);
+  const software = softwareOf(found.server);
+  const isCopied = !isPrimary && (await needsCopy(host, found));
+  const arrangement: Arrangement = {
+    member: words.host ?? "",
+    isPrimary,
+    isCopied,
+    login: words.replicationUser === undefined ? { name: LOGIN, password: passwordIn(view) } : null,
+    allow: words.allow,
+  };
+  const arranged = await software.arrange(host, found, arrangement);
+  const firewall = await software.closeSocket(host, found, words.hasFirewall === true || isCopied);
+  const more = { ...words, hasFirewall: false, ...arranged.words, ...(words.rebuild && { rebuild: words.rebuild }) };
+  const copying = { found, values: () => valuesFor(host, more, { found, configured: null }), token };
+  const reported = () => awaitView(host, look, `the agent of ${primary}`, hasPrimary);
+  // An address that must be asked for is asked for before anything is changed.
+  copying.values();
+  const changes = [
+    ...files(),
+    ...firewall,
+    ...arranged.changes,
+    ...(isCopied ? [copyPrimary(host, copying, reported)] : []),
+  ];
+  const server = `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`;
+  return then(host, { found: [intro, server], changes, tasks: arranged.tasks }, more);
+}
+
+function passwordIn({ replicationPassword }: HostView): string {
+  if (replicationPassword !== undefined) return replicationPassword;
+  throw new SetupError(["the coordinator is of an earlier version: upgrade it, or give --replication-user"]);
+}
+
+function hasPrimary({ members }: HostView): boolean {
+  return members.some(({ role, server, agent }) => role === "primary" && server !== null && agent !== null);
+}
+
+function createServer(host: Host, { engine }: HostView): Change {
+  const asked = engine === "postgres" || engine === "mariadb" ? [ALL[engine]] : Object.values(ALL);
+  const [change] = asked.flatMap((software) => software.create(host) ?? []);
+  if (change) return change;
+  const title = engine ? ENGINES[engine].title : "the database server";
+  throw new SetupError([
+    `there is no database server on this host: install ${title} in the version of the other members, or name an empty directory for it with --data-directory`,
+  ]);
+}
+
+/** Only a server in which nobody has stored anything is replaced. */
+async function needsCopy(host: Host, found: FoundServer): Promise<boolean> {
+  const { server, facts } = found;
+  const software = softwareOf(server);
+  if (facts.upstream !== null) return false;
+  if (await software.isUnused(host, found)) return true;
+  // The output of an interrupted copy, or a replica that gets its log otherwise.
+  if (facts.role === "replica") return false;
+  const state =
+    facts.role === "down"
+      ? "is down, so nobody can see what it holds: start it"
+      : "holds data, and replicates from nobody";
+  throw new SetupError([
+    `${software.title} ${server.name} ${state}. Nothing was changed.`,
+    `To have it replaced by a copy of the primary, stop it, move everything out of ${server.dataDirectory}, and type this again.`,
+  ]);
+}
+
+async function awaitView(
+  host: Host,
+  look: Joining["look"],
+  whom: string,
+  isSo: (view: HostView) => boolean,
+): Promise<HostView> {
+  const deadline = new Deadline(PRIMARY_MS);
+  for (let asked = 0; !deadline.isOver; asked += 1) {
+    const view = await look();
+    if (isSo(view)) return view;
+    if (asked % 20 === 2) host.complain(`waiting for ${whom} to report: run \`rex agent setup --join\` there\n`);
+    await pause(ASK_EVERY_MS);
+  }
+  throw new SetupError([
+    `${whom} has not reported within ${PRIMARY_MS / 60_000} min: set that host up, then type this again`,
+  ]);
+}

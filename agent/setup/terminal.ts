@@ -1,0 +1,38 @@
+/** What setup reads from the person who typed it, or from a pipe. */
+import { createInterface } from "node:readline/promises";
+import { Writable } from "node:stream";
+import { text } from "node:stream/consumers";
+import { isatty } from "node:tty";
+import { SetupError, textOf } from "./changes.ts";
+
+export const hasTerminal = (): boolean => isatty(0) && isatty(2);
+
+/** `source`: `-` for standard input, a file, or the line itself. */
+export async function readJoinLine(source: string): Promise<string> {
+  if (source.includes("rex_join_")) return source;
+  if (source !== "-") {
+    const content = textOf(source);
+    if (content === null) throw new SetupError(["--join names neither a file nor a line of `rex create --join`"]);
+    return content;
+  }
+  if (!hasTerminal()) return text(process.stdin);
+  process.stderr.write("Paste this host's line of `rex create --join` (it is not shown): ");
+  const line = await ask("", new Writable({ write: (_chunk, _encoding, done) => done() }));
+  process.stderr.write("\n");
+  return line;
+}
+
+export async function confirm(): Promise<boolean> {
+  return /^\s*y(es)?\s*$/i.test(await ask("\nDo that now? [y/N] ", process.stderr));
+}
+
+/** Empty after Ctrl-C or Ctrl-D. */
+async function ask(question: string, output: Writable): Promise<string> {
+  const reader = createInterface({ input: process.stdin, output, terminal: true });
+  const closed = new Promise<string>((resolve) => reader.once("close", () => resolve("")));
+  try {
+    return await Promise.race([reader.question(question).catch(() => ""), closed]);
+  } finally {
+    reader.close();
+  }
+}
