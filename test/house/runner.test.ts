@@ -5,14 +5,14 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { addWitness } from "../../harness/evidence.ts";
 import { makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
-import { filesOf, lanesOf, PATTERNS, suites } from "../runner/suites.ts";
+import { BY_COMMAND, filesOf, lanesOf, PATTERNS, suites } from "../runner/suites.ts";
 import { failureOf, summaryOf } from "../runner/summary.ts";
 
 describe("the suites", () => {
   const { short, rest } = suites();
 
   test("hold every test file once", () => {
-    const all = [...short.live, ...short.others, ...rest.live, ...rest.others];
+    const all = [...short.live, ...short.others, ...rest.live, ...rest.others, ...filesOf(BY_COMMAND)];
     expect(all.toSorted()).toEqual(filesOf(["test/**/*.test.ts"]));
   });
 

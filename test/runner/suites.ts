@@ -5,7 +5,11 @@ import { join, matchesGlob } from "node:path";
 export const ROOT = join(import.meta.dirname, "..", "..");
 
 /** Tests of real servers and processes. */
-export const LIVE = ["test/live/**/*.test.ts", "test/worker/selfhost.test.ts", "test/agent/connector/postgres.test.ts"];
+export const LIVE = [
+  "test/{live,hosts}/**/*.test.ts",
+  "test/worker/selfhost.test.ts",
+  "test/agent/connector/postgres.test.ts",
+];
 
 /** The only ones of them in `npm test`: of each engine a failover under load and its contract, and a few more. */
 const SHORT_LIVE = [
@@ -29,7 +33,10 @@ const WAITING = [
   "test/live/stories/states.test.ts",
 ];
 
-export const PATTERNS = [...SHORT_LIVE, ...LONG_OTHERS, ...WAITING];
+/** Each installs five hosts. Only `npm run test:hosts` runs them. */
+export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible}.test.ts"];
+
+export const PATTERNS = [...BY_COMMAND, ...SHORT_LIVE, ...LONG_OTHERS, ...WAITING];
 
 export interface Suite {
   others: string[];
@@ -43,14 +50,14 @@ export function filesOf(patterns: string[]): string[] {
     .toSorted();
 }
 
-/** Every test file is in exactly one of the two. */
+/** Every other test file is in exactly one of the two. */
 export function suites(): { short: Suite; rest: Suite } {
   const live = filesOf(LIVE);
   const others = without(filesOf(["test/**/*.test.ts"]), live);
   const [shortLive, longOthers] = [filesOf(SHORT_LIVE), filesOf(LONG_OTHERS)];
   return {
     short: { others: without(others, longOthers), live: shortLive },
-    rest: { others: longOthers, live: without(live, shortLive) },
+    rest: { others: longOthers, live: without(live, [...shortLive, ...filesOf(BY_COMMAND)]) },
   };
 }
 

@@ -1,0 +1,62 @@
+/** The five hosts of the installation pages, with a real systemd. They reach each other, and nothing else. */
+import { execFileSync } from "node:child_process";
+import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { isInstalled } from "../fetch/cache.mjs";
+import { hostImage } from "./image.ts";
+import { ip, Machine, type Site } from "./machine.ts";
+
+const NAMES = ["mon1", "db1", "db2", "db3", "app1"] as const;
+export type HostName = (typeof NAMES)[number];
+
+/** Why this machine cannot have such hosts; null if it can. */
+export function whyNoHosts(): string | null {
+  if (process.getuid?.() !== 0) return "they need root";
+  if (!["debootstrap", "systemd-nspawn"].every((program) => isInstalled(program)))
+    return "apt-get install debootstrap systemd-container iproute2";
+  return cgroups() === "" ? "they need cgroup2" : null;
+}
+
+function cgroups(): string {
+  try {
+    return execFileSync("findmnt", ["-nf", "-t", "cgroup2", "-o", "TARGET"], { encoding: "utf8" }).trim();
+  } catch {
+    return "";
+  }
+}
+
+export class Hosts {
+  /** Every host sees this directory as /share. */
+  readonly share: string;
+  readonly at: Record<HostName, Machine>;
+  readonly #site: Site;
+
+  constructor() {
+    const image = hostImage();
+    // An overlay needs a disk.
+    const directory = mkdtempSync("/var/tmp/interrex-hosts-");
+    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups() };
+    this.share = join(directory, "share");
+    mkdirSync(this.share);
+    chmodSync(this.share, 0o755);
+    const machines = NAMES.map((name, index) => [name, new Machine(this.#site, name, `10.77.0.${10 + index}`)]);
+    this.at = Object.fromEntries(machines) as Record<HostName, Machine>;
+    ip("netns", "add", this.#site.name);
+    ip("-n", this.#site.name, "link", "add", "br0", "up", "type", "bridge");
+  }
+
+  get all(): Machine[] {
+    return Object.values(this.at);
+  }
+
+  async powerOn(): Promise<void> {
+    await Promise.all(this.all.map((machine) => machine.powerOn()));
+  }
+
+  /** Leaves nothing behind but the image. */
+  async remove(): Promise<void> {
+    await Promise.all(this.all.map((machine) => machine.powerOff()));
+    ip("netns", "del", this.#site.name);
+    rmSync(this.#site.directory, { recursive: true, force: true });
+  }
+}

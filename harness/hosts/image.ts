@@ -1,0 +1,50 @@
+/** The root file system of the test hosts: Debian 13 with systemd, made once and kept in the cache. */
+import { execFileSync } from "node:child_process";
+import { copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { fetchOnce, runShown } from "../fetch/cache.mjs";
+
+const INSTALLED = "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables";
+/** These lie in apt's cache, so that hosts without a way out can install them. */
+const CACHED = "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server";
+
+export const ENVIRONMENT = {
+  PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
+  HOME: "/root",
+  LANG: "C.UTF-8",
+  DEBIAN_FRONTEND: "noninteractive",
+};
+
+/** Returns its directory. The first call takes minutes, and 1 GB. */
+export function hostImage(): string {
+  return join(
+    fetchOnce("hosts-trixie-1", (directory: string) => makeImage(join(directory, "root"))),
+    "root",
+  );
+}
+
+function makeImage(root: string): void {
+  process.stderr.write(`Making the image of the test hosts in ${root} ...\n`);
+  mkdirSync(root, { recursive: true });
+  runShown("unshare", ["--mount", "debootstrap", "--variant=minbase", "trixie", root, ...mirror()]);
+  const inside = (line: string): void => {
+    const chroot = ["--mount", "--pid", "--fork", `--mount-proc=${root}/proc`, "chroot", root];
+    runShown("unshare", [...chroot, "sh", "-c", line], ENVIRONMENT);
+  };
+  const noServices = join(root, "usr/sbin/policy-rc.d");
+  writeFileSync(noServices, "#!/bin/sh\nexit 101\n", { mode: 0o755 });
+  copyFileSync("/etc/hosts", join(root, "etc/hosts"));
+  writeFileSync(join(root, "etc/dpkg/dpkg.cfg.d/fast"), "force-unsafe-io\n");
+  writeFileSync(join(root, "etc/apt/apt.conf.d/50small"), 'APT::Install-Recommends "false";\n');
+  inside(`apt-get update -qq && apt-get install -y -qq ${INSTALLED} && apt-get clean`);
+  inside(`apt-get install -y -qq --download-only ${CACHED}`);
+  inside("systemctl mask apt-daily.timer apt-daily-upgrade.timer console-getty.service");
+  for (const path of [noServices, join(root, "var/lib/dbus/machine-id")]) rmSync(path, { force: true });
+  writeFileSync(join(root, "etc/resolv.conf"), "");
+}
+
+/** The mirror that this machine's apt uses; none leaves the choice to debootstrap. */
+function mirror(): string[] {
+  const words = ["indextargets", "--format", "$(REPO_URI)", "Label: Debian"];
+  return execFileSync("apt-get", words, { encoding: "utf8", timeout: 30_000 }).split("\n").filter(Boolean).slice(0, 1);
+}

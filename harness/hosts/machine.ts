@@ -1,0 +1,212 @@
+/** One test host: systemd-nspawn boots the image under an overlay, in a network namespace and a control group of its own. */
+import { execFileSync, spawn } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { once } from "node:events";
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmdirSync,
+  writeFileSync,
+} from "node:fs";
+import { dirname, join } from "node:path";
+import { until } from "../until.ts";
+import { ENVIRONMENT } from "./image.ts";
+
+/** The exit status by which systemd-nspawn asks for the next boot. */
+const REBOOT = 133;
+const COMMAND_MS = 300_000;
+
+export interface Site {
+  /** Of the bridge's network namespace, and the beginning of the hosts'. */
+  name: string;
+  directory: string;
+  image: string;
+  /** Where cgroup2 is mounted. */
+  cgroups: string;
+}
+
+export interface Ran {
+  status: number | null;
+  /** Standard output and error. */
+  output: string;
+}
+
+/** In a mount namespace of its own, in which nspawn sees cgroup2 alone. */
+const BOOT = `set -e
+echo $$ > "$GROUP/cgroup.procs"
+[ "$CGROUPS" = /sys/fs/cgroup ] || mount --bind "$CGROUPS" /sys/fs/cgroup
+mount -t overlay overlay -o "lowerdir=$IMAGE,upperdir=$DISK/upper,workdir=$DISK/work" "$DISK/root"
+mkdir -p /run/systemd/nspawn
+mount -t tmpfs tmpfs /run/systemd/nspawn
+exec systemd-nspawn --boot --quiet --directory "$DISK/root" --register=no --keep-unit --capability=CAP_NET_ADMIN \\
+  --resolv-conf=off --timezone=off --link-journal=no --console=read-only "$@"`;
+
+export function ip(...words: string[]): void {
+  execFileSync("ip", words, { timeout: 30_000, stdio: "pipe" });
+}
+
+export class Machine {
+  readonly name: string;
+  readonly address: string;
+  /** Its network namespace, which each boot makes anew. */
+  readonly namespace: string;
+  readonly #site: Site;
+  readonly #disk: string;
+  readonly #group: string;
+  #life: Promise<void> | null = null;
+  #isCut = false;
+
+  constructor(site: Site, name: string, address: string) {
+    [this.#site, this.name, this.address] = [site, name, address];
+    this.namespace = `${site.name}-${name}`;
+    this.#disk = join(site.directory, name);
+    this.#group = join(site.cgroups, this.namespace);
+    for (const part of ["work", "root"]) mkdirSync(join(this.#disk, part), { recursive: true });
+    const files = {
+      hostname: `${name}\n`,
+      hosts: `127.0.0.1 localhost\n127.0.1.1 ${name}\n::1 localhost\n`,
+      "machine-id": `${randomUUID().replaceAll("-", "")}\n`,
+      "network/interfaces.d/eth0": `auto eth0\niface eth0 inet static\n  address ${address}/24\n`,
+    };
+    for (const [file, text] of Object.entries(files)) {
+      const path = join(this.#disk, "upper/etc", file);
+      mkdirSync(dirname(path), { recursive: true, mode: 0o755 });
+      writeFileSync(path, text);
+    }
+  }
+
+  async powerOn(): Promise<void> {
+    this.#isCut = false;
+    this.#life ??= this.#live().finally(() => (this.#life = null));
+    await this.#untilBooted("");
+  }
+
+  /** Pulls the cable, so that no packet says goodbye, and kills everything. Unlike in life, the page cache survives. */
+  async powerOff(): Promise<void> {
+    const life = this.#life;
+    if (life === null) return;
+    this.#isCut = true;
+    this.#unplug();
+    writeFileSync(join(this.#group, existsSync(join(this.#group, "payload")) ? "payload" : "", "cgroup.kill"), "1");
+    await life;
+  }
+
+  async reboot(): Promise<void> {
+    const before = await this.type("cat /proc/sys/kernel/random/boot_id");
+    await this.run("systemctl reboot");
+    await this.#untilBooted(before.trim());
+  }
+
+  /** Runs a shell line as root. */
+  async run(line: string, input = ""): Promise<Ran> {
+    const init = this.#init();
+    if (init === null) return { status: null, output: `${this.name} is off` };
+    const enter = `echo $$ > "$0/payload/init.scope/cgroup.procs"; exec nsenter --target ${init} --all env -C /root bash -ec "$1" 2>&1`;
+    const child = spawn("sh", ["-c", enter, this.#group, line], { env: ENVIRONMENT, timeout: COMMAND_MS });
+    let output = "";
+    for (const stream of [child.stdout, child.stderr])
+      stream.setEncoding("utf8").on("data", (text: string) => (output += text));
+    child.stdin.on("error", () => {}).end(input);
+    const [status] = (await once(child, "close")) as [number | null];
+    return { status, output };
+  }
+
+  /** The same; throws unless it succeeds. Returns the output. */
+  async type(line: string, input = ""): Promise<string> {
+    const { status, output } = await this.run(line, input);
+    if (status !== 0) throw new Error(`${this.name}: ${line}: exit status ${status}\n${output}`);
+    return output;
+  }
+
+  async #untilBooted(bootBefore: string): Promise<void> {
+    await until(`the boot of ${this.name}`, { deadlineMs: 180_000, everyMs: 250 }, async () => {
+      const { output } = await this.run("cat /proc/sys/kernel/random/boot_id; systemctl is-system-running");
+      const [boot, state = ""] = output.split("\n");
+      return boot !== bootBefore && /^(running|degraded)$/.test(state) ? { found: true } : { missing: output };
+    });
+  }
+
+  async #live(): Promise<void> {
+    const { name: bridge, image, cgroups, directory } = this.#site;
+    const env = { ...ENVIRONMENT, GROUP: this.#group, CGROUPS: cgroups, IMAGE: image, DISK: this.#disk };
+    const nspawn = { SYSTEMD_NSPAWN_UNIFIED_HIERARCHY: "1", SYSTEMD_NSPAWN_LOCK: "0" };
+    const mac = `02:77:00:00:00:${this.address.split(".").at(-1)}`;
+    const words = [
+      "--machine",
+      this.name,
+      "--network-namespace-path",
+      `/run/netns/${this.namespace}`,
+      "--bind-ro",
+      `${directory}/share:/share`,
+    ];
+    for (let status: unknown = REBOOT; status === REBOOT && !this.#isCut;) {
+      mkdirSync(this.#group);
+      ip("netns", "add", this.namespace);
+      ip(
+        "-n",
+        bridge,
+        "link",
+        "add",
+        this.name,
+        "type",
+        "veth",
+        "peer",
+        "name",
+        "eth0",
+        "address",
+        mac,
+        "netns",
+        this.namespace,
+      );
+      ip("-n", bridge, "link", "set", this.name, "master", "br0", "up");
+      const log = openSync(join(this.#disk, "console.log"), "a");
+      const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...words], {
+        env: { ...env, ...nspawn },
+        stdio: ["ignore", log, log],
+      });
+      closeSync(log);
+      [status] = (await once(child, "exit")) as unknown[];
+      this.#unplug();
+      ip("netns", "del", this.namespace);
+      await until(`the end of ${this.name}`, { deadlineMs: 60_000, everyMs: 20 }, () =>
+        removeGroup(this.#group) ? { found: true } : { missing: "processes are left" },
+      );
+    }
+  }
+
+  #unplug(): void {
+    try {
+      ip("-n", this.#site.name, "link", "del", this.name);
+    } catch {
+      // It was pulled before.
+    }
+  }
+
+  /** Its PID 1, as this machine numbers it. */
+  #init(): string | null {
+    const read = (path: string): string => {
+      try {
+        return readFileSync(path, "utf8");
+      } catch {
+        return "";
+      }
+    };
+    const pids = read(join(this.#group, "payload/init.scope/cgroup.procs")).split("\n").filter(Boolean);
+    return pids.find((pid) => /^NSpid:.*\t1$/m.test(read(`/proc/${pid}/status`))) ?? null;
+  }
+}
+
+function removeGroup(path: string): boolean {
+  try {
+    for (const entry of readdirSync(path, { withFileTypes: true }))
+      if (entry.isDirectory()) removeGroup(join(path, entry.name));
+    rmdirSync(path);
+    return true;
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,26 @@
+import { cpSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { ROOT } from "./page.ts";
+import { onHosts } from "./story.ts";
+
+onHosts("the example for Ansible", "postgres", (get) => {
+  test("installs five hosts over ssh, and changes nothing the second time", async () => {
+    const company = get();
+    const { mon1 } = company.at;
+    cpSync(join(ROOT, "ansible"), join(company.hosts.share, "ansible"), { recursive: true });
+    await mon1.type(
+      "apt-get install ansible-core; cp -r /share/ansible .; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519",
+    );
+    await mon1.type("echo StrictHostKeyChecking accept-new > .ssh/config");
+    const key = await mon1.type("cat .ssh/id_ed25519.pub");
+    const admit =
+      "cat > /tmp/key; apt-get install openssh-server python3; install -D -m 600 /tmp/key .ssh/authorized_keys";
+    await Promise.all(company.hosts.all.map((host) => host.type(admit, key)));
+    expect(await company.follow("install/ansible.md", "")).not.toMatch(/rex_(join|agent)_|failed=[1-9]/);
+    await company.settled();
+    for (const host of [company.at.db1, company.at.db2, company.at.db3])
+      await company.shows(host, "rex agent setup", /Everything is as it should be|nothing else to do/);
+    expect((await company.follow("install/ansible.md", "")).match(/changed=0 .*failed=0/g)).toHaveLength(5);
+  }, 1_200_000);
+});

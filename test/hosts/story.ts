@@ -1,0 +1,153 @@
+/** From five bare hosts to the tools of the distribution, by the commands of an engine's installation page. */
+import { execFile } from "node:child_process";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { whyNoHosts } from "../../harness/hosts/hosts.ts";
+import { Company, type Engine } from "./company.ts";
+import { ROOT } from "./page.ts";
+
+const ENGINES = {
+  postgres: { page: "install/postgresql.md", service: "postgresql", package: "postgresql-17", program: "postgres" },
+  mariadb: {
+    page: "install/mariadb.md",
+    service: "mariadb",
+    package: "mariadb-server mariadb-server-core",
+    program: "mariadbd",
+  },
+};
+
+/** Declares tests that share five hosts. After the first failure the others are skipped. */
+export function onHosts(title: string, engine: Engine, declare: (company: () => Company) => void): void {
+  const why = whyNoHosts();
+  describe.skipIf(why !== null)(why === null ? title : `${title} (no test hosts: ${why})`, () => {
+    let company: Company;
+    let hasFailed = false;
+    beforeAll(async () => {
+      // In a process of its own, so that this one keeps answering.
+      const image = [join(ROOT, "scripts/run.mjs"), join(ROOT, "harness/hosts/make-image.ts")];
+      await promisify(execFile)(process.execPath, image, { maxBuffer: 2 ** 26 });
+      company = new Company(engine);
+      await company.powerOn();
+    }, 1_200_000);
+    afterAll(() => company?.remove());
+    beforeEach(({ skip, onTestFailed }) => {
+      skip(hasFailed, "an earlier step has failed");
+      onTestFailed(async () => {
+        hasFailed = true;
+        process.stdout.write(`${await company.evidence()}\n${await company.journals()}`);
+      });
+    });
+    declare(() => company);
+  });
+}
+
+export function story(engine: Engine, more: (company: () => Company) => void): void {
+  const { page, service, program, package: packages } = ENGINES[engine];
+  const exe = `readlink /proc/$(pgrep -ox ${program})/exe`;
+  onHosts(`${engine} on Debian 13`, engine, (get) => {
+    // Spec: FOUND-11
+    test("is installed by three commands on the coordinator's host, and two on each other", async () => {
+      const company = get();
+      await company.follow("install/postgresql.md", "1.");
+      const said = await company.follow(page, "2.");
+      expect(said).not.toContain("Left to you");
+      expect(
+        Object.entries(company.typed)
+          .map(([host, { length }]) => `${host} ${length}`)
+          .toSorted(),
+      ).toEqual(["app1 2", "db1 2", "db2 2", "db3 2", "mon1 3"]);
+      expect((await company.settled()).primary.name).toBe("db1");
+      for (const host of [company.at.db1, company.at.db2, company.at.db3]) {
+        await company.shows(host, "rex agent setup", /Everything is as it should be|nothing else to do/);
+        expect(await host.type("rex agent --check")).toMatch(/^ok +lease firewall: table inet/m);
+      }
+      await company.follow(page, "3.");
+      await company.startWriting();
+      expect(await company.rex("validate")).not.toMatch(/plain http/i);
+    }, 900_000);
+
+    test("fails over, and has the old primary back", async () => {
+      const company = get();
+      await company.losesNothing("kill -9, recover, switch", () => company.follow(page, "4."));
+      expect((await company.settled()).primary.name).toBe("db1");
+      expect(await company.moves()).toEqual(["failover succeeded", "switch succeeded"]);
+      expect(await company.at.db1.type("systemctl is-system-running")).toBe("running\n");
+      expect(await company.at.mon1.type("journalctl -u interrex-coordinator -o cat")).toMatch(/fail.?over/i);
+    });
+
+    // Spec: SERVICE-1, SERVICE-2
+    test("a reboot of the primary's host is a switch, and the member comes back by itself", async () => {
+      const company = get();
+      await company.losesNothing("switch", () => company.rex("switch"));
+      const [{ primary }, before] = [await company.settled(), await company.moves()];
+      await company.losesNothing("reboot", () => primary.reboot());
+      expect((await company.settled()).primary.name).not.toBe(primary.name);
+      expect(await company.moves()).toEqual([...before, "switch succeeded"]);
+      expect(await primary.type("systemctl is-system-running")).toBe("running\n");
+      expect(await primary.type("rex agent --check")).toMatch(/^ok +lease firewall: table inet/m);
+    });
+
+    // Spec: SERVICE-3
+    test("systemctl restart, stop and start do that, with a switch first", async () => {
+      const company = get();
+      const [{ primary }, before] = [await company.settled(), await company.moves()];
+      const pid = await primary.type(`pgrep -ox ${program}`);
+      await company.losesNothing("systemctl restart", () => primary.type(`systemctl restart ${service}`));
+      await company.shows(primary, `pgrep -ox ${program}`, new RegExp(`^(?!${pid})`));
+      await company.settled();
+      await company.losesNothing("systemctl stop on a replica", () => primary.type(`systemctl stop ${service}`));
+      await company.shows(company.at.mon1, "rex ls", /has stopped the server's service/);
+      await company.shows(primary, `! pgrep -x ${program}`, /^$/);
+      await primary.type(`systemctl start ${service}`);
+      await company.settled();
+      expect(await company.moves()).toEqual([...before, "switch succeeded"]);
+    });
+
+    test("an upgrade of the server's package on the primary passes, and the new program runs", async () => {
+      const company = get();
+      const [{ primary }, before] = [await company.settled(), await company.moves()];
+      await company.losesNothing("package upgrade", () => primary.type(`apt-get install --reinstall ${packages}`));
+      await company.settled();
+      expect(await primary.type(exe)).not.toContain("deleted");
+      expect(await company.moves()).toEqual([...before, "switch succeeded"]);
+    });
+
+    test("a program that is replaced under its server waits for a restart", async () => {
+      const company = get();
+      const { replica } = await company.settled();
+      await replica.type(`p=$(${exe}); cp -p $p $p.new; mv $p.new $p`);
+      await company.shows(company.at.mon1, "rex ls", /still runs the program that its package has replaced/);
+      await company.rex("restart --rolling --pending");
+      await company.settled();
+    });
+
+    test("an upgrade of Interrex restarts nothing, and the agent's restart leaves no process behind", async () => {
+      const company = get();
+      const { primary } = await company.settled();
+      const pid = await primary.type(`pgrep -ox ${program}`);
+      await company.losesNothing("upgrade of Interrex", async () => {
+        await primary.type("apt-get install --reinstall ./interrex_*.deb");
+        await company.rex("set policy maintenance");
+        expect(await primary.type("rex agent setup --apply")).toContain("restart interrex-agent.service");
+        await company.rex("set policy automatic");
+      });
+      expect(await primary.type(`pgrep -ox ${program}`)).toBe(pid);
+      expect(await primary.type(`cat /proc/${pid.trim()}/cgroup`)).toContain(service);
+      expect(await primary.type("journalctl -u interrex-agent -n 30 -o cat")).not.toMatch(
+        /left-over|remains running|^\{/m,
+      );
+    });
+
+    more(get);
+
+    test("after the removal the server is its package's again", async () => {
+      const company = get();
+      const { replica } = await company.settled();
+      expect(await replica.type("rex agent remove --apply")).not.toMatch(/[0-9a-f]{32}/);
+      await replica.type(`apt-get remove interrex; systemctl restart ${service}`);
+      await company.shows(replica, `cat /proc/$(pgrep -ox ${program})/cgroup`, new RegExp(service));
+      expect(await replica.type("find /etc/systemd/system -name '*interrex*'")).toBe("");
+    });
+  });
+}

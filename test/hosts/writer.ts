@@ -1,0 +1,29 @@
+/** An application on a test host: inserts rows through its connector, and prints each that was acknowledged. */
+import { setTimeout as pause } from "node:timers/promises";
+import { createConnection } from "mysql2/promise";
+import { Client } from "pg";
+
+const [engine, port] = process.argv.slice(2);
+const login = { host: "127.0.0.1", port: Number(port), user: "app", password: "secret", database: "app" };
+
+async function connect(): Promise<{ query: (sql: string) => Promise<unknown>; end: () => Promise<void> }> {
+  if (engine === "mariadb") return (await createConnection({ ...login, connectTimeout: 20_000 })).on("error", () => {});
+  const client = new Client({ ...login, connectionTimeoutMillis: 20_000 }).on("error", () => {});
+  await client.connect();
+  return client;
+}
+
+process.stdin.resume().on("end", () => process.exit(0));
+for (let id = 1; ; await pause(10)) {
+  const session = await connect().catch(() => null);
+  try {
+    await session?.query("CREATE TABLE IF NOT EXISTS t (id int PRIMARY KEY)");
+    for (; session; await pause(10)) {
+      id += 1;
+      await session.query(`INSERT INTO t VALUES (${id})`);
+      process.stdout.write(`${id} ${Math.round(performance.now())}\n`);
+    }
+  } catch {
+    void session?.end().catch(() => {});
+  }
+}
