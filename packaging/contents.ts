@@ -2,6 +2,7 @@
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { basename, dirname, join } from "node:path";
+import { rootCertificates } from "node:tls";
 import { gzipSync } from "node:zlib";
 import { bashCompletion, fishCompletion, zshCompletion } from "./completion.ts";
 import { glibcFor, oldestGlibcFor } from "./libraries.ts";
@@ -78,6 +79,7 @@ export function stageCoordinator(prefix: string): Staged {
   stage.copy(`${TREE}/node_modules/workerd/package.json`, installed("workerd/package.json"));
   stage.write(`${folder}/bin/workerd`, textOf("packaging/files/workerd"), PROGRAM);
   stage.copy(`${folder}/libexec/workerd`, workerd, PROGRAM);
+  stage.write(`${folder}/authorities.pem`, `${rootCertificates.join("\n")}\n`);
   const glibc = glibcFor(workerd);
   for (const [name, path] of glibc.files)
     stage.copy(`${folder}/glibc/${name}`, path, name === "ld.so" ? PROGRAM : DATA);
@@ -89,6 +91,10 @@ export function stageCoordinator(prefix: string): Staged {
     "share/doc/interrex-coordinator/NOTICES",
     "This package contains the following software.\n" +
       notice(`workerd ${version} (Apache-2.0)`, `Cloudflare's build, unchanged.\n${source}\n\n${apacheLicence()}`) +
+      notice(
+        "Mozilla's certificate authorities (MPL-2.0)",
+        `As Node.js ${process.versions.node} has them. The licence: https://mozilla.org/MPL/2.0/`,
+      ) +
       notice("GNU C Library (LGPL-2.1-or-later)", glibc.notice),
   );
   return {

@@ -29,6 +29,7 @@ export const FORMATS: Record<string, Format> = {
 const { version: VERSION } = MANIFEST;
 const IS_X64 = process.arch === "x64";
 
+/** Nothing is recommended: without a network apt would fail to fetch it, and install nothing. */
 function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFast, maintainer }: Packing): string {
   const [root, architecture] = [join(work, "root"), IS_X64 ? "amd64" : "arm64"];
   const usr = linkedCopy(prefix, root);
@@ -38,9 +39,9 @@ function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFa
   const kibibytes = files.reduce((sum, path) => sum + Math.ceil(lstatSync(join(usr, path)).size / 1_024), 0);
   const relations =
     glibc === null
-      ? [`Depends: interrex (= ${VERSION}), libc6`, "Recommends: ca-certificates"]
+      ? [`Depends: interrex (= ${VERSION}), libc6`, "Suggests: ca-certificates"]
       : // The package `rex`, a deployment tool, has a /usr/bin/rex too.
-        [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Recommends: nftables", "Conflicts: rex"];
+        [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Suggests: nftables", "Conflicts: rex"];
   const { installed, removing } = scriptsOf(name);
   const control = {
     control: lines([
@@ -71,12 +72,12 @@ function rpm({ name, summary, description, prefix, glibc }: Staged, { work, isFa
   const architecture = IS_X64 ? "x86_64" : "aarch64";
   const relations =
     glibc === null
-      ? [`Requires: interrex = ${VERSION}-1`, "Requires: /usr/bin/flock", "Recommends: ca-certificates"]
+      ? [`Requires: interrex = ${VERSION}-1`, "Requires: /usr/bin/flock", "Suggests: ca-certificates"]
       : [
           `Requires: glibc >= ${glibc}`,
           "Requires: libstdc++.so.6()(64bit)",
           "Requires: /usr/bin/flock",
-          "Recommends: nftables",
+          "Suggests: nftables",
         ];
   // Directories of the system belong to its own packages.
   const listed = pathsIn(prefix).flatMap((path) => {
