@@ -23,19 +23,29 @@ export interface HostView {
   polledMsAgo: number;
 }
 
-/** `mostLag`: how much of the primary's log a replica may lack, in the engine's unit; null for any amount. */
-type Check = (view: HostView, mostLag: number | null) => Verdict;
+/** What a request demands of a replica. Of the primary it demands nothing more. */
+export interface Demands {
+  /** How much of the primary's log it may lack, in the engine's unit; null for any amount. */
+  mostLag: number | null;
+  /** Null for any. Only `streaming` is ever met. */
+  replicationState: string | null;
+  /** The demanded tags that this host does not have, as `NAME=VALUE`. */
+  missingTags: string[];
+}
+
+type Check = (view: HostView, demands: Demands) => Verdict;
 
 /** An agent that works polls more often, also while nobody answers. */
 const STUCK_MS = 10_000;
 
 const primary: Check = ({ state, clocks }) => checkPrimary(state, clocks);
-const replica: Check = ({ state, coordinator }, most) => checkReplica(state, coordinator, most);
-const synchronous: Check = (view, most) =>
-  both(replica(view, most), checkAcknowledging(view.state, view.coordinator, true));
-const asynchronous: Check = (view, most) =>
-  both(replica(view, most), checkAcknowledging(view.state, view.coordinator, false));
-const replicating: Check = ({ state, coordinator }, most) => checkReplicating(state, coordinator, most);
+const replica: Check = (view, demands) =>
+  both(checkReplica(view.state, view.coordinator, demands.mostLag), checkDemands(view, demands));
+const synchronous: Check = (view, demands) =>
+  both(replica(view, demands), checkAcknowledging(view.state, view.coordinator, true));
+const asynchronous: Check = (view, demands) =>
+  both(replica(view, demands), checkAcknowledging(view.state, view.coordinator, false));
+const replicating: Check = ({ state, coordinator }, { mostLag }) => checkReplicating(state, coordinator, mostLag);
 
 const OF_SERVERS: Record<string, Check> = {
   // A load balancer that was given no path asks for this one.
@@ -48,8 +58,14 @@ const OF_SERVERS: Record<string, Check> = {
   "/read-only": eitherOf(primary, replica),
   "/synchronous": synchronous,
   "/sync": synchronous,
+  // Commits wait for any `k` of the synchronous replicas, which is what Patroni calls a quorum.
+  "/quorum": synchronous,
+  "/read-only-synchronous": eitherOf(primary, synchronous),
+  "/read-only-sync": eitherOf(primary, synchronous),
+  "/read-only-quorum": eitherOf(primary, synchronous),
   "/asynchronous": asynchronous,
   "/async": asynchronous,
+  "/standby-leader": () => NO_STANDBY_LEADER,
   "/readiness": eitherOf(primary, replicating),
   "/health": ({ state }) => checkServer(state),
 };
@@ -57,23 +73,32 @@ const OF_SERVERS: Record<string, Check> = {
 export const CHECKS = [...Object.keys(OF_SERVERS), "/liveness"];
 
 /** The answer to a check; null where there is none of this path. Spec: CHECK-1, CHECK-2 */
-export function answerCheck(path: string, view: HostView, mostLag: number | null): Verdict | null {
+export function answerCheck(path: string, view: HostView, demands: Demands): Verdict | null {
   if (path === "/liveness") return checkAgent(view);
   const check = OF_SERVERS[path];
   if (!check) return null;
-  if (view.hasServer) return check(view, mostLag);
+  if (view.hasServer) return check(view, demands);
   return path === "/health" || path === "/readiness" ? checkConnector(view) : NO_SERVER;
 }
 
 function eitherOf(first: Check, second: Check): Check {
-  return (view, mostLag) => {
-    const verdict = first(view, mostLag);
-    return verdict.isOk ? verdict : second(view, mostLag);
+  return (view, demands) => {
+    const verdict = first(view, demands);
+    return verdict.isOk ? verdict : second(view, demands);
   };
 }
 
-function both(first: Verdict, second: Verdict): Verdict {
-  return first.isOk ? second : first;
+function both(first: Verdict, second: Verdict | null): Verdict {
+  return first.isOk ? (second ?? first) : first;
+}
+
+/** Null if they are met. */
+function checkDemands({ state, coordinator }: HostView, { missingTags, replicationState }: Demands): Verdict | null {
+  if (missingTags.length > 0)
+    return { isOk: false, code: "tag-missing", detail: `monitoring.tags of this host lacks ${missingTags.join(",")}` };
+  if (replicationState === null) return null;
+  if (replicationState === "streaming") return checkReplicating(state, coordinator, null);
+  return { isOk: false, code: "other-state", detail: "of the replication states only 'streaming' is reported" };
 }
 
 function checkAgent({ polledMsAgo, state }: HostView): Verdict {
@@ -82,6 +107,11 @@ function checkAgent({ polledMsAgo, state }: HostView): Verdict {
   return { isOk, code: "stuck", detail: `no poll has ended for ${Math.round(polledMsAgo / 1_000)} s` };
 }
 
+const NO_STANDBY_LEADER: Verdict = {
+  isOk: false,
+  code: "no-standby-cluster",
+  detail: "a dataservice is never a standby cluster",
+};
 const NO_SERVER: Verdict = { isOk: false, code: "no-server", detail: "this host carries no server, only a connector" };
 
 function checkConnector({ connector }: HostView): Verdict {

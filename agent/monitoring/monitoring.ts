@@ -14,6 +14,8 @@ import { VALUE_TYPES } from "#shared/domain/values.ts";
 export interface MonitoringOptions {
   host: string;
   port: number;
+  /** `NAME=VALUE`, with commas between. */
+  tags?: string | undefined;
   hasServer: boolean;
   connectorReport: () => ConnectorReport | null;
   log: Pick<Logger, "info" | "error">;
@@ -23,6 +25,9 @@ export interface MonitoringOptions {
 export type ShellView = Pick<AgentShell, "state" | "isStopped">;
 
 const LISTEN_AGAIN_MS = 10_000;
+/** Patroni's. Its `mode` chooses between received and applied lag: here it is always the applied, which is never less. */
+const PARAMETERS = ["lag", "replication_state", "mode"];
+const TAG = "tag_";
 
 export class Monitoring {
   readonly #options: MonitoringOptions;
@@ -76,9 +81,13 @@ export class Monitoring {
     if (shell.isStopped) return refusal(503, "ending", "this agent is ending");
     const view = this.#look(shell);
     if (path === "/metrics") return { status: 200, type: PROMETHEUS_TYPE, body: renderMetrics(METRICS, [view]) };
-    const unknown = [...query.keys()].find((key) => key !== "lag");
+    const unknown = [...query.keys()].find((key) => !PARAMETERS.includes(key) && !key.startsWith(TAG));
     if (unknown !== undefined) {
-      return refusal(400, "invalid-request", `${unknown}: there is no such parameter: leave it out, or use lag`);
+      return refusal(
+        400,
+        "invalid-request",
+        `${unknown}: there is no such parameter: leave it out, or use ${PARAMETERS.join(", ")} or ${TAG}NAME`,
+      );
     }
     const asked = query.get("lag");
     const unit = unitOf(view.state.live.view.engine);
@@ -86,7 +95,10 @@ export class Monitoring {
     if (asked !== null && mostLag === null) {
       return refusal(400, "invalid-request", `lag: "${asked}" is no ${LAG_FORMS[unit]}`);
     }
-    const verdict = answerCheck(path, view, mostLag);
+    const own = this.#options.tags?.split(",").map((tag) => tag.trim()) ?? [];
+    const tags = [...query].flatMap(([key, value]) => (key.startsWith(TAG) ? `${key.slice(TAG.length)}=${value}` : []));
+    const missingTags = tags.filter((tag) => !own.includes(tag));
+    const verdict = answerCheck(path, view, { mostLag, missingTags, replicationState: query.get("replication_state") });
     if (!verdict) return refusal(404, "not-found", `${path} is none of /metrics, ${CHECKS.join(", ")}`);
     const { dataservice, host } = view.state.durable;
     const { isOk, code, detail } = verdict;

@@ -3,8 +3,9 @@ import { once } from "node:events";
 import { connect, createServer, type AddressInfo } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
 import type { ConnectorReport } from "#shared/domain/messages.ts";
+import type { PollOutcome } from "../../../agent/coordinator/client.ts";
 import { parseLag, Monitoring, type ShellView } from "../../../agent/monitoring/monitoring.ts";
-import { give, memberPhases, observed } from "../../core/member-events.ts";
+import { give, memberPhases, observed, underPolicy } from "../../core/member-events.ts";
 import { IN_RECOVERY, STOPPED } from "../../core/builders.ts";
 
 const DEADLINE_MS = 5_000;
@@ -20,7 +21,11 @@ interface Parts {
 }
 
 /** A replica's agent that listens; `logged` are the lines of its log. */
-async function open({ shell, port = 0, hasServer = true }: Parts = {}): Promise<{ url: string; logged: object[] }> {
+async function open({ shell, port = 0, hasServer = true }: Parts = {}): Promise<{
+  url: string;
+  logged: object[];
+  monitoring: Monitoring;
+}> {
   const logged: { port?: number }[] = [];
   const log = {
     info: (fields: object) => void logged.push(fields),
@@ -28,10 +33,17 @@ async function open({ shell, port = 0, hasServer = true }: Parts = {}): Promise<
   };
   const connector: ConnectorReport = { pid: 1, state: "on-hold", created: 0, active: 0, targets: [] };
   const connectorReport = () => (hasServer ? null : connector);
-  const monitoring = new Monitoring({ host: "127.0.0.1", port, hasServer, connectorReport, log: log as never });
+  const monitoring = new Monitoring({
+    host: "127.0.0.1",
+    port,
+    tags: "zone=a, disk=ssd",
+    hasServer,
+    connectorReport,
+    log: log as never,
+  });
   opened.push(monitoring);
   await monitoring.open(shell ?? { state: memberPhases["closed-idle"]().state, isStopped: false });
-  return { url: `http://127.0.0.1:${logged[0]?.port}`, logged };
+  return { url: `http://127.0.0.1:${logged[0]?.port}`, logged, monitoring };
 }
 
 async function ask(url: string, method = "GET"): Promise<{ status: number; body: unknown }> {
@@ -60,13 +72,41 @@ test("the names that load balancers know are the same question", async () => {
   expect(await ask(`${url}/liveness`)).toMatchObject({ status: 200 });
 });
 
+test("a load balancer that was set up for Patroni finds the primary and the replicas that it asks for", async () => {
+  const [primary, replica] = [memberPhases.open(), memberPhases["closed-idle"]()];
+  give(primary, underPolicy(primary, "maintenance"));
+  const ofPrimary = await open({ shell: primary as unknown as ShellView });
+  const ofReplica = await open({ shell: replica as unknown as ShellView });
+  const statuses = async (path: string, isSync: boolean) => {
+    const datasource = { state: "online", isReadable: true, isSync, primaryEnd: null };
+    ofReplica.monitoring.recordPoll({ kind: "reply", reply: { datasource } } as PollOutcome);
+    return [path, (await ask(ofPrimary.url + path)).status, (await ask(ofReplica.url + path)).status];
+  };
+  const cases = [
+    ["/quorum", true, 503, 200],
+    ["/quorum", false, 503, 503],
+    ["/read-only-sync", true, 200, 200],
+    ["/read-only-synchronous", false, 200, 503],
+    ["/read-only-quorum", true, 200, 200],
+    ["/read-only-quorum", false, 200, 503],
+    ["/standby-leader", true, 503, 503],
+    ["/primary?tag_zone=b", true, 200, 503],
+    ["/replica?tag_zone=a&tag_disk=ssd", true, 503, 200],
+    ["/replica?tag_zone=a&tag_disk=hdd", true, 503, 503],
+    // This replica serves readers, and has no stream.
+    ["/replica?replication_state=streaming", true, 503, 503],
+    ["/readiness?lag=1MB&mode=apply", true, 200, 503],
+  ] as const;
+  for (const [path, isSync, ...wanted] of cases) expect(await statuses(path, isSync)).toEqual([path, ...wanted]);
+});
+
 test("what is asked wrongly is refused with a remedy", async () => {
   const { url } = await open();
   expect(await ask(`${url}/replica?lag=ten`)).toEqual({
     status: 400,
     body: { code: "invalid-request", detail: 'lag: "ten" is no size: write it as 10MB, or in bytes' },
   });
-  expect(await ask(`${url}/replica?replication_state=streaming`)).toMatchObject({ status: 400 });
+  expect(await ask(`${url}/replica?lagg=1MB`)).toMatchObject({ status: 400 });
   expect(await ask(`${url}/nowhere`)).toMatchObject({ status: 404, body: { code: "not-found" } });
   expect(await ask(`${url}/primary`, "POST")).toMatchObject({ status: 405, body: { code: "method-not-allowed" } });
 });
