@@ -15,6 +15,8 @@ const PASSING = new Set(["failover-under-way", "primary-opening", "primary-endin
 export function verdictOf(status: Status): Verdict {
   const { primary, dataservice, operation, problems = [] } = status;
   if (!status.founded) return { tone: "busy", headline: `${dataservice} has not started yet` };
+  if (problems.some(({ code }) => code === "no-member-heard"))
+    return { tone: "bad", headline: "The coordinator hears no member" };
   if (operation?.kind === "switch") return { tone: "busy", headline: "The primary is being moved" };
   if (primary === null) {
     if (operation !== null || problems.some(({ code }) => PASSING.has(code)))

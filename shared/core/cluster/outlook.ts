@@ -20,7 +20,7 @@ import {
 } from "./failover/candidates.ts";
 import { isLossBeyondLimit } from "./failover/no-primary.ts";
 import { whyNobodySucceeds } from "./failover/policy.ts";
-import { bootstrapProblem, restorationProblem, installationProblem } from "./problems/dataservice.ts";
+import { bootstrapProblem, restorationProblem, installationProblem, isolationProblem } from "./problems/dataservice.ts";
 import { remedyFor } from "./problems/obstacles.ts";
 import { successionProblem } from "./problems/succession.ts";
 import { hasReceivedAll } from "./replication.ts";
@@ -57,9 +57,9 @@ type Fall = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
 /** `problems` are the present ones: they say what ends the state of a member. Spec: STATE-7 */
 export function outlookOf(state: ClusterState, problems: readonly Problem[]): Outlook {
   const { phase, members } = state.durable;
-  const copied = installationProblem(state);
-  const unready = copied ?? restorationProblem(state) ?? bootstrapProblem(state);
-  if (copied || phase.kind === "founding" || state.durable.restoration?.kind === "reporting") {
+  const outdated = installationProblem(state) ?? isolationProblem(state);
+  const unready = outdated ?? restorationProblem(state) ?? bootstrapProblem(state);
+  if (outdated || phase.kind === "founding" || state.durable.restoration?.kind === "reporting") {
     const { code, detail, remedy } = unready ?? { code: "not-founded", detail: "", remedy: "" };
     return { successor: null, code, detail, remedy, members: [], obstacle: null };
   }

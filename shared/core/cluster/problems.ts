@@ -10,6 +10,7 @@ import {
   bootstrapProblem,
   restorationProblem,
   installationProblem,
+  isolationProblem,
 } from "./problems/dataservice.ts";
 import {
   stateProblem,
@@ -30,7 +31,7 @@ import { MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
  */
 export function problemsOf(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
   const refused = refusedProblems(state);
-  const undecided = installationProblem(state);
+  const undecided = installationProblem(state) ?? isolationProblem(state);
   if (undecided) return [undecided, ...refused.filter(({ code }) => code !== undecided.code)];
   const primary = livingPrimary(state);
   const durability = durabilityProblem(state);

@@ -81,6 +81,13 @@ export const COORDINATOR_PROBLEMS = {
       say`Give every agent the address of the other, and stop this one. To keep this one instead, type ${rex("takeover")}.`,
     note: "Members obey only the newer one, so there is no split brain.",
   }),
+  "no-member-heard": coordinator({
+    detail: ({ awaited }) =>
+      `The coordinator hears no member (${listed(awaited)}), so what it shows is outdated. It may itself be cut off, while the primary still serves.`,
+    remedy: () =>
+      "Check the network of the coordinator's host first, then whether the members' hosts and agents run. Force nothing before you know.",
+    note: "Members that reach each other keep their primary. If it fails, nobody replaces it. Other problems are shown again when a member is heard.",
+  }),
   "coordinator-restoring": coordinator({
     detail: ({ awaited }) =>
       `The coordinator's storage was restored: it decides nothing before every member has reported.${awaited.length === 0 ? "" : ` It waits for ${listed(awaited)}.`}`,

@@ -6,6 +6,7 @@ import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
 import { isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
 import { awaitedMembers, isDeciding } from "../identity/installation.ts";
+import { refusedNow } from "../identity/refused-polls.ts";
 import { standsStill } from "../replication.ts";
 import { bootstrapOf } from "../requests/bootstrap-commands.ts";
 import { silentSince } from "../silence.ts";
@@ -17,6 +18,18 @@ export function installationProblem(state: ClusterState): Problem | null {
   return state.durable.installation.supersededBy === null
     ? problemOf(COORDINATOR_PROBLEMS, "coordinator-taking-over", { awaited: awaitedMembers(state) })
     : problemOf(COORDINATOR_PROBLEMS, "coordinator-superseded", { awaited: [] });
+}
+
+/**
+ * The problem of a coordinator that hears none of several members. It hides all others too: they would blame the members, and offer
+ * force against a primary that may serve. An agent that is refused does reach the coordinator.
+ */
+export function isolationProblem(state: ClusterState): Problem | null {
+  const { phase, restoration, members } = state.durable;
+  const awaited = Object.keys(members);
+  if (phase.kind === "founding" || restoration !== null || awaited.length < 2) return null;
+  if (awaited.some((name) => isHeard(state, name)) || refusedNow(state).length > 0) return null;
+  return problemOf(COORDINATOR_PROBLEMS, "no-member-heard", { awaited });
 }
 
 export function bootstrapProblem(state: ClusterState): Problem | null {
