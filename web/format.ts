@@ -62,6 +62,7 @@ export function figuresOf(datasource: DatasourceStatus, status: Status): [string
   ];
   if (endpoint) figures.push(["Address", hostAndPort(endpoint.host, endpoint.port)]);
   if (manager.state === "stopped") figures.unshift(["Agent", "not reporting"]);
+  else if (manager.version !== undefined) figures.splice(3, 0, ["Agent", manager.version]);
   if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : duration(latencyMs)]);
   if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);
   return figures;

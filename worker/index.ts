@@ -11,7 +11,8 @@ import { methodNotAllowed } from "hono/method-not-allowed";
 import { authenticated } from "./http/authenticate.ts";
 import { docsPage, serveStatusPage } from "./http/pages.ts";
 import type { App, Env } from "./http/env.ts";
-import { refuseInput } from "./http/invalid-input.ts";
+import { refuseInput, shortened } from "./http/invalid-input.ts";
+import { shallowBody } from "./http/nesting.ts";
 import { problemOf, problemResponse, Refusal } from "./http/problems.ts";
 import { serveCommands } from "./http/routes/commands.ts";
 import { serveDataservices } from "./http/routes/dataservices.ts";
@@ -60,6 +61,7 @@ app.use(
       throw new Refusal("payload-too-large", `the body is larger than ${BODY_LIMIT_BYTES} bytes: send less`);
     },
   }),
+  shallowBody,
 );
 
 // `/docs` and `/openapi.json` list the routes in this order.
@@ -83,7 +85,7 @@ app.get("/docs", (c) => c.html(docsPage(app.getOpenAPI31Document(DOCUMENT))));
 serveStatusPage(app);
 
 app.notFound((c) =>
-  problemResponse(c, "not-found", `${c.req.method} ${c.req.path} is no route of this API: /docs lists them`),
+  problemResponse(c, "not-found", `${c.req.method} ${shortened(c.req.path)} is no route of this API: /docs lists them`),
 );
 app.onError(problemOf);
 

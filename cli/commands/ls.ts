@@ -3,6 +3,7 @@ import { failure, usageFailure } from "../failure.ts";
 import { draw, fetchStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
 import { renderBeside, renderProblems } from "../render/problems.ts";
+import { renderVersions } from "../render/versions.ts";
 import { writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";
@@ -16,10 +17,11 @@ export const LS: CommandSpec = {
   details: [
     "Roles appear as master and slave, times in UTC. With --json: the status as the coordinator tells it.",
     "What is wrong stands under the screen, the most pressing first, each with what to type; it goes to standard error,",
-    "as does what is promised of commits where the durability is not async. Nothing is said there where all is well.",
+    "as does what is promised of commits where the durability is not async.",
+    "A last line there has the versions of coordinator and agents: on a terminal, with --long, and whenever they differ.",
   ],
   example: "ls db1",
-  options: [{ flags: "-l, --long", summary: "for hands that are used to it: all is always shown" }],
+  options: [{ flags: "-l, --long", summary: "show the versions also without a terminal" }],
   next: (before, members) => (before.length === 0 ? members : []),
   run: async (call, session) => {
     const name = parseMember(call);
@@ -30,6 +32,7 @@ export const LS: CommandSpec = {
     session.screen.write((session.input === "prompt" ? "\n" : "") + draw(shown, session, name !== null));
     const width = session.screen.width();
     session.screen.note(name === null ? renderBeside(status, width) : renderProblems(shown.problems ?? [], width));
+    session.screen.note(renderVersions(shown, session.screen.isNoteTerminal || call.options["long"] === true));
   },
 };
 

@@ -1,6 +1,7 @@
 import { fetchStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
 import { renderMember, renderPing } from "../render/lists.ts";
+import { renderVersions } from "../render/versions.ts";
 import { writeJson } from "../session.ts";
 import { ORDINARY, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
@@ -10,13 +11,19 @@ export const MEMBERS: CommandSpec = {
   ...ORDINARY,
   name: "members",
   summary: "list the members, whether their managers run, and where their servers are",
+  details: [
+    "The versions of their agents follow on standard error: on a terminal, with --long, and whenever they differ.",
+  ],
   example: "members",
+  options: [{ flags: "-l, --long", summary: "show the versions also without a terminal" }],
   run: async (call, session) => {
     expectNoOperands(call, MEMBERS);
-    const { dataservice, datasources } = await withProgress(session, "asking the coordinator", fetchStatus(session));
+    const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
+    const { dataservice, datasources } = status;
     const members = datasources.map(({ member, manager, endpoint }) => ({ member, manager, endpoint }));
     if (session.json) return writeJson(session, { members });
     session.screen.write(members.map((each) => `${renderMember(each, dataservice)}\n`).join(""));
+    session.screen.note(renderVersions(status, session.screen.isNoteTerminal || call.options["long"] === true));
   },
 };
 

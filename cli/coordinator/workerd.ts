@@ -21,7 +21,7 @@ export function workerdBinary(): string {
     return fromWorkerd.resolve(name);
   } catch {
     throw new CannotStart(
-      `the package of ${name} is not installed: install Interrex again on this machine, with npm's optional packages`,
+      `${name} is not installed: install the package interrex-coordinator. With npm, install Interrex again on this machine, with optional packages`,
     );
   }
 }

@@ -7,6 +7,7 @@ import type {
   WebhookLine,
   Created,
 } from "#shared/protocol/api.ts";
+import { personOf } from "#shared/protocol/event-filter.ts";
 import type { MemberConfiguration } from "#shared/protocol/hosts.ts";
 import { plain, logTime, seconds } from "./text.ts";
 
@@ -33,11 +34,12 @@ export function renderHostAdded(name: string): string {
   return `${plain(name)} added. The token of its agent is shown this once:\n`;
 }
 
-/** `7 failover automatic succeeded 2025-01-27 13:51:23.042 UTC (0.412 s)` */
+/** `7 failover automatic succeeded 2025-01-27 13:51:23.042 UTC (0.412 s)`. An operator's ends in `by NAME`. */
 export function renderOperation(operation: OperationStatus): string {
-  const { op, kind, requestedBy, state, code, startedWallMs, endedWallMs } = operation;
+  const { op, kind, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
   const took = endedWallMs === null ? "" : ` (${seconds(endedWallMs - startedWallMs)})`;
-  return `${op} ${kind} ${requestedBy} ${state}${code ? `(${plain(code)})` : ""} ${logTime(startedWallMs)}${took}`;
+  const asker = by === undefined ? "" : ` by ${plain(personOf(by))}`;
+  return `${op} ${kind} ${requestedBy} ${state}${code ? `(${plain(code)})` : ""} ${logTime(startedWallMs)}${took}${asker}`;
 }
 
 /** The line, with the transcript below it. Ends in a newline. */

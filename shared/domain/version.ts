@@ -18,7 +18,7 @@ export const PROTOCOL_VERSION = 3;
 export const OLDEST_PROTOCOL_VERSION = 1;
 
 /** The version of the package: a test compares them. */
-const RELEASE = "0.3.0";
+export const RELEASE = "0.3.0";
 
 /** What `User-Agent` says of the programs that send requests. */
 export const USER_AGENT = {

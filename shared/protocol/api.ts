@@ -127,6 +127,8 @@ export const zOperation = z.strictObject({
     "datasource-recover",
   ]),
   requestedBy: z.enum(["automatic", "operator"]),
+  /** Who asked for it: `admin`, or `operator:ID:LABEL`. Missing from an automatic one, and from one before version 0.3. */
+  by: z.string().optional(),
   state: z.enum(["running", "succeeded", "failed"]),
   /** A stable code for the failure; empty otherwise. */
   code: z.string(),
@@ -148,6 +150,9 @@ export const zProblemLine = z.strictObject({
     .record(z.string(), z.union([z.string(), z.number(), z.boolean(), z.null(), z.array(z.string()).readonly()]))
     .optional(),
 });
+
+/** What the agent ran when it was last heard. Missing if the coordinator has not heard it since its own start, or is older. */
+const zAgentVersion = z.string().optional();
 
 /** `GET /v1/dataservices/{s}`: what `ls` shows. */
 export const zStatus = z.strictObject({
@@ -185,6 +190,8 @@ export const zStatus = z.strictObject({
     /** Only while it decides nothing because of a copy of it. `state` is `restoring` then. */
     standing: z.enum(["taking-over", "superseded"]).optional(),
     generation: z.int(),
+    /** Missing from an older coordinator. */
+    version: z.string().optional(),
   }),
   /**
    * The lease that was granted last; null when there is none. `leftMs` is what is left of it by the coordinator's count, and
@@ -224,7 +231,7 @@ export const zStatus = z.strictObject({
       latencyMs: z.number().nullable(),
       writable: z.boolean(),
       endpoint: zEndpoint.nullable(),
-      manager: z.strictObject({ state: z.enum(["online", "stopped"]) }),
+      manager: z.strictObject({ state: z.enum(["online", "stopped"]), version: zAgentVersion }),
       replicator: z.strictObject({
         role: zRole,
         state: z.enum(["online", "synchronizing", "offline", "degraded", "unknown"]),
@@ -244,6 +251,7 @@ export const zStatus = z.strictObject({
       name: z.string(),
       host: zName,
       pid: z.int(),
+      version: zAgentVersion,
       state: z.enum(["online", "offline", "on-hold"]),
       created: z.int(),
       active: z.int(),

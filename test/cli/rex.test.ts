@@ -405,6 +405,18 @@ describe("members and ping", () => {
     second.endpoint = null;
   });
 
+  it("and `ls` name the versions beside their screens: when asked, and when they differ", async () => {
+    const screens = async (...words: string[]) => [await run(["ls", ...words]), await run(["members", ...words])];
+    const before = await screens();
+    const withNote = (note: string) => before.map((each) => ({ ...each, err: each.err + note }));
+    api.status.coordinator.version = "0.3.0";
+    for (const { manager } of api.status.datasources) manager.version = "0.3.0";
+    expect(await screens()).toEqual(before);
+    expect(await screens("-l")).toEqual(withNote("Versions: coordinator 0.3.0; agents 0.3.0 on db1, db2, db3.\n"));
+    api.status.datasources[1]!.manager.version = "0.2.0";
+    expect(await screens()).toEqual(withNote("Versions: coordinator 0.3.0; agents 0.3.0 on db1, db3; 0.2.0 on db2.\n"));
+  });
+
   it("show who is there", async () => {
     expect((await run(["members"])).out).toBe(
       "alpha/db1(ONLINE)/10.0.0.11:5432\nalpha/db2(STOPPED)\nalpha/db3(ONLINE)/127.0.0.1:5432\n",
@@ -471,6 +483,8 @@ describe("events and operations", () => {
     expect((await run(["operations", "7"])).out).toBe(`${line}  A\n  B\n`);
     expect(JSON.parse((await run(["operations", "--json"])).out)).toEqual({ operations: api.operation });
     expect((await run(["operations", "8"])).status).toBe(1);
+    api.operation = [operation("failed", [], { code: "no-candidate", by: "operator:0123:Anna Berg" })];
+    expect((await run(["operations"])).out).toBe(line.replace("\n", " by Anna Berg\n"));
   });
 
   it("lists the older operations too, which come in pages", async () => {

@@ -30,3 +30,8 @@ it.each([
     });
   },
 );
+
+it("names the version of an agent while it reports", () => {
+  expect(figures({ manager: { state: "online", version: "0.2.0" } })["Agent"]).toBe("0.2.0");
+  expect(figures({ manager: { state: "stopped", version: "0.2.0" } })["Agent"]).toBe("not reporting");
+});

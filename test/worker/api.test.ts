@@ -17,6 +17,7 @@ import {
   ask,
   CREATE,
   createService,
+  eventsOf,
   foundedService,
   isWhole,
   killPrimary,
@@ -493,7 +494,10 @@ describe("bad input", () => {
     for (const [code, body, word] of cases) {
       expect(await refusedWith(await ask(`${ALPHA}/commands`, { body }), code)).toContain(word);
     }
-    expect(await stored()).toEqual(before);
+    expect({ ...(await stored()), events: [] }).toEqual({ ...before, events: [] });
+    // What does not match the schema is no command.
+    const told = (await eventsOf("operator-refused")).map(({ data }) => data["code"]);
+    expect(told).toEqual(cases.slice(-5).map(([code]) => code));
   });
 
   it("to what is read: unknown things and impossible numbers", async () => {

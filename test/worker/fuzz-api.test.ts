@@ -59,10 +59,13 @@ const almost = fc
   .constantFrom(...Object.entries(BODIES).flatMap(([path, bodies]) => bodies.map((body) => ({ path, body }))))
   .chain(({ path, body }) => fc.record({ path: fc.constant(path), body: mutated(body) }));
 
-/** What is stored, but for the event that tells of a token that was used beyond its rights. */
+/** What is stored, but for the events that tell of a refusal. */
 async function kept(): Promise<Record<string, unknown[]>> {
   const { events = [], ...rest } = await stored();
-  return { ...rest, events: events.filter((row) => !(row as { body: string }).body.startsWith('{"kind":"forbidden"')) };
+  return {
+    ...rest,
+    events: events.filter((row) => !/^\{"kind":"(?:forbidden|operator-refused)"/.test((row as { body: string }).body)),
+  };
 }
 
 // Spec: TOKEN-3

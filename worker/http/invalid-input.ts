@@ -4,7 +4,7 @@ import type { z } from "zod";
 import { withoutSecrets } from "#shared/domain/secret-text.ts";
 import { Refusal } from "./problems.ts";
 
-/** A value is shown up to this length. */
+/** A name or a value is shown up to this length. */
 const SHOWN_LENGTH = 80;
 
 type Validation = { target: string } & ({ success: true } | { success: false; error: z.ZodError });
@@ -47,7 +47,7 @@ async function inputOf(target: string, c: Context): Promise<unknown> {
 /** Words an issue that the schema found: the field's path, its value, and what is allowed. */
 function issueDetail(issue: z.core.$ZodIssue, input: unknown): string {
   const path = issue.code === "unrecognized_keys" ? [...issue.path, issue.keys[0] ?? ""] : issue.path;
-  const field = path.length === 0 ? "the whole body" : path.map(String).join(".");
+  const field = path.length === 0 ? "the whole body" : path.map((key) => shortened(String(key))).join(".");
   const value = isSecret(path.at(-1)) ? "what was given" : shown(valueAt(input, path));
   return `${field}: ${value} is not accepted: ${allowed(issue)}`;
 }
@@ -68,6 +68,11 @@ function valueAt(input: unknown, path: readonly PropertyKey[]): unknown {
 function shown(value: unknown): string {
   // JSON cannot express a missing field, nor a bigint among the values that a schema allows.
   const text = typeof value === "bigint" ? `${value}` : (JSON.stringify(value, hideSecrets) ?? "nothing");
+  return shortened(text);
+}
+
+/** What a caller has sent, as an answer may repeat it. */
+export function shortened(text: string): string {
   const safe = withoutSecrets(text);
   return safe.length > SHOWN_LENGTH ? `${safe.slice(0, SHOWN_LENGTH)}...` : safe;
 }

@@ -4,6 +4,7 @@ import { FAILOVER_STEPS } from "#shared/core/cluster/failover-times.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
+import { agentVersions } from "#shared/protocol/versions.ts";
 import type { Backlog } from "../webhooks/outbox.ts";
 
 /** What is known of a dataservice; `measured` is null when its object did not answer. */
@@ -107,6 +108,9 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   ),
   gauge("agent_last_poll_timestamp_seconds", "When the host's agent was heard last.", ({ measures }) =>
     Object.entries(measures.heardWallMs).map(([host, wallMs]) => ({ labels: { host }, value: wallMs / 1_000 })),
+  ),
+  gauge("agent_info", "1, with the version that the host's agent ran when it was heard last.", ({ status }) =>
+    [...agentVersions(status)].map(([host, version]) => ({ labels: { host, version }, value: 1 })),
   ),
   gauge(
     "connector_state",

@@ -67,7 +67,8 @@ import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
 import type { Deletion } from "./registry.ts";
 import { Samples } from "./samples.ts";
 import { Store } from "./store.ts";
-import { type StoredEvent } from "./events.ts";
+import { type StoredEvent, withoutOrigin } from "./events.ts";
+import { AgentVersions } from "./versions.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */
@@ -102,6 +103,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   readonly #store: Store;
   readonly #streams: EventStreams;
   readonly #samples = new Samples();
+  readonly #versions = new AgentVersions();
   readonly #macs: Macs;
   readonly #rights: Rights;
   readonly #rate = new RequestRate();
@@ -162,7 +164,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Answers an agent's poll. */
-  poll(caller: Caller, poll: Poll): Answer<Reply> {
+  poll(caller: Caller, poll: Poll, userAgent = ""): Answer<Reply> {
     const found = this.#find(caller, "poll");
     if (!found.ok) return found;
     const refused = this.#rights.refuseHost(caller, poll.host);
@@ -176,6 +178,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (answer.kind !== "reply") return refuse("internal", `a poll was answered with '${answer.kind}'`);
     const { state } = done.value;
     this.#observe(state);
+    this.#versions.note(poll, userAgent);
     this.#checks = scheduleCheck(state, this.#checks, poll.host);
     const check = this.#checks.get(poll.host)?.running?.id;
     const reply = check === undefined ? answer.reply : { ...answer.reply, check };
@@ -220,7 +223,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
-    return { ok: true, value: statusOf(state, this.env.COORDINATOR_NAME, failedRecoveries(this.#store, state)) };
+    const status = statusOf(state, this.env.COORDINATOR_NAME, failedRecoveries(this.#store, state));
+    return { ok: true, value: this.#versions.addTo(status) };
   }
 
   /** What monitoring wants to know. */
@@ -319,14 +323,17 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   /** Events after `after`, oldest first. */
   events(caller: Caller, after: number, limit: number): Answer<{ events: StoredEvent[]; last: number }> {
     const found = this.#find(caller, "read");
-    return found.ok ? { ok: true, value: this.#store.events(after, limit) } : found;
+    if (!found.ok) return found;
+    const { events, last } = this.#store.events(after, limit);
+    return { ok: true, value: { events: events.map(shownTo(caller)), last } };
   }
 
   /** The events after `after`, and then each as it happens. */
   eventStream(caller: Caller, after: number): Answer<ReadableStream<Uint8Array>> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
-    return { ok: true, value: this.#streams.open(after, () => this.#rights.refuse(caller, "read") === null) };
+    const isAllowed = () => this.#rights.refuse(caller, "read") === null;
+    return { ok: true, value: this.#streams.open(after, { isAllowed, shown: shownTo(caller) }) };
   }
 
   samples(caller: Caller): Answer<Sample[]> {
@@ -372,7 +379,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   deliveries(caller: Caller, webhook: string, page: DeliveriesPage): Answer<Deliveries> {
     const found = this.#find(caller, "read");
-    return found.ok ? deliveriesOf(this.#store, webhook, page) : found;
+    return found.ok ? deliveriesOf(this.#store, webhook, page, mayManage(caller)) : found;
   }
 
   retryDelivery(caller: Caller, webhook: string, n: number): Answer<Delivery> {
@@ -399,6 +406,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!closed.ok) return closed;
     this.#dataservice = null;
     this.#samples.clear();
+    this.#versions.clear();
     this.#checks = NO_CHECKS;
     this.#streams.end();
     await this.ctx.storage.deleteAlarm();
@@ -466,4 +474,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   #namesOf({ name, state }: Dataservice): Parameters<typeof operationStatus>[2] {
     return { dataservice: name, coordinator: this.env.COORDINATOR_NAME, state };
   }
+}
+
+function shownTo(caller: Caller): (event: StoredEvent) => StoredEvent {
+  return mayManage(caller) ? (event) => event : withoutOrigin;
 }

@@ -11,6 +11,7 @@ import { refuse, type Answer } from "../answer.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, dueAt } from "./alarm.ts";
+import { refusedEvent } from "./events.ts";
 import { StaleInstance, type Instance, type Store } from "./store.ts";
 
 export interface DataserviceOptions {
@@ -90,6 +91,8 @@ export class Dataservice {
         this.#transaction(() => {
           const next = work();
           if (next.answer.kind !== "refused") also?.();
+          else if (request.kind === "command")
+            this.#store.appendEvent(refusedEvent(request, next.answer.refusal.code), next.state.live.wallMs);
           return next;
         }),
       ),

@@ -1,7 +1,7 @@
 /** One live stream of the event log: server-sent events for one client. */
 import type { EventLine } from "#shared/protocol/api.ts";
 import type { Store } from "./store.ts";
-import { eventLine } from "./events.ts";
+import { eventLine, type StoredEvent } from "./events.ts";
 
 /** Something is sent at least this often, so that both sides notice a broken connection. */
 const HEARTBEAT_MS = 15_000;
@@ -20,6 +20,8 @@ export interface EventStreamOptions {
   after: number;
   /** Whether its client may still read. */
   isAllowed: () => boolean;
+  /** An event as its client may see it. */
+  shown: (event: StoredEvent) => StoredEvent;
   /** Resolves when everything that was written so far is on disk. */
   persisted: () => Promise<void>;
 }
@@ -81,7 +83,8 @@ export class EventStream {
     const last = events.at(-1);
     if (!last) return false;
     await this.#options.persisted();
-    if (this.#mayGoOn()) await this.#write(events.map((event) => messageOf(eventLine(event))).join(""));
+    if (this.#mayGoOn())
+      await this.#write(events.map((event) => messageOf(eventLine(this.#options.shown(event)))).join(""));
     this.#sentId = last.id;
     return true;
   }
@@ -134,7 +137,7 @@ export class EventStreams {
   }
 
   /** A stream of the events after `after`, until its client may read no longer. Spec: TOKEN-1 */
-  open(after: number, isAllowed: () => boolean): ReadableStream<Uint8Array> {
+  open(after: number, client: Pick<EventStreamOptions, "isAllowed" | "shown">): ReadableStream<Uint8Array> {
     const [oldest] = this.#open;
     if (oldest && this.#open.size >= MAX_STREAMS) {
       oldest.end();
@@ -142,7 +145,7 @@ export class EventStreams {
     }
     // A number above the newest comes from a log that was deleted or put back since: this one is sent from its start.
     const { last } = this.#options.store.events(after, 1);
-    const stream = new EventStream({ ...this.#options, after: after > last ? 0 : after, isAllowed });
+    const stream = new EventStream({ ...this.#options, after: after > last ? 0 : after, ...client });
     this.#open.add(stream);
     void stream.run().finally(() => this.#open.delete(stream));
     return stream.readable;

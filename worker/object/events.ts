@@ -1,6 +1,7 @@
 /** Every kind of event in the event log: its topic, whether only developers need it, and its sentence. */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { ineligibleText } from "#shared/core/cluster/failover/candidates.ts";
+import type { OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { LogAmount } from "#shared/domain/position.ts";
 import { listed } from "#shared/domain/problems/declare.ts";
 import { recoveryCause } from "#shared/domain/problems/members.ts";
@@ -9,9 +10,18 @@ import { typedName } from "#shared/domain/settings.ts";
 import type { EventLine } from "#shared/protocol/api.ts";
 import { personOf, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
+import { HIDDEN } from "../webhooks/url.ts";
 import { type WebhookEvent, WHY } from "../webhooks/news.ts";
 
-export type LoggedEvent = LogEvent | { kind: "dataservice-created"; by: string } | TokenEvent | WebhookEvent;
+type Commanded = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
+type RefusedEvent = Commanded & { kind: "operator-refused"; code: string };
+
+export type LoggedEvent =
+  | LogEvent
+  | RefusedEvent
+  | { kind: "dataservice-created"; by: string }
+  | TokenEvent
+  | WebhookEvent;
 
 export interface StoredEvent {
   id: number;
@@ -31,7 +41,7 @@ const words = (code: string): string => code.replaceAll("-", " ");
 const who = ({ by }: { by: string }): string => personOf(by);
 
 /** The command as it is typed in the console, without its values. */
-function typed({ command, member, force }: Extract<LogEvent, { kind: "operator-command" }>): string {
+function typed({ command, member, force }: Commanded): string {
   const [first, second] = command.split("-");
   const target = member === null ? "" : ` to ${member}`;
   const line =
@@ -211,6 +221,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
 
   "operator-command": ["operators", (e) => `${who(e)} gave the command ${typed(e)}.`],
+  "operator-refused": ["operators", (e) => `${who(e)} was refused the command ${typed(e)}: ${words(e.code)}.`],
   "operation-cancelled": ["operators", (e) => `${who(e)} cancelled operation ${e.op}.`],
   "policy-changed": ["operators", (e) => `The policy changed from ${e.from.toUpperCase()} to ${e.to.toUpperCase()}.`],
   "setting-changed": [
@@ -244,6 +255,21 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
 
 /** The kinds that a webhook can ask for. */
 export const EVENT_KINDS: readonly string[] = Object.keys(EVENTS);
+
+/** Spec: TOKEN-2 */
+export function refusedEvent(
+  asked: { command: OperatorRequest; by: string; force: boolean },
+  code: string,
+): RefusedEvent {
+  const { command, by, force } = asked;
+  const member = "member" in command ? command.member : "to" in command ? command.to : null;
+  return { kind: "operator-refused", command: command.kind, member, by, force, code };
+}
+
+/** An event for a caller who may not manage webhooks. */
+export function withoutOrigin(stored: StoredEvent): StoredEvent {
+  return "origin" in stored.event ? { ...stored, event: { ...stored.event, origin: HIDDEN } } : stored;
+}
 
 /** An event as the API shows it. One of a kind that only an earlier version knew has no sentence. */
 export function eventLine({ id, wallMs, event }: StoredEvent): EventLine {

@@ -26,6 +26,9 @@ export interface Instance {
   generation: number;
 }
 
+/** `by`: who has asked for it, as the event log names them. Missing where nobody has, and before version 0.3. */
+export type StoredOperation = OperationRecord & { by?: string };
+
 /** Another instance of the object has started since this one, which may no longer write. */
 export class StaleInstance extends Error {
   constructor(own: Instance, stored: Instance) {
@@ -98,8 +101,9 @@ export class Store {
     } else if (step.confirm) {
       this.#write("UPDATE lease SET confirmations = confirmations + 1");
     }
+    const asker = step.events.find((event) => event.kind === "operator-command")?.by;
     for (const effect of step.effects) {
-      if (effect.kind === "operation") this.#saveOperation(effect.record);
+      if (effect.kind === "operation") this.#saveOperation(effect.record, asker);
       else this.#appendTranscript(effect.op, effect.entry);
     }
     for (const event of step.events) this.appendEvent(event, wallMs);
@@ -128,17 +132,17 @@ export class Store {
     return { events, last };
   }
 
-  operation(op: number): OperationRecord | null {
+  operation(op: number): StoredOperation | null {
     const [row] = this.#sql.exec<{ body: string }>("SELECT body FROM operations WHERE op = ?", op).toArray();
-    return row ? (JSON.parse(row.body) as OperationRecord) : null;
+    return row ? (JSON.parse(row.body) as StoredOperation) : null;
   }
 
   /** The newest operations before `before`, newest first. */
-  operations(limit: number, before = Number.MAX_SAFE_INTEGER): OperationRecord[] {
+  operations(limit: number, before = Number.MAX_SAFE_INTEGER): StoredOperation[] {
     return this.#sql
       .exec<{ body: string }>("SELECT body FROM operations WHERE op < ? ORDER BY op DESC LIMIT ?", before, limit)
       .toArray()
-      .map(({ body }) => JSON.parse(body) as OperationRecord);
+      .map(({ body }) => JSON.parse(body) as StoredOperation);
   }
 
   transcript(op: number): LogEvent[] {
@@ -178,11 +182,13 @@ export class Store {
     }
   }
 
-  #saveOperation(record: OperationRecord): void {
+  /** `asker` has given the command of this step. An operation that it merely ends keeps its own. */
+  #saveOperation(record: OperationRecord, asker: string | undefined): void {
+    const { by } = this.operation(record.op) ?? { by: record.requestedBy === "operator" ? asker : undefined };
     this.#write(
       "INSERT INTO operations (op, body) VALUES (?, ?) ON CONFLICT (op) DO UPDATE SET body = excluded.body",
       record.op,
-      JSON.stringify(record),
+      JSON.stringify({ ...record, by }),
     );
     this.#write("DELETE FROM operations WHERE op <= ?", record.op - OPERATIONS_KEPT);
     this.#write("DELETE FROM transcript WHERE op <= ?", record.op - OPERATIONS_KEPT);

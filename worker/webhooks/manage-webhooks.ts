@@ -5,7 +5,7 @@ import { refuse, type Answer, type Refused, type Change } from "../answer.ts";
 import type { WebhookEvent } from "./news.ts";
 import type { DeliveriesPage, Outbox } from "./outbox.ts";
 import { refuseTemplate, templateOf } from "./templates.ts";
-import { refuseUrl } from "./url.ts";
+import { HIDDEN, refuseUrl } from "./url.ts";
 import type { StoredWebhook, WebhookTable } from "./webhook-table.ts";
 
 const MAX_WEBHOOKS = 20;
@@ -84,8 +84,24 @@ export function enableWebhook({ store, by, wallMs }: Change<WebhookStore>, id: s
   return { ok: true, value: webhookLine({ ...webhook, disabledWallMs: null }) };
 }
 
-export function deliveriesOf(store: WebhookStore, id: string, page: DeliveriesPage): Answer<Deliveries> {
-  return find(store, id) ? { ok: true, value: store.outbox.deliveries(id, page) } : unknownWebhook(id);
+/** Errors can name the webhook's host, which not every caller may see. */
+export function deliveriesOf(
+  store: WebhookStore,
+  id: string,
+  page: DeliveriesPage,
+  maySeeHost: boolean,
+): Answer<Deliveries> {
+  const webhook = find(store, id);
+  if (!webhook) return unknownWebhook(id);
+  const all = store.outbox.deliveries(id, page);
+  if (maySeeHost) return { ok: true, value: all };
+  const { hostname } = new URL(webhook.url);
+  const hide = (list: Delivery[]): Delivery[] =>
+    list.map((each) => ({ ...each, lastError: each.lastError?.replaceAll(hostname, HIDDEN) ?? null }));
+  return {
+    ok: true,
+    value: { ...all, pending: hide(all.pending), delivered: hide(all.delivered), dead: hide(all.dead) },
+  };
 }
 
 /** Makes a dead delivery pending again. */
@@ -124,9 +140,9 @@ export function webhookLine({ id, url, events, createdWallMs, template, disabled
   return { id, url, events, createdWallMs, template, disabledWallMs };
 }
 
-/** What all other callers can see of a webhook. The URL's path is left out: for many receivers it is a secret. */
+/** What all other callers can see of a webhook. For many receivers the path is a secret, and for some the host. */
 export function webhookOutline(webhook: StoredWebhook): WebhookLine {
-  return { ...webhookLine(webhook), url: originOf(webhook) };
+  return { ...webhookLine(webhook), url: HIDDEN };
 }
 
 function find(store: WebhookStore, id: string): StoredWebhook | null {

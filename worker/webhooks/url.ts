@@ -57,3 +57,6 @@ function isPublicV6(address: string): boolean {
   const isTunnel = group === 0x2002 || (group === 0x2001 && (second === "" || second === "0" || second === "db8"));
   return isGlobal && !isTunnel;
 }
+
+/** What stands for a webhook's address, or its host, where the caller may not manage webhooks. */
+export const HIDDEN = "(hidden)";

@@ -45,7 +45,7 @@ export function servePoll(app: OpenAPIHono<App>): void {
       const detail = `dataservice: '${poll.dataservice}' is not '${s}', to which this poll was sent: poll your own dataservice`;
       throw new Refusal("invalid-request", detail);
     }
-    const reply = valueOf(await coordinator(c, s).poll(c.var.caller, poll));
+    const reply = valueOf(await coordinator(c, s).poll(c.var.caller, poll, c.req.header("User-Agent")));
     return c.json(reply, 200, await signatureOf(c, reply));
   });
 }
