@@ -166,7 +166,17 @@ const zPeer = z.strictObject({
     .describe("the port, open between the members' hosts. 0: any free one. `rex agent setup` writes 7432"),
 });
 
-const zMonitoring = z.strictObject({ host: zListenHost, port: zOpenPort.describe("the port, open to them alone") });
+const zMonitoring = z.strictObject({
+  host: zListenHost,
+  port: zOpenPort.describe("the port, open to them alone"),
+  tags: z
+    .string()
+    .regex(/^[^\s=,]+=[^\s,]+(?:, *[^\s=,]+=[^\s,]+)*$/, {
+      error: 'must be names with values, such as "zone=a,disk=ssd"',
+    })
+    .optional()
+    .describe("what `/replica?tag_NAME=VALUE` asks for, such as `zone=a,disk=ssd`"),
+});
 
 const zTypedName = z.string().toLowerCase().pipe(zName);
 
@@ -195,6 +205,11 @@ export const zConfig = z.strictObject({
     .default(500)
     .describe("how long it waits for the coordinator's answer. A new connection has twice as long"),
   log_level: choice("debug", "info", "warn", "error").default("info").describe("`debug`, `info`, `warn` or `error`"),
+  log_format: choice("json", "text")
+    .default("json")
+    .describe(
+      "`json`: one object a line. `text`: one sentence a line, with its priority where systemd's journal reads it",
+    ),
   server: zServer.optional().describe("The database server of this host. Left out on a router."),
   connector: zConnector.optional().describe("The ports through which applications reach the primary and the replicas."),
   peer: zPeer.optional().describe("Where the other agents reach this one."),

@@ -33,7 +33,7 @@ import type { Engine } from "./engine/engine.ts";
 import { makeCopySource, makeEngine } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
-import { LogStream, stderrOut, logEvent } from "./process/log.ts";
+import { formatOptions, LogStream, stderrOut, logEvent } from "./process/log.ts";
 import { keepUnitTidy } from "./service/control-groups.ts";
 import { ServiceLink } from "./service/link.ts";
 import { startShell } from "./shell.ts";
@@ -80,7 +80,7 @@ export async function agentMain(argv: { config: string; check: boolean; json: bo
 /** Spec: LOG-1 */
 async function runAgent(config: AgentConfig, configPath: string): Promise<number> {
   const stream = new LogStream(stderrOut(), (lines) => log.warn({ lines }, "nobody read the log: lines were dropped"));
-  const log: Logger = pino({ level: config.log_level, base: { host: config.host } }, stream);
+  const log: Logger = pino({ level: config.log_level, ...formatOptions(config.log_format, config.host) }, stream);
   const status = await runLogged(config, configPath, log);
   await stream.flush(FLUSH_TIMEOUT_MS);
   return status;
@@ -259,7 +259,7 @@ async function serve(parts: {
       connectorReport,
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
       onConnectorOrders: (orders) => connector?.obey(orders),
-      onLogEvent: (reason) => logEvent(log, reason),
+      onLogEvent: (reason) => logEvent(log, reason, config.log_format),
       onPollOutcome: (outcome) => {
         tell(outcome);
         monitoring?.recordPoll(outcome);

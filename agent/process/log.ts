@@ -5,8 +5,12 @@
 import { fstatSync, writeSync } from "node:fs";
 import { Writable } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
-import type { Logger } from "pino";
+import type { Logger, LoggerOptions } from "pino";
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
+import { sentenceOf } from "./event-sentences.ts";
+import { isJournal, textLine } from "./log-text.ts";
+
+type LogFormat = "json" | "text";
 
 const STDERR = 2;
 /** Enough for hours of an agent at rest, or minutes of one in trouble. */
@@ -79,16 +83,23 @@ class FileOut extends Writable {
   }
 }
 
-export function logEvent(log: Pick<Logger, "debug" | "info" | "warn" | "error">, reason: MemberLogEvent): void {
+/** In JSON an event's message is its kind, on which programs rely. */
+export function logEvent(
+  log: Pick<Logger, "debug" | "info" | "warn" | "error">,
+  reason: MemberLogEvent,
+  format: LogFormat,
+): void {
   const { kind, ...data } = reason;
-  if (kind === "lease-extended") log.debug(data, kind);
-  else if (kind === "lease-door-failed") log.error(data, kind);
-  else if (reason.kind === "promise-missing") log.warn(reason, missingPromise(reason));
+  const [level, sentence] = sentenceOf(reason);
+  if (format === "text") log[level]({}, sentence);
+  else if (kind === "promise-missing") log.warn(reason, sentence);
+  else if (kind === "lease-extended" || kind === "lease-door-failed") log[level](data, kind);
   else log.info(data, kind);
 }
 
-function missingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
-  const [who, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
-  const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until the coordinator answers`;
-  return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back`;
+/** What pino needs to write this format to stderr. */
+export function formatOptions(format: LogFormat, host: string): LoggerOptions {
+  if (format === "json") return { base: { host } };
+  const isForJournal = isJournal(STDERR, process.env);
+  return { base: null, hooks: { streamWrite: (line) => textLine(line, isForJournal) } };
 }

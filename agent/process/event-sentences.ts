@@ -1,0 +1,90 @@
+/** The events of the member's machine, in words. */
+import type { MemberLogEvent } from "#shared/core/member/state.ts";
+import type { ReleaseCause } from "#shared/domain/messages.ts";
+import type { Position } from "#shared/domain/position.ts";
+
+type Said = [level: "debug" | "info" | "warn" | "error", sentence: string];
+
+const CAUSES: Record<ReleaseCause, string> = {
+  "server-died": "the server has died",
+  "lease-lost": "its lease has expired",
+  commanded: "the coordinator has ordered it",
+  "found-in-recovery": "the server was found read-only",
+  "promotion-failed": "the promotion has failed",
+  "unexpectedly-writable": "the server was found writable without a lease",
+  "log-lost": "the data directory is an older copy",
+  none: "it is not the primary",
+};
+
+const FIREWALL = {
+  none: "the lease firewall is removed",
+  lease: "the lease firewall is open until the lease expires",
+  endless: "the lease firewall is open without a deadline, for maintenance",
+};
+
+export function sentenceOf(event: MemberLogEvent): Said {
+  switch (event.kind) {
+    case "started":
+      return ["info", `the agent begins in the phase ${event.phase}`];
+    case "founded":
+      return ["info", "the dataservice is bootstrapped: from now on the agent starts and stops the server"];
+    case "command-taken":
+      return ["info", `carrying out the coordinator's command ${event.command} (id=${event.id})`];
+    case "command-refused":
+      return ["info", `the coordinator's command ${event.command} is refused (code=${event.code}, id=${event.id})`];
+    case "opening":
+      return ["info", `making the server the primary of epoch ${event.epoch}`];
+    case "opened":
+      return ["info", `the server is the primary of epoch ${event.epoch}, and takes writes`];
+    case "lease-extended":
+      return ["debug", `the lease of epoch ${event.epoch} is extended`];
+    case "promises-held":
+      return [
+        "info",
+        `the primary of epoch ${event.epoch} writes on without the coordinator, by the promises of ${event.by.join(", ") || "nobody else"}`,
+      ];
+    case "promise-missing":
+      return ["warn", missingPromise(event)];
+    case "promise-given":
+      return ["info", `promised ${event.holder}, the primary of epoch ${event.epoch}, not to replace it meanwhile`];
+    case "promise-refused":
+      return ["info", `refused a promise to ${event.holder} for epoch ${event.epoch} (code=${event.code})`];
+    case "fencing": {
+      const level = event.cause === "commanded" || event.cause === "none" ? "info" : "warn";
+      return [level, `fencing the server to end epoch ${event.releases}: ${CAUSES[event.cause]}`];
+    }
+    case "log-lost":
+      return [
+        "error",
+        `the data directory is an older copy: it ends at ${at(event.has)}, and had reached ${at(event.had)}`,
+      ];
+    case "fence-failed":
+      return ["error", `the server could not be fenced: ${event.detail} (code=${event.code})`];
+    case "released":
+      return ["info", `the server can no longer write, and epoch ${event.epoch} is released: ${CAUSES[event.cause]}`];
+    case "task-ended":
+      return event.ok
+        ? ["info", `the task ${event.task} is done`]
+        : ["warn", `the task ${event.task} has failed (code=${event.code})`];
+    case "door-opened":
+      return ["info", "the server admits sessions again"];
+    case "lease-door":
+      return ["info", FIREWALL[event.stands]];
+    case "lease-door-failed":
+      return ["error", `the lease firewall could not be set: ${event.detail} (code=${event.code})`];
+    case "coordinator-chosen":
+      return ["info", `obeying installation ${event.installation} of the coordinator, and no earlier one`];
+    case "late-reply-dropped":
+      return ["info", `the coordinator's reply to poll ${event.answersSeq} came late, and is ignored`];
+  }
+}
+
+function at({ timeline, lsn }: Position): string {
+  return `${lsn} on timeline ${timeline}`;
+}
+
+function missingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
+  const [who, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
+  const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until the coordinator answers`;
+  return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back`;
+}
