@@ -14,6 +14,7 @@ import { type Measures, measuresOf } from "#shared/core/cluster/measures.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
+import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import type { CheckReport } from "#shared/domain/host-check.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type {
@@ -60,6 +61,7 @@ import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
 import { firstState, warningsOf, refuseSettingsChange } from "./creation.ts";
 import { Dataservice } from "./dataservice.ts";
+import { EventPrinter } from "./event-printer.ts";
 import { EventStreams } from "./event-stream.ts";
 import { failedRecoveries, operationStatus, isForced, refuseCommand, requestOf } from "./operations.ts";
 import { changeHosts, hostsOf, hostViewOf, signedNumber, signedReply } from "./hosts.ts";
@@ -79,6 +81,8 @@ export interface CoordinatorEnv {
   PLACE?: string;
   /** "true" lets webhooks use plain HTTP and private addresses. */
   ALLOW_INSECURE_WEBHOOKS?: string;
+  /** How a self-hosted coordinator logs events. */
+  LOG_FORMAT?: LogFormat;
 }
 
 /** A token that may only read must not keep the hosts busy with checks. */
@@ -102,6 +106,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   readonly #clock = new Clock(() => Date.now());
   readonly #store: Store;
   readonly #streams: EventStreams;
+  readonly #printer: EventPrinter;
   readonly #samples = new Samples();
   readonly #versions = new AgentVersions();
   readonly #macs: Macs;
@@ -114,8 +119,13 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   constructor(ctx: DurableObjectState, env: CoordinatorEnv) {
     super(ctx, env);
-    this.#store = new Store(ctx.storage.sql, () => this.#streams.announce());
-    this.#streams = new EventStreams({ store: this.#store, persisted: () => ctx.storage.sync() });
+    this.#store = new Store(ctx.storage.sql, () => {
+      this.#streams.announce();
+      this.#printer.announce();
+    });
+    const log = { store: this.#store, persisted: () => ctx.storage.sync() };
+    this.#streams = new EventStreams(log);
+    this.#printer = new EventPrinter({ ...log, format: env.LOG_FORMAT ?? "off", dataservice: ctx.id.name ?? "?" });
     this.#macs = macsOf(env.SECRET);
     this.#answered = new AnsweredRequests(ctx.storage.sql, sealOf(env.SECRET));
     this.#rights = new Rights({

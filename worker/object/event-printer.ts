@@ -1,0 +1,91 @@
+/** Writes the events for people into the log of a self-hosted coordinator, after they are on disk. */
+import { logLine, type LogFormat, type LogLevel } from "#shared/domain/coordinator-log.ts";
+import { eventLine, type LoggedEvent, type StoredEvent } from "./events.ts";
+import type { Store } from "./store.ts";
+
+/** Clients cannot write, or commits may be lost. */
+const ERRORS: ReadonlySet<LoggedEvent["kind"]> = new Set([
+  "failover-aborted",
+  "possible-loss",
+  "commits-unprotected",
+  "durability-broken",
+  "unexpectedly-writable",
+  "identity-forked",
+  "log-lost",
+  "recovery-failed",
+] as const);
+
+const WARNINGS: ReadonlySet<LoggedEvent["kind"]> = new Set([
+  "failover-started",
+  "failover-completed",
+  "failover-held-back",
+  "members-awaited",
+  "read-quorum-awaited",
+  "read-quorum-overridden",
+  "promise-missing",
+  "primary-suspected",
+  "lease-without-end",
+  "electorate-empty",
+  "tail-lost",
+  "switch-rolled-back",
+  "prior-primary-not-back",
+  "sync-degraded",
+  "durability-unobserved",
+  "member-strayed",
+  "login-refused",
+  "founding-blocked",
+  "coordinator-superseded",
+  "coordinator-behind-members",
+  "forbidden",
+  "webhook-disabled",
+] as const);
+
+/** Far more than one request or alarm brings. */
+const MAX_AT_ONCE = 1_000;
+
+interface PrinterOptions {
+  format: LogFormat;
+  dataservice: string;
+  store: Store;
+  /** Resolves when everything that was written so far is on disk. */
+  persisted: () => Promise<void>;
+}
+
+export class EventPrinter {
+  readonly #options: PrinterOptions;
+  /** The first event that is still to be printed; null if there is none. */
+  #firstId: number | null = null;
+
+  constructor(options: PrinterOptions) {
+    this.#options = options;
+  }
+
+  /** An event was appended, in a transaction that may still be rolled back. */
+  announce(): void {
+    if (this.#options.format === "off" || this.#firstId !== null) return;
+    const firstId = (this.#firstId = this.#options.store.events(Number.MAX_SAFE_INTEGER, 1).last);
+    // What keeps them from being read or stored is reported by the request that has brought them.
+    setTimeout(() => void this.#print(firstId).catch(() => {}), 0);
+  }
+
+  async #print(firstId: number): Promise<void> {
+    this.#firstId = null;
+    const { events } = this.#options.store.events(firstId - 1, MAX_AT_ONCE);
+    await this.#options.persisted();
+    const lines = events.flatMap((event) => this.#linesOf(event));
+    if (lines.length > 0) console.error(lines.join("\n"));
+  }
+
+  #linesOf(stored: StoredEvent): string[] {
+    const { format, dataservice } = this.#options;
+    const { id, wallMs, kind, data, text, topic, isInternal } = eventLine(stored);
+    if (text === undefined || isInternal === true) return [];
+    const level = levelOf(stored.event) ?? (topic === "members" ? "info" : "notice");
+    return [logLine(format, { level, wallMs, text, event: { dataservice, id, kind, data } })];
+  }
+}
+
+function levelOf(event: LoggedEvent): LogLevel | null {
+  if (ERRORS.has(event.kind)) return "error";
+  return WARNINGS.has(event.kind) || (event.kind === "datasource-changed" && event.to === "failed") ? "warn" : null;
+}
