@@ -36,9 +36,17 @@ export interface Api {
 }
 
 export function createApi(token: string): Api {
+  // A proxy may serve the page at `/interrex` as well as at `/interrex/`.
+  const last = location.pathname.split("/").at(-1);
+  const base = last ? `./${last}/` : "";
   const fetchFrom = async (path: string, init: RequestInit): Promise<Response> => {
     const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
-    const response = await fetch(`v1/dataservices${path}`, { ...init, headers, cache: "no-store", redirect: "error" });
+    const response = await fetch(`${base}v1/dataservices${path}`, {
+      ...init,
+      headers,
+      cache: "no-store",
+      redirect: "error",
+    });
     if (!response.ok) throw await refusalOf(response);
     return response;
   };

@@ -27,6 +27,7 @@ function answer(url: string): Response {
 beforeEach(() => {
   [log, asked, refusal, aheadMs] = [[event(1), event(2)], [], null, 0];
   vi.useFakeTimers();
+  vi.stubGlobal("location", { pathname: "/" });
   vi.stubGlobal("fetch", async (url: string) => answer(url));
 });
 
@@ -101,4 +102,15 @@ it("measures on when the coordinator's clock was set back, by a little or by an 
   expect(times.length).toBeGreaterThanOrEqual(3);
   expect(times).toEqual(times.toSorted((a, b) => a - b));
   expect(times.at(-1)).toBeLessThanOrEqual(Date.now() + aheadMs);
+});
+
+it.each(["/interrex", "/interrex/"])("a page at %s sends its token only below that path", async (pathname) => {
+  const paths: string[] = [];
+  vi.stubGlobal("location", { pathname });
+  vi.stubGlobal("fetch", async (url: string) => {
+    paths.push(new URL(url, `https://ops.test${pathname}`).pathname);
+    return Response.json({});
+  });
+  await createApi("token").status("alpha");
+  expect(paths).toEqual(["/interrex/v1/dataservices/alpha"]);
 });

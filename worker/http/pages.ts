@@ -34,7 +34,7 @@ export function docsPage({ paths }: Document): string {
 <title>Interrex coordinator API</title>
 <style>${STYLE}</style>
 <h1>Interrex coordinator API</h1>
-<p>Every shape is in <a href="/openapi.json">openapi.json</a>. Requests carry <code>Authorization: Bearer &lt;token&gt;</code>:
+<p>Every shape is in <a href="openapi.json">openapi.json</a>. Requests carry <code>Authorization: Bearer &lt;token&gt;</code>:
 the administrator's token, or one of the dataservice's own: its creation answers one for each agent.</p>
 <p>Webhooks follow <a href="https://www.standardwebhooks.com/">Standard Webhooks</a>: check <code>webhook-signature</code>, and
 know repetitions by <code>webhook-id</code>. The body is <code>{"type", "timestamp", "dataservice", "data"}</code> with
