@@ -6,6 +6,7 @@ import * as z from "zod";
 import {
   zAccepted,
   zCreated,
+  zDataservices,
   zDeliveries,
   zEvents,
   zOperation,
@@ -51,11 +52,14 @@ import {
 import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import { zReadiness, type Readiness } from "#shared/protocol/readiness.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
+import { isUnknownIssuer } from "#shared/net/certificates.ts";
+import { ProxyError } from "#shared/net/dial.ts";
+import { addressOf, fetchBy, wayTo, type Way } from "#shared/net/way.ts";
 import { Failure, failure, REMEDIES } from "./failure.ts";
 import type { Settings } from "./settings.ts";
 
 /** The settings that a request needs. */
-type Access = Pick<Settings, "url" | "token" | "requestTimeoutMs">;
+type Access = Pick<Settings, "url" | "token" | "ca" | "requestTimeoutMs">;
 
 /** The body of a creation; fields with defaults may be left out. */
 export type CreateRequest = z.input<typeof zCreate>;
@@ -63,6 +67,8 @@ export type CreateRequest = z.input<typeof zCreate>;
 export type CommandRequest = z.input<typeof zOperatorCommand>;
 
 export interface Client {
+  /** The names of all dataservices, for the administrator. */
+  dataservices(): Promise<string[]>;
   status(service: string): Promise<Status>;
   readiness(service: string): Promise<Readiness>;
   /** Has every host checked again; `readiness` shows when they have reported. */
@@ -108,13 +114,15 @@ const EVENTS_PAGE = 1_000;
 /** `signal` aborts every request that is still under way. */
 export function createClient(settings: Access, signal: AbortSignal): Client {
   const ask = async (request: Request) =>
-    parseJson(await send(settings, signal, request), settings.url?.origin ?? "the coordinator");
+    parseJson(await send(settings, signal, request), addressOf(wayOf(settings).url));
   const get = (path: string) => ask({ method: "GET", path });
   const post = (path: string, body: unknown) => ask({ method: "POST", path, body });
   const remove = async (path: string) => void (await send(settings, signal, { method: "DELETE", path }));
   const service = (name: string) => `/v1/dataservices/${name}`;
   const webhookPath = (name: string, id: string) => `${service(name)}/webhooks/${encodeURIComponent(id)}`;
   return {
+    dataservices: async () =>
+      checked(zDataservices, await get("/v1/dataservices")).dataservices.map(({ name }) => name),
     status: async (name) => checked(zStatus, await get(service(name))),
     readiness: async (name) => checked(zReadiness, await get(`${service(name)}/readiness`)),
     requestChecks: async (name) => void (await post(`${service(name)}/checks`, {})),
@@ -191,23 +199,26 @@ interface Request {
   body?: unknown;
 }
 
+/** Throws a Failure if no coordinator is named. */
+export function wayOf({ url, ca }: Pick<Access, "url" | "ca">): Way {
+  if (url) return wayTo(url, { ca });
+  throw failure(
+    "invalid-configuration",
+    "no coordinator is named",
+    "give --url, REX_URL, or url in ~/.config/rex.toml",
+  );
+}
+
 /** Sends one request and returns the text of a successful answer. Throws a Failure for everything else. */
 async function send(settings: Access, signal: AbortSignal, request: Request): Promise<string> {
-  const { url } = settings;
-  if (!url) {
-    throw failure(
-      "invalid-configuration",
-      "no coordinator is named",
-      "give --url, REX_URL, or url in ~/.config/rex.toml",
-    );
-  }
+  const way = wayOf(settings);
+  const { url } = way;
   const deadline = AbortSignal.timeout(settings.requestTimeoutMs);
   try {
-    const response = await fetch(new URL(request.path, url), {
+    const response = await fetchBy(way, request.path, {
       method: request.method,
       headers: headersFor(settings.token, request),
       body: request.body === undefined ? null : JSON.stringify(request.body),
-      // A redirect could carry the token to another host.
       redirect: "error",
       signal: AbortSignal.any([signal, deadline]),
     });
@@ -236,7 +247,7 @@ export function refusal(status: number, text: string, url: URL): Failure {
   if (!problem.success) {
     return new Failure({
       code: "unexpected-answer",
-      detail: `${url.origin} answered with status ${status} and no problem details`,
+      detail: `${addressOf(url)} answered with status ${status} and no problem details`,
       remedy:
         status >= 500 ? "try again; see the coordinator's log" : "check --url: it must be a coordinator's address",
       retryable: status >= 500,
@@ -284,22 +295,51 @@ export function silence(error: unknown, { settings, request, url, isInterrupted,
       ? ""
       : "; it may have been carried out all the same: look before you repeat it";
   if (isInterrupted) {
-    return failure("interrupted", `interrupted while asking ${url.origin}`, maybe.slice(2));
+    return failure("interrupted", `interrupted while asking ${addressOf(url)}`, maybe.slice(2));
   }
   if (isLate) {
     return new Failure({
       code: "timed-out",
-      detail: `${url.origin} did not answer within ${settings.requestTimeoutMs / 1_000} s`,
+      detail: `${addressOf(url)} did not answer within ${settings.requestTimeoutMs / 1_000} s`,
       remedy: `try again, or raise --timeout${maybe}`,
       retryable: true,
     });
   }
+  const early = beforeSending(error, cause);
+  if (early) return new Failure({ code: "unreachable", ...early, detail: `${addressOf(url)} ${early.detail}` });
   return new Failure({
     code: "unreachable",
-    detail: `${url.origin} cannot be reached (${cause})`,
+    detail: `${addressOf(url)} cannot be reached (${cause})`,
     remedy: `check --url, the network and that the coordinator runs${maybe}`,
     retryable: true,
   });
+}
+
+/** The failures of proxies and certificates. The request was not sent then. */
+function beforeSending(error: unknown, cause: string): { detail: string; remedy: string; retryable: boolean } | null {
+  if (error instanceof ProxyError) {
+    const remedy = "check HTTPS_PROXY and NO_PROXY, and that the proxy allows CONNECT to this port";
+    return { detail: `cannot be reached: ${error.message}`, remedy, retryable: true };
+  }
+  const distrusted = (what: string, remedy: string) => ({
+    detail: `has a certificate ${what} (${cause})`,
+    remedy,
+    retryable: false,
+  });
+  if (isUnknownIssuer(cause)) {
+    return distrusted(
+      "of a CA that is not trusted here",
+      "name that CA's certificate by --ca-file, REX_CA_FILE or ca_file; a coordinator's own is ca.pem in its data folder",
+    );
+  }
+  if (cause === "ERR_TLS_CERT_ALTNAME_INVALID") {
+    return distrusted(
+      "for other names",
+      "give --url one of them, or add this one: `rex coordinator setup --tls-name NAME`",
+    );
+  }
+  if (cause.startsWith("CERT_")) return distrusted("that is not valid now", "check this host's clock, or renew it");
+  return null;
 }
 
 /** The system's error code, which `fetch` hides in a chain of causes. */

@@ -1,7 +1,8 @@
 /** The event log as the console follows it. */
 import { setTimeout as delay } from "node:timers/promises";
+import { fetchBy } from "#shared/net/way.ts";
 import type { EventLog } from "#shared/protocol/follow-events.ts";
-import { headersFor, refusal, silence } from "./client.ts";
+import { headersFor, refusal, silence, wayOf } from "./client.ts";
 import { Failure } from "./failure.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
 import { streamText } from "./stream-text.ts";
@@ -29,17 +30,21 @@ export function eventLogOf(session: Session): EventLog {
 
 async function open({ settings, signal }: Session, path: string, late: AbortSignal): Promise<Response> {
   const access = settings();
-  const { url, token } = access;
-  // Without an address the first page has been refused already.
-  const at = new URL(path, url ?? undefined);
+  const way = wayOf(access);
   const request = { method: "GET", path } as const;
   let response: Response;
   try {
-    const headers = { ...headersFor(token, request), accept: "text/event-stream, application/problem+json" };
-    response = await fetch(at, { headers, redirect: "error", signal: AbortSignal.any([signal, late]) });
+    const headers = { ...headersFor(access.token, request), accept: "text/event-stream, application/problem+json" };
+    response = await fetchBy(way, path, { headers, redirect: "error", signal: AbortSignal.any([signal, late]) });
   } catch (error) {
-    throw silence(error, { settings: access, request, url: at, isInterrupted: signal.aborted, isLate: late.aborted });
+    throw silence(error, {
+      settings: access,
+      request,
+      url: way.url,
+      isInterrupted: signal.aborted,
+      isLate: late.aborted,
+    });
   }
-  if (!response.ok) throw refusal(response.status, await response.text(), at);
+  if (!response.ok) throw refusal(response.status, await response.text(), way.url);
   return response;
 }

@@ -59,7 +59,7 @@ export const REMEDIES: Record<ErrorCode, string> = {
     "give an https address that the internet can reach; on your own coordinator, REX_ALLOW_INSECURE_WEBHOOKS=true allows others",
   "confirmation-missing": "confirm with the name of what is to be deleted",
   "not-found":
-    "check --url: it must be the coordinator's address without a path; an older coordinator lacks newer commands",
+    "check --url: it must be the coordinator's address, with a path only behind a proxy; an older coordinator lacks newer commands",
   "method-not-allowed": "upgrade the coordinator: it lacks this command",
   "unknown-dataservice": "check --service; `rex create` makes a new dataservice",
   "unknown-member": "`rex ls` shows the members",

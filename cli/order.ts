@@ -25,9 +25,10 @@ export const FORCE: OptionSpec = {
  * Throws a Failure if the coordinator refuses it, or if it fails. Forced commands are expert-level.
  */
 export async function carryOut(session: Session, { words, command, wanted }: Order): Promise<void> {
+  const service = serviceOf(session);
   const isForced = session.state.isForced || ("force" in command && command.force === true);
   if (commandRow(command.command)?.isExpert || isForced) await confirmExpert(session, words);
-  await followOperation(session, await clientOf(session).command(serviceOf(session), command), wanted);
+  await followOperation(session, await clientOf(session).command(service, command), wanted);
 }
 
 /** The `force` field of a command that can be forced; nothing if neither its flag nor the session sets it. */

@@ -1,9 +1,9 @@
 /** What `validate` asks for: fresh checks of all hosts, and the expiry of the coordinator's certificate. */
 import { setTimeout as delay } from "node:timers/promises";
-import { once } from "node:events";
-import { isIP } from "node:net";
-import { connect } from "node:tls";
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
+import { handshake } from "#shared/net/certificates.ts";
+import { isLoopback } from "#shared/net/proxy.ts";
+import { wayTo } from "#shared/net/way.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { Failure } from "./failure.ts";
 import { startProgress } from "./progress.ts";
@@ -67,13 +67,10 @@ export async function certificateFinding(
   nowMs = Date.now(),
 ): Promise<Finding | null> {
   if (url?.protocol !== "https:") return null;
-  const host = url.hostname.replace(/^\[|\]$/g, "");
-  const servername = isIP(host) === 0 ? host : "";
-  // Only the date is read here. The requests of the API check whose certificate it is.
-  const socket = connect({ host, port: Number(url.port || 443), servername, rejectUnauthorized: false });
   try {
-    await once(socket, "secureConnect", { signal: AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)]) });
-    const leftDays = Math.floor((Date.parse(socket.getPeerCertificate().valid_to) - nowMs) / DAY_MS);
+    // Only the date is read here. The requests of the API check whose certificate it is.
+    const { chain } = await handshake(wayTo(url), AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)]));
+    const leftDays = Math.floor((Date.parse(chain[0]?.validTo ?? "") - nowMs) / DAY_MS);
     if (!(leftDays < NEAR_DAYS)) return null;
     return {
       member: null,
@@ -84,7 +81,17 @@ export async function certificateFinding(
   } catch {
     // The coordinator has just answered. What keeps this second connection from it says nothing about its certificate.
     return null;
-  } finally {
-    socket.destroy();
   }
+}
+
+/** The warning for a console on plain http. Each agent warns of its own connection, unless it is of an earlier version. */
+export function plainHttpWarning({ url }: Pick<Settings, "url">): Finding | null {
+  if (url?.protocol !== "http:" || isLoopback(url)) return null;
+  return {
+    member: null,
+    code: "plain-http",
+    detail: `This console reaches ${url.host} by plain http: its token crosses the network in the clear.`,
+    remedy:
+      "Type `rex coordinator setup --tls --apply` on the coordinator's host, which then serves https too. Move consoles and agents one by one: docs/operate/tls.md.",
+  };
 }

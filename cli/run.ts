@@ -3,7 +3,7 @@ import { parseWords, type Parsed } from "./program.ts";
 import { Failure, failure } from "./failure.ts";
 import { renderFailure, renderFailureJson } from "./render/failure.ts";
 import { plain } from "./render/text.ts";
-import type { Screen, Session, SessionState } from "./session.ts";
+import { NoService, onlyService, type Screen, type Session, type SessionState } from "./session.ts";
 import { resolveSettings, type Flags, type Settings } from "./settings.ts";
 
 /** What all commands of one console share. */
@@ -64,7 +64,13 @@ export async function runCommand(
         return settings;
       }),
     };
-    return (await spec.run(call, session)) ?? 0;
+    try {
+      return (await spec.run(call, session)) ?? 0;
+    } catch (error) {
+      if (!(error instanceof NoService)) throw error;
+      const settings = { ...session.settings(), service: await onlyService(session) };
+      return (await spec.run(call, { ...session, settings: () => settings })) ?? 0;
+    }
   } catch (error) {
     return fail({ ...console, flags: merged }, error);
   }

@@ -1,6 +1,6 @@
 /** What a command works with: the coordinator's settings, the screen, and the modes that are switched on. */
 import { createClient, type Client } from "./client.ts";
-import { failure } from "./failure.ts";
+import { Failure } from "./failure.ts";
 import type { Settings } from "./settings.ts";
 
 /** The terminal or pipe in front of the operator. */
@@ -54,12 +54,30 @@ export function clientOf(session: Session): Client {
   return createClient(session.settings(), session.signal);
 }
 
-/** The dataservice that commands apply to. Throws a Failure if none is named. */
+/** No dataservice is named. `runCommand` then looks whether there is only one. */
+export class NoService extends Failure {
+  constructor(known: readonly string[] = []) {
+    const there = known.length === 0 ? "" : `, and there are ${known.join(", ")}`;
+    const remedy = "give --service, REX_SERVICE, or service in ~/.config/rex.toml";
+    super({ code: "usage", detail: `no dataservice is named${there}`, remedy, retryable: false });
+  }
+}
+
+/** The dataservice that commands apply to. Call it before anything is asked or printed: it can make the command begin again. */
 export function serviceOf(session: Session): string {
   const { service } = session.settings();
-  if (service === null)
-    throw failure("usage", "no dataservice is named", "give --service, REX_SERVICE, or service in ~/.config/rex.toml");
+  if (service === null) throw new NoService();
   return service;
+}
+
+/** The only dataservice of the coordinator. Throws a Failure if there are more, or none. */
+export async function onlyService(session: Session): Promise<string> {
+  const { url, token } = session.settings();
+  if (url === null || token === null) throw new NoService();
+  const known = await clientOf(session).dataservices();
+  const [only, second] = known;
+  if (only === undefined || second !== undefined) throw new NoService(known);
+  return only;
 }
 
 /** One machine-readable document, on a line of its own. */

@@ -1,10 +1,12 @@
 /** The coordinator's address and the caller's token: from flags, then the environment, then the configuration file. */
-import { readFileSync, statSync } from "node:fs";
+import { existsSync, readFileSync, statSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { parse } from "smol-toml";
 import { isName, NAME_RULE } from "#shared/domain/names.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
+import { certificatesIn } from "#shared/net/certificates.ts";
+import { addressOf } from "#shared/net/way.ts";
 import { failure } from "./failure.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 
@@ -13,6 +15,7 @@ export interface Flags {
   url?: string;
   token?: string;
   tokenFile?: string;
+  caFile?: string;
   service?: string;
   config?: string;
   /** In seconds. */
@@ -26,6 +29,8 @@ export interface Flags {
 export interface Settings {
   url: URL | null;
   token: string | null;
+  /** The certificates of the CAs that are trusted in place of the public ones, as PEM. */
+  ca?: string | undefined;
   service: string | null;
   /** How long one request may take. */
   requestTimeoutMs: number;
@@ -37,13 +42,20 @@ export interface Settings {
 
 type Environment = Record<string, string | undefined>;
 
+/** `rex coordinator setup --tls` writes it. */
+const HOSTS_FILE = "/etc/interrex/rex.toml";
 const DEFAULT_TIMEOUT_S = 10;
 const DEFAULT_WAIT_S = 120;
 
 /** Resolves the settings; throws a Failure that names the field, its value and the remedy. */
-export function resolveSettings(flags: Flags, environment: Environment): Settings {
+export function resolveSettings(flags: Flags, environment: Environment, hostsFile = HOSTS_FILE): Settings {
   const warnings: string[] = [];
-  const file = readConfig(flags.config, warnings);
+  const url = parseUrl(flags.url ?? nonEmpty(environment["REX_URL"]));
+  const own = join(homedir(), ".config", "rex.toml");
+  const file =
+    flags.config !== undefined || existsSync(own)
+      ? readConfig(flags.config ?? own, warnings)
+      : readHostsConfig(hostsFile, url, warnings);
   const given = (
     flags.token ??
     fromFile(flags.tokenFile, warnings) ??
@@ -60,7 +72,8 @@ export function resolveSettings(flags: Flags, environment: Environment): Setting
     );
   }
   return {
-    url: parseUrl(flags.url ?? nonEmpty(environment["REX_URL"]) ?? file.url),
+    url: url ?? parseUrl(file.url),
+    ca: readCa(flags.caFile ?? nonEmpty(environment["REX_CA_FILE"]) ?? file.ca_file),
     token: token ?? null,
     service: parseService(
       flags.service ?? nonEmpty(environment["REX_SERVICE"]) ?? file.service ?? serviceOfToken(token),
@@ -104,17 +117,32 @@ interface ConfigFile {
   url?: string;
   token?: string;
   token_file?: string;
+  ca_file?: string;
   service?: string;
 }
 
-const CONFIG_KEYS = ["url", "token", "token_file", "service"] as const satisfies (keyof ConfigFile)[];
+const CONFIG_KEYS = ["url", "token", "token_file", "service", "ca_file"] as const satisfies (keyof ConfigFile)[];
 
-/** Reads the configuration file. It must exist only if the operator named it. */
-function readConfig(named: string | undefined, warnings: string[]): ConfigFile {
-  const path = named ?? join(homedir(), ".config", "rex.toml");
-  const text = readText(path, named !== undefined);
-  if (text === null) return {};
-  const table = parseToml(path, text);
+/** The host's file is about one coordinator. Its token goes to no other. */
+function readHostsConfig(path: string, url: URL | null, warnings: string[]): ConfigFile {
+  const file = existsSync(path) ? readConfig(path, warnings) : {};
+  const its = parseUrl(file.url);
+  return url === null || its === null || addressOf(its) === addressOf(url) ? file : {};
+}
+
+function readCa(path: string | undefined): string | undefined {
+  if (path === undefined) return undefined;
+  const certificates = certificatesIn(readText(path));
+  if (certificates.length > 0) return certificates.join("");
+  throw failure(
+    "invalid-configuration",
+    `${path} holds no certificate`,
+    "give --ca-file that of the coordinator's CA, as PEM",
+  );
+}
+
+function readConfig(path: string, warnings: string[]): ConfigFile {
+  const table = parseToml(path, readText(path));
   for (const [key, value] of Object.entries(table)) {
     if (!(CONFIG_KEYS as readonly string[]).includes(key)) {
       throw failure("invalid-configuration", `${path} has an unknown key '${key}'`, `use ${CONFIG_KEYS.join(", ")}`);
@@ -143,7 +171,7 @@ function parseToml(path: string, text: string): Record<string, unknown> {
 
 function fromFile(path: string | undefined, warnings: string[]): string | undefined {
   if (path === undefined) return undefined;
-  const token = nonEmpty(readText(path, true)?.trim());
+  const token = nonEmpty(readText(path).trim());
   if (token !== undefined) warnings.push(...exposed(path));
   return token;
 }
@@ -155,12 +183,11 @@ function exposed(path: string): string[] {
   return [`${path} holds a token and is readable by others: chmod 600 it`];
 }
 
-function readText(path: string, isRequired: boolean): string | null {
+function readText(path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
-    if (code === "ENOENT" && !isRequired) return null;
     throw failure(
       "invalid-configuration",
       `${path} cannot be read (${code ?? "unknown"})`,

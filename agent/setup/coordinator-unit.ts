@@ -1,42 +1,153 @@
-/** The service unit of a self-hosted coordinator. */
+/** The service units of a self-hosted coordinator. */
+import { dirname } from "node:path";
+import type { CertificateFiles, TlsOptions } from "#shared/net/served.ts";
 import type { Host } from "./host.ts";
 import { quoted, text } from "./unit-syntax.ts";
 
 export const COORDINATOR_UNIT = "interrex-coordinator.service";
+/** Reload the coordinator when the operator's certificate changes. */
+export const RENEWAL_PATH = "interrex-coordinator-certificate.path";
+export const RENEWAL_UNIT = "interrex-coordinator-certificate.service";
 export const COORDINATOR_STATE = "/var/lib/interrex-coordinator";
 
+/** How the coordinator is run. */
+export interface Served {
+  port: number;
+  host: string;
+  tls?: TlsOptions | undefined;
+  logFormat?: string | undefined;
+}
+
+const HEAD = [
+  "# Written by `rex coordinator setup`.",
+  "# Changes of your own: `systemctl edit UNIT`; they stay when this file is written again.",
+];
 const FIRST_OPEN_PORT = 1_024;
+/** The unit's account cannot read the operator's files, and `LoadCredential=` is not renewed by a reload. So root copies them. */
+const COPIES: CertificateFiles = {
+  cert: "/run/interrex-coordinator/cert.pem",
+  key: "/run/interrex-coordinator/key.pem",
+};
+/** The comment from which a later setup reads what it need not be told again. */
+const KEPT = "# Setup's options: ";
+
+/** V8 needs memory that is writable and executable. The host's addresses are read over netlink. */
+const SANDBOX = [
+  "ProtectHome=read-only",
+  "PrivateDevices=yes",
+  "ProtectKernelTunables=yes",
+  "ProtectKernelModules=yes",
+  "ProtectKernelLogs=yes",
+  "ProtectControlGroups=yes",
+  "ProtectClock=yes",
+  "ProtectHostname=yes",
+  "ProtectProc=invisible",
+  "RestrictNamespaces=yes",
+  "RestrictRealtime=yes",
+  "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
+  "LockPersonality=yes",
+  "SystemCallArchitectures=native",
+  "SystemCallFilter=~@clock @cpu-emulation @debug @module @mount @obsolete @privileged @raw-io @reboot @swap",
+  "SystemCallErrorNumber=EPERM",
+  "UMask=0077",
+];
+
+/** The arguments of `rex`. */
+export function coordinatorWords({ port, host, tls, logFormat }: Served, files = tls?.files): string[] {
+  return [
+    ["coordinator", "--data", COORDINATOR_STATE],
+    tls ? ["--tls"] : [],
+    files ? ["--tls-cert", files.cert, "--tls-key", files.key] : [],
+    tls && !files && tls.names.length > 0 ? ["--tls-name", tls.names.join(",")] : [],
+    tls?.servesHttp ? ["--http", "on"] : [],
+    logFormat === undefined ? [] : ["--log-format", logFormat],
+    ["--port", String(port), "--host", host],
+  ].flat();
+}
 
 /** systemd creates an account for it, and a directory that belongs to that account. */
-export function coordinatorUnit(host: Host, { port, host: address }: { port: number; host: string }): string {
-  const words = ["coordinator", "--data", COORDINATOR_STATE, "--port", String(port), "--host", address];
+export function coordinatorUnit(host: Host, served: Served): string {
+  const { port, tls, logFormat } = served;
   // Only with this may an account other than root listen there.
   const rights = port < FIRST_OPEN_PORT ? "CAP_NET_BIND_SERVICE" : "";
+  const words = coordinatorWords(served, tls?.files && COPIES);
   return text([
-    "# Written by `rex coordinator setup`.",
-    "# Changes of your own: `systemctl edit UNIT`; they stay when this file is written again.",
+    ...HEAD,
+    ...(tls || logFormat ? [KEPT + JSON.stringify({ tls, logFormat })] : []),
     "[Unit]",
     "Description=Interrex coordinator",
-    "Wants=network-online.target",
+    `Wants=network-online.target${tls?.files ? ` ${RENEWAL_PATH}` : ""}`,
     "After=network-online.target",
     "StartLimitIntervalSec=0",
     "",
     "[Service]",
     `ExecStart=${[host.node, host.rex, ...words].map(quoted).join(" ")}`,
+    ...(tls?.files ? copying(tls.files) : []),
+    ...(tls ? ["ExecReload=/bin/sh -c 'kill -HUP $$MAINPID'"] : []),
+    "SyslogIdentifier=interrex-coordinator",
     "Restart=always",
     "RestartSec=500ms",
     "DynamicUser=yes",
     "StateDirectory=interrex-coordinator",
     "StateDirectoryMode=0700",
     "LimitNOFILE=65536",
-    "ProtectHome=read-only",
-    "PrivateDevices=yes",
-    "ProtectKernelTunables=yes",
-    "ProtectControlGroups=yes",
+    ...SANDBOX,
     `CapabilityBoundingSet=${rights}`,
     `AmbientCapabilities=${rights}`,
     "",
     "[Install]",
     "WantedBy=multi-user.target",
+  ]);
+}
+
+function copying(files: CertificateFiles): string[] {
+  const copies = (["cert", "key"] as const).map(
+    (kind) => `+/usr/bin/install -T -m 0444 ${quoted(files[kind])} ${COPIES[kind]}`,
+  );
+  return [
+    "RuntimeDirectory=interrex-coordinator",
+    "RuntimeDirectoryMode=0700",
+    ...copies.map((line) => `ExecStartPre=${line}`),
+    ...copies.map((line) => `ExecReload=${line}`),
+  ];
+}
+
+/** How the coordinator of a unit that setup has written is run; null for any other text. */
+export function servedBy(unit: string): Served | null {
+  const [, port, host] = /^ExecStart=.* --port (\d+) --host (\S+)$/m.exec(unit) ?? [];
+  if (port === undefined || host === undefined) return null;
+  const kept = unit.split("\n").find((line) => line.startsWith(KEPT));
+  return {
+    port: Number(port),
+    host,
+    ...(kept !== undefined && (JSON.parse(kept.slice(KEPT.length)) as Partial<Served>)),
+  };
+}
+
+/** The directories are watched too, because a renewal often replaces a link. */
+export function renewalPath({ cert, key }: CertificateFiles): string {
+  const watched = new Set([cert, key, dirname(cert), dirname(key)]);
+  return text([
+    ...HEAD,
+    "[Unit]",
+    "Description=Watches the certificate of the Interrex coordinator",
+    "",
+    "[Path]",
+    ...[...watched].map((path) => `PathChanged=${path.replaceAll("%", "%%")}`),
+  ]);
+}
+
+export function renewalUnit(): string {
+  return text([
+    ...HEAD,
+    "[Unit]",
+    "Description=Has the Interrex coordinator load its certificate again",
+    "StartLimitIntervalSec=0",
+    "",
+    "[Service]",
+    "Type=oneshot",
+    "# Certificate and key are written one after the other.",
+    "ExecStart=/bin/sleep 2",
+    `ExecStart=/bin/systemctl try-reload-or-restart ${COORDINATOR_UNIT}`,
   ]);
 }

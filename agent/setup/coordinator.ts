@@ -1,79 +1,116 @@
 /** `rex coordinator setup`: a service unit for a coordinator on this host, under an account of its own. */
 import { once } from "node:events";
 import { lstatSync } from "node:fs";
-import { createServer, isIPv6 } from "node:net";
+import { createServer } from "node:net";
 import { dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { SetupError, systemctl, textOf, unitIs, writeFile, type Change } from "./changes.ts";
+import { hostAndPort } from "#shared/domain/names.ts";
+import { handshake } from "#shared/net/certificates.ts";
+import { isLoopback } from "#shared/net/proxy.ts";
+import { wayTo } from "#shared/net/way.ts";
+import { ownAddresses } from "./address.ts";
+import { deleteFile, SetupError, systemctl, textOf, unitIs, writeFile, type Change, type Task } from "./changes.ts";
+import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorWords } from "./coordinator-choice.ts";
+import { consoleFile } from "./coordinator-console.ts";
+import {
+  COORDINATOR_STATE,
+  COORDINATOR_UNIT,
+  coordinatorUnit,
+  coordinatorWords,
+  RENEWAL_PATH,
+  RENEWAL_UNIT,
+  renewalPath,
+  renewalUnit,
+  servedBy,
+  type Served,
+} from "./coordinator-unit.ts";
 import type { Host } from "./host.ts";
 import type { Plan } from "./setup.ts";
-import { coordinatorUnit, COORDINATOR_STATE, COORDINATOR_UNIT } from "./coordinator-unit.ts";
+
+export type { CoordinatorWords };
 
 const POLL_EVERY_MS = 100;
 const ANSWER_MS = 5_000;
 
-interface Address {
-  port: number;
-  host: string;
-}
-
-export interface CoordinatorWords {
-  typed: Partial<Address>;
-  /** For a first setup. */
-  usual: Address;
-}
-
-export async function planCoordinator(host: Host, { typed, usual }: CoordinatorWords): Promise<Plan> {
+export async function planCoordinator(host: Host, words: CoordinatorWords): Promise<Plan> {
   mustBeReadable([host.node, host.rex]);
   const path = join(host.units, COORDINATOR_UNIT);
-  const before = addressIn(textOf(path) ?? "");
-  // Agents know the present address.
-  const words = { ...(before ?? usual), ...typed };
-  const files = writeFile({ path, content: coordinatorUnit(host, words), mode: 0o644 }, `write ${path}`);
-  const url = `http://${isIPv6(words.host) ? `[${words.host}]` : words.host}:${words.port}`;
+  const before = servedBy(textOf(path) ?? "");
+  const served = chooseServed(words, before, ownAddresses());
+  if (words.isForced !== true) mustNotCutOff(host, before, served);
+  const url = publicUrl(served, ownAddresses());
+  const console = served.tls ? consoleFile(host, url, served.tls) : { changes: [], tasks: [] };
+  const units = [
+    ...renewal(host, served),
+    ...writeFile({ path, content: coordinatorUnit(host, served), mode: 0o644 }, `write ${path}`),
+  ];
   const found = [
     `A coordinator on this host answers at ${url}. It keeps its state in ${COORDINATOR_STATE}.`,
     `The administrator's token stands in ${COORDINATOR_STATE}/secrets.json as soon as it runs.`,
-    "Put TLS in front of it for every other host: tokens travel in headers.",
+    aboutTls(served),
   ];
+  const files = [...units, ...console.changes];
+  const tasks = [...console.tasks, ...advice(served, url)];
   if (!host.hasSystemd) {
-    const line = `${host.node} ${host.rex} coordinator --data ${COORDINATOR_STATE} --port ${words.port} --host ${words.host}`;
+    const line = [host.node, host.rex, ...coordinatorWords(served)].join(" ");
     const why = "No systemd runs here. Have this started with the host, under an account of its own";
-    return { found, changes: files, tasks: [{ why, lines: [line] }] };
+    return { found, changes: files, tasks: [{ why, lines: [line] }, ...tasks] };
   }
-  const service = await running(host, words, { url, before, isChanged: files.length > 0 });
-  return { found, changes: [...files, ...service], tasks: [] };
+  const service = await running(host, served, { url, before, isChanged: units.length > 0 });
+  return { found, changes: [...files, ...service], tasks };
 }
 
-/** Where the coordinator of a unit that setup has written listens. */
-function addressIn(unit: string): Address | null {
-  const [, port, host] = /^ExecStart=.* --port (\d+) --host (\S+)$/m.exec(unit) ?? [];
-  return port === undefined || host === undefined ? null : { port: Number(port), host };
+function aboutTls({ tls }: Served): string {
+  if (!tls) return "Put TLS in front of it for every other host: tokens travel in headers.";
+  return tls.files
+    ? `Its certificate is ${tls.files.cert}, which it loads again when the file changes.`
+    : "Its certificate is signed by a CA of its own, and renews itself. Join lines carry the CA's fingerprint.";
+}
+
+function advice({ tls }: Served, url: string): Task[] {
+  const ending = {
+    why: "Plain http is still served. When every host uses https, end that",
+    lines: ["rex coordinator setup --http off --apply"],
+  };
+  const opening = { why: `Only this host reaches ${url}. For others, add --host ADDRESS`, lines: [] };
+  const tasks = [...(tls?.servesHttp ? [ending] : []), ...(tls && isLoopback(new URL(url)) ? [opening] : [])];
+  return tasks.map(({ why, lines }) => ({ why, lines, isAdvice: true }));
+}
+
+/** The units that watch the operator's certificate. */
+function renewal(host: Host, { tls }: Served): Change[] {
+  const texts = { [RENEWAL_PATH]: tls?.files && renewalPath(tls.files), [RENEWAL_UNIT]: tls?.files && renewalUnit() };
+  return Object.entries(texts).flatMap(([name, content]) => {
+    const path = join(host.units, name);
+    return content ? writeFile({ path, content, mode: 0o644 }, `write ${path}`) : deleteFile(path);
+  });
 }
 
 async function running(
   host: Host,
-  address: Address,
-  { url, before, isChanged }: { url: string; before: Address | null; isChanged: boolean },
+  address: Served,
+  { url, before, isChanged }: { url: string; before: Served | null; isChanged: boolean },
 ): Promise<Change[]> {
   const isEnabled = (await unitIs(host, "is-enabled", COORDINATOR_UNIT)) === "enabled";
   const isActive = (await unitIs(host, "is-active", COORDINATOR_UNIT)) === "active";
   // Between two failed starts systemd also calls it active.
-  if (isEnabled && isActive && !isChanged && (await isHealthy(url))) return [];
+  if (isEnabled && isActive && !isChanged && (await isHealthy(address))) return [];
   if (!isActive || before?.port !== address.port) await mustBeFree(address);
   // The coordinator itself has this port, perhaps at all addresses: only the address can be tried.
   else if (before.host !== address.host) await mustBeFree(address, { port: 0 });
   const apply = async (): Promise<void> => {
+    // The coordinator's start starts it again, for the files that it has then.
+    if (before?.tls?.files) await host.run("systemctl", ["stop", RENEWAL_PATH]);
     await systemctl(host, "daemon-reload");
     await systemctl(host, "enable", COORDINATOR_UNIT);
     await systemctl(host, "restart", COORDINATOR_UNIT);
-    await untilAnswers(host, url);
+    await untilAnswers(host, address, url);
   };
   return [{ what: `enable and ${isActive ? "restart" : "start"} ${COORDINATOR_UNIT}`, details: [], apply }];
 }
 
 /** Another program that answers there would be taken for the coordinator. */
-async function mustBeFree({ host, port }: Address, tried = { port }): Promise<void> {
+async function mustBeFree({ host, port }: Served, tried = { port }): Promise<void> {
   const probe = createServer().listen({ host, ...tried });
   try {
     await once(probe, "listening");
@@ -87,9 +124,9 @@ async function mustBeFree({ host, port }: Address, tried = { port }): Promise<vo
 }
 
 /** systemd calls a service started before the coordinator can answer, and also when it never will. */
-async function untilAnswers(host: Host, url: string): Promise<void> {
+async function untilAnswers(host: Host, served: Served, url: string): Promise<void> {
   const untilMs = performance.now() + host.patienceMs;
-  while (!(await isHealthy(url))) {
+  while (!(await isHealthy(served))) {
     if (performance.now() >= untilMs) {
       throw new SetupError([`no coordinator answers at ${url}: journalctl --unit ${COORDINATOR_UNIT} says why`]);
     }
@@ -97,9 +134,12 @@ async function untilAnswers(host: Host, url: string): Promise<void> {
   }
 }
 
-async function isHealthy(url: string): Promise<boolean> {
+async function isHealthy({ host, port, tls }: Served): Promise<boolean> {
+  const [address, signal] = [hostAndPort(host, port), AbortSignal.timeout(ANSWER_MS)];
   try {
-    const answer = await fetch(`${url}/healthz`, { signal: AbortSignal.timeout(ANSWER_MS) });
+    // With TLS the port opens only after the Worker has answered.
+    if (tls) return (await handshake(wayTo(`https://${address}`, { proxy: "none" }), signal)).chain.length > 0;
+    const answer = await fetch(`http://${address}/healthz`, { signal });
     await answer.body?.cancel();
     return answer.ok;
   } catch {

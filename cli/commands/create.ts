@@ -1,5 +1,6 @@
 import { zLocation } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
+import { hintAtJoin, JOIN, joinerOf } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderCreated } from "../render/lists.ts";
 import type { CreateRequest } from "../client.ts";
@@ -19,7 +20,7 @@ export const CREATE: CommandSpec = {
     "The primary is the member that is writable now, or that becomes the first primary.",
     "Nothing is touched until the agent of every member has reported.",
   ],
-  example: "create alpha --members db1,db2,db3 --primary db1 --routers app1",
+  example: "create alpha --members db1,db2,db3 --primary db1 --routers app1 --join",
   options: [
     { flags: "--members <names>", summary: "the hosts with a database server, between commas", isRequired: true },
     { flags: "--primary <name>", summary: "the first primary", isRequired: true },
@@ -35,12 +36,19 @@ export const CREATE: CommandSpec = {
       summary: `on Cloudflare, near which place the coordinator runs: ${PLACES.join(", ")}`,
     },
     { flags: "--restored", summary: "its members were bootstrapped before, and their coordinator's storage is lost" },
+    { ...JOIN, summary: "print a row `HOST LINE` for each host: its join line, for `rex agent setup --join`" },
   ],
   run: async (call, session) => {
     const wanted = parseCreate(call);
+    const joiner = await joinerOf(call, session);
     const created = await withProgress(session, `creating ${wanted.name}`, clientOf(session).create(wanted));
-    if (session.json) writeJson(session, created);
-    else session.screen.write(renderCreated(created));
+    const tokens = created.tokens.map((each) => ({ ...each, join: joiner?.({ ...each, dataservice: created.name }) }));
+    if (session.json) return writeJson(session, { ...created, tokens });
+    if (joiner) session.screen.note(`DataService '${created.name}' created\n`);
+    session.screen.write(
+      joiner ? tokens.map(({ host, join }) => `${host} ${join}\n`).join("") : renderCreated(created),
+    );
+    hintAtJoin(session, joiner !== null);
   },
 };
 

@@ -1,5 +1,6 @@
 import type { MemberChange } from "#shared/protocol/hosts.ts";
 import { failure, usageFailure } from "../failure.ts";
+import { JOIN, joinerOf, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderConfiguration, renderHostAdded } from "../render/lists.ts";
 import { FORCE, forceOf } from "../order.ts";
@@ -27,6 +28,7 @@ export const MEMBER: CommandSpec = {
   options: [
     { flags: "--priority <n>", summary: "with `add`: its priority" },
     { flags: "--never-primary", summary: "with `add`: it is never to be the primary" },
+    { ...JOIN, summary: `with \`add\`: ${JOIN.summary}` },
     FORCE,
   ],
   next: (before, members) => {
@@ -46,6 +48,7 @@ export const MEMBER: CommandSpec = {
     ) {
       throw usageFailure("--priority and --never-primary belong to `member add`", usageOf(MEMBER));
     }
+    if (deed !== "add" && call.options["join"]) throw usageFailure("--join belongs to `member add`", usageOf(MEMBER));
     if (deed === "ls" && name === undefined) return list(session);
     if (deed === "add" && name !== undefined && more.length === 0)
       return add(session, call, parseName(name, "the member"));
@@ -91,10 +94,11 @@ async function add(session: Session, call: Call, name: string): Promise<void> {
     neverPrimary: call.options["neverPrimary"] === true,
     ...(priority === undefined ? {} : { priority: parsePriority(priority) }),
   };
-  const added = await withProgress(session, `adding ${name}`, clientOf(session).addMember(serviceOf(session), member));
-  if (session.json) return writeJson(session, added);
-  session.screen.note(renderHostAdded(name));
-  session.screen.write(`${added.token}\n`);
+  const dataservice = serviceOf(session);
+  const joiner = await joinerOf(call, session);
+  const added = await withProgress(session, `adding ${name}`, clientOf(session).addMember(dataservice, member));
+  const join = joiner?.({ dataservice, host: name, token: added.token });
+  showAgentToken(session, added, { join, remark: renderHostAdded(name) });
 }
 
 async function remove(session: Session, name: string, isForced: boolean): Promise<void> {

@@ -4,26 +4,22 @@ import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import { deedOf, parseRemove, parseSetup, SETUP_DETAILS, SETUP_OPTIONS, type Deed } from "./agent-setup.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
-import { expectNoOperands, optionText, parseValue } from "./operands.ts";
+import { COORDINATOR_OPTIONS, parseCoordinator, USUAL_ADDRESS, type TypedOptions } from "./coordinator-options.ts";
+import { expectNoOperands, optionText } from "./operands.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
 const SETUP_MODULE = "../../agent/setup/main.ts";
 const COORDINATOR_MODULE = "../coordinator/run.ts";
-const DEFAULT_PORT = 8787;
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
 
 type AgentMain = (argv: { config: string; check: boolean; json: boolean }) => Promise<number>;
 type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Promise<number>;
 type RemoveMain = (how: { apply: boolean; json: boolean }) => Promise<number>;
-interface Address {
-  port: number;
-  host: string;
-}
 type SetupCoordinatorMain = (
-  words: { typed: Partial<Address>; usual: Address },
+  words: { typed: TypedOptions; usual: typeof USUAL_ADDRESS; isForced: boolean },
   how: { apply: boolean; json: boolean },
 ) => Promise<number>;
-type CoordinatorMain = (argv: { data: string; port: number; host: string }) => Promise<number>;
+type CoordinatorMain = (argv: TypedOptions & { data: string }) => Promise<number>;
 
 /** Runs this host's agent. */
 const RUNNING: CommandSpec = {
@@ -88,42 +84,33 @@ export const COORDINATOR: CommandSpec = {
   details: [
     "",
     "setup   shows the service unit that runs it from now on, under an account of its own; with --apply it is installed",
-    "        and started. Its state is in /var/lib/interrex-coordinator then.",
+    "        and started. Its state is in /var/lib/interrex-coordinator then. With --tls, `rex` needs no flags on this host.",
+    "        What you leave out stays as an earlier setup made it.",
   ],
-  example: "rex coordinator --data /var/lib/interrex-coordinator --port 8790",
-  options: [
-    { flags: "--data <dir>", summary: "where it keeps its state" },
-    { flags: "--port <port>", summary: `where it listens (default ${DEFAULT_PORT}; 0: any free one)` },
-    { flags: "--host <address>", summary: "on which address (default 127.0.0.1)" },
-    { flags: "--apply", summary: "setup: do what was shown" },
-  ],
+  example: "rex coordinator setup --tls --apply",
+  options: COORDINATOR_OPTIONS,
   place: "command-line",
   next: (before) => (before.length === 0 ? ["setup"] : []),
   run: async (call, session) => {
     const isSetup = call.operands[0] === "setup";
     expectNoOperands({ ...call, operands: call.operands.slice(Number(isSetup)) }, COORDINATOR);
-    const typed = typedAddress(call);
-    const usual = { port: DEFAULT_PORT, host: "127.0.0.1" };
+    const typed = parseCoordinator(call);
+    const isForced = call.options["force"] === true;
     const isApplied = call.options["apply"] === true;
     if (isSetup) {
       const wrong = typed.port === 0 ? "--port 0" : optionText(call, "data") === undefined ? null : "--data";
       if (wrong !== null) throw failure("usage", `setup takes no ${wrong}`, "leave it out");
       const main = await load<SetupCoordinatorMain>(SETUP_MODULE, "setupCoordinatorMain");
-      return main({ typed, usual }, { apply: isApplied, json: session.json });
+      return main({ typed, usual: USUAL_ADDRESS, isForced }, { apply: isApplied, json: session.json });
     }
-    if (isApplied) throw failure("usage", "--apply belongs to 'coordinator setup'", "leave it out");
+    if (isApplied || isForced) {
+      throw failure("usage", `${isApplied ? "--apply" : "--force"} belongs to 'coordinator setup'`, "leave it out");
+    }
     const data = required(call, "data", COORDINATOR);
     const coordinatorMain = await load<CoordinatorMain>(COORDINATOR_MODULE, "coordinatorMain");
-    return coordinatorMain({ data, ...usual, ...typed });
+    return coordinatorMain({ data, ...USUAL_ADDRESS, ...typed });
   },
 };
-
-function typedAddress(call: Call): Partial<Address> {
-  const [port, host] = [optionText(call, "port"), optionText(call, "host")];
-  const number = port === undefined ? undefined : parseValue("count", port, "--port");
-  if (number !== undefined && number > 65_535) throw failure("usage", `--port is '${number}'`, "give 0 to 65535");
-  return { ...(number !== undefined && { port: number }), ...(host !== undefined && { host }) };
-}
 
 function required(call: Call, option: string, spec: CommandSpec): string {
   const text = optionText(call, option);

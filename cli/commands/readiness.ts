@@ -1,6 +1,6 @@
 /** `why` and `validate`: what a failover would do now, and what would stop or hurt it. */
 import type { Readiness } from "#shared/protocol/readiness.ts";
-import { certificateFinding, freshReadiness } from "../readiness.ts";
+import { certificateFinding, freshReadiness, plainHttpWarning } from "../readiness.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
 import { renderOutlook, renderReadiness } from "../render/problems.ts";
@@ -64,6 +64,8 @@ export const VALIDATE: CommandSpec = {
     ]);
     const findings = certificate === null ? told.findings : [...told.findings, certificate];
     const warnings = (told.warnings ?? [UNCHECKED]).filter(({ check }) => !certificate || check !== CERTIFICATE);
+    const plain = plainHttpWarning(session.settings());
+    if (plain) warnings.push(plain);
     const readiness = { ...told, ready: findings.length === 0, findings, warnings };
     if (session.json) writeJson(session, readiness);
     else session.screen.write(renderReadiness(readiness, session.screen.width()));

@@ -2,10 +2,11 @@ import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { usageFailure } from "../failure.ts";
 import { fetchStatus, untilStatus } from "../status.ts";
+import { JOIN, joinerOf, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderHostAdded } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
+import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";
 
 const ORDERS = ["online", "offline", "drain"] as const;
@@ -26,11 +27,14 @@ export const ROUTER: CommandSpec = {
     "`add` writes the token of the new host's agent to standard output, this once.",
   ],
   example: "router app1 drain",
+  options: [{ ...JOIN, summary: `with \`add\`: ${JOIN.summary}` }],
   next: (before) => (before.length === 0 ? ["ls", "add", "remove"] : before.length === 1 ? ORDERS : []),
   run: (call, session) => {
     const [deed, name, ...more] = call.operands;
+    if (deed !== "add" && call.options["join"]) throw usageFailure("--join belongs to `router add`", usageOf(ROUTER));
     if (deed === "ls" && name === undefined) return list(session);
-    if (deed === "add" && name !== undefined && more.length === 0) return add(session, parseName(name, "the host"));
+    if (deed === "add" && name !== undefined && more.length === 0)
+      return add(session, call, parseName(name, "the host"));
     if (deed === "remove" && name !== undefined && more.length === 0)
       return remove(session, parseName(name, "the host"));
     const order = ORDERS.find((each) => each === name);
@@ -49,11 +53,12 @@ async function list(session: Session): Promise<void> {
   session.screen.write(routers.map((name) => `${name}\n`).join(""));
 }
 
-async function add(session: Session, name: string): Promise<void> {
-  const added = await withProgress(session, `adding ${name}`, clientOf(session).addRouter(serviceOf(session), name));
-  if (session.json) return writeJson(session, added);
-  session.screen.note(renderHostAdded(name));
-  session.screen.write(`${added.token}\n`);
+async function add(session: Session, call: Call, name: string): Promise<void> {
+  const dataservice = serviceOf(session);
+  const joiner = await joinerOf(call, session);
+  const added = await withProgress(session, `adding ${name}`, clientOf(session).addRouter(dataservice, name));
+  const join = joiner?.({ dataservice, host: name, token: added.token });
+  showAgentToken(session, added, { join, remark: renderHostAdded(name) });
 }
 
 async function remove(session: Session, name: string): Promise<void> {

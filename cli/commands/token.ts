@@ -1,5 +1,6 @@
 import type { TokenSpec } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
+import { JOIN, joinerOf, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderToken } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
@@ -24,13 +25,17 @@ export const TOKEN: CommandSpec = {
   options: [
     { flags: "--host <name>", summary: "the host that an agent's token speaks for" },
     { flags: "--label <text>", summary: "whose an operator's or viewer's token is, for the event log" },
+    JOIN,
   ],
   next: ([deed, ...more]) =>
     deed === undefined ? ["create", "ls", "revoke"] : deed === "create" && more.length === 0 ? KINDS : [],
   run: (call, session) => {
     const [deed, word, ...extra] = call.operands;
+    if (word !== "agent" && call.options["join"])
+      throw usageFailure("--join belongs to `token create agent`", usageOf(TOKEN));
     if (deed === "ls" && word === undefined) return list(session);
-    if (deed === "create" && word !== undefined && extra.length === 0) return create(session, parseSpec(call, word));
+    if (deed === "create" && word !== undefined && extra.length === 0)
+      return create(session, call, parseSpec(call, word));
     if (deed === "revoke" && word !== undefined && extra.length === 0)
       return revoke(session, parseId(word, "the token"));
     throw usageFailure(`'${["token", ...call.operands].join(" ")}' is not understood`, usageOf(TOKEN));
@@ -51,14 +56,17 @@ function parseSpec(call: Call, word: string): TokenSpec {
   return { kind, host: parseName(host, "the host") };
 }
 
-async function create(session: Session, spec: TokenSpec): Promise<void> {
-  const created = await withProgress(
-    session,
-    "creating the token",
-    clientOf(session).createToken(serviceOf(session), spec),
-  );
+async function create(session: Session, call: Call, spec: TokenSpec): Promise<void> {
+  const dataservice = serviceOf(session);
+  const joiner = await joinerOf(call, session);
+  const created = await withProgress(session, "creating the token", clientOf(session).createToken(dataservice, spec));
+  const remark = `Token ${created.id} created. It is shown this once:\n`;
+  if (spec.kind === "agent") {
+    const join = joiner?.({ dataservice, host: spec.host, token: created.token });
+    return showAgentToken(session, created, { join, remark });
+  }
   if (session.json) return writeJson(session, created);
-  session.screen.note(`Token ${created.id} created. It is shown this once:\n`);
+  session.screen.note(remark);
   session.screen.write(`${created.token}\n`);
 }
 

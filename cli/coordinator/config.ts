@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { hostname } from "node:os";
+import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 
 export interface ServeOptions {
@@ -13,6 +14,7 @@ export interface ServeOptions {
   place: string;
   /** Lets webhooks use plain HTTP and private addresses. */
   allowInsecureWebhooks: boolean;
+  logFormat?: LogFormat;
 }
 
 /**
@@ -25,7 +27,7 @@ export interface ServeOptions {
  * The configuration also limits which addresses the coordinator can reach. workerd checks the address that a name
  * resolves to; the Worker sees only the name. Spec: HOOK-3
  */
-export function capnpConfig({ host, port, objects, place, allowInsecureWebhooks }: ServeOptions): string {
+export function capnpConfig({ host, port, objects, place, allowInsecureWebhooks, logFormat }: ServeOptions): string {
   const reachable = allowInsecureWebhooks ? '["public", "private"]' : '["public"]';
   const address = hostAndPort(host, port);
   return `using Workerd = import "/workerd/workerd.capnp";
@@ -48,6 +50,7 @@ const main :Workerd.Worker = (
     (name = "COORDINATOR_NAME", text = "coordinator"),
     (name = "PLACE", text = "${place}"),
     (name = "ALLOW_INSECURE_WEBHOOKS", text = "${allowInsecureWebhooks}"),
+    (name = "LOG_FORMAT", text = "${logFormat ?? "off"}"),
     (name = "ADMIN_TOKEN", fromEnvironment = "REX_ADMIN_TOKEN"),
     (name = "SECRET", fromEnvironment = "REX_SECRET"),
   ],
@@ -91,7 +94,7 @@ function hardwareAddresses(): string[] {
 }
 
 /** Empty if the file cannot be read. */
-function textOf(path: string): string {
+export function textOf(path: string): string {
   try {
     return readFileSync(path, "utf8").trim();
   } catch {

@@ -5,9 +5,11 @@
  *   DIR/secrets.json      the administrator's token and the root secret, 0600
  *   DIR/coordinator.json  the process that serves the folder, or did last
  *   DIR/objects/          the dataservices' databases
+ *   DIR/ca.pem            with --tls: the certificate of its own CA, and in ca-key.pem its key
  *
  * If this process is killed with SIGKILL, workerd continues serving, because the primary's lease must not depend on a
  * console. The next start on the folder then names the process that holds it; ending that process ends the coordinator.
+ * With TLS this process holds the port, so the coordinator is then unreachable until it is started again, as systemd does at once.
  */
 import { execFile, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -18,10 +20,16 @@ import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { USER_AGENT } from "#shared/domain/version.ts";
+import type { LogFormat } from "#shared/domain/coordinator-log.ts";
+import type { TlsOptions } from "#shared/net/served.ts";
+import { ServedCertificate } from "./certificate.ts";
+import { openFront, type Front } from "./front.ts";
+import { noteHttpClients } from "./http-clients.ts";
+import { complain, formatFor, logIn } from "./log.ts";
 import { CannotStart, capnpConfig, placeOf } from "./config.ts";
 import { secretsOf, type Secrets } from "./secrets.ts";
 import { makeFolder, makeLock, writeWhole } from "./whole-file.ts";
-import { isLocked, serve, stop, type Serving } from "./workerd.ts";
+import { goAhead, isLocked, serve, stop, type Serving } from "./workerd.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 
 const START_MS = 15_000;
@@ -37,7 +45,13 @@ export interface CoordinatorOptions {
   /** 0: the system chooses a free port. */
   port: number;
   host: string;
+  /** Without it only plain http is served. */
+  tls?: Partial<TlsOptions>;
+  logFormat?: LogFormat;
 }
+
+/** Opens the public port in front of workerd's. */
+type OpenFront = (innerPort: number) => Promise<Front>;
 
 /** Set to "true", it lets webhooks use plain HTTP and private addresses. */
 const ALLOW_INSECURE_WEBHOOKS = "REX_ALLOW_INSECURE_WEBHOOKS";
@@ -45,14 +59,22 @@ const ALLOW_INSECURE_WEBHOOKS = "REX_ALLOW_INSECURE_WEBHOOKS";
 /** Runs a coordinator until a signal ends it. Resolves to the exit status: 0 after a signal, 1 otherwise. */
 export async function coordinatorMain(options: CoordinatorOptions): Promise<number> {
   const folder = resolve(options.data);
-  const signal = signalled();
+  const signal = signalled(options.tls ? ["SIGTERM", "SIGINT"] : ["SIGTERM", "SIGINT", "SIGHUP"]);
+  let certificate: ServedCertificate | null = null;
+  if (options.tls) process.on("SIGHUP", () => certificate?.renew(true));
   try {
     const secrets = await prepare(folder, options);
-    const serving = await start(folder, options, secrets);
-    return await untilEnd(serving.child, folder, signal.asked);
+    const logFormat = formatFor(options.logFormat ?? "text");
+    const { host, port, tls: { files = null, names = [], servesHttp = false } = {} } = options;
+    const tls = { files, names: [...names, host], servesHttp };
+    const served = (certificate = options.tls ? new ServedCertificate(folder, tls, logIn(logFormat)) : null);
+    const onHttp = servesHttp ? noteHttpClients(folder) : null;
+    const open = served && ((innerPort: number) => openFront({ host, port, innerPort, certificate: served, onHttp }));
+    const { child, front } = await start(folder, { host, port, logFormat, open }, secrets);
+    return await untilEnd(child, folder, signal.asked).finally(front?.close);
   } catch (error) {
     if (!(error instanceof CannotStart)) throw error;
-    process.stderr.write(`rex coordinator: ${error.message}\n`);
+    complain(error.message);
     return 1;
   } finally {
     signal.forget();
@@ -71,19 +93,30 @@ async function prepare(folder: string, { host, port }: CoordinatorOptions): Prom
 }
 
 /** Spec: ID-8 */
-async function start(folder: string, { host, port }: CoordinatorOptions, secrets: Secrets): Promise<Serving> {
-  const serving = await serveFromScratch(folder, { host, port }, secrets);
-  const url = `http://${hostAndPort(host, serving.port)}`;
+async function start(
+  folder: string,
+  { host, port, logFormat, open }: { host: string; port: number; logFormat: LogFormat; open: OpenFront | null },
+  secrets: Secrets,
+): Promise<{ child: ChildProcess; front: Front | undefined }> {
+  const inner = open ? { host: "127.0.0.1", port: 0 } : { host, port };
+  const { child, port: innerPort } = await serveFromScratch(folder, { ...inner, logFormat }, secrets);
+  let url = `http://${hostAndPort(inner.host, innerPort)}`;
+  let front: Front | undefined;
   try {
     await mustAnswer(`${url}/healthz`);
-    const content = `${JSON.stringify({ pid: serving.child.pid, url })}\n`;
-    writeWhole(join(folder, "coordinator.json"), content, { isNew: false });
+    front = await open?.(innerPort).catch((error: unknown) => Promise.reject(cannotListen(host, port, error)));
+    if (front) {
+      url = `https://${hostAndPort(host, front.port)}`;
+      goAhead(process);
+    }
+    writeWhole(join(folder, "coordinator.json"), `${JSON.stringify({ pid: child.pid, url })}\n`, { isNew: false });
   } catch (error) {
-    await stop(serving.child);
+    front?.close();
+    await stop(child);
     throw error;
   }
   process.stdout.write(`Coordinator answers at ${url}; data in ${folder}; admin token in ${secrets.adminTokenIn}\n`);
-  return serving;
+  return { child, front };
 }
 
 async function mustAnswer(url: string): Promise<void> {
@@ -102,7 +135,7 @@ async function mustAnswer(url: string): Promise<void> {
 /** Starts workerd with its configuration and the bundle in a temporary folder: it reads both only at its start. */
 async function serveFromScratch(
   folder: string,
-  at: { host: string; port: number },
+  at: { host: string; port: number; logFormat: LogFormat },
   secrets: Secrets,
 ): Promise<Serving> {
   const scratch = mkdtempSync(join(tmpdir(), "rex-coordinator-"));
@@ -128,9 +161,7 @@ async function untilEnd(child: ChildProcess, folder: string, asked: Promise<void
     await stop(child);
     return 0;
   }
-  process.stderr.write(
-    `rex coordinator: workerd ended by itself (${first}); the data in ${folder} is as it last answered: start again\n`,
-  );
+  complain(`workerd ended by itself (${first}); the data in ${folder} is as it last answered: start again`);
   return 1;
 }
 
@@ -154,12 +185,16 @@ async function assertPortFree(host: string, port: number): Promise<void> {
   try {
     await once(probe, "listening");
   } catch (error) {
-    throw new CannotStart(
-      `--host ${host} --port ${port} cannot be listened on (${(error as Error).message}): use another, or 0 for any free port`,
-    );
+    throw cannotListen(host, port, error);
   } finally {
     probe.close();
   }
+}
+
+function cannotListen(host: string, port: number, error: unknown): CannotStart {
+  return new CannotStart(
+    `--host ${host} --port ${port} cannot be listened on (${(error as Error).message}): use another, or 0 for any free port`,
+  );
 }
 
 /** Builds the bundle in a checkout if it is missing or older than the sources. A package contains it. */
@@ -173,8 +208,7 @@ async function ensureBundle(): Promise<void> {
 }
 
 /** Resolves when a signal asks this process to end. */
-function signalled(): { asked: Promise<void>; forget: () => void } {
-  const signals = ["SIGTERM", "SIGINT", "SIGHUP"] as const;
+function signalled(signals: NodeJS.Signals[]): { asked: Promise<void>; forget: () => void } {
   let listener = (): void => {};
   const asked = new Promise<void>((ask) => {
     listener = ask;

@@ -19,7 +19,8 @@ export function renderHelp(commands: readonly CommandSpec[], place: "command-lin
     "Options:",
     ...columns(COMMON_OPTIONS.map(({ flags, summary }) => [flags, summary])),
     "",
-    "The environment: REX_URL, REX_TOKEN, REX_SERVICE; NO_COLOR for no colours. Exit status: 0, or 1 after a failure.",
+    "The environment: REX_URL, REX_TOKEN, REX_SERVICE, REX_CA_FILE; HTTPS_PROXY and NO_PROXY; NO_COLOR for no colours.",
+    "Exit status: 0, or 1 after a failure.",
     "",
   ].join("\n");
 }
@@ -76,8 +77,12 @@ export const COMMON_OPTIONS: readonly OptionSpec[] = [
   { flags: "--url <url>", summary: "the coordinator's address" },
   { flags: "--token <token>", summary: "who asks; others on this host can see it: prefer --token-file" },
   { flags: "--token-file <file>", summary: "a file that holds the token" },
-  { flags: "--service <name>", summary: "the dataservice; without it the one that the token names" },
-  { flags: "--config <file>", summary: "settings: url, token, token_file, service (default ~/.config/rex.toml)" },
+  { flags: "--service <name>", summary: "the dataservice; without it the one that the token names, or the only one" },
+  { flags: "--ca-file <file>", summary: "the certificate of the coordinator's CA, if that is no public one" },
+  {
+    flags: "--config <file>",
+    summary: "url, token, token_file, service, ca_file (default ~/.config/rex.toml, /etc/interrex/rex.toml)",
+  },
   { flags: "--timeout <seconds>", summary: "how long one request may take (default 10; also 500ms, 2min)" },
   { flags: "--wait <seconds>", summary: "how long an operation is followed (default 120)" },
   { flags: "--json", summary: "answers for machines: one document, or one line an event" },

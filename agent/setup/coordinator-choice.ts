@@ -1,0 +1,101 @@
+/** What `rex coordinator setup` makes of its options. What is not typed stays as it is, because agents depend on it. */
+import { isIP } from "node:net";
+import { join } from "node:path";
+import { hostAndPort } from "#shared/domain/names.ts";
+import { HTTP_CLIENTS_FILE, readIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/served.ts";
+import { isInner } from "./address.ts";
+import { SetupError, textOf } from "./changes.ts";
+import { COORDINATOR_STATE, type Served } from "./coordinator-unit.ts";
+import { on, type Host } from "./host.ts";
+
+export interface CoordinatorWords {
+  typed: Partial<Omit<Served, "tls">> & { tls?: Partial<TlsOptions> };
+  /** For a first setup. */
+  usual: { port: number; host: string };
+  /** Allows changes that may cut agents off. */
+  isForced?: boolean;
+}
+
+/** `before`: how the coordinator is run now. `own`: the addresses of this host. */
+export function chooseServed(
+  { typed, usual, isForced }: CoordinatorWords,
+  before: Served | null,
+  own: string[],
+): Served {
+  const { tls: wanted, ...rest } = typed;
+  if (!wanted) return { ...(before ?? usual), ...rest };
+  // Its agents still speak plain http.
+  const present = before?.tls ?? { names: [], files: null, servesHttp: before !== null };
+  const host = typed.host ?? before?.host ?? onlyAddress(own);
+  // Agents may use the earlier names.
+  const kept = isForced === true && wanted.names ? [] : present.names;
+  const names = [...new Set([...(wanted.names ?? []), ...kept])];
+  return { ...(before ?? usual), ...rest, host, tls: { ...present, ...wanted, names } };
+}
+
+function onlyAddress(own: string[]): string {
+  const [only, second] = own;
+  if (only !== undefined && second === undefined) return only;
+  const has = only === undefined ? "no address that other hosts can reach" : `the addresses ${own.join(", ")}`;
+  throw new SetupError([`this host has ${has}: give --host ADDRESS, the one at which the agents reach it`]);
+}
+
+/** The address that the console uses, and so puts into join lines. */
+export function publicUrl({ host, port, tls }: Served, own: string[]): string {
+  if (!tls) return `http://${hostAndPort(host, port)}`;
+  const [named] = tls.names;
+  const address = isWildcard(host) && named === undefined && !tls.files ? onlyAddress(own) : host;
+  return `https://${hostAndPort(tls.files ? nameIn(tls.files, named, address) : (named ?? address), port)}`;
+}
+
+function isWildcard(address: string): boolean {
+  return address === "0.0.0.0" || address === "::";
+}
+
+/** A name that the operator's certificate is valid for. */
+function nameIn(files: CertificateFiles, named: string | undefined, address: string): string {
+  const [own] = chainOf(files);
+  const listed = own?.subjectAltName ?? "";
+  const domains = [...listed.matchAll(/(?:DNS|IP Address):([\w.:-]+)/g)].map(([, name = ""]) => name);
+  const candidates = named === undefined ? [address, ...domains.filter((name) => !isInner(name))] : [named];
+  const fitting = candidates.find((name) => (isIP(name) === 0 ? own?.checkHost(name) : own?.checkIP(name)));
+  if (fitting !== undefined) return fitting;
+  throw new SetupError([
+    `--tls-cert ${files.cert} is for ${listed || "no name"}, not for ${named ?? address}: give --tls-name NAME, by which agents reach this host`,
+  ]);
+}
+
+export function chainOf(files: CertificateFiles): ReturnType<typeof readIdentity>["chain"] {
+  try {
+    return readIdentity(files).chain;
+  } catch (error) {
+    throw new SetupError([(error as Error).message]);
+  }
+}
+
+/** Agents poll every second. */
+const QUIET_MS = 15_000;
+
+/** An agent that is cut off loses its lease, and its primary stops. */
+export function mustNotCutOff(host: Host, before: Served | null, { tls }: Served): void {
+  if (!before || !tls) return;
+  if (before.tls && (before.tls.files === null) !== (tls.files === null)) {
+    throw new SetupError([
+      "--tls-cert: the agents may not trust the new CA: append its certificate to each host's ca_file and restart the agent, then add --force",
+    ]);
+  }
+  if (tls.servesHttp || before.tls?.servesHttp === false) return;
+  const anyway = "To cut them off, add --force";
+  if (!before.tls) {
+    throw new SetupError([`--http off: the agents still use plain http: leave it out, and move them first. ${anyway}`]);
+  }
+  const seen = JSON.parse(textOf(on(host, join(COORDINATOR_STATE, HTTP_CLIENTS_FILE))) || "{}") as Record<
+    string,
+    number
+  >;
+  const recent = Object.keys(seen).filter((address) => Date.now() - (seen[address] ?? 0) < QUIET_MS);
+  if (recent.length === 0) return;
+  throw new SetupError([
+    `--http off: ${recent.join(", ")} sent plain http within the last ${QUIET_MS / 1_000} s: move them to https first. ${anyway}`,
+  ]);
+}

@@ -1,0 +1,39 @@
+/** Lets `rex` on the coordinator's host work without flags: `rex.toml` beside the agent's configuration. */
+import { join } from "node:path";
+import { rootCertificates } from "node:tls";
+import { certificatesIn } from "#shared/net/certificates.ts";
+import { CA_FILE, type TlsOptions } from "#shared/net/served.ts";
+import { SetupError, textOf, writeFile } from "./changes.ts";
+import { chainOf } from "./coordinator-choice.ts";
+import { COORDINATOR_STATE } from "./coordinator-unit.ts";
+import type { Host } from "./host.ts";
+import type { Plan } from "./setup.ts";
+
+const HEAD = "# Written by `rex coordinator setup`. Delete this line to keep changes of your own.";
+
+/** The file holds no secret. The token's file is root's. */
+export function consoleFile(host: Host, url: string, tls: TlsOptions): Pick<Plan, "changes" | "tasks"> {
+  const path = join(host.configuration, "rex.toml");
+  const keys = { url, token_file: join(COORDINATOR_STATE, "secrets.json"), ca_file: caFileOf(tls) };
+  const lines = Object.entries(keys).flatMap(([key, value]) => (value ? [`${key} = ${JSON.stringify(value)}`] : []));
+  const present = textOf(path);
+  if (present === null || present.startsWith(HEAD)) {
+    const content = [HEAD, ...lines, ""].join("\n");
+    return { changes: writeFile({ path, content, mode: 0o644 }, `write ${path}`, lines), tasks: [] };
+  }
+  const why = `${path} is your own. For this coordinator it needs`;
+  return { changes: [], tasks: present.includes(url) ? [] : [{ why, lines, isAdvice: true }] };
+}
+
+/** Null for a public CA. */
+function caFileOf({ files }: TlsOptions): string | null {
+  if (!files) return join(COORDINATOR_STATE, CA_FILE);
+  const chain = chainOf(files);
+  const isSignedBy = (issuers: typeof chain) => (each: (typeof chain)[number]) =>
+    issuers.some((issuer) => each.issuer === issuer.subject && each.verify(issuer.publicKey));
+  if (chain.some(isSignedBy(certificatesIn(rootCertificates.join("\n"))))) return null;
+  if (chain.some((each) => isSignedBy([each])(each))) return files.cert;
+  throw new SetupError([
+    `--tls-cert ${files.cert} leads to no public CA: append the certificates of your CA up to its root, which joining hosts take from there`,
+  ]);
+}

@@ -1,0 +1,85 @@
+/** The options of `rex coordinator` and of its setup. */
+import { isIP } from "node:net";
+import { resolve } from "node:path";
+import type { TlsOptions } from "#shared/net/served.ts";
+import { failure } from "../failure.ts";
+import type { Call, OptionSpec } from "./command.ts";
+import { optionText, parseValue } from "./operands.ts";
+
+export const USUAL_ADDRESS = { port: 8787, host: "127.0.0.1" };
+const LOG_FORMATS = ["text", "json", "off"] as const;
+
+export const COORDINATOR_OPTIONS: OptionSpec[] = [
+  { flags: "--data <dir>", summary: "where it keeps its state" },
+  { flags: "--port <port>", summary: `where it listens (default ${USUAL_ADDRESS.port}; 0: any free one)` },
+  {
+    flags: "--host <address>",
+    summary: "on which address (default 127.0.0.1; for `setup --tls` the host's only outer one)",
+  },
+  { flags: "--tls", summary: "serve https, with a CA of its own. The next four options imply it" },
+  { flags: "--tls-name <names>", summary: "more names for its certificate, between commas; join lines get the first" },
+  { flags: "--tls-cert <file>", summary: "your own certificate and its chain, as PEM; `none` returns to its own CA" },
+  { flags: "--tls-key <file>", summary: "the key of that certificate" },
+  {
+    flags: "--http <switch>",
+    summary: "on or off: whether the port also serves plain http, while hosts move to https",
+  },
+  { flags: "--log-format <format>", summary: "events on standard error: text (default), json or off" },
+  { flags: "--force", summary: "setup: although agents may be cut off" },
+  { flags: "--apply", summary: "setup: do what was shown" },
+];
+
+/** Only what was typed. */
+export interface TypedOptions {
+  port?: number;
+  host?: string;
+  tls?: Partial<TlsOptions>;
+  logFormat?: (typeof LOG_FORMATS)[number];
+}
+
+export function parseCoordinator(call: Call): TypedOptions {
+  const [port, host, format] = ["port", "host", "logFormat"].map((option) => optionText(call, option));
+  const number = port === undefined ? undefined : parseValue("count", port, "--port");
+  if (number !== undefined && number > 65_535) throw failure("usage", `--port is '${number}'`, "give 0 to 65535");
+  const logFormat = LOG_FORMATS.find((each) => each === format?.toLowerCase());
+  if (format !== undefined && !logFormat) {
+    throw failure("usage", `--log-format is '${format}'`, `give one of ${LOG_FORMATS.join(", ")}`);
+  }
+  const tls = parseTls(call);
+  return {
+    ...(number !== undefined && { port: number }),
+    ...(host !== undefined && { host }),
+    ...((call.options["tls"] === true || Object.keys(tls).length > 0) && { tls }),
+    ...(logFormat && { logFormat }),
+  };
+}
+
+function parseTls(call: Call): Partial<TlsOptions> {
+  const [names, cert, key, http] = ["tlsName", "tlsCert", "tlsKey", "http"].map((option) => optionText(call, option));
+  if ((cert === undefined || cert === "none") !== (key === undefined)) {
+    throw failure(
+      "usage",
+      `${key === undefined ? "--tls-key" : "--tls-cert"} is missing`,
+      "give both files, or neither",
+    );
+  }
+  return {
+    ...(names !== undefined && {
+      names: names
+        .split(/[\s,]+/)
+        .filter(Boolean)
+        .map(parseServerName),
+    }),
+    ...(cert !== undefined && { files: key === undefined ? null : { cert: resolve(cert), key: resolve(key) } }),
+    ...(http !== undefined && { servesHttp: parseValue("boolean", http, "--http") }),
+  };
+}
+
+function parseServerName(text: string): string {
+  if (isIP(text) > 0 || /^(?=.{1,253}$)[\w-]+(\.[\w-]+)*$/.test(text)) return text.toLowerCase();
+  throw failure(
+    "usage",
+    `a name in --tls-name is '${text}'`,
+    "give host names or addresses, without https:// or a port",
+  );
+}

@@ -1,0 +1,56 @@
+/** The certificate that the coordinator shows, and its renewal. Open connections are not affected by one. */
+import { createSecureContext, type SecureContext } from "node:tls";
+import { readIdentity, type Identity, type TlsOptions } from "#shared/net/served.ts";
+import { authorityOf, issueIdentity } from "./authority.ts";
+import { CannotStart } from "./config.ts";
+import type { Log } from "./log.ts";
+
+const READ_FILES_EVERY_MS = 10_000;
+/** Far sooner than it expires: a new address of the host, or a clock that was set, is followed too. */
+const ISSUE_EVERY_MS = 3_600_000;
+
+export class ServedCertificate {
+  readonly #load: () => Identity;
+  readonly #log: Log;
+  readonly #isOwn: boolean;
+  #identity: Identity;
+  #complaint = "";
+  context: SecureContext;
+
+  /** Throws `CannotStart`. */
+  constructor(folder: string, { files, names }: TlsOptions, log: Log) {
+    if (files) this.#load = () => readIdentity(files);
+    else this.#load = issueIdentity.bind(null, authorityOf(folder), names);
+    this.#log = log;
+    this.#isOwn = files === null;
+    try {
+      this.#identity = this.#load();
+    } catch (error) {
+      throw new CannotStart((error as Error).message);
+    }
+    this.context = createSecureContext(this.#identity);
+    setInterval(() => this.renew(false), this.#isOwn ? ISSUE_EVERY_MS : READ_FILES_EVERY_MS).unref();
+  }
+
+  /** Keeps the present certificate if the new one cannot be used. */
+  renew(isAsked: boolean): void {
+    try {
+      const next = this.#load();
+      const isNews = isAsked || (!this.#isOwn && next.cert !== this.#identity.cert);
+      if (!isValid(next) && isValid(this.#identity)) {
+        throw new Error(`the new one is valid only from ${next.chain[0]?.validFrom} to ${next.chain[0]?.validTo}`);
+      }
+      if (next.cert !== this.#identity.cert) this.context = createSecureContext(next);
+      [this.#identity, this.#complaint] = [next, ""];
+      if (isNews) this.#log("info", `The certificate was loaded. It is valid until ${next.chain[0]?.validTo}.`);
+    } catch (error) {
+      const { message } = error as Error;
+      if (isAsked || message !== this.#complaint) this.#log("error", `The old certificate stays in use: ${message}.`);
+      this.#complaint = message;
+    }
+  }
+}
+
+function isValid({ chain: [own] }: Identity): boolean {
+  return own !== undefined && Date.parse(own.validFrom) <= Date.now() && Date.now() < Date.parse(own.validTo);
+}

@@ -1,0 +1,91 @@
+/**
+ * Terminates TLS in front of workerd, which could change its certificate only by a restart. The first byte of a connection tells TLS
+ * from plain http, so one port serves both while hosts move over, and a peer's tunnel leads to the right place for either.
+ */
+import { once } from "node:events";
+import { connect, createServer, type AddressInfo, type Socket } from "node:net";
+import { TLSSocket, type SecureContext } from "node:tls";
+import { problem } from "#shared/protocol/errors.ts";
+
+const TLS_HANDSHAKE = 0x16;
+/** For the first byte and the handshake together. */
+const HANDSHAKE_TIMEOUT_MS = 10_000;
+const KEEP_ALIVE_MS = 60_000;
+
+export interface FrontOptions {
+  host: string;
+  port: number;
+  /** Where workerd listens, on 127.0.0.1. */
+  innerPort: number;
+  certificate: { readonly context: SecureContext };
+  /** Hears the sender of all plain http. Null: that is refused. */
+  onHttp: ((address: string) => void) | null;
+}
+
+export interface Front {
+  port: number;
+  close: () => void;
+}
+
+/** Rejects if it cannot listen. */
+export async function openFront(options: FrontOptions): Promise<Front> {
+  const open = new Set<Socket>();
+  const listening = { noDelay: true, allowHalfOpen: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
+  const server = createServer(listening, (socket) => {
+    open.add(socket);
+    socket.on("close", () => open.delete(socket));
+    admit(socket, options);
+  });
+  await once(server.listen({ host: options.host, port: options.port }), "listening");
+  // A connection that cannot be accepted, for lack of descriptors, must not end the coordinator.
+  server.on("error", () => {});
+  const close = (): void => {
+    server.close();
+    for (const socket of open) socket.destroy();
+  };
+  return { port: (server.address() as AddressInfo).port, close };
+}
+
+function admit(socket: Socket, { innerPort, certificate, onHttp }: FrontOptions): void {
+  const deadline = setTimeout(() => socket.destroy(), HANDSHAKE_TIMEOUT_MS);
+  socket.on("error", () => {}).on("close", () => clearTimeout(deadline));
+  const carry = (client: Socket): void => {
+    clearTimeout(deadline);
+    pass(client, innerPort);
+  };
+  socket.once("readable", () => {
+    const first = socket.read() as Buffer | null;
+    if (first === null) return void socket.destroy();
+    socket.unshift(first);
+    if (first[0] === TLS_HANDSHAKE) {
+      const secured = new TLSSocket(socket, { isServer: true, secureContext: certificate.context });
+      secured.on("error", () => secured.destroy()).once("secure", () => carry(secured));
+    } else if (onHttp) {
+      carry(socket);
+      const address = socket.remoteAddress?.replace(/^::ffff:/, "") ?? "";
+      socket.on("data", () => onHttp(address));
+    } else {
+      socket.resume().end(REFUSAL);
+    }
+  });
+}
+
+/** What workerd has sent is still delivered when it closes. */
+function pass(client: Socket, port: number): void {
+  const inner = connect({ host: "127.0.0.1", port, noDelay: true });
+  inner.on("error", () => client.destroy()).on("end", () => client.destroySoon());
+  client.on("close", () => inner.destroy());
+  client.pipe(inner).pipe(client);
+}
+
+const BODY = JSON.stringify(
+  problem("invalid-request", "this coordinator speaks only TLS: write `https://` in its address"),
+);
+const REFUSAL = [
+  "HTTP/1.1 400 Bad Request",
+  "Content-Type: application/problem+json",
+  `Content-Length: ${BODY.length}`,
+  "Connection: close",
+  "",
+  BODY,
+].join("\r\n");

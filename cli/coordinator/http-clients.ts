@@ -1,0 +1,32 @@
+/** Notes who still sends plain http, so that `rex coordinator setup --http off` cuts nobody off. */
+import { renameSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { HTTP_CLIENTS_FILE } from "#shared/net/served.ts";
+
+const WRITE_EVERY_MS = 2_000;
+const MAX_CLIENTS = 200;
+
+/** Returns the function that hears of each sender. */
+export function noteHttpClients(folder: string): (address: string) => void {
+  const path = join(folder, HTTP_CLIENTS_FILE);
+  const seen = new Map<string, number>();
+  let timer: NodeJS.Timeout | null = null;
+  const write = (): void => {
+    timer = null;
+    try {
+      // Not synced: every request passes through this thread, and the note is worthless after a crash.
+      writeFileSync(`${path}.new`, JSON.stringify(Object.fromEntries(seen)), { mode: 0o600 });
+      renameSync(`${path}.new`, path);
+    } catch {
+      // A full disk is reported by what needs it more.
+    }
+  };
+  return (address) => {
+    const isNew = !seen.delete(address);
+    seen.set(address, Date.now());
+    const [oldest = ""] = seen.keys();
+    if (seen.size > MAX_CLIENTS) seen.delete(oldest);
+    if (isNew && seen.size === 1) write();
+    else timer ??= setTimeout(write, WRITE_EVERY_MS).unref();
+  };
+}

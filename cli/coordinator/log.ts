@@ -1,0 +1,25 @@
+/** The log of `rex coordinator`. It goes to standard error, because scripts read the address from standard output. */
+import { fstatSync } from "node:fs";
+import { logLine, type LogFormat, type LogLevel } from "#shared/domain/coordinator-log.ts";
+
+export type Log = (level: LogLevel, text: string) => void;
+
+/** Sentences get priorities if standard error is systemd's journal. */
+export function formatFor(wanted: LogFormat): LogFormat {
+  if (wanted !== "text") return wanted;
+  const { dev, ino } = fstatSync(2);
+  return process.env["JOURNAL_STREAM"] === `${dev}:${ino}` ? "journal" : "text";
+}
+
+/** Says why the coordinator ends, in the same words whatever the format. */
+export function complain(why: string): void {
+  const text = `rex coordinator: ${why}`;
+  const isJournal = formatFor("text") === "journal";
+  process.stderr.write(`${isJournal ? logLine("journal", { level: "error", wallMs: 0, text }) : text}\n`);
+}
+
+export function logIn(format: LogFormat): Log {
+  // A reader that has gone must not end the coordinator.
+  process.stderr.on("error", () => {});
+  return (level, text) => void process.stderr.write(`${logLine(format, { level, wallMs: Date.now(), text })}\n`);
+}
