@@ -125,7 +125,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     });
     const log = { store: this.#store, persisted: () => ctx.storage.sync() };
     this.#streams = new EventStreams(log);
-    this.#printer = new EventPrinter({ ...log, format: env.LOG_FORMAT ?? "off", dataservice: ctx.id.name ?? "?" });
+    this.#printer = new EventPrinter({ ...log, format: env.LOG_FORMAT ?? "off", name: () => this.#dataservice?.name });
     this.#macs = macsOf(env.SECRET);
     this.#answered = new AnsweredRequests(ctx.storage.sql, sealOf(env.SECRET));
     this.#rights = new Rights({

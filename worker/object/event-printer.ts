@@ -45,7 +45,8 @@ const MAX_AT_ONCE = 1_000;
 
 interface PrinterOptions {
   format: LogFormat;
-  dataservice: string;
+  /** Of the dataservice; undefined when it has been deleted. */
+  name: () => string | undefined;
   store: Store;
   /** Resolves when everything that was written so far is on disk. */
   persisted: () => Promise<void>;
@@ -77,15 +78,16 @@ export class EventPrinter {
   }
 
   #linesOf(stored: StoredEvent): string[] {
-    const { format, dataservice } = this.#options;
+    const { format, name } = this.#options;
     const { id, wallMs, kind, data, text, topic, isInternal } = eventLine(stored);
     if (text === undefined || isInternal === true) return [];
     const level = levelOf(stored.event) ?? (topic === "members" ? "info" : "notice");
-    return [logLine(format, { level, wallMs, text, event: { dataservice, id, kind, data } })];
+    return [logLine(format, { level, wallMs, text, event: { dataservice: name() ?? "deleted", id, kind, data } })];
   }
 }
 
 function levelOf(event: LoggedEvent): LogLevel | null {
   if (ERRORS.has(event.kind)) return "error";
+  if (event.kind === "failover-started" && event.cause === "switch") return null;
   return WARNINGS.has(event.kind) || (event.kind === "datasource-changed" && event.to === "failed") ? "warn" : null;
 }
