@@ -1,9 +1,14 @@
 /** Makes an unused server a replica, by the copy that `provision` makes. */
+import { chmodSync, chownSync, mkdirSync, realpathSync, renameSync, statSync } from "node:fs";
+import { dirname } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import { pino } from "pino";
 import { copyLeftMs, copyText, type CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { always, type Engine, type EngineOutcome } from "../engine/engine.ts";
 import { Deadline } from "../os/deadline.ts";
+import { serverProcesses, signal } from "../os/processes.ts";
+import { isEmptyDirectory } from "./unit-files.ts";
 import { SetupError, systemctl, type Change } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
@@ -35,20 +40,20 @@ export function copyPrimary(host: Host, { found, values, token }: Copying, repor
     if (!primary) throw new SetupError(["the dataservice has no primary just now: type this again"]);
     const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
     const release = await software.holdLog(config, primary);
+    await setAside(host, found, unit).catch(async (error: unknown) => {
+      await release();
+      throw error;
+    });
     const engine = await engineForCopy(config, view, pino({ level: "silent" }));
     const cancel = (): void => engine.cancelCopy();
     for (const name of ENDING) process.on(name, cancel);
     try {
-      if (unit !== null) await systemctl(host, "stop", unit);
-      await must("the unused server does not stop", engine.fence(ORDERLY_STOP));
       await must(
         "the copy has failed",
         engine.provision(primary, STEP_MS, { mayReplace: always, onProgress: teller(host) }),
       );
     } catch (error) {
       await Promise.all([release(), engine.close()]);
-      // Only a server that runs shows that it is unused.
-      if (unit !== null && found.server.mainProcess !== null) await host.run("systemctl", ["start", unit]);
       throw error;
     } finally {
       for (const name of ENDING) process.off(name, cancel);
@@ -58,8 +63,29 @@ export function copyPrimary(host: Host, { found, values, token }: Copying, repor
     // Until the bootstrap its package runs it.
     if (unit !== null) await systemctl(host, "start", unit);
   };
-  const details = [`what is there now stays beside it, as ${dataDirectory}.replaced-TIME`];
+  const details = isEmptyDirectory(host, dataDirectory) ? [] : [`the unused one stays beside it, as ${dataDirectory}.unused-TIME: delete that when you like`];
   return { what: `copy the primary into ${dataDirectory}, and start it as a replica`, details, apply };
+}
+
+/** Leaves an empty directory: a copy replaces no server of another system, and an interrupted one is simply made again. */
+async function setAside(host: Host, found: FoundServer, unit: string | null): Promise<void> {
+  const { dataDirectory, mainProcess } = found.server;
+  if (isEmptyDirectory(host, dataDirectory)) return;
+  const software = softwareOf(found.server);
+  // The primary may have been waited for.
+  if (!(await software.isUnused(host, found))) throw new SetupError([`${dataDirectory} is in use by now, and stays`]);
+  const directory = realpathSync(dataDirectory);
+  const { uid, gid, mode, dev } = statSync(directory);
+  if (dev !== statSync(dirname(directory)).dev)
+    throw new SetupError([`${directory} is a mount point, and a copy takes the place of the directory itself: give the server a directory below it`]);
+  if (unit !== null) await systemctl(host, "stop", unit);
+  else if (mainProcess !== null) signal(mainProcess, `SIG${software.stopSignal}`);
+  for (const deadline = new Deadline(STEP_MS); serverProcesses(directory).length > 0; await pause(100))
+    if (deadline.isOver) throw new SetupError([`the server of ${directory} does not stop: stop it, and empty the directory`]);
+  renameSync(directory, `${directory}.unused-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`);
+  mkdirSync(directory);
+  chownSync(directory, uid, gid);
+  chmodSync(directory, mode);
 }
 
 const ENDING = ["SIGINT", "SIGTERM", "SIGHUP"] as const;

@@ -2,7 +2,15 @@
 import { existsSync } from "node:fs";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
-import { deedOf, parseRemove, parseSetup, SETUP_DETAILS, SETUP_OPTIONS, type Deed } from "./agent-setup.ts";
+import {
+  deedOf,
+  parseRemove,
+  parseSetup,
+  serviceVerbOf,
+  SETUP_DETAILS,
+  SETUP_OPTIONS,
+  type Deed,
+} from "./agent-setup.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { COORDINATOR_OPTIONS, parseCoordinator, USUAL_ADDRESS, type TypedOptions } from "./coordinator-options.ts";
 import { expectNoOperands, optionText } from "./operands.ts";
@@ -14,6 +22,7 @@ const USUAL_CONFIG = "/etc/interrex/agent.toml";
 
 type AgentMain = (argv: { config: string; check: boolean; json: boolean }) => Promise<number>;
 type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Promise<number>;
+type ServiceMain = (verb: string) => Promise<number>;
 type RemoveMain = (how: { apply: boolean; json: boolean }) => Promise<number>;
 type SetupCoordinatorMain = (
   words: { typed: TypedOptions; usual: typeof USUAL_ADDRESS; isForced: boolean },
@@ -47,11 +56,12 @@ export const AGENT: CommandSpec = {
   operands: "[setup | remove]",
   summary: "set up, run or remove this host's agent",
   details: SETUP_DETAILS,
-  example:
-    "rex agent setup --dataservice alpha --host db1 --coordinator https://interrex.example.com --token-file token",
+  example: "rex agent setup --join --apply",
   options: [...RUNNING.options, ...SETUP_OPTIONS],
   next: (before) => (before.length === 0 ? ["setup", "remove"] : []),
   run: (call, session) => {
+    const verb = serviceVerbOf(call);
+    if (verb !== null) return load<ServiceMain>(SETUP_MODULE, "serviceMain").then((main) => main(verb));
     const deed = deedOf(call);
     return deed === null ? RUNNING.run(call, session) : arrange(deed, call, session);
   },

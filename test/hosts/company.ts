@@ -32,6 +32,8 @@ export class Company {
   /** The packages lie in root's home on every host. */
   async powerOn(): Promise<void> {
     const words = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", this.hosts.share];
+    // The Node that runs the tests may need libraries of its own.
+    words.push("--node", process.env["npm_node_execpath"] ?? process.execPath);
     await promisify(execFile)("npm", words, { cwd: ROOT, timeout: 300_000 });
     await this.hosts.powerOn();
     for (const host of this.hosts.all) {

@@ -279,8 +279,8 @@ describe("a host of Debian's MariaDB", () => {
 
   test("must say what an empty directory is for where PostgreSQL is installed, too", async () => {
     host.put("/usr/lib/postgresql/15/bin/postgres", "");
-    mkdirSync(join(host.root, DATA), { recursive: true });
-    expect(await setupMain(words({ dataDirectory: DATA }), APPLY, host)).toBe(1);
+    mkdirSync(join(host.root, "/srv/data"), { recursive: true });
+    expect(await setupMain(words({ dataDirectory: "/srv/data" }), APPLY, host)).toBe(1);
     expect(said()).toContain("--engine mariadb");
   });
 

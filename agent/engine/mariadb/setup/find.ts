@@ -19,7 +19,7 @@ export async function packagedServers(host: Host): Promise<LocalServer[]> {
   if (text === "" || binDirectory === null) return [];
   const options = await optionsInFiles(host, binDirectory, defaultsFileIn(text));
   const dataDirectory = directoryIn(options);
-  const server = isTheServers(host, dataDirectory) ? serverOf(host, dataDirectory) : null;
+  const server = serverAt(host, dataDirectory);
   return server === null ? [] : [{ ...server, starter: { kind: "unit", unit: UNIT } }];
 }
 
