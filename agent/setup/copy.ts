@@ -63,7 +63,9 @@ export function copyPrimary(host: Host, { found, values, token }: Copying, repor
     // Until the bootstrap its package runs it.
     if (unit !== null) await systemctl(host, "start", unit);
   };
-  const details = isEmptyDirectory(host, dataDirectory) ? [] : [`the unused one stays beside it, as ${dataDirectory}.unused-TIME: delete that when you like`];
+  const details = isEmptyDirectory(host, dataDirectory)
+    ? []
+    : [`the unused one stays beside it, as ${dataDirectory}.unused-TIME: delete that when you like`];
   return { what: `copy the primary into ${dataDirectory}, and start it as a replica`, details, apply };
 }
 
@@ -77,11 +79,14 @@ async function setAside(host: Host, found: FoundServer, unit: string | null): Pr
   const directory = realpathSync(dataDirectory);
   const { uid, gid, mode, dev } = statSync(directory);
   if (dev !== statSync(dirname(directory)).dev)
-    throw new SetupError([`${directory} is a mount point, and a copy takes the place of the directory itself: give the server a directory below it`]);
+    throw new SetupError([
+      `${directory} is a mount point, and a copy takes the place of the directory itself: give the server a directory below it`,
+    ]);
   if (unit !== null) await systemctl(host, "stop", unit);
   else if (mainProcess !== null) signal(mainProcess, `SIG${software.stopSignal}`);
   for (const deadline = new Deadline(STEP_MS); serverProcesses(directory).length > 0; await pause(100))
-    if (deadline.isOver) throw new SetupError([`the server of ${directory} does not stop: stop it, and empty the directory`]);
+    if (deadline.isOver)
+      throw new SetupError([`the server of ${directory} does not stop: stop it, and empty the directory`]);
   renameSync(directory, `${directory}.unused-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`);
   mkdirSync(directory);
   chownSync(directory, uid, gid);

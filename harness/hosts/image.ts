@@ -1,12 +1,14 @@
 /** The root file system of the test hosts: Debian 13 with systemd, made once and kept in the cache. */
 import { execFileSync } from "node:child_process";
-import { copyFileSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fetchOnce, runShown } from "../fetch/cache.mjs";
 
 const INSTALLED = "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables";
 /** These lie in apt's cache, so that hosts without a way out can install them. */
 const CACHED = "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server";
+
+const LISTS = "var/lib/apt/lists";
 
 export const ENVIRONMENT = {
   PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
@@ -38,9 +40,25 @@ function makeImage(root: string): void {
   writeFileSync(join(root, "etc/apt/apt.conf.d/50small"), 'APT::Install-Recommends "false";\n');
   inside(`apt-get update -qq && apt-get install -y -qq ${INSTALLED} && apt-get clean`);
   inside(`apt-get install -y -qq --download-only ${CACHED}`);
+  keepOwnPackages(root);
+  inside("apt-cache gencaches");
   inside("systemctl mask apt-daily.timer apt-daily-upgrade.timer console-getty.service");
   for (const path of [noServices, join(root, "var/lib/dbus/machine-id")]) rmSync(path, { force: true });
   writeFileSync(join(root, "etc/resolv.conf"), "");
+}
+
+/** Every `apt-get` of every host would read the whole of Debian's index, for seconds. */
+function keepOwnPackages(root: string): void {
+  const stanzasOf = (path: string): string[] => readFileSync(join(root, path), "utf8").split("\n\n");
+  const nameOf = (stanza: string): string => /^Package: (\S+)/.exec(stanza)?.[1] ?? "";
+  const cached = readdirSync(join(root, "var/cache/apt/archives")).map((file) => file.split("_")[0]);
+  const own = new Set([...cached, ...stanzasOf("var/lib/dpkg/status").map(nameOf)]);
+  for (const file of readdirSync(join(root, LISTS))) {
+    if (file.includes("_Translation-")) rmSync(join(root, LISTS, file));
+    if (!file.endsWith("_Packages")) continue;
+    const kept = stanzasOf(join(LISTS, file)).filter((stanza) => own.has(nameOf(stanza)));
+    writeFileSync(join(root, LISTS, file), kept.join("\n\n"));
+  }
 }
 
 /** The mirror that this machine's apt uses; none leaves the choice to debootstrap. */

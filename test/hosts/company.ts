@@ -20,6 +20,8 @@ export class Company {
   readonly engine: Engine;
   /** What was typed from the manual, by host. */
   readonly typed: Partial<Record<HostName, string[]>> = {};
+  /** Whether all members have been ONLINE. */
+  isInstalled = false;
   /** What `rex create --join` has printed. */
   #lines = "";
   #writer: ChildProcess | null = null;
@@ -76,6 +78,7 @@ export class Company {
       const { datasources, problems, operation } = await this.status();
       const hostOf = (role: string) => this.at[datasources.find((each) => each.role === role)?.member as HostName];
       const isWell = datasources.every(({ state }) => state === "online") && problems.length === 0 && !operation;
+      this.isInstalled ||= isWell;
       return isWell
         ? { found: { primary: hostOf("primary"), replica: hostOf("replica") } }
         : { missing: await this.evidence() };

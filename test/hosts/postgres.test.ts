@@ -13,18 +13,4 @@ story("postgres", (get) => {
     await company.shows(replica, `! ${login}`, /pg_hba.conf rejects/);
     expect(await replica.type("pg_lsclusters")).toContain("online");
   });
-
-  test("a primary whose host has lost its power is recovered", async () => {
-    const company = get();
-    await company.rex("set durability sync 1");
-    const { primary } = await company.settled();
-    await company.losesNothing("power off, with sync 1", async () => {
-      await primary.powerOff();
-      await company.shows(company.at.mon1, "rex ls", /FAILED-OVER-TO/);
-    });
-    await primary.powerOn();
-    await company.shows(company.at.mon1, `rex members`, new RegExp(`${primary.name}\\(ONLINE`));
-    await company.rex(`datasource ${primary.name} recover`);
-    await company.settled();
-  });
 });

@@ -17,7 +17,7 @@ const ENGINES = {
   },
 };
 
-/** Declares tests that share five hosts. After the first failure the others are skipped. */
+/** Declares tests that share five hosts. Once the dataservice does not settle, the others are skipped. */
 export function onHosts(title: string, engine: Engine, declare: (company: () => Company) => void): void {
   const why = whyNoHosts();
   describe.skipIf(why !== null)(why === null ? title : `${title} (no test hosts: ${why})`, () => {
@@ -34,8 +34,13 @@ export function onHosts(title: string, engine: Engine, declare: (company: () => 
     beforeEach(({ skip, onTestFailed }) => {
       skip(hasFailed, "an earlier step has failed");
       onTestFailed(async () => {
-        hasFailed = true;
         process.stdout.write(`${await company.evidence()}\n${await company.journals()}`);
+        hasFailed =
+          !company.isInstalled ||
+          (await company.settled().then(
+            () => false,
+            () => true,
+          ));
       });
     });
     declare(() => company);
@@ -73,7 +78,9 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
       expect((await company.settled()).primary.name).toBe("db1");
       expect(await company.moves()).toEqual(["failover succeeded", "switch succeeded"]);
       expect(await company.at.db1.type("systemctl is-system-running")).toBe("running\n");
-      expect(await company.at.mon1.type("journalctl -u interrex-coordinator -o cat")).toMatch(/fail.?over/i);
+      expect(await company.at.mon1.type("journalctl -u interrex-coordinator -o cat")).toMatch(
+        /replaced db1 as the primary/,
+      );
     });
 
     // Spec: SERVICE-1, SERVICE-2
@@ -140,6 +147,20 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
     });
 
     more(get);
+
+    test("a primary whose host has lost its power is recovered", async () => {
+      const company = get();
+      await company.rex("set durability sync 1");
+      const { primary } = await company.settled();
+      await company.losesNothing("power off, with sync 1", async () => {
+        await primary.powerOff();
+        await company.shows(company.at.mon1, "rex ls", /FAILED-OVER-TO/);
+      });
+      await primary.powerOn();
+      await company.shows(company.at.mon1, `rex members`, new RegExp(`${primary.name}\\(ONLINE`));
+      await company.rex(`datasource ${primary.name} recover`);
+      await company.settled();
+    });
 
     test("after the removal the server is its package's again", async () => {
       const company = get();

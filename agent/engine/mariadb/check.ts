@@ -23,7 +23,7 @@ import { isWithoutTables } from "../binlog/server/metadata.ts";
 const ANSWER_MS = 3_000;
 /** With many tables the server takes long to say what they are like, and the whole check must not time out for that. */
 const TABLES_MS = 4_000;
-const TRIED = /^10\.11\./;
+const TRIED = /^(?:10\.11|11\.8)\./;
 /** Before these versions a replica could lose what it had acknowledged. */
 const TOO_OLD = /^(?:[0-9]\.|10\.[0-9]\.|10\.10\.)/;
 const NO_SUCH_TABLE = 1_146;
@@ -88,7 +88,7 @@ export async function checkServer(
       rights,
       await checkWriters(ask, options.user),
       await checkXa(ask),
-      checkTls(slave, options),
+      checkTls(slave, String(version?.["value"]), options),
       await checkPasswords(ask),
       await checkReplicator(replicator),
       await checkTables((sql) => connection.ask(sql, TABLES_MS)).catch(tablesUnknown),
@@ -121,9 +121,10 @@ async function checkEmpty(options: BinlogOptions): Promise<EngineCheck[]> {
 }
 
 function checkVersion(version: string): EngineCheck {
-  if (!version.includes("MariaDB")) return failing("version", `${version} is not MariaDB`, "use MariaDB 10.11");
-  if (TOO_OLD.test(version)) return failing("version", `${version} is too old`, "use MariaDB 10.11");
-  if (!TRIED.test(version)) return warning("version", `${version} was never tried with Interrex`, "use MariaDB 10.11");
+  if (!version.includes("MariaDB")) return failing("version", `${version} is not MariaDB`, "use MariaDB 10.11 or 11.8");
+  if (TOO_OLD.test(version)) return failing("version", `${version} is too old`, "use MariaDB 10.11 or 11.8");
+  if (!TRIED.test(version))
+    return warning("version", `${version} was never tried with Interrex`, "use MariaDB 10.11 or 11.8");
   return well("version", version);
 }
 
@@ -258,9 +259,13 @@ function tablesUnknown(error: unknown): EngineCheck {
 }
 
 /** A primary forgets how it logged in as a replica, so the file must say that. */
-function checkTls(slave: Row | undefined, { passwordFile, replicationUser }: BinlogOptions): EngineCheck {
+function checkTls(
+  slave: Row | undefined,
+  version: string,
+  { passwordFile, replicationUser }: BinlogOptions,
+): EngineCheck {
   const name = "TLS between the servers";
-  const lines = linesOfReplica(slave);
+  const lines = linesOfReplica(slave, version);
   const isWritten = tlsIn(optionsOf(passwordFile, replicationUser)) !== null;
   if (isWritten || lines.length === 0) return well(name, isWritten ? "as server.password_file says" : "none");
   const remedy = `write to the group [${replicationUser}] of server.password_file, a line each: ${lines.join(", ")}`;

@@ -28,7 +28,13 @@ export function tlsOfReplica(slave: Row | undefined): TlsOptions | null {
   return new Map([["ssl", "1"] as const, ...places, verify].filter(([, value]) => value !== ""));
 }
 
-/** The same as lines of the file that names its account; none without TLS. */
-export function linesOfReplica(slave: Row | undefined): string[] {
-  return [...(tlsOfReplica(slave) ?? [])].map(([option, value]) => `${option} = ${value}`);
+/**
+ * The same as lines of the file that names its account; none where a new replica logs in like that by itself. From MariaDB 11.4 on
+ * that is with TLS, and the password proves the server.
+ */
+export function linesOfReplica(slave: Row | undefined, version: string): string[] {
+  const tls = [...(tlsOfReplica(slave) ?? [])];
+  const isByDefault = version.localeCompare("11.4", "en", { numeric: true }) >= 0;
+  if (isByDefault && tls.every(([option]) => option === "ssl" || option === VERIFY)) return [];
+  return tls.map(([option, value]) => `${option} = ${value}`);
 }

@@ -18,6 +18,8 @@ import { LIVE, MANY_ERRORS } from "./requirements.ts";
 const QUESTION_MS = 10_000;
 /** After the package's files, and before the one that makes every start read-only. */
 const FILE = "90-interrex-replication.cnf";
+/** From 11.4 on a server without replicas of its own would keep its binary logs for ever. */
+const PURGES = "loose_slave_connections_needed_for_purge = 0";
 const TMPFILES = "/etc/tmpfiles.d/mariadb.conf";
 
 const STATE_SQL = `
@@ -78,7 +80,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   const path = on(host, join(directory, FILE));
   // What an interrupted setup has written may be in force by now.
   const kept = (textOf(path) ?? "").split("\n").filter((line) => line.includes(" = "));
-  const settings = new Set([...kept, ...lines, ...live]);
+  const settings = new Set([...kept, ...lines, ...live, PURGES]);
   const content = [
     "# Written by `rex agent setup --join`. Replication needs it, also without Interrex.",
     "[mariadbd]",

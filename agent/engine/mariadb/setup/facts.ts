@@ -79,7 +79,7 @@ function otherSocket(socket: string): ServerFacts["unfit"] {
 }
 
 const FACTS_SQL = `
-  SELECT @@global.read_only AS read_only, @@global.port AS port,
+  SELECT @@global.read_only AS read_only, @@global.port AS port, @@version AS version,
     COALESCE(@@global.bind_address, '*') AS bind_address, @@global.log_bin AS log_bin,
     @@global.log_slave_updates AS log_slave_updates, @@global.binlog_format AS binlog_format,
     @@global.gtid_strict_mode AS gtid_strict_mode, @@global.sync_binlog AS sync_binlog,
@@ -115,7 +115,9 @@ async function ask(
   const user = replicationUser?.name ?? "";
   const [bound] = await connection.ask(TLS_SQL(user), QUESTION_MS);
   const hasTls = tlsIn(optionsOfAccount(passwordFile, user)) !== null;
-  const tls = hasTls ? [] : withoutTls(host, user, { slave, isRequired: bound !== undefined });
+  const tls = hasTls
+    ? []
+    : withoutTls(host, user, { slave, version: textOf(facts["version"]), isRequired: bound !== undefined });
   return {
     port: Number(facts["port"]),
     listenAddresses: textOf(facts["bind_address"]),

@@ -82,9 +82,9 @@ const NOT_TO_BEGIN_WITH = "tables without transactions";
 export function withoutTls(
   host: Host,
   user: string,
-  { slave, isRequired }: { slave: Row | undefined; isRequired: boolean },
+  { slave, version, isRequired }: { slave: Row | undefined; version: string; isRequired: boolean },
 ): Task[] {
-  const lines = linesOfReplica(slave);
+  const lines = linesOfReplica(slave, version);
   if (lines.length === 0 && !isRequired) return [];
   const why = `Replicas log in with TLS. After a failover this server must do so, too: add this to ${passwordsFile(host)}`;
   const usual = ["ssl-ca = /etc/mysql/tls/ca.pem", "ssl-verify-server-cert = 1"];
