@@ -72,10 +72,9 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
           mayOpen: () => new Promise(mayOpen),
           mayReplace: () => new Promise(mayReplace),
           onProgress,
-        }).then((outcome) => {
-          starts -= count;
-          then(outcome);
-        });
+        })
+          .finally(() => (starts -= count))
+          .then(then);
       },
       cancelCopy: () => engine?.cancelCopy(),
       setFirewall: (rule, then) => void (firewall?.set(rule) ?? Promise.resolve(NO_FIREWALL)).then(then),
@@ -109,7 +108,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     routes.hear(reply.routes, poll.clocks);
     ports.peers?.learn(reply);
     // A coordinator that takes over, or that the primary has left, knows of no lease. Spec: DOOR-6
-    if (!reply.routes.some(({ service }) => service === "read-write")) void routes.askPeers();
+    if (!reply.routes.some((route) => route.service === "read-write")) void routes.askPeers();
     then(reply);
     // Before the bootstrap a server belongs to its owner.
     if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);

@@ -59,7 +59,11 @@ export function copyPrimary(host: Host, { found, values, token }: Copying, repor
       for (const name of ENDING) process.off(name, cancel);
     }
     for (const change of software.startReadOnly(host, found)) await change.apply();
-    await follow(engine, primary, unit === null).finally(() => engine.close());
+    try {
+      await follow(engine, primary, unit === null);
+    } finally {
+      await engine.close();
+    }
     // Until the bootstrap its package runs it.
     if (unit !== null) await systemctl(host, "start", unit);
   };

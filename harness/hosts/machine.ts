@@ -18,6 +18,8 @@ import { ENVIRONMENT } from "./image.ts";
 
 /** The exit status by which systemd-nspawn asks for the next boot. */
 const REBOOT = 133;
+/** SIGRTMIN+5, which systemd takes for `systemctl reboot`. */
+const REBOOT_SIGNAL = 39;
 const COMMAND_MS = 300_000;
 
 export interface Site {
@@ -59,6 +61,7 @@ export class Machine {
   readonly #group: string;
   #life: Promise<void> | null = null;
   #isCut = false;
+  #boots = 0;
 
   constructor(site: Site, name: string, address: string) {
     [this.#site, this.name, this.address] = [site, name, address];
@@ -82,7 +85,7 @@ export class Machine {
   async powerOn(): Promise<void> {
     this.#isCut = false;
     this.#life ??= this.#live().finally(() => (this.#life = null));
-    await this.#untilBooted("");
+    await this.#untilBooted();
   }
 
   /** Pulls the cable, so that no packet says goodbye, and kills everything. Unlike in life, the page cache survives. */
@@ -95,10 +98,17 @@ export class Machine {
     await life;
   }
 
+  /** No command may run meanwhile: one that the host's last signals stop would keep it from ending. */
   async reboot(): Promise<void> {
-    const before = await this.type("cat /proc/sys/kernel/random/boot_id");
-    await this.run("systemctl reboot");
-    await this.#untilBooted(before.trim());
+    const [before, init] = [this.#boots, this.#init()];
+    if (init === null) throw new Error(`${this.name} is off`);
+    process.kill(Number(init), REBOOT_SIGNAL);
+    await until(`the shutdown of ${this.name}`, { deadlineMs: 180_000, everyMs: 50 }, () =>
+      this.#boots > before
+        ? { found: true }
+        : { missing: readFileSync(join(this.#disk, "console.log"), "utf8").slice(-2_000) },
+    );
+    await this.#untilBooted();
   }
 
   /** Runs a shell line as root. */
@@ -122,11 +132,10 @@ export class Machine {
     return output;
   }
 
-  async #untilBooted(bootBefore: string): Promise<void> {
+  async #untilBooted(): Promise<void> {
     await until(`the boot of ${this.name}`, { deadlineMs: 180_000, everyMs: 250 }, async () => {
-      const { output } = await this.run("cat /proc/sys/kernel/random/boot_id; systemctl is-system-running");
-      const [boot, state = ""] = output.split("\n");
-      return boot !== bootBefore && /^(running|degraded)$/.test(state) ? { found: true } : { missing: output };
+      const { output } = await this.run("systemctl is-system-running");
+      return /^(running|degraded)$/m.test(output) ? { found: true } : { missing: output };
     });
   }
 
@@ -144,6 +153,7 @@ export class Machine {
       `${directory}/share:/share`,
     ];
     for (let status: unknown = REBOOT; status === REBOOT && !this.#isCut;) {
+      this.#boots += 1;
       mkdirSync(this.#group);
       ip("netns", "add", this.namespace);
       ip(

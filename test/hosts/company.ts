@@ -3,7 +3,6 @@ import { execFile, spawn, type ChildProcess } from "node:child_process";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
-import { expect } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { Hosts, type HostName } from "../../harness/hosts/hosts.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
@@ -130,7 +129,8 @@ export class Company {
         ? "PGPASSWORD=secret psql -h 127.0.0.1 -p 6432 -U app app -Atc"
         : "MYSQL_PWD=secret mariadb -h 127.0.0.1 -P 3306 -u app app -BNe";
     const stored = new Set((await this.at.app1.type(`${select} 'SELECT id FROM t'`)).split("\n").map(Number));
-    expect(rows.filter(({ id }) => !stored.has(id))).toEqual([]);
+    const lost = rows.filter(({ id }) => !stored.has(id));
+    if (lost.length > 0) throw new Error(`${what}: ${lost.length} of ${rows.length} acknowledged rows are lost`);
     const pauses = rows.slice(from + 1).map(({ atMs }, index) => atMs - (rows[from + index]?.atMs ?? atMs));
     process.stdout.write(
       `${this.engine}, ${what}: longest pause ${Math.max(...pauses)} ms, 0 of ${rows.length} rows lost\n`,

@@ -20,7 +20,7 @@ const ENGINES = {
 /** Declares tests that share five hosts. Once the dataservice does not settle, the others are skipped. */
 export function onHosts(title: string, engine: Engine, declare: (company: () => Company) => void): void {
   const why = whyNoHosts();
-  describe.skipIf(why !== null)(why === null ? title : `${title} (no test hosts: ${why})`, () => {
+  describe.skipIf(why !== null)(`${title}${why === null ? "" : ` (no test hosts: ${why})`}`, () => {
     let company: Company;
     let hasFailed = false;
     beforeAll(async () => {
@@ -127,6 +127,7 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
       await company.shows(company.at.mon1, "rex ls", /still runs the program that its package has replaced/);
       await company.rex("restart --rolling --pending");
       await company.settled();
+      expect(await replica.type(exe)).not.toContain("deleted");
     });
 
     test("an upgrade of Interrex restarts nothing, and the agent's restart leaves no process behind", async () => {
@@ -159,7 +160,7 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
       await primary.powerOn();
       await company.shows(company.at.mon1, `rex members`, new RegExp(`${primary.name}\\(ONLINE`));
       await company.rex(`datasource ${primary.name} recover`);
-      await company.settled();
+      expect((await company.settled()).primary.name).not.toBe(primary.name);
     });
 
     test("after the removal the server is its package's again", async () => {

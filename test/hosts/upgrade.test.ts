@@ -44,6 +44,7 @@ onHosts("an upgrade from npm to the packages", "postgres", (get) => {
     await company.shows(db1, "cat /etc/postgresql/17/main/start.conf", /^disabled/m);
     await company.startWriting();
     await company.losesNothing("switch under release 2", () => company.rex("switch to db2"));
+    expect(await db1.type("rex --version")).toBe("0.2.0\n");
   }, 1_200_000);
 
   test("the page's steps restart no server, and the application writes on", async () => {

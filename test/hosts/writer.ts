@@ -16,14 +16,15 @@ async function connect(): Promise<{ query: (sql: string) => Promise<unknown>; en
 process.stdin.resume().on("end", () => process.exit(0));
 for (let id = 1; ; await pause(10)) {
   const session = await connect().catch(() => null);
+  if (session === null) continue;
   try {
-    await session?.query("CREATE TABLE IF NOT EXISTS t (id int PRIMARY KEY)");
-    for (; session; await pause(10)) {
+    await session.query("CREATE TABLE IF NOT EXISTS t (id int PRIMARY KEY)");
+    for (; ; await pause(10)) {
       id += 1;
       await session.query(`INSERT INTO t VALUES (${id})`);
       process.stdout.write(`${id} ${Math.round(performance.now())}\n`);
     }
   } catch {
-    void session?.end().catch(() => {});
+    void session.end().catch(() => {});
   }
 }
