@@ -9,8 +9,11 @@ import { promisify } from "node:util";
 import type { Logger } from "pino";
 import type { ServerConfig } from "../config.ts";
 import { serverProcesses, unitOf } from "../os/processes.ts";
+import { OrderFiles } from "./order.ts";
 
 export const AGENT_UNIT = "interrex-agent.service";
+/** Drop-ins are read in the order of their names, and the last word counts. */
+export const DROP_IN = "zz-interrex.conf";
 /** The clients of a failover go first. */
 const DELAY_MS = 200;
 const CALL_MS = 5_000;
@@ -19,7 +22,10 @@ const MANAGER = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.f
 /** Returns what is to be told each state of the server. It does nothing unless the agent runs in its usual unit. */
 export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: Logger): (state: string) => void {
   if (unitOf(process.pid) !== AGENT_UNIT) return () => {};
-  const tidy = async (): Promise<void> => {
+  const failed = (error: unknown) => log.debug({ error: String(error) }, "systemd was not told of the server");
+  const tidy = async (state: string): Promise<void> => {
+    const mayRevive = state === "running" && new OrderFiles(stateDirectory).order !== "stop";
+    if (mayRevive && server.unit !== undefined) await revive(server.unit).catch(failed);
     // A second round takes the children that were born during the first.
     for (let round = 0; round < 2; round += 1)
       await move(serverProcesses(server.data_directory), { unit: server.unit, scope: "server" });
@@ -30,9 +36,16 @@ export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: 
   return (state) => {
     if (state === last) return;
     last = state;
-    const failed = (error: unknown) => log.debug({ error: String(error) }, "processes stay in the agent's unit");
-    setTimeout(() => void tidy().catch(failed), DELAY_MS).unref();
+    setTimeout(() => void tidy(state).catch(failed), DELAY_MS).unref();
   };
+}
+
+/** A unit whose start has failed would neither reload nor stop the server that the agent has started since. */
+async function revive(unit: string): Promise<void> {
+  const systemctl = (...words: string[]) => promisify(execFile)("systemctl", [...words, unit], { timeout: CALL_MS });
+  const { stdout } = await systemctl("show", "--property=ActiveState,DropInPaths");
+  // Without the drop-in it would start a second server.
+  if (/^ActiveState=failed$/m.test(stdout) && stdout.includes(DROP_IN)) await systemctl("start");
 }
 
 async function move(all: number[], { unit, scope }: { unit: string | undefined; scope: string }): Promise<void> {

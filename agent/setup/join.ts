@@ -6,6 +6,8 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { Deadline } from "../os/deadline.ts";
 import { SetupError, writeFile, type Change } from "./changes.ts";
 import { readConfigured } from "./config-files.ts";
+import type { ConfigValues } from "./config-text.ts";
+import { readState } from "./guards.ts";
 import { copyPrimary } from "./copy.ts";
 import { caFile, tokenFile, type Host } from "./host.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
@@ -33,6 +35,8 @@ interface Joining {
 /** `text` holds the join line of this host. Looks at the host, and changes nothing. Spec: FOUND-11 */
 export async function planJoin(host: Host, typed: SetupOptions, text: string): Promise<Plan> {
   const { coordinator, fingerprint, dataservice, host: name, token } = lineIn(text, typed.host);
+  const configured = readConfigured(host);
+  mustBeMeant(host, { dataservice, host: name }, configured);
   const ca =
     fingerprint === null ? null : await fetchCa(typed.coordinator ?? coordinator, fingerprint).catch(unreached);
   const words = {
@@ -49,8 +53,20 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
   const joining = { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
   const view = await joining.look();
   // A host that has joined before only gets the new address and token.
-  if (readConfigured(host) !== null) return then(host, { found: [], changes: files() }, words);
+  if (configured !== null) return then(host, { found: [], changes: files() }, words);
   return view.isMember ? planMember(host, joining, view) : planRouter(host, joining, view);
+}
+
+/** The line of another host must not replace this one's token. */
+function mustBeMeant(host: Host, line: Pick<Join, "dataservice" | "host">, configured: ConfigValues | null): void {
+  const top = { state_directory: host.state, ...line, ...configured?.top };
+  if (top.dataservice !== line.dataservice || top.host !== line.host) {
+    throw new SetupError([
+      `this host is ${top.host} of ${top.dataservice}, and the line is for ${line.host} of ${line.dataservice}. Nothing was changed.`,
+      "Paste this host's own line. To give the host another name, type `rex agent remove --apply` first.",
+    ]);
+  }
+  readState({ top, tables: {} });
 }
 
 function unreached(error: unknown): never {
@@ -131,7 +147,8 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
     ...(isCopied ? [copyPrimary(host, copying, reported)] : []),
   ];
   const server = `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`;
-  return then(host, { found: [intro, server], changes, tasks: arranged.tasks }, more);
+  const mayBegin = (): void => software.mustBeAlone?.(found, arranged.checks ?? []);
+  return then(host, { found: [intro, server], changes, tasks: arranged.tasks, mayBegin }, more);
 }
 
 function passwordIn({ replicationPassword }: HostView): string {

@@ -142,6 +142,8 @@ export interface Arrangement {
 export interface Arranged {
   changes: Change[];
   tasks: Task[];
+  /** What `mustBeAlone` is to judge, before the agent's own checks can run. */
+  checks?: EngineCheck[];
   /** What the agent's configuration then says. */
   words: Pick<SetupOptions, "rebuild" | "replicationUser" | "passwordFile">;
 }

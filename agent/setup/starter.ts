@@ -6,7 +6,8 @@ import { OrderFiles } from "../service/order.ts";
 import { on, type Host } from "./host.ts";
 import type { FoundServer, Starter } from "./server.ts";
 import { softwareOf } from "./software.ts";
-import { DROP_IN, serverDropIn, wantingDropIn } from "./units.ts";
+import { DROP_IN } from "../service/control-groups.ts";
+import { serverDropIn, wantingDropIn } from "./units.ts";
 
 const DEBIANS_UNIT = "postgresql.service";
 
@@ -44,14 +45,16 @@ async function redirectUnit(
   const freed = await letStart(host, starter, true);
   // A unit that is not active is not stopped, by a package or by the host's shutdown.
   const isStopped = new OrderFiles(host.state).order === "stop";
-  const isToStart = !isStopped && !/^(active|activating|reloading)$/.test(await unitIs(host, "is-active", unit));
-  if (files.length + freed.length === 0 && !isToStart) return [];
+  const idle: string[] = [];
+  for (const each of isStopped ? [] : [unit, ...(debians ? [DEBIANS_UNIT] : [])])
+    if (!/^(active|activating|reloading)$/.test(await unitIs(host, "is-active", each))) idle.push(each);
+  if (files.length + freed.length + idle.length === 0) return [];
   const systemd = (...words: string[]): Change => ({
     what: `systemctl ${words.join(" ")}`,
     details: [],
     apply: async () => void (await systemctl(host, ...words)),
   });
-  return [...files, systemd("daemon-reload"), ...freed, ...(isToStart ? [systemd("start", "--no-block", unit)] : [])];
+  return [...files, systemd("daemon-reload"), ...freed, ...idle.map((each) => systemd("start", "--no-block", each))];
 }
 
 function dropInsOf(host: Host, starter: Exclude<Starter, { kind: "nobody" }>): [string, string?] {

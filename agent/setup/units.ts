@@ -95,9 +95,6 @@ export function shutdownUnit(host: Host, facts: UnitFacts): string {
   ]);
 }
 
-/** Drop-ins are read in the order of their names, and the last word counts. */
-export const DROP_IN = "zz-interrex.conf";
-
 /** The drop-in with which the server's own service asks the agent, and no longer starts the server itself. */
 export function serverDropIn(host: Host, { title, canReload }: Pick<Software, "title" | "canReload">): string {
   const note = canReload ? "; `rex ls` names the primary, pg_lsclusters cannot" : "";

@@ -22,7 +22,7 @@ export class Company {
   /** Whether all members have been ONLINE. */
   isInstalled = false;
   /** What `rex create --join` has printed. */
-  #lines = "";
+  lines = "";
   #writer: ChildProcess | null = null;
   readonly #rows: { id: number; atMs: number }[] = [];
 
@@ -45,15 +45,16 @@ export class Company {
   }
 
   /** Types a section of a page: each block on all its hosts at once. Setup gets the host's join line, as if pasted. */
-  async follow(page: string, heading: string, { oneByOne = false } = {}): Promise<string> {
+  async follow(page: string, heading: string, { oneByOne = false, between = async () => {} } = {}): Promise<string> {
     let output = "";
-    for (const { hosts, commands } of blocksOf(page, heading)) {
+    for (const [index, { hosts, commands }] of blocksOf(page, heading).entries()) {
+      if (index > 0) await between();
       const typeAll = async (host: HostName) => {
         for (const command of commands) {
-          const line = this.#lines.split("\n").find((each) => each.trim().startsWith(`${host} `)) ?? "";
+          const line = this.lines.split("\n").find((each) => each.trim().startsWith(`${host} `)) ?? "";
           const said = await this.at[host].type(command, line);
           (this.typed[host] ??= []).push(command);
-          if (command.startsWith("rex create")) this.#lines = said;
+          if (command.startsWith("rex create")) this.lines = said;
           output += said;
         }
       };

@@ -2,6 +2,17 @@ import { expect, test } from "vitest";
 import { story } from "./story.ts";
 
 story("postgres", (get) => {
+  test("a start that fails says so, and the service works again once the agent has started the server", async () => {
+    const company = get();
+    const { replica } = await company.settled();
+    const [file, unit] = ["/etc/postgresql/17/main/conf.d/typo.conf", "postgresql@17-main"];
+    expect((await replica.run(`echo 'no_such = 1' > ${file}; systemctl restart ${unit}`)).status).toBe(1);
+    expect(await replica.type(`journalctl -u ${unit} -o cat`)).toContain(`rex datasource ${replica.name} recover`);
+    await replica.type(`rm ${file}`);
+    await company.settled();
+    await company.shows(replica, `systemctl is-active ${unit}`, /^active/);
+  });
+
   test("systemctl reload reloads", async () => {
     const company = get();
     const { replica } = await company.settled();

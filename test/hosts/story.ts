@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { whyNoHosts } from "../../harness/hosts/hosts.ts";
+import { PATIENT } from "../live/support/patience.ts";
 import { Company, type Engine } from "./company.ts";
 import { ROOT } from "./page.ts";
 
@@ -67,6 +68,9 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
         await company.shows(host, "rex agent setup", /Everything is as it should be|nothing else to do/);
         expect(await host.type("rex agent --check")).toMatch(/^ok +lease firewall: table inet/m);
       }
+      // All hosts share one busy machine.
+      await company.rex(`set salvage_ms ${PATIENT.salvageMs}`);
+      await company.rex(`set collect_ms ${PATIENT.collectMs}`);
       await company.follow(page, "3.");
       await company.startWriting();
       expect(await company.rex("validate")).not.toMatch(/plain http/i);
@@ -74,7 +78,8 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
 
     test("fails over, and has the old primary back", async () => {
       const company = get();
-      await company.losesNothing("kill -9, recover, switch", () => company.follow(page, "4."));
+      const between = () => company.shows(company.at.mon1, "rex operations", /failover automatic succeeded/);
+      await company.losesNothing("kill -9, recover, switch", () => company.follow(page, "4.", { between }));
       expect((await company.settled()).primary.name).toBe("db1");
       expect(await company.moves()).toEqual(["failover succeeded", "switch succeeded"]);
       expect(await company.at.db1.type("systemctl is-system-running")).toBe("running\n");
@@ -130,7 +135,7 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
       expect(await replica.type(exe)).not.toContain("deleted");
     });
 
-    test("an upgrade of Interrex restarts nothing, and the agent's restart leaves no process behind", async () => {
+    test("an upgrade of Interrex restarts nothing, and the agent's restart finds no server in its unit", async () => {
       const company = get();
       const { primary } = await company.settled();
       const pid = await primary.type(`pgrep -ox ${program}`);
@@ -143,8 +148,16 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
       expect(await primary.type(`pgrep -ox ${program}`)).toBe(pid);
       expect(await primary.type(`cat /proc/${pid.trim()}/cgroup`)).toContain(service);
       expect(await primary.type("journalctl -u interrex-agent -n 30 -o cat")).not.toMatch(
-        /left-over|remains running|^\{/m,
+        new RegExp(`\\(${program}\\)|^\\{`, "m"),
       );
+    });
+
+    test("the line of another host changes nothing", async () => {
+      const { at, lines } = get();
+      const token = await at.db3.type("cat /etc/interrex/token");
+      const { status, output } = await at.db3.run("rex agent setup --join --host db2 --apply", lines);
+      expect({ status, output }).toMatchObject({ status: 1, output: expect.stringContaining("the line is for db2") });
+      expect(await at.db3.type("cat /etc/interrex/token")).toBe(token);
     });
 
     more(get);

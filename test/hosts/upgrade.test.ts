@@ -32,7 +32,7 @@ onHosts("an upgrade from npm to the packages", "postgres", (get) => {
           `runuser -u postgres -- sh -c "umask 077; echo '*:*:*:replicator:secret' >> ~postgres/.pgpass"`,
         );
       await host.type(
-        "install -m 600 /dev/stdin token",
+        "umask 077; cat > token",
         tokens.find((line) => line.includes(` ${host.name} `)),
       );
       const more = host === app1 ? "--connector-port 6432" : "";

@@ -11,6 +11,7 @@ import { restartOrAsk, SetupError, textOf, type Change } from "../../../setup/ch
 import { on, type Host } from "../../../setup/host.ts";
 import type { Arranged, Arrangement, FoundServer } from "../../../setup/server.ts";
 import { isEmptyDirectory } from "../../../setup/unit-files.ts";
+import { checkManagers } from "../check/managers.ts";
 import { FUNCTIONS, MAY_READ } from "../check/rewind-source.ts";
 import { codeOf, ServerConnection, type Row } from "../connection/connection.ts";
 import { tlsOf } from "../connection/tls.ts";
@@ -87,6 +88,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   return {
     changes: [...changes, ...restart.changes],
     tasks: restart.tasks,
+    checks: [checkManagers(server.dataDirectory)],
     words: { rebuild, ...(own && { replicationUser: own.name, passwordFile }) },
   };
 }
