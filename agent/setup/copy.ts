@@ -36,7 +36,7 @@ export function copyPrimary(host: Host, { found, values, token }: Copying, repor
   const software = softwareOf(found.server);
   const apply = async (): Promise<void> => {
     const view = await reported();
-    const primary = view.members.find(({ role }) => role === "primary")?.server;
+    const primary = view.members.find(({ member }) => member === view.primary)?.server;
     if (!primary) throw new SetupError(["the dataservice has no primary just now: type this again"]);
     const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
     const release = await software.holdLog(config, primary);

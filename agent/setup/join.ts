@@ -1,7 +1,12 @@
 /** `rex agent setup --join`: makes this host's server fit for its dataservice, a copy if need be, before the agent is set up. */
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { connect } from "node:net";
 import { hostname } from "node:os";
+import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { ENGINES } from "#shared/domain/engines.ts";
+import type { Endpoint } from "#shared/domain/messages.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { Deadline } from "../os/deadline.ts";
 import { SetupError, writeFile, type Change } from "./changes.ts";
@@ -22,6 +27,7 @@ const LOGIN = "interrex";
 const CONNECTOR_PORTS = { postgres: 6432, mariadb: 3306 };
 /** The hosts may be set up in any order, or all at once. */
 const PRIMARY_MS = 600_000;
+const ANSWER_MS = 2_000;
 const ASK_EVERY_MS = 500;
 
 interface Joining {
@@ -54,6 +60,7 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
   const view = await joining.look();
   // A host that has joined before only gets the new address and token.
   if (configured !== null) return then(host, { found: [], changes: files() }, words);
+  await mustBeVacant(host, view);
   return view.isMember ? planMember(host, joining, view) : planRouter(host, joining, view);
 }
 
@@ -110,7 +117,9 @@ async function planRouter(host: Host, { words, files, look }: Joining, first: Ho
 
 async function planMember(host: Host, joining: Joining, view: HostView): Promise<Plan> {
   const { words, token, files, look } = joining;
-  const primary = view.members.find(({ role }) => role === "primary")?.member;
+  const { primary } = view;
+  if (primary === undefined)
+    throw new SetupError([`${words.dataservice} has no primary just now: \`rex ls\` says why`]);
   const isPrimary = primary === words.host;
   const intro = `This host is ${words.host} of ${words.dataservice}, ${isPrimary ? "the primary" : `a replica of ${primary}`}.`;
   const isNamed = words.cluster !== undefined || words.dataDirectory !== undefined;
@@ -156,8 +165,30 @@ function passwordIn({ replicationPassword }: HostView): string {
   throw new SetupError(["the coordinator is of an earlier version: upgrade it, or give --replication-user"]);
 }
 
-function hasPrimary({ members }: HostView): boolean {
-  return members.some(({ role, server, agent }) => role === "primary" && server !== null && agent !== null);
+function hasPrimary({ members, primary }: HostView): boolean {
+  return members.some(({ member, server, agent }) => member === primary && server !== null && agent !== null);
+}
+
+/** A second agent under one name would take both hosts out of service. */
+async function mustBeVacant(host: Host, { host: name, members, primary }: HostView): Promise<void> {
+  const { server = null, agent = null } = members.find(({ member }) => member === name) ?? {};
+  if (server === null) return;
+  const isNewHost = !existsSync(join(host.state, "state.json"));
+  if (!(name === primary && isNewHost) && !(agent !== null && (await answers(agent)))) return;
+  throw new SetupError([
+    `the line is for ${name}, which is the host at ${server.host}${name === primary ? " and the primary" : ""}. Nothing was changed.`,
+    "Paste this host's own line; `rex member add NAME --join` makes one. To replace that host, shut it down first, and let another member be the primary.",
+  ]);
+}
+
+async function answers(agent: Endpoint): Promise<boolean> {
+  const socket = connect({ ...agent, signal: AbortSignal.timeout(ANSWER_MS) });
+  return once(socket, "connect")
+    .then(
+      () => true,
+      () => false,
+    )
+    .finally(() => socket.on("error", () => {}).destroy());
 }
 
 function createServer(host: Host, { engine }: HostView): Change {

@@ -135,7 +135,7 @@ function tasksAfter(stateDirectory: string, state: MemberDurable | null, found: 
 
 function membership({ dataservice, host }: MemberDurable, isPrimary: boolean): Task {
   const why = `${dataservice} still counts ${host} among its members`;
-  if (!isPrimary) return { why: `${why}. If it is not to come back`, lines: [`rex member remove ${host}`] };
+  if (!isPrimary) return { why: `If ${why}, and it is not to come back`, lines: [`rex member remove ${host}`] };
   return {
     why: `${why}: keep the policy MAINTENANCE, and do not type \`failover --force\`, while this server accepts writes. Otherwise there would be two primaries`,
     lines: [],

@@ -87,7 +87,8 @@ async function start({ host, member, files, software, hasProcess }: Service): Pr
     files.withdraw();
   }
   throw new SetupError([
-    `the agent has not started ${software.title}: \`rex ls\` and \`journalctl --unit interrex-agent\` say why, and \`rex datasource ${member} recover\` tries again`,
+    `the agent has not started ${software.title}: the coordinator does not answer, or the server does not start. \`journalctl --unit interrex-agent\` says which`,
+    `in AUTOMATIC it keeps trying; otherwise type \`rex datasource ${member} recover\` at a console`,
   ]);
 }
 

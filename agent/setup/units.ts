@@ -97,7 +97,7 @@ export function shutdownUnit(host: Host, facts: UnitFacts): string {
 
 /** The drop-in with which the server's own service asks the agent, and no longer starts the server itself. */
 export function serverDropIn(host: Host, { title, canReload }: Pick<Software, "title" | "canReload">): string {
-  const note = canReload ? "; `rex ls` names the primary, pg_lsclusters cannot" : "";
+  const note = canReload ? "; pg_lsclusters says recovery on the primary too" : "";
   const verbs = [["Start", "start"], ["Stop", "stop"], ...(canReload ? [["Reload", "reload"]] : [])];
   return text([
     ...HEAD,

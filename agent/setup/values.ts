@@ -60,7 +60,7 @@ function needed(words: SetupOptions, kept: Table): Table {
   const keys = Object.keys(NEEDED) as (keyof typeof NEEDED)[];
   const values = keys.map((key) => [key, words[key] ?? kept[key]] as const);
   const missing = values.filter(([, value]) => value === undefined).map(([key]) => `  ${NEEDED[key]}`);
-  if (missing.length > 0) throw new SetupError(["this cannot be found out on this host: give", ...missing]);
+  if (missing.length > 0) throw new SetupError(["this cannot be found out on this host: give --join, or", ...missing]);
   return Object.fromEntries(values) as Table;
 }
 

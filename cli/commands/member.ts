@@ -18,8 +18,8 @@ export const MEMBER: CommandSpec = {
   operands: "{ls | add NAME | remove NAME | set NAME {priority N | never-primary {on|off}}}",
   summary: "add and remove members while the dataservice runs, and say which may become the primary",
   details: [
-    "`add` writes the token of the new host's agent to standard output, this once. Run `rex agent setup` there, and then",
-    "`datasource NAME provision`, which copies another member into its empty data directory.",
+    "`add` writes the token of the new host's agent to standard output, this once. With --join it writes a line for",
+    "`rex agent setup --join` there, which copies the primary. After a setup with the token, `datasource NAME provision` does that.",
     "`remove` takes out a replica; a primary is switched away from first. Run `rex agent remove` on its host afterwards.",
     "Of equally advanced candidates the one with the highest priority is elected (0 to 1000, at first 100).",
     "A member that is never-primary replicates and can be read from, and is never elected.",

@@ -60,6 +60,8 @@ export const zHostView = z.object({
   durability: z.enum(["async", "sync"]),
   /** The key of the peer channel, as each reply to a poll has it. Absent from an earlier coordinator. */
   peerKey: z.string().optional(),
+  /** The primary, or the first one before the bootstrap; absent while there is none. A former one may still have that role. */
+  primary: zName.optional(),
   /** What the members' servers are; absent until one has reported. */
   engine: z.enum(["postgres", "mariadb", "mysql"]).optional(),
   /** For the login that `rex agent setup --join` makes for replicas; only members get it. */

@@ -158,6 +158,11 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
       const { status, output } = await at.db3.run("rex agent setup --join --host db2 --apply", lines);
       expect({ status, output }).toMatchObject({ status: 1, output: expect.stringContaining("the line is for db2") });
       expect(await at.db3.type("cat /etc/interrex/token")).toBe(token);
+      const second = await at.mon1.run("rex agent setup --join --host db2 --apply", lines);
+      expect(second).toMatchObject({
+        status: 1,
+        output: expect.stringContaining("db2, which is the host at 10.77.0.12"),
+      });
     });
 
     more(get);

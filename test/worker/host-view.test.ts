@@ -13,7 +13,11 @@ it("tells an agent that its token is good, and where the members are, and change
   expect(view).toMatchObject({ host: "db2", isMember: true, durability: "async", wallMs: Date.now() });
   expect(view.peerKey).toMatch(/^[0-9a-f]{64}$/);
   expect(view.peerKey).toBe(members.db2.reply?.peerKey);
-  expect(view).toMatchObject({ engine: "postgres", replicationPassword: expect.stringMatching(/^[0-9a-f]{32}$/) });
+  expect(view).toMatchObject({
+    primary: "db1",
+    engine: "postgres",
+    replicationPassword: expect.stringMatching(/^[0-9a-f]{32}$/),
+  });
   const server = { host: "127.0.0.1", port: 5432 };
   expect(view.members).toEqual([
     { member: "db1", role: "primary", server, agent: null },

@@ -71,6 +71,7 @@ export function hostViewOf(
   const peerKey = macs.peerKey(durable.dataservice);
   const engine = Object.values(live.hosts).find(({ poll }) => poll.server)?.poll.server?.engine;
   const more = {
+    ...("primary" in durable.phase && { primary: durable.phase.primary }),
     ...(engine && { engine }),
     ...(isMember && { replicationPassword: macs.replicationPassword(durable.dataservice) }),
   };

@@ -54,7 +54,7 @@ export const STATES = {
       remedy: (facts) => {
         const { member, agent, isReplicating } = facts;
         if (agent === "new")
-          return say`Run \`rex agent setup\` on its host. If it has no data yet, then type ${rex(`datasource ${member} provision`)}.`;
+          return say`Run \`rex agent setup\` on its host: with --join that copies the primary. If it still has no data, then type ${rex(`datasource ${member} provision`)}.`;
         return isReplicating ? say`Type ${rex(`datasource ${member} online`)}.` : recovery(facts);
       },
       note: "An operator took it out, or it has not joined yet. In AUTOMATIC it comes back by itself once it replicates.",

@@ -112,7 +112,7 @@ function checkSocketDirectory({ socketDirectory, dataDirectory }: PostgresOption
   try {
     const { uid, mode } = statSync(socketDirectory);
     const isPrivate = (mode & 0o077) === 0 && uid === statSync(dataDirectory).uid;
-    const found = isPrivate ? "is private" : "can be entered by others: local clients there bypass the lease firewall";
+    const found = isPrivate ? "is private" : "can be entered by others";
     return well(name, `${socketDirectory} ${found}`);
   } catch (error) {
     const found = `${socketDirectory} cannot be read (${codeOf(error)})`;

@@ -7,7 +7,7 @@ import { hostAndPort } from "#shared/domain/names.ts";
 import type { AgentConfig } from "../../../config.ts";
 import { signal } from "../../../os/processes.ts";
 import { putBlock } from "../../../setup/blocks.ts";
-import { restartOrAsk, SetupError, textOf, type Change } from "../../../setup/changes.ts";
+import { restartOrAsk, SetupError, textOf, type Change, type Task } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { Arranged, Arrangement, FoundServer } from "../../../setup/server.ts";
 import { isEmptyDirectory } from "../../../setup/unit-files.ts";
@@ -31,7 +31,7 @@ const STATE_SQL = `
     current_setting('wal_log_hints')::bool OR current_setting('data_checksums')::bool AS can_rewind,
     (SELECT coalesce(json_agg(rolname), '[]') FROM pg_roles WHERE rolcanlogin AND rolname <> current_user) AS roles,
     EXISTS (SELECT FROM pg_hba_file_rules WHERE type = 'local' AND (auth_method NOT IN ('peer', 'reject') OR options IS NOT NULL)) AS lets_any_in,
-    EXISTS (SELECT FROM pg_database WHERE oid >= ${FIRST_OID}) OR EXISTS (SELECT FROM pg_roles WHERE oid >= ${FIRST_OID})
+    EXISTS (SELECT FROM pg_database WHERE oid >= ${FIRST_OID}) OR EXISTS (SELECT FROM pg_roles WHERE oid >= ${FIRST_OID} AND rolname <> 'interrex')
       OR EXISTS (SELECT FROM pg_class WHERE oid >= ${FIRST_OID}) OR EXISTS (SELECT FROM pg_proc WHERE oid >= ${FIRST_OID})
       OR EXISTS (SELECT FROM pg_largeobject_metadata) AS is_used`;
 
@@ -87,10 +87,15 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   const rebuild = canRewind && own !== null ? "rewind" : "clone";
   return {
     changes: [...changes, ...restart.changes],
-    tasks: restart.tasks,
+    tasks: [...restart.tasks, ...(isCopied && facts.configFile !== null ? [ownFiles(facts.configFile)] : [])],
     checks: [checkManagers(server.dataDirectory)],
     words: { rebuild, ...(own && { replicationUser: own.name, passwordFile }) },
   };
+}
+
+function ownFiles(configFile: string): Task {
+  const why = `A copy does not bring the primary's settings and its rules for applications: make those in ${dirname(configFile)} alike`;
+  return { why, lines: [], isAdvice: true };
 }
 
 /** Null for an empty data directory that is to hold them: the copy brings the primary's. */
