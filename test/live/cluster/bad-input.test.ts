@@ -34,12 +34,12 @@ afterAll(() => {
   stopAsking.abort();
 });
 
-/** What nothing here may change. The events are part of it: a refused word leaves no trace. */
+/** What nothing here may change. The events are part of it. */
 async function picture() {
   const { epoch, primary, policy, datasources, operation } = await cluster.status();
   const { events } = await cluster.client.events(DATASERVICE, 0);
-  // Who was refused for want of a right is noted: that is all that a refusal leaves behind.
-  const told = events.filter(({ kind }) => kind !== "forbidden").length;
+  // Who was refused, a right or a command, is noted: that is all that a refusal leaves behind.
+  const told = events.filter(({ kind }) => kind !== "forbidden" && kind !== "operator-refused").length;
   const states = datasources.map(({ member, role, state, reason }) => ({ member, role, state, reason }));
   return { epoch, primary, policy, operation, states, told };
 }
