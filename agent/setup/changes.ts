@@ -89,13 +89,14 @@ export async function systemctl(host: Host, ...words: string[]): Promise<string>
   return stdout.trim();
 }
 
+/** The unit by which systemd starts and stops the server, if there is one. */
+export function unitOf(host: Host, { starter }: LocalServer): string | null {
+  return host.hasSystemd && starter.kind !== "nobody" ? starter.unit : null;
+}
+
 /** For settings that only a start reads. A server with sessions is left to its operator. */
-export function restartOrAsk(
-  host: Host,
-  { starter }: LocalServer,
-  isIdle: boolean,
-): { changes: Change[]; tasks: Task[] } {
-  const unit = host.hasSystemd && starter.kind !== "nobody" ? starter.unit : null;
+export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): { changes: Change[]; tasks: Task[] } {
+  const unit = unitOf(host, server);
   if (isIdle && unit !== null) {
     const apply = async (): Promise<void> => void (await systemctl(host, "restart", unit));
     return { changes: [{ what: `restart ${unit}: nobody is connected`, details: [], apply }], tasks: [] };

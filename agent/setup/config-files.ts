@@ -73,6 +73,11 @@ export function readToken(host: Host, { tokenFile: typed }: SetupOptions): strin
   return token;
 }
 
+export function writeToken(host: Host, token: string): Change[] {
+  const path = tokenFile(host);
+  return writeFile({ path, content: `${token}\n`, mode: 0o600 }, `copy the token to ${path}`);
+}
+
 /** Stores what the server was like before Interrex, as long as its settings still show that. */
 export async function keepBefore(host: Host, found: FoundServer | null): Promise<Change[]> {
   if (found === null || existsSync(beforeFile(host))) return [];
@@ -92,13 +97,10 @@ export function configFiles(
   host: Host,
   { values, configured, token }: { values: ConfigValues; configured: ConfigValues | null; token: string },
 ): Change[] {
-  const [path, tokenPath] = [agentFile(host), tokenFile(host)];
+  const path = agentFile(host);
   const differs = configured === null ? [] : differences(configured, values);
   const isSame = configured !== null && differs.length === 0;
-  const beside = [
-    ...writeFile({ path: tokenPath, content: `${token}\n`, mode: 0o600 }, `copy the token to ${tokenPath}`),
-    ...keepProxy(host, values),
-  ];
+  const beside = [...writeToken(host, token), ...keepProxy(host, values)];
   if (isSame) return beside;
   const what = configured === null ? `write ${path}` : `change ${path}`;
   return [...beside, ...writeFile({ path, content: renderConfig(values), mode: 0o600 }, what, differs)];

@@ -9,7 +9,7 @@ import { always, type Engine, type EngineOutcome } from "../engine/engine.ts";
 import { Deadline } from "../os/deadline.ts";
 import { serverProcesses, signal } from "../os/processes.ts";
 import { isEmptyDirectory } from "./unit-files.ts";
-import { SetupError, systemctl, type Change } from "./changes.ts";
+import { SetupError, systemctl, unitOf, type Change } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
@@ -31,8 +31,8 @@ interface Copying {
 
 /** `reported` resolves when the primary's agent has been heard. */
 export function copyPrimary(host: Host, { found, values, token }: Copying, reported: () => Promise<HostView>): Change {
-  const { starter, dataDirectory } = found.server;
-  const unit = host.hasSystemd && starter.kind !== "nobody" ? starter.unit : null;
+  const { dataDirectory } = found.server;
+  const unit = unitOf(host, found.server);
   const software = softwareOf(found.server);
   const apply = async (): Promise<void> => {
     const view = await reported();

@@ -10,11 +10,11 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { Deadline } from "../os/deadline.ts";
 import { SetupError, writeFile, type Change } from "./changes.ts";
-import { readConfigured } from "./config-files.ts";
+import { readConfigured, writeToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import { copyPrimary } from "./copy.ts";
-import { caFile, tokenFile, type Host } from "./host.ts";
+import { caFile, type Host } from "./host.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
 import { findServer, planSetup, valuesFor, type Plan } from "./setup.ts";
 import { ALL, findServers, softwareOf } from "./software.ts";
@@ -53,7 +53,7 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
     caFile: ca === null ? (typed.caFile ?? null) : caFile(host),
   };
   const files = (): Change[] => [
-    ...writeFile({ path: tokenFile(host), content: `${token}\n`, mode: 0o600 }, `copy the token to ${tokenFile(host)}`),
+    ...writeToken(host, token),
     ...(ca === null ? [] : writeFile({ path: caFile(host), content: ca, mode: 0o644 }, `write ${caFile(host)}`)),
   ];
   const joining = { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };

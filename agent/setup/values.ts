@@ -1,6 +1,6 @@
 /** Chooses the values of `agent.toml`: what was typed, else what the file has, else what the host shows. */
 import { join } from "node:path";
-import { SetupError } from "./changes.ts";
+import { SetupError, unitOf } from "./changes.ts";
 import type { FoundAddress } from "./address.ts";
 import type { ConfigValues, Table, Value } from "./config-text.ts";
 import { tokenFile, type Host } from "./host.ts";
@@ -84,7 +84,7 @@ function serverTable(host: Host, found: FoundServer, address: string, rebuild = 
     ]);
   }
   const { passwordFile, replicationUser } = facts;
-  const unit = host.hasSystemd && server.starter.kind !== "nobody" ? server.starter.unit : null;
+  const unit = unitOf(host, server);
   // That is where its unit has sent its output.
   const isJournal = unit !== null && server.engine === "mariadb";
   return {

@@ -28,9 +28,10 @@ const STATE_SQL = `
     (SELECT COUNT(*) FROM mysql.global_priv WHERE user NOT IN ('', 'root', 'mysql', 'mariadb.sys', 'PUBLIC') AND user NOT LIKE 'interrex%') AS accounts,
     (SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name NOT IN ('mysql', 'sys', 'test', 'information_schema', 'performance_schema'))
       + (SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'test') AS objects,
-    @@global.log_bin AS log_bin, @@global.log_slave_updates AS log_slave_updates, @@global.server_id AS server_id`;
+    @@global.log_bin AS log_bin, @@global.log_slave_updates AS log_slave_updates`;
 
-async function ask(facts: ServerFacts, ...statements: string[]): Promise<Row[]> {
+/** Runs the statements in one session, and returns the rows of the last. */
+export async function ask(facts: ServerFacts, ...statements: string[]): Promise<Row[]> {
   const connection = connectionTo(socketPathOf(facts), facts.passwordFile);
   try {
     let rows: Row[] = [];

@@ -4,11 +4,10 @@ import { processSeen } from "../../../os/processes.ts";
 import { deleteFile, type Change, writeFile } from "../../../setup/changes.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { Software, ServerFacts } from "../../../setup/server.ts";
-import { arrange, closeSocket, isUnused, openSocket } from "./arrange.ts";
-import { ADMINISTRATOR, factsOf, connectionTo } from "./facts.ts";
+import { arrange, ask, closeSocket, isUnused, openSocket } from "./arrange.ts";
+import { ADMINISTRATOR, factsOf } from "./facts.ts";
 import { packagedServers, serverAt, optionDirectory } from "./find.ts";
 import { mustBeFit, MANY_ERRORS } from "./requirements.ts";
-import { socketPathOf } from "../../binlog/options.ts";
 import { SERVICE_TABLE_SQL } from "../check.ts";
 import type { EngineCheck } from "../../engine.ts";
 import { REQUIRED_SETTINGS } from "../start.ts";
@@ -61,20 +60,11 @@ export const MARIADB: Software = {
       : [],
 };
 
-const STATEMENT_MS = 10_000;
-
 /** `checks`: what the agent's own checks found. */
 export function makeServiceTable(facts: ServerFacts, checks: readonly EngineCheck[]): Change[] {
   const isMissing = checks.some(({ name, ok }) => name === "interrex.service" && !ok);
   if (facts.role !== "primary" || !isMissing) return [];
-  const apply = async (): Promise<void> => {
-    const connection = connectionTo(socketPathOf(facts), facts.passwordFile);
-    try {
-      for (const sql of SERVICE_TABLE_SQL) await connection.ask(sql, STATEMENT_MS);
-    } finally {
-      connection.discard();
-    }
-  };
+  const apply = async (): Promise<void> => void (await ask(facts, ...SERVICE_TABLE_SQL));
   return [{ what: "create the table interrex.service, by which members know their dataservice", details: [], apply }];
 }
 

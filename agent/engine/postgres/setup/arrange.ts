@@ -22,7 +22,8 @@ import { slotOf } from "../replication/slots.ts";
 import { connectionTo } from "./facts.ts";
 
 const QUESTION_MS = 10_000;
-const ONLY_THIS_HOST = /^\s*(localhost|127\.0\.0\.1|::1|)\s*$/;
+/** The values of `listen_addresses` with which no other host can connect. */
+export const ONLY_THIS_HOST = /^\s*(localhost|127\.0\.0\.1|::1|)\s*$/;
 /** Objects that initdb has not made have this oid or a higher one. */
 const FIRST_OID = 16_384;
 

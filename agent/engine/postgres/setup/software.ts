@@ -10,7 +10,7 @@ import { on } from "../../../setup/host.ts";
 import type { Software, ServerFacts, FoundServer } from "../../../setup/server.ts";
 import { tasksOf } from "../../../setup/trial.ts";
 import { factsOf, connectionTo } from "./facts.ts";
-import { admit, arrange, closeSocket, holdLog, isUnused } from "./arrange.ts";
+import { admit, arrange, closeSocket, holdLog, isUnused, ONLY_THIS_HOST } from "./arrange.ts";
 import { createCluster, packagedServers, serverAt } from "./find.ts";
 import { giveServerBack } from "./remove.ts";
 import { isInner, networkOf } from "../../../setup/address.ts";
@@ -118,7 +118,7 @@ export function replicationTasks(found: FoundServer, table: Table, checks: reado
 }
 
 function reach({ server, facts }: FoundServer, address: string): Task[] {
-  if (isInner(address) || !/^\s*(localhost|127\.0\.0\.1|::1|)\s*$/.test(facts.listenAddresses)) return [];
+  if (isInner(address) || !ONLY_THIS_HOST.test(facts.listenAddresses)) return [];
   const file = facts.configFile ?? join(server.dataDirectory, "postgresql.conf");
   const why = `The other hosts cannot reach the server: it listens to this host alone. In ${file}, before its next restart`;
   return [{ why, lines: [`listen_addresses = '*'`] }];
