@@ -2,7 +2,7 @@
 import type { Task } from "../driver.ts";
 import { setTimeout as pause } from "node:timers/promises";
 import { assertNotCancelled, Refusal } from "../refusal.ts";
-import type { Row, ServerConnection } from "./connection/connection.ts";
+import { isEnabled, type Row, type ServerConnection } from "./connection/connection.ts";
 import type { BinlogOptions } from "./options.ts";
 
 const POLL_EVERY_MS = 3;
@@ -22,7 +22,7 @@ export function ask({ connection, deadline }: Control, sql: string): Promise<Row
 
 export async function isReadOnly({ connection, deadline }: Pick<Control, "connection" | "deadline">): Promise<boolean> {
   const row = await connection.askOne("SELECT @@global.read_only AS value", deadline.remainingMs);
-  return Number(row["value"]) === 1;
+  return isEnabled(row["value"]);
 }
 
 export async function mustBeReadOnly(control: Control, remedy: string): Promise<void> {

@@ -7,7 +7,7 @@ import { commandAs } from "../../os/account.ts";
 import { Refusal } from "../refusal.ts";
 import { lastOutput, run, type Run } from "../../os/programs.ts";
 import { type Gtid, gtidText, lastOf, parseGtids } from "./gtid.ts";
-import { quoted, ServerConnection } from "../binlog/connection/connection.ts";
+import { isEnabled, quoted, ServerConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";
 import { logsNothing, readDefaults } from "../binlog/server/defaults.ts";
 import { backupProgram, NO_PASSWORD } from "./copy-source.ts";
@@ -154,7 +154,7 @@ async function askPrimary({ upstreamTarget }: Rebuilding): Promise<{ log: Gtid[]
       "SELECT @@global.gtid_binlog_state AS log, @@global.read_only AS read_only",
       ANSWER_MS,
     );
-    if (Number(row["read_only"]) === 0) return { log: parseGtids(String(row["log"])), password: connection.password };
+    if (!isEnabled(row["read_only"])) return { log: parseGtids(String(row["log"])), password: connection.password };
     throw new Refusal(FAILED, "the server to copy is a replica: only the primary's copies are whole");
   } finally {
     connection.discard();

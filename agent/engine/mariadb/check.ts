@@ -5,7 +5,14 @@ import { failing, warning, well } from "../check-result.ts";
 import { parseGtids } from "./gtid.ts";
 import { reignOf } from "../binlog/replication/server-id.ts";
 import { checkConditions } from "../binlog/conditions/watch.ts";
-import { codeOf, type Row, ServerConnection, type ConnectionTarget } from "../binlog/connection/connection.ts";
+import {
+  codeOf,
+  type ConnectionTarget,
+  hasValue,
+  isEnabled,
+  type Row,
+  ServerConnection,
+} from "../binlog/connection/connection.ts";
 import { optionsOf } from "../binlog/connection/option-file.ts";
 import { tlsIn } from "../binlog/connection/tls.ts";
 import { linesOfReplica } from "../binlog/replication/tls-clause.ts";
@@ -120,18 +127,18 @@ async function checkEmpty(options: BinlogOptions): Promise<EngineCheck[]> {
   ];
 }
 
-function checkVersion(version: string): EngineCheck {
+export function checkVersion(version: string): EngineCheck {
   if (!version.includes("MariaDB")) return failing("version", `${version} is not MariaDB`, "use MariaDB 10.11 or 11.8");
   if (TOO_OLD.test(version)) return failing("version", `${version} is too old`, "use MariaDB 10.11 or 11.8");
   if (!TRIED.test(version))
-    return warning("version", `${version} was never tried with Interrex`, "use MariaDB 10.11 or 11.8");
+    return failing("version", `${version} was never tried with Interrex`, "use MariaDB 10.11 or 11.8");
   return well("version", version);
 }
 
 function checkSettings([row = {}]: Row[]): EngineCheck[] {
   return Object.entries(SETTINGS).map(([name, wanted]) => {
     const found = String(row[name]);
-    if (found === wanted) return well(name, found);
+    if (hasValue(found, wanted)) return well(name, found);
     return failing(
       name,
       `it is ${found}`,
@@ -184,7 +191,7 @@ async function checkIds(ask: Ask): Promise<EngineCheck[]> {
     "SELECT @@server_id AS id, @@gtid_domain_id AS domain, @@gtid_binlog_state AS state, @@read_only AS ro",
   );
   const domains = new Set([...parseGtids(String(row["state"])).map(({ domain }) => domain), Number(row["domain"])]);
-  const isReplicaOfReign = Number(row["ro"]) === 1 && reignOf(Number(row["id"])) !== null;
+  const isReplicaOfReign = isEnabled(row["ro"]) && reignOf(Number(row["id"])) !== null;
   return [
     domains.size === 1
       ? well("GTID domains", "one")

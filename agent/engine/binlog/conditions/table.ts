@@ -1,7 +1,7 @@
 /** What the conditions of MariaDB and MySQL are judged from, and what restores them. */
 import type { Endpoint, Guarantee } from "#shared/domain/messages.ts";
 import type { Condition, ConditionTable } from "../../conditions.ts";
-import { type Row, textOf } from "../connection/connection.ts";
+import { hasValue, type Row, textOf } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import type { BinlogOptions } from "../options.ts";
 
@@ -57,7 +57,7 @@ export function setting(name: string, wanted: string, guarantees: Guarantee[], r
     guarantees,
     must: `\`${name}\` is ${wanted}.`,
     judge: ({ settings }) =>
-      String(settings[name]) === wanted
+      hasValue(settings[name], wanted)
         ? null
         : {
             found: `${name} is ${String(settings[name])}, not ${wanted}`,

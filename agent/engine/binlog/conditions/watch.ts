@@ -10,7 +10,7 @@ import { replicaStatus } from "../replication/status.ts";
 import { readMetadata } from "../server/metadata.ts";
 import { type Ask, type Look, type Means, type Survey, NO_FILTERS } from "./table.ts";
 import { semiSyncStatus, strangersOf } from "./semi-sync.ts";
-import { textOf } from "../connection/connection.ts";
+import { isEnabled, textOf } from "../connection/connection.ts";
 
 interface Watching {
   dialect: Dialect;
@@ -46,8 +46,8 @@ async function readChanging(
 /** The rows as lines of `rex agent --check`. Rejects with the server's error. */
 export async function checkConditions(ask: Ask, dialect: Dialect, options: BinlogOptions): Promise<EngineCheck[]> {
   const [settings = {}] = await ask(`SELECT @@global.read_only AS read_only, ${dialect.columns}`);
-  const isReadOnly = Number(settings["read_only"]) === 1;
-  const semiSync = !isReadOnly && Number(settings["is_sync"]) === 1 ? await semiSyncStatus(ask) : null;
+  const isReadOnly = isEnabled(settings["read_only"]);
+  const semiSync = !isReadOnly && isEnabled(settings["is_sync"]) ? await semiSyncStatus(ask) : null;
   const look = { settings, semiSync, unacknowledged: 0 };
   const survey = {
     ...(await readFixed(ask, dialect, options)),

@@ -214,9 +214,23 @@ export function quoted(text: string): string {
   return `'${text.replaceAll("\\", "\\\\").replaceAll("'", "''")}'`;
 }
 
+/** Whether a server's variable has the value `wanted`. "0" and "1" stand for a switch in any spelling. */
+export function hasValue(value: unknown, wanted: string): boolean {
+  const isSwitch = /^[01]$/.test(wanted) && /^(?:on|off)$/i.test(textOf(value));
+  return isSwitch ? isEnabled(value) === (wanted === "1") : String(value) === wanted;
+}
+
 /** A text in a row; empty for NULL. */
 export function textOf(value: unknown): string {
   return typeof value === "string" ? value : "";
+}
+
+/**
+ * Whether a server's switch is on. A SELECT gives 0 or 1, and SHOW `OFF` or `ON`. MariaDB 12 has words for `read_only` in both,
+ * and all but `OFF` refuse writes.
+ */
+export function isEnabled(value: unknown): boolean {
+  return typeof value === "number" ? value !== 0 : !/^(?:0|off|)$/i.test(textOf(value));
 }
 
 // Settings for the agent's own sessions, whatever the server's defaults, an account's limits or `init_connect` say.

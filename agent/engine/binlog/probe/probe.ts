@@ -15,12 +15,13 @@ import type { AcceptWatch } from "../../watches.ts";
 import { watchListener, CommitWatch, StoppedApplier } from "./watches.ts";
 import {
   codeOf,
+  type ConnectionTarget,
+  isEnabled,
   isServerRefusal,
   type Row,
   ServerConnection,
   textOf,
   TOO_MANY_CONNECTIONS,
-  type ConnectionTarget,
 } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 import { isLoginRefused } from "../replication/login.ts";
@@ -215,10 +216,10 @@ export class Probe {
     const slave = connections.steered;
     this.login = slave ? loginOf(slave) : null;
     const missing = await this.#identify();
-    const isReadOnly = Number(facts["read_only"]) === 1;
+    const isReadOnly = isEnabled(facts["read_only"]);
     if (isReadOnly) this.#events.forget();
     const events = isReadOnly ? [] : await this.#events.look((sql) => this.#connection.ask(sql));
-    const semiSync = isReadOnly || Number(facts["is_sync"]) === 0 ? null : await semiSyncStatus((sql) => this.ask(sql));
+    const semiSync = isReadOnly || !isEnabled(facts["is_sync"]) ? null : await semiSyncStatus((sql) => this.ask(sql));
     this.waiting = Number(semiSync?.["wait_sessions"]) > 0 ? await this.#streams() : null;
     const unacknowledged = this.unacknowledged.after(semiSync);
     const isAtRest = this.#options.isAtRestSince(beganMs);
@@ -244,10 +245,10 @@ export class Probe {
     });
     if (logIndex !== null) void this.#log.newest.readAhead(logIndex, dataDirectory);
     const version = textOf(facts["version"]);
-    const logsAll = Number(facts["logs_all"]) === 1;
+    const logsAll = isEnabled(facts["logs_all"]);
     this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
     if (this.#hasLogStopped && isReadOnly) updateMetadata(dataDirectory, { hasLogGap: true });
-    const isUnguarded = this.#hasLogStopped && !isReadOnly && Number(facts["is_sync"]) === 1;
+    const isUnguarded = this.#hasLogStopped && !isReadOnly && isEnabled(facts["is_sync"]);
     // An operator's own semi-synchronous replication is no promise of the dataservice.
     this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readMetadata(dataDirectory).awaited > 0);
     const isUnsteered = isReadOnly && connections.named.some(isRunning);

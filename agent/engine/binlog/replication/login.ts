@@ -3,10 +3,11 @@ import { within } from "../../../os/deadline.ts";
 import {
   codeOf,
   type ConnectionTarget,
+  isEnabled,
+  isServerRefusal,
   type Row,
   ServerConnection,
   textOf,
-  isServerRefusal,
 } from "../connection/connection.ts";
 import { commonAccountOf } from "./acknowledgers.ts";
 
@@ -73,7 +74,7 @@ const ENDING = /^08S01$/;
 export async function askUpstream(connection: ServerConnection, deadlineMs: number): Promise<Answer> {
   try {
     const row = await connection.askOne("SELECT @@global.read_only AS value", deadlineMs);
-    return { value: Number(row["value"]) === 1 ? "read-only" : "writable" };
+    return { value: isEnabled(row["value"]) ? "read-only" : "writable" };
   } catch (error) {
     const detail = error instanceof Error ? error.message : String(error);
     const refuses = isServerRefusal(error) && !ENDING.test((error as { sqlState?: string }).sqlState ?? "");

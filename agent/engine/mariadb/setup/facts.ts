@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { listeningSocketOf } from "../../../os/sockets.ts";
-import { quoted, ServerConnection, textOf, type Row } from "../../binlog/connection/connection.ts";
+import { isEnabled, quoted, type Row, ServerConnection, textOf } from "../../binlog/connection/connection.ts";
 import { optionsOf as optionsOfAccount, passwordOf } from "../../binlog/connection/option-file.ts";
 import { tlsIn } from "../../binlog/connection/tls.ts";
 import { socketPathOf } from "../../binlog/options.ts";
@@ -121,7 +121,7 @@ async function ask(
   return {
     port: Number(facts["port"]),
     listenAddresses: textOf(facts["bind_address"]),
-    role: Number(facts["read_only"]) === 1 ? "replica" : "primary",
+    role: isEnabled(facts["read_only"]) ? "replica" : "primary",
     upstream: slave ? { host: textOf(slave["Master_Host"]), port: Number(slave["Master_Port"]) } : null,
     replicas,
     replicationUser,

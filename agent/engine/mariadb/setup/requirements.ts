@@ -1,6 +1,6 @@
 /** Why a MariaDB server cannot be taken over as it is, with the lines that change that. */
 import { passwordOf } from "../../binlog/connection/option-file.ts";
-import type { Row } from "../../binlog/connection/connection.ts";
+import { hasValue, isEnabled, type Row } from "../../binlog/connection/connection.ts";
 import type { EngineCheck } from "../../engine.ts";
 import { linesOfReplica } from "../../binlog/replication/tls-clause.ts";
 import { isInner } from "../../../setup/address.ts";
@@ -32,9 +32,9 @@ export function unfitness(facts: Row, slave: Row | undefined): Task[] {
 }
 
 function withoutRestart(facts: Row): Task[] {
-  const others = Object.entries(LIVE).filter(([name, wanted]) => String(facts[name]) !== wanted.replaceAll("'", ""));
+  const others = Object.entries(LIVE).filter(([name, wanted]) => !hasValue(facts[name], wanted.replaceAll("'", "")));
   // A connector that gives up an attempt counts as an error, and the server then refuses its whole host.
-  const isStrict = Number(facts["skip_name_resolve"]) === 0 && Number(facts["max_connect_errors"]) < MANY_ERRORS;
+  const isStrict = !isEnabled(facts["skip_name_resolve"]) && Number(facts["max_connect_errors"]) < MANY_ERRORS;
   if (isStrict) others.push(["max_connect_errors", String(MANY_ERRORS)]);
   if (others.length === 0) return [];
   const found = others.map(([name]) => `${name} is ${String(facts[name])}`).join(", ");
@@ -44,7 +44,7 @@ function withoutRestart(facts: Row): Task[] {
 }
 
 function withRestart(facts: Row): Task[] {
-  const missing = Object.entries(AFTER_RESTART).filter(([name]) => Number(facts[name]) !== 1);
+  const missing = Object.entries(AFTER_RESTART).filter(([name]) => !isEnabled(facts[name]));
   if (missing.length === 0) return [];
   const why = `${missing.map(([name]) => name).join(" and ")} must be on. Write this to an option file, then restart the server`;
   return [{ why, lines: ["[mariadbd]", ...missing.map(([name, value]) => `${name} = ${value}`)] }];
@@ -53,7 +53,7 @@ function withRestart(facts: Row): Task[] {
 function asReplica(facts: Row, slave: Row | undefined): Task[] {
   if (!slave || slave["Slave_IO_Running"] === "No") return [];
   const tasks: Task[] = [];
-  if (Number(facts["read_only"]) === 0) {
+  if (!isEnabled(facts["read_only"])) {
     const why = `It replicates from ${String(slave["Master_Host"])} and accepts writes, like a second primary. If no application writes on it, type`;
     tasks.push({ why, lines: [`mariadb -e "SET GLOBAL read_only = 1"`] });
   }
