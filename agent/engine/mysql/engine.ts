@@ -1,7 +1,7 @@
 /** What MySQL 8.0 and 8.4 do otherwise than MariaDB. What is missing here is refused. */
 import { Deadline } from "../../os/deadline.ts";
 import type { EngineCheck, Engine } from "../engine.ts";
-import { failing, warning, well } from "../check-result.ts";
+import { failing, well } from "../check-result.ts";
 import { Refusal } from "../refusal.ts";
 import { checkConditions } from "../binlog/conditions/watch.ts";
 import { ServerConnection, textOf } from "../binlog/connection/connection.ts";
@@ -82,13 +82,13 @@ function purgedOf(dataDirectory: string): GtidSet {
 const ANSWER_MS = 3_000;
 /** Older servers know `log_replica_updates` and `skip_replica_start` by other names. */
 const OLDEST = "8.0.26";
+const TRIED = /^(?:8\.[04]|9\.6)\./;
 
 export function checkVersion(version: string): EngineCheck {
   if (!/^\d+\.\d+\.\d+/.test(version) || version.includes("MariaDB"))
     return failing("version", `${version} is not MySQL`, "use MySQL 8.4");
   const isBefore = (other: string) => version.localeCompare(other, "en", { numeric: true }) < 0;
   if (isBefore(OLDEST)) return failing("version", `${version} is older than ${OLDEST}`, "use MySQL 8.4");
-  if (!/^8\.[04]\./.test(version))
-    return warning("version", `${version} was never tried with Interrex`, "use MySQL 8.4");
+  if (!TRIED.test(version)) return failing("version", `${version} was never tried with Interrex`, "use MySQL 8.4");
   return well("version", version);
 }

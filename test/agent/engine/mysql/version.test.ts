@@ -8,7 +8,10 @@ test.each([
   ["8.0.25", false],
   ["8.0.26", true],
   ["8.0.33-0ubuntu0.22.04.1", true],
+  ["8.3.0", false],
   ["8.4.2", true],
+  ["9.6.0", true],
+  ["10.0.0", false],
   ["10.11.6-MariaDB", false],
 ])("%s passes the check: %s", (version, ok) => {
   expect(checkVersion(version)).toMatchObject({ ok });
