@@ -56,10 +56,14 @@ export const zServer = z.strictObject({
   engine: choice(...(Object.keys(ENGINES) as EngineName[]))
     .default("postgres")
     .describe("`postgres`, `mariadb` or `mysql`"),
-  experimental: zBoolean.optional().describe('`true` is needed for `engine = "mysql"`'),
+  experimental: zBoolean.optional().describe("has no effect: earlier versions needed it for MySQL"),
   data_directory: zText.describe("its data"),
   bin_directory: zText.describe("the directory of the server's program: `postgres`, `mariadbd` or `mysqld`"),
   socket_directory: zText.describe("the directory of its Unix socket, through which the agent connects"),
+  socket_name: zText
+    .regex(/^[^/]*$/, "must be a file's name: server.socket_directory says where it is")
+    .optional()
+    .describe("MariaDB and MySQL: the name of that socket; by default `mysqld.sock`"),
   host: zText.default("127.0.0.1").describe("the address at which clients, replicas and the other hosts reach it"),
   port: zPort.describe("its port"),
   user: zText

@@ -55,8 +55,9 @@ export function readConfig(path: string): AgentConfig {
   const parsed = zConfig.safeParse(raw);
   if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => complaints(path, issue, raw)));
   const { token: inline, token_file, server, ...config } = parsed.data;
-  if (server?.engine === "mysql") refuseUnlessExperimental(path, server);
   if (server && server.engine !== "postgres") refusePostgresKeys(path, raw, server);
+  if (server?.engine === "postgres" && server.socket_name !== undefined)
+    throw new ConfigError([`${path}: server.socket_name: PostgreSQL names its socket after its port: remove it`]);
   if (!server && !config.connector) {
     throw new ConfigError([`${path}: neither [server] nor [connector] is there: add the one this host carries`]);
   }
@@ -86,13 +87,6 @@ function speaking(path: string, connector: ConnectorConfig, engine: EngineName =
     ]);
   }
   return { ...connector, protocol };
-}
-
-function refuseUnlessExperimental(path: string, server: z.infer<typeof zServer>): void {
-  if (server.experimental !== true)
-    throw new ConfigError([
-      `${path}: server.engine = "mysql": MySQL is an experiment, and docs/install/mysql.md says what is missing: to try it, add \`experimental = true\` below it`,
-    ]);
 }
 
 function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof zServer>): void {

@@ -87,7 +87,6 @@ export const MYSQL: Database = {
   launch: launchMysql,
   settings: (member) => ({
     engine: "mysql",
-    experimental: true,
     user: AGENT,
     replication_user: REPLICATOR,
     config_file: optionFileOf(member),

@@ -37,7 +37,13 @@ export function binlogOptionsOf(server: ServerConfig, host: string, log: Logger)
   const provision = { command: server.clone_command ?? "", keepDirectory: server.keep_directory };
   const common = commonOptionsOf(server, host, log);
   const isJournal = server.log_file === undefined && common.runAs !== null && existsSync("/run/systemd/journal/stdout");
-  return { ...common, isJournal, provision, rebuild: server.rebuild === "clone" ? provision : null };
+  return {
+    ...common,
+    socketName: server.socket_name,
+    isJournal,
+    provision,
+    rebuild: server.rebuild === "clone" ? provision : null,
+  };
 }
 
 /** Throws a ConfigError where the host has no such account, or hides its processes. */

@@ -182,18 +182,20 @@ describe("every complaint names the key, its value and the remedy", () => {
 describe("MySQL", () => {
   const MYSQL = `${GOOD}engine = "mysql"\n`;
 
-  test("is used only by those who say that they try an experiment", () => {
-    expect(complaintsAbout(MYSQL).join()).toMatch(/MySQL is an experiment.*add `experimental = true` below it/);
-    expect(readConfig(written(`${MYSQL}experimental = true\n`)).server).toMatchObject({
-      engine: "mysql",
-      user: "root",
-    });
+  test.each(["", "experimental = true\n", "experimental = false\n"])("needs no further key, and accepts %j", (line) => {
+    expect(readConfig(written(MYSQL + line)).server).toMatchObject({ engine: "mysql", user: "root" });
+  });
+
+  test("may have a socket of another name, unlike PostgreSQL", () => {
+    const line = 'socket_name = "mysql.sock"\n';
+    expect(readConfig(written(MYSQL + line)).server?.socket_name).toBe("mysql.sock");
+    expect(complaintsAbout(GOOD + line).join()).toMatch(/PostgreSQL names its socket after its port/);
+    expect(complaintsAbout(`${MYSQL}socket_name = "/tmp/mysql.sock"\n`).join()).toMatch(/must be a file's name/);
   });
 
   test("refuses what it cannot do", () => {
-    const text = `${MYSQL}experimental = true\n`;
-    expect(complaintsAbout(`${text}rebuild = "rewind"\n`).join()).toMatch(/MySQL has no such thing: use "clone"/);
-    expect(complaintsAbout(`${text}clone_command = "copy"\n`).join()).toMatch(/MySQL copies servers by itself/);
-    expect(complaintsAbout(`${text}member_slots = "on"\n`).join()).toMatch(/not supported for MySQL: remove it/);
+    expect(complaintsAbout(`${MYSQL}rebuild = "rewind"\n`).join()).toMatch(/MySQL has no such thing: use "clone"/);
+    expect(complaintsAbout(`${MYSQL}clone_command = "copy"\n`).join()).toMatch(/MySQL copies servers by itself/);
+    expect(complaintsAbout(`${MYSQL}member_slots = "on"\n`).join()).toMatch(/not supported for MySQL: remove it/);
   });
 });

@@ -31,6 +31,7 @@ const NO_REMEDY = /^(?:\/\*|\*|\/\/|export function |must: |note: |setting\((?:$
 const live = (...names: string[]) => names.map((name) => `test/live/${name}.test.ts`);
 const POSTGRES = live("remedies/postgres");
 const MARIADB = live("remedies/mariadb");
+const MYSQL = live("remedies/mysql");
 const CONDITIONS = live("mariadb/conditions", "mysql/conditions");
 const CORE = ["test/cli/remedies.test.ts"];
 const VALIDATE = live("cluster/validate");
@@ -54,13 +55,15 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
   "check/unanswered.ts": [[...POSTGRES, ...live("postgres/packaged")], 4],
   "check/coordinator.ts": [VALIDATE, 1],
   "check/results.ts": [VALIDATE, 1],
-  "mariadb/check.ts": [[...MARIADB, ...live("mariadb/cluster", "mariadb/tls")], 7],
+  "binlog/check.ts": [[...MARIADB, ...MYSQL, ...live("mariadb/cluster", "mariadb/tls")], 4],
+  "mariadb/check.ts": [MARIADB, 4],
+  "mysql/check.ts": [MYSQL, 3],
   "binlog/limits.ts": [[...MARIADB, ...CONDITIONS], 4],
   "mariadb/conditions.ts": [CONDITIONS, 5],
   "conditions/table.ts": [CONDITIONS, 1],
   "replication/named-connections.ts": [live("binlog/operations"), 2],
   "server/defaults.ts": [MARIADB, 1],
-  "mariadb/accounts.ts": [[...MARIADB, ...CONDITIONS], 2],
+  "mariadb/accounts.ts": [[...MARIADB, ...CONDITIONS], 1],
   "mysql/conditions.ts": [CONDITIONS, 3],
   "problems/dataservice.ts": [CORE, 6],
   "problems/members.ts": [[...CORE, "test/hosts/story.ts"], 10],
@@ -95,6 +98,7 @@ const NOT_TYPED: Record<string, string[]> = {
     "A member's `agent.toml`",
     '"host-check": rowsWith',
     "systemctl cat",
+    "/^GRANT",
     "openssl x509",
     "waits for ever",
     "An operator has chosen",

@@ -3,7 +3,7 @@
  * the probe and the rebuild in this folder serve both.
  */
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
-import type { MayOpen, EngineCheck } from "../engine.ts";
+import type { MayOpen, EngineCheck, Surroundings } from "../engine.ts";
 import type { Walk } from "./log/tail.ts";
 import type { Table } from "./conditions/table.ts";
 import type { ConnectionTarget, ServerConnection } from "./connection/connection.ts";
@@ -44,10 +44,15 @@ export interface Dialect {
   beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
   applySyncSet: (context: Syncing, set: SyncSet) => Promise<void>;
   rebuild: (control: Rebuilding) => Promise<string>;
-  check: (
-    options: BinlogOptions,
-    targets: { own: ConnectionTarget; replicator: ConnectionTarget },
-  ) => Promise<EngineCheck[]>;
+  check: (options: BinlogOptions, targets: CheckTargets) => Promise<EngineCheck[]>;
+}
+
+export interface CheckTargets {
+  /** The own server, as the agent reaches it, and as replicas do. */
+  own: ConnectionTarget;
+  replicator: ConnectionTarget;
+  /** The other members; null if the coordinator does not say. */
+  among: Promise<Surroundings | null> | undefined;
 }
 
 export interface Opening {

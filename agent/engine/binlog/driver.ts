@@ -13,6 +13,7 @@ import type {
   Observation,
   Rights,
   TailRange,
+  Surroundings,
 } from "../engine.ts";
 import type { CopyTask, Driver, Supervision, SyncTask, Tail, Task } from "../driver.ts";
 import { Supervisor } from "../supervisor.ts";
@@ -347,8 +348,8 @@ class BinlogDriver implements Driver {
     return takeTail(this.#controlOf(task), { ...tail, receiving: this.#dialect.receiving });
   }
 
-  async check(): Promise<EngineCheck[]> {
-    const targets = { own: this.#local(), replicator: this.#remote(this.endpoint) };
+  async check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
+    const targets = { own: this.#local(), replicator: this.#remote(this.endpoint), among };
     return [...(await limitChecks(targets)), ...(await this.#dialect.check(this.#options, targets))];
   }
 

@@ -11,6 +11,8 @@ export interface BinlogOptions {
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */
   socketDirectory: string;
+  /** By default `USUAL_SOCKET`. */
+  socketName?: string | undefined;
   /** Where clients and replicas reach this server. */
   listenHost: string;
   port: number;
@@ -45,9 +47,12 @@ export interface RebuildOptions {
   keepDirectory: string;
 }
 
-/** Debian's name for it; the agent starts the server with the same one. */
-export function socketPathOf({ socketDirectory }: Pick<BinlogOptions, "socketDirectory">): string {
-  return join(socketDirectory, "mysqld.sock");
+/** The name that Debian's and Ubuntu's packages use. */
+export const USUAL_SOCKET = "mysqld.sock";
+
+/** The agent starts the server with the same one. */
+export function socketPathOf(place: Pick<BinlogOptions, "socketDirectory" | "socketName">): string {
+  return join(place.socketDirectory, place.socketName ?? USUAL_SOCKET);
 }
 
 /** The kernel's limit for the path of a Unix socket. */

@@ -1,6 +1,7 @@
 /** Finds the accounts that a read-only MariaDB server does not refuse. What they write on a replica ends its replication. */
 import type { EngineCheck } from "../engine.ts";
 import { warning, well } from "../check-result.ts";
+import { grant } from "../binlog/check.ts";
 import type { Ask } from "../binlog/conditions/table.ts";
 import { isServerRefusal, quoted, textOf } from "../binlog/connection/connection.ts";
 
@@ -64,12 +65,4 @@ function accountsWith(holder: Grantee, grants: readonly (Grantee & { role: strin
 function nameOf({ user, host }: Grantee): string {
   if (host !== "") return `${quoted(user)}@${quoted(host)}`;
   return user === "PUBLIC" ? user : quoted(user);
-}
-
-/** Gives rights to the account that asks, with the host part that has matched. */
-export async function grant(ask: Ask, rights: readonly string[], on = "*.*"): Promise<string> {
-  const [row = {}] = await ask(
-    `SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1))) AS account`,
-  );
-  return `on the primary: GRANT ${rights.join(", ")} ON ${on} TO ${String(row["account"])}`;
 }

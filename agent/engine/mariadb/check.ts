@@ -1,41 +1,20 @@
-/** The server's part of `rex agent --check`. Changes nothing. */
-import { Deadline } from "../../os/deadline.ts";
+/** What `rex agent --check` looks at on MariaDB alone. */
 import type { EngineCheck } from "../engine.ts";
 import { failing, warning, well } from "../check-result.ts";
 import { parseGtids } from "./gtid.ts";
+import type { OwnChecks } from "../binlog/check.ts";
+import type { Ask } from "../binlog/conditions/table.ts";
 import { reignOf } from "../binlog/replication/server-id.ts";
-import { checkConditions } from "../binlog/conditions/watch.ts";
-import {
-  codeOf,
-  type ConnectionTarget,
-  hasValue,
-  isEnabled,
-  type Row,
-  ServerConnection,
-} from "../binlog/connection/connection.ts";
-import { optionsOf } from "../binlog/connection/option-file.ts";
-import { tlsIn } from "../binlog/connection/tls.ts";
-import { linesOfReplica } from "../binlog/replication/tls-clause.ts";
-import type { Dialect } from "../binlog/dialect.ts";
-import type { BinlogOptions } from "../binlog/options.ts";
-import { checkFilesOutside } from "../binlog/rebuild/outside.ts";
-import { checkConnections } from "../binlog/replication/named-connections.ts";
+import { hasValue, isEnabled, type Row } from "../binlog/connection/connection.ts";
 import { relayLogOf } from "../binlog/replication/status.ts";
-import { logsNothing, readDefaults, startsReadOnly } from "../binlog/server/defaults.ts";
-import { grant, checkWriters } from "./accounts.ts";
+import { logsNothing, startsReadOnly } from "../binlog/server/defaults.ts";
+import { checkWriters } from "./accounts.ts";
 import { checkCopies } from "./copy-source.ts";
 import { namesRelayLog } from "./start.ts";
-import { isWithoutTables } from "../binlog/server/metadata.ts";
 
-const ANSWER_MS = 3_000;
-/** With many tables the server takes long to say what they are like, and the whole check must not time out for that. */
-const TABLES_MS = 4_000;
 const TRIED = /^(?:10\.11|11\.8)\./;
 /** Before these versions a replica could lose what it had acknowledged. */
 const TOO_OLD = /^(?:[0-9]\.|10\.[0-9]\.|10\.10\.)/;
-const NO_SUCH_TABLE = 1_146;
-const NO_SUCH_DATABASE = 1_049;
-const MAX_NAMED = 5;
 
 /** The settings that take a restart, and what each must be. The others are conditions: see `conditions/`. */
 const SETTINGS: Readonly<Record<string, string>> = {
@@ -62,70 +41,40 @@ const RIGHTS = [
   "DROP",
 ] as const;
 
-export async function checkServer(
-  options: BinlogOptions,
-  { own, replicator }: { own: ConnectionTarget; replicator: ConnectionTarget },
-  dialect: Dialect,
-): Promise<EngineCheck[]> {
-  if (isWithoutTables(options.dataDirectory)) return checkEmpty(options);
-  const connection = new ServerConnection(own);
-  let rights: EngineCheck | undefined;
-  try {
-    const ask = (sql: string) => connection.ask(sql, ANSWER_MS);
-    const [version] = await ask("SELECT @@version AS value");
-    rights = await checkRights(ask);
-    const defaults = await readDefaults(options, new Deadline(ANSWER_MS));
-    const [slave] = await ask("SHOW SLAVE STATUS");
+/**
+ * The table that names the dataservice, made once on the primary and replicated from there: its row's id is for MariaDB
+ * what the system identifier is for PostgreSQL. A promotion writes its timeline there, as the first entry of a reign.
+ */
+export const SERVICE_TABLE_SQL: readonly string[] = [
+  "CREATE DATABASE IF NOT EXISTS interrex",
+  "CREATE TABLE IF NOT EXISTS interrex.service (id BIGINT UNSIGNED PRIMARY KEY, timeline INT UNSIGNED NOT NULL) ENGINE=InnoDB",
+  "INSERT INTO interrex.service SELECT UUID_SHORT(), 1 FROM DUAL WHERE NOT EXISTS (SELECT * FROM interrex.service)",
+];
+
+export const MARIADB_CHECKS: OwnChecks = {
+  version: checkVersion,
+  rights: RIGHTS,
+  // The source's own agent makes a copy.
+  copyRights: [],
+  serviceTable: SERVICE_TABLE_SQL,
+  empty: (options, defaults) => {
+    const logs = logsNothing(defaults);
     return [
-      checkVersion(String(version?.["value"])),
-      ...checkSettings(
-        await ask(
-          `SELECT ${Object.keys(SETTINGS)
-            .map((name) => `@@${name} AS ${name}`)
-            .join()}`,
-        ),
-      ),
-      checkStart(defaults),
-      checkRelayLog(defaults, slave),
-      ...checkFilesOutside(options, defaults),
+      logs === null ? well("log_bin", "on") : failing("log_bin", logs.found, logs.remedy),
       ...checkCopies(options),
-      await checkTable(ask),
-      ...(await checkIds(ask)),
-      ...(await checkConditions(ask, dialect, options)),
-      rights,
-      await checkWriters(ask, options.user),
-      await checkXa(ask),
-      checkTls(slave, String(version?.["value"]), options),
-      await checkPasswords(ask),
-      await checkReplicator(replicator),
-      await checkTables((sql) => connection.ask(sql, TABLES_MS)).catch(tablesUnknown),
     ];
-  } catch (error) {
-    // Other queries need these rights.
-    if (rights?.ok === false) return [rights];
-    const found = `${options.user} cannot ask the server: ${error instanceof Error ? error.message : String(error)}`;
-    return [failing("server", found, "start the server, or correct server.user and server.password_file")];
-  } finally {
-    connection.discard();
-  }
-}
-
-type Ask = (sql: string) => Promise<Row[]>;
-
-/** A server that gets its data from another member. */
-async function checkEmpty(options: BinlogOptions): Promise<EngineCheck[]> {
-  const { applicationName, dataDirectory } = options;
-  const remedy = `when the agent runs: rex datasource ${applicationName} provision`;
-  const isEmpty = `${dataDirectory} is empty, and is filled by a copy of another member`;
-  const defaults = await readDefaults(options, new Deadline(ANSWER_MS));
-  const logs = logsNothing(defaults);
-  return [
-    failing("data directory", isEmpty, remedy),
-    logs === null ? well("log_bin", "on") : failing("log_bin", logs.found, logs.remedy),
-    ...checkFilesOutside(options, defaults),
+  },
+  running: async ({ ask, options, defaults, replica }) => [
+    ...(await checkSettings(ask)),
+    checkStart(defaults),
+    checkRelayLog(defaults, replica),
     ...checkCopies(options),
-  ];
-}
+    ...(await checkIds(ask)),
+    await checkWriters(ask, options.user),
+    await checkXa(ask),
+    await checkPasswords(ask),
+  ],
+};
 
 export function checkVersion(version: string): EngineCheck {
   if (!version.includes("MariaDB")) return failing("version", `${version} is not MariaDB`, "use MariaDB 10.11 or 11.8");
@@ -135,7 +84,9 @@ export function checkVersion(version: string): EngineCheck {
   return well("version", version);
 }
 
-function checkSettings([row = {}]: Row[]): EngineCheck[] {
+async function checkSettings(ask: Ask): Promise<EngineCheck[]> {
+  const columns = Object.keys(SETTINGS).map((name) => `@@${name} AS ${name}`);
+  const [row = {}] = await ask(`SELECT ${columns.join()}`);
   return Object.entries(SETTINGS).map(([name, wanted]) => {
     const found = String(row[name]);
     if (hasValue(found, wanted)) return well(name, found);
@@ -168,24 +119,10 @@ export function checkRelayLog(defaults: ReadonlyMap<string, string>, slave: Row 
   return failing(name, found, `write relay_log = ${used} to the server's option file`);
 }
 
-async function checkTable(ask: Ask): Promise<EngineCheck> {
-  const name = "interrex.service";
-  const remedy = `run this on the primary: ${SERVICE_TABLE_SQL.join("; ")}`;
-  try {
-    const rows = await ask("SELECT id FROM interrex.service");
-    return rows.length === 1
-      ? well(name, `dataservice ${String(rows[0]?.["id"])}`)
-      : failing(name, "it has no row", remedy);
-  } catch (error) {
-    if (codeOf(error) !== NO_SUCH_TABLE && codeOf(error) !== NO_SUCH_DATABASE) throw error;
-    return failing(name, "it is not there, and names the dataservice", remedy);
-  }
-}
-
 const ONE_DOMAIN =
   "let all sessions write under one gtid_domain_id, purge the binary logs with the others, and run FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N) on every member";
 
-/** One domain, one upstream, and a server id that no reign can have. */
+/** One domain, and a server id that no reign can have. */
 async function checkIds(ask: Ask): Promise<EngineCheck[]> {
   const [row = {}] = await ask(
     "SELECT @@server_id AS id, @@gtid_domain_id AS domain, @@gtid_binlog_state AS state, @@read_only AS ro",
@@ -196,7 +133,6 @@ async function checkIds(ask: Ask): Promise<EngineCheck[]> {
     domains.size === 1
       ? well("GTID domains", "one")
       : failing("GTID domains", `there are ${domains.size}: ${[...domains].join(", ")}`, ONE_DOMAIN),
-    await checkConnections(ask, "mariadb"),
     isReplicaOfReign
       ? failing(
           "server_id",
@@ -205,16 +141,6 @@ async function checkIds(ask: Ask): Promise<EngineCheck[]> {
         )
       : well("server_id", String(row["id"])),
   ];
-}
-
-async function checkRights(ask: Ask): Promise<EngineCheck> {
-  const rows = await ask(
-    "SELECT privilege_type AS name FROM information_schema.user_privileges WHERE grantee = CONCAT('''', REPLACE(CURRENT_USER(), '@', '''@'''), '''')",
-  );
-  const had = new Set(rows.map((row) => String(row["name"])));
-  const missing = RIGHTS.filter((right) => !had.has(right));
-  if (missing.length === 0) return well("rights of the agent", "all that it needs");
-  return failing("rights of the agent", `it lacks ${missing.join(", ")}`, await grant(ask, missing));
 }
 
 /** The server answers `XA PREPARE` without waiting for a replica. */
@@ -242,70 +168,3 @@ async function checkPasswords(ask: Ask): Promise<EngineCheck> {
     "write strict_password_validation = 0 to the option file, and run SET GLOBAL strict_password_validation = 0",
   );
 }
-
-/**
- * MEMORY tables are among them. A replica that has restarted lacks their rows, and logs that under a GTID of its own when
- * somebody reads such a table. If the agent opened them first without logging that, the next DELETE of a lost row would
- * still end replication.
- */
-async function checkTables(ask: Ask): Promise<EngineCheck> {
-  const name = "tables without transactions";
-  const rows = await ask(
-    `SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables
-     WHERE table_type = 'BASE TABLE' AND engine <> 'InnoDB'
-       AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') LIMIT ${MAX_NAMED}`,
-  );
-  if (rows.length === 0) return well(name, "none");
-  const names = rows.map((row) => String(row["name"]));
-  const found = `after a crash, and MEMORY tables after each restart, they can differ on each member: ${names.join(", ")}`;
-  return warning(name, found, "ALTER TABLE ... ENGINE=InnoDB");
-}
-
-function tablesUnknown(error: unknown): EngineCheck {
-  return warning("tables without transactions", `not known: ${error instanceof Error ? error.message : String(error)}`);
-}
-
-/** A primary forgets how it logged in as a replica, so the file must say that. */
-function checkTls(
-  slave: Row | undefined,
-  version: string,
-  { passwordFile, replicationUser }: BinlogOptions,
-): EngineCheck {
-  const name = "TLS between the servers";
-  const lines = linesOfReplica(slave, version);
-  const isWritten = tlsIn(optionsOf(passwordFile, replicationUser)) !== null;
-  if (isWritten || lines.length === 0) return well(name, isWritten ? "as server.password_file says" : "none");
-  const remedy = `write to the group [${replicationUser}] of server.password_file, a line each: ${lines.join(", ")}`;
-  return failing(name, "this replica uses it, and would not after a failover", remedy);
-}
-
-async function checkReplicator(target: ConnectionTarget): Promise<EngineCheck> {
-  const name = "replication account";
-  const connection = new ServerConnection(target);
-  try {
-    const grants = await connection.ask("SHOW GRANTS", ANSWER_MS);
-    const text = grants.flatMap((row) => Object.values(row)).join(" ");
-    if (/REPLICATION SLAVE(?! ADMIN)|ALL PRIVILEGES/.test(text)) return well(name, target.user);
-    const remedy = await grant((sql) => connection.ask(sql, ANSWER_MS), ["REPLICATION SLAVE"]);
-    return failing(name, `${target.user} may not replicate`, remedy);
-  } catch (error) {
-    const found = `${target.user} cannot log in at the server's port: ${error instanceof Error ? error.message : String(error)}`;
-    return failing(
-      name,
-      found,
-      `write its password to the group [${target.user}] of server.password_file, in quotes; if there is no such account, create it on the primary`,
-    );
-  } finally {
-    connection.discard();
-  }
-}
-
-/**
- * The table that names the dataservice, made once on the primary and replicated from there: its row's id is for MariaDB
- * what the system identifier is for PostgreSQL. A promotion writes its timeline there, as the first entry of a reign.
- */
-export const SERVICE_TABLE_SQL: readonly string[] = [
-  "CREATE DATABASE IF NOT EXISTS interrex",
-  "CREATE TABLE IF NOT EXISTS interrex.service (id BIGINT UNSIGNED PRIMARY KEY, timeline INT UNSIGNED NOT NULL) ENGINE=InnoDB",
-  "INSERT INTO interrex.service SELECT UUID_SHORT(), 1 FROM DUAL WHERE NOT EXISTS (SELECT * FROM interrex.service)",
-];

@@ -1,6 +1,7 @@
 import { readBefore, walkLog } from "./binlog.ts";
 import { lastOf } from "./gtid.ts";
-import { checkServer } from "./check.ts";
+import { checkServer } from "../binlog/check.ts";
+import { MARIADB_CHECKS } from "./check.ts";
 import { MARIADB_CONDITIONS } from "./conditions.ts";
 import type { Dialect } from "../binlog/dialect.ts";
 import { MariadbLogReader } from "./log-reader.ts";
@@ -47,5 +48,5 @@ export const MARIADB: Dialect = {
   beforeStop: null,
   applySyncSet,
   rebuild: (control) => rebuild(control, MARIADB_BACKUP),
-  check: (options, targets) => checkServer(options, targets, MARIADB),
+  check: (options, targets) => checkServer(options, targets, { dialect: MARIADB, own: MARIADB_CHECKS }),
 };

@@ -1,16 +1,11 @@
 /** What MySQL 8.0 and 8.4 do otherwise than MariaDB. What is missing here is refused. */
-import { Deadline } from "../../os/deadline.ts";
-import type { EngineCheck, Engine } from "../engine.ts";
-import { failing, well } from "../check-result.ts";
+import type { Engine } from "../engine.ts";
 import { Refusal } from "../refusal.ts";
-import { checkConditions } from "../binlog/conditions/watch.ts";
-import { ServerConnection, textOf } from "../binlog/connection/connection.ts";
 import type { Dialect } from "../binlog/dialect.ts";
-import { checkFilesOutside } from "../binlog/rebuild/outside.ts";
 import { rebuild } from "../binlog/rebuild/rebuild.ts";
-import { checkConnections } from "../binlog/replication/named-connections.ts";
-import { readDefaults } from "../binlog/server/defaults.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
+import { checkServer } from "../binlog/check.ts";
+import { MYSQL_CHECKS } from "./check.ts";
 import { CLONE_PLUGIN } from "./clone.ts";
 import { MYSQL_CONDITIONS } from "./conditions.ts";
 import { countOf, type GtidSet, parseGtidSet, union } from "./gtid.ts";
@@ -53,42 +48,10 @@ export const MYSQL: Dialect = {
       throw new Refusal("not-supported", "commits of MySQL cannot wait for replicas yet: `set durability async`");
   },
   rebuild: (control) => rebuild(control, CLONE_PLUGIN),
-  check: async (options, { own }) => {
-    const connection = new ServerConnection(own);
-    try {
-      const row = await connection.askOne("SELECT @@version AS version", ANSWER_MS);
-      const version = checkVersion(textOf(row["version"]));
-      if (!version.ok) return [version];
-      return [
-        version,
-        ...(await checkConditions((sql) => connection.ask(sql, ANSWER_MS), MYSQL, options)),
-        await checkConnections((sql) => connection.ask(sql, ANSWER_MS), "mysql"),
-        ...checkFilesOutside(options, await readDefaults(options, new Deadline(ANSWER_MS), MYSQLD.name)),
-      ];
-    } catch (error) {
-      const found = `${options.user} cannot ask the server: ${error instanceof Error ? error.message : String(error)}`;
-      return [failing("server", found, "start the server, or correct server.user and server.password_file")];
-    } finally {
-      connection.discard();
-    }
-  },
+  check: (options, targets) => checkServer(options, targets, { dialect: MYSQL, own: MYSQL_CHECKS }),
 };
 
 /** What the server has and its log has not. */
 function purgedOf(dataDirectory: string): GtidSet {
   return parseGtidSet(readMetadata(dataDirectory).purged);
-}
-
-const ANSWER_MS = 3_000;
-/** Older servers know `log_replica_updates` and `skip_replica_start` by other names. */
-const OLDEST = "8.0.26";
-const TRIED = /^(?:8\.[04]|9\.6)\./;
-
-export function checkVersion(version: string): EngineCheck {
-  if (!/^\d+\.\d+\.\d+/.test(version) || version.includes("MariaDB"))
-    return failing("version", `${version} is not MySQL`, "use MySQL 8.4");
-  const isBefore = (other: string) => version.localeCompare(other, "en", { numeric: true }) < 0;
-  if (isBefore(OLDEST)) return failing("version", `${version} is older than ${OLDEST}`, "use MySQL 8.4");
-  if (!TRIED.test(version)) return failing("version", `${version} was never tried with Interrex`, "use MySQL 8.4");
-  return well("version", version);
 }

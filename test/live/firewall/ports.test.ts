@@ -39,7 +39,6 @@ async function prepare(database: Database) {
     `state_directory = "${directory}"\n[server]\nengine = "${database.engine}"\nport = ${port}`,
     `data_directory = "${member.dataDirectory}"\nsocket_directory = "${member.socketDirectory}"`,
     `bin_directory = "${software.binDirectory}"\nlog_file = "server.log"`,
-    database.engine === "mysql" ? "experimental = true" : "",
   ];
   writeFileSync(join(directory, "agent.toml"), lines.join("\n"), { mode: 0o600 });
   const config = readConfig(join(directory, "agent.toml"));

@@ -100,7 +100,7 @@ test("limits that are persisted end with their remedies, and one restart for all
   const broken = (await replica.engine.check()).filter(({ level }) => level !== "ok");
   const names = ["offline_mode", "require_secure_transport", "replica_max_allowed_packet", "max_allowed_packet"];
   expect(broken.map(({ name }) => name)).toEqual(expect.arrayContaining(names));
-  for (const { remedy = "" } of broken) await type(remedy, phrases);
+  for (const { remedy } of broken) if (remedy !== undefined) await type(remedy, phrases);
   expect(await replica.engine.restart(STEP_MS)).toEqual({ ok: true });
   expect(await replica.complaints()).toEqual([]);
 });

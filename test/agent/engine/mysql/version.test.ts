@@ -1,6 +1,7 @@
 /** What depends on the version of MySQL. */
 import { expect, test } from "vitest";
-import { checkVersion, MYSQL } from "../../../../agent/engine/mysql/engine.ts";
+import { checkVersion } from "../../../../agent/engine/mysql/check.ts";
+import { MYSQL } from "../../../../agent/engine/mysql/engine.ts";
 
 test.each([
   ["5.7.44-log", false],
