@@ -47,9 +47,14 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     }
     await cluster.untilSame(primary, successor);
     await cluster.kill(primary);
+    await cluster.eventually("the end of the stream", async () => {
+      return (await cluster.sql(successor, "SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'")).length === 0;
+    });
+    const wal = join(successor.member.dataDirectory, "pg_wal");
+    // As when the primary dies while it sends the padding of its last segment.
+    rmSync(join(wal, "archive_status", `${written.at(-1)}.done`), { force: true });
     writeFileSync(join(archive, "go"), "");
     mustBeOk(await successor.engine.promote(3, STEP_MS));
-    const wal = join(successor.member.dataDirectory, "pg_wal");
     const missing = () => written.filter((file) => !existsSync(join(archive, file)));
     await cluster.eventually("each segment is archived or gone", () =>
       missing().every((file) => !existsSync(join(wal, file))),

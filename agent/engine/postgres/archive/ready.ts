@@ -12,6 +12,7 @@ import { archiveOf } from "./command.ts";
 import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
+import { writeDurably } from "../../../os/files.ts";
 import { lastOutput } from "../../../os/programs.ts";
 
 const RETRY_MS = 10_000;
@@ -81,11 +82,15 @@ export function markDone(dataDirectory: string, file: string): void {
   if (existsSync(status + READY)) renameSync(status + READY, status + DONE);
 }
 
-/** Has the server's own archiver copy a file that counts as archived. False where it does not count as that. */
+/**
+ * Has the server's own archiver copy a file. False if it waits for that already, or is gone. The last segment that a
+ * standby has received may have no status, and would get one only from a later checkpoint.
+ */
 export function markReady(dataDirectory: string, file: string): boolean {
   const status = statusOf(dataDirectory, file);
-  if (!existsSync(status + DONE)) return false;
-  renameSync(status + DONE, status + READY);
+  if (isReady(dataDirectory, file) || !existsSync(join(dataDirectory, "pg_wal", file))) return false;
+  if (existsSync(status + DONE)) renameSync(status + DONE, status + READY);
+  else writeDurably(status + READY, "");
   return true;
 }
 
