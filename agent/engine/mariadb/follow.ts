@@ -21,6 +21,8 @@ const HEARTBEAT_S = 1;
 const USUAL_SYNC = 10_000;
 /** When a replica stops receiving, it tells its upstream so, for as long as this. A failover waits for that. */
 const KILL_TIMEOUT_S = 1;
+/** From 11.4 on a server purges no binary log until a replica has read it, and nobody follows a replica. Older ones skip this. */
+const PURGES_ALONE = "/*M!110400 , GLOBAL slave_connections_needed_for_purge = 0 */";
 
 /**
  * Streams from `upstream` with `login`, also after a restart by its agent. For a read-only server. Fails with `not-applied`.
@@ -50,7 +52,7 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   await ask(control, `SET GLOBAL rpl_semi_sync_slave_enabled = ${acknowledges ? 1 : 0}`);
   // What it acknowledges must outlive a crash of its host.
   await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : USUAL_SYNC}`);
-  await ask(control, `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_TIMEOUT_S}`);
+  await ask(control, `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_TIMEOUT_S} ${PURGES_ALONE}`);
   await startApplying(control, "START SLAVE");
 }
 

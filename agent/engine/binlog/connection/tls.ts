@@ -37,7 +37,10 @@ export function clientTls(tls: TlsOptions, host: string): SslOptions {
   };
 }
 
-/** Why a certificate is not that of an address, which the client library does not look at; undefined if it is. */
+/**
+ * Why a certificate is not that of an address, which the client library does not look at; undefined if it is. Without an authority
+ * its name proves nothing: from 11.4 on MariaDB makes one that names no host, and replicas verify it by their password.
+ */
 export function strangerAt(tls: TlsOptions, host: string, certificate: PeerCertificate): Error | undefined {
-  return verifies(tls) && isIP(host) > 0 ? checkServerIdentity(host, certificate) : undefined;
+  return verifies(tls) && tls.has("ssl-ca") && isIP(host) > 0 ? checkServerIdentity(host, certificate) : undefined;
 }
