@@ -5,12 +5,14 @@
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { describe, expect } from "vitest";
+import { describe, expect, test } from "vitest";
 import { OwnedChild } from "../../../harness/child.ts";
 import type { RealCluster } from "../../../harness/cluster.ts";
+import { POSTGRES } from "../../../harness/database.ts";
+import { MARIADB } from "../../../harness/mariadb.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
+import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
-import { test } from "../support/fixtures.ts";
 
 const PROMETHEUS = "/usr/bin/prometheus";
 const ROOT = new URL("../../../", import.meta.url);
@@ -41,81 +43,93 @@ function configFor(cluster: RealCluster, tokenFile: string): string {
   return `global: { scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s }\n${config}`;
 }
 
+/** The dashboard asks for lag and writes in both units, and an engine has one. */
+const ENGINES = [
+  { database: POSTGRES, otherUnit: "_transactions" },
+  { database: MARIADB, otherUnit: "_bytes" },
+];
+
 describe.skipIf(!existsSync(PROMETHEUS))("Prometheus (skipped where it is not installed)", () => {
-  test("understands the metrics, and answers every question of the dashboard", async ({ ownStage, onTestFinished }) => {
-    const cluster = await ownStage.cluster({ isMonitored: true });
-    const directory = join(cluster.directory, "prometheus");
-    mkdirSync(directory);
-    const token = await cluster.createToken("viewer", "prometheus");
-    writeFileSync(join(directory, "token"), `${token}\n`, { mode: 0o600 });
-    writeFileSync(join(directory, "prometheus.yml"), configFor(cluster, join(directory, "token")));
-    const [port = 0] = await fixedPorts(1);
-    const prometheus = await OwnedChild.start({
-      name: "Prometheus",
-      command: PROMETHEUS,
-      args: [
-        `--config.file=${join(directory, "prometheus.yml")}`,
-        `--storage.tsdb.path=${join(directory, "data")}`,
-        `--web.listen-address=127.0.0.1:${port}`,
-      ],
-      cwd: directory,
-      logFile: join(directory, "prometheus.log"),
-    });
-    onTestFinished(() => prometheus.end(ASK_MS));
-
-    const ask = async <T>(path: string, parameters: Record<string, string> = {}): Promise<T> => {
-      const url = `http://127.0.0.1:${port}/api/v1/${path}?${new URLSearchParams(parameters).toString()}`;
-      const response = await fetch(url, { signal: AbortSignal.timeout(ASK_MS) });
-      const { status, data } = (await response.json()) as Answered;
-      if (status !== "success") throw new Error(`${path} ${JSON.stringify(parameters)}: ${status}`);
-      return data as T;
-    };
-    const query = async (expr: string): Promise<unknown[]> => {
-      const asked = expr.replaceAll("$dataservice", "alpha").replaceAll("$__rate_interval", "10s");
-      return (await ask<{ result: unknown[] }>("query", { query: asked })).result;
-    };
-    const untilSome = (expr: string) =>
-      until(`an answer to ${expr}`, LOOK, async () => {
-        const found = await query(expr).catch((error: Error) => error.message);
-        return typeof found === "string" || found.length === 0
-          ? { missing: `${JSON.stringify(found)}\n${prometheus.logTail()}` }
-          : { found };
+  test.for(ENGINES)(
+    "understands the metrics of $database.title, and answers the dashboard",
+    async (engine, { onTestFinished }) => {
+      const stage = await Stage.open(() => {}, engine.database);
+      onTestFinished(async () => expect(await stage.end()).toEqual([]));
+      const cluster = await stage.cluster({ isMonitored: true });
+      const directory = join(cluster.directory, "prometheus");
+      mkdirSync(directory);
+      const token = await cluster.createToken("viewer", "prometheus");
+      writeFileSync(join(directory, "token"), `${token}\n`, { mode: 0o600 });
+      writeFileSync(join(directory, "prometheus.yml"), configFor(cluster, join(directory, "token")));
+      const [port = 0] = await fixedPorts(1);
+      const prometheus = await OwnedChild.start({
+        name: "Prometheus",
+        command: PROMETHEUS,
+        args: [
+          `--config.file=${join(directory, "prometheus.yml")}`,
+          `--storage.tsdb.path=${join(directory, "data")}`,
+          `--web.listen-address=127.0.0.1:${port}`,
+        ],
+        cwd: directory,
+        logFile: join(directory, "prometheus.log"),
       });
+      onTestFinished(() => prometheus.end(ASK_MS));
 
-    const { primary, epoch } = await cluster.untilOnline();
-    await untilSome(`sum(up) == ${1 + cluster.hosts.size}`);
-    await untilSome(`interrex_primary{member="${primary}"} == 1`);
-    await cluster.host(primary ?? "").kill();
-    const { primary: next } = await cluster.untilPrimary({ afterEpoch: epoch });
-    await untilSome(`interrex_primary{member="${next}"} == 1`);
-    await untilSome(`interrex_agent_phase{host="${next}",phase="open"} == 1`);
-    await untilSome('increase(interrex_failovers_total{outcome="completed"}[1m]) > 0');
+      const ask = async <T>(path: string, parameters: Record<string, string> = {}): Promise<T> => {
+        const url = `http://127.0.0.1:${port}/api/v1/${path}?${new URLSearchParams(parameters).toString()}`;
+        const response = await fetch(url, { signal: AbortSignal.timeout(ASK_MS) });
+        const { status, data } = (await response.json()) as Answered;
+        if (status !== "success") throw new Error(`${path} ${JSON.stringify(parameters)}: ${status}`);
+        return data as T;
+      };
+      const query = async (expr: string): Promise<unknown[]> => {
+        const asked = expr.replaceAll("$dataservice", "alpha").replaceAll("$__rate_interval", "10s");
+        return (await ask<{ result: unknown[] }>("query", { query: asked })).result;
+      };
+      const untilSome = (expr: string) =>
+        until(`an answer to ${expr}`, LOOK, async () => {
+          const found = await query(expr).catch((error: Error) => error.message);
+          return typeof found === "string" || found.length === 0
+            ? { missing: `${JSON.stringify(found)}\n${prometheus.logTail()}` }
+            : { found };
+        });
 
-    const dashboard = JSON.parse(read("monitoring/dashboard.json")) as Dashboard;
-    const asking = [...dashboard.annotations.list, ...dashboard.panels.flatMap(({ targets = [] }) => targets)];
-    const questions = asking.map(({ expr }) => expr);
-    expect(questions.length).toBeGreaterThan(15);
-    // A rate needs two samples.
-    for (const expr of questions) await untilSome(expr);
-    expect(await ask("label/dataservice/values", { "match[]": "interrex_epoch" })).toEqual(["alpha"]);
+      const { primary, epoch } = await cluster.untilOnline();
+      await untilSome(`sum(up) == ${1 + cluster.hosts.size}`);
+      await untilSome(`interrex_primary{member="${primary}"} == 1`);
+      await cluster.host(primary ?? "").kill();
+      const { primary: next } = await cluster.untilPrimary({ afterEpoch: epoch });
+      await untilSome(`interrex_primary{member="${next}"} == 1`);
+      await untilSome(`interrex_agent_phase{host="${next}",phase="open"} == 1`);
+      await untilSome('increase(interrex_failovers_total{outcome="completed"}[1m]) > 0');
 
-    const rules = await until("every rule is evaluated", LOOK, async () => {
-      const { groups } = await ask<{ groups: { rules: { name: string; health: string; lastError?: string }[] }[] }>(
-        "rules",
-      );
-      const found = groups.flatMap((group) => group.rules);
-      return found.some(({ health }) => health === "unknown") ? { missing: JSON.stringify(found) } : { found };
-    });
-    expect(rules.length).toBeGreaterThan(10);
-    expect(rules.filter(({ health }) => health !== "ok")).toEqual([]);
+      const dashboard = JSON.parse(read("monitoring/dashboard.json")) as Dashboard;
+      const asking = [...dashboard.annotations.list, ...dashboard.panels.flatMap(({ targets = [] }) => targets)];
+      const questions = asking.map(({ expr }) => expr).filter((expr) => !expr.includes(engine.otherUnit));
+      expect(questions.length).toBe(asking.length - 2);
+      expect(questions.length).toBeGreaterThan(15);
+      // A rate needs two samples.
+      for (const expr of questions) await untilSome(expr);
+      expect(await ask("label/dataservice/values", { "match[]": "interrex_epoch" })).toEqual(["alpha"]);
 
-    const pages = [cluster.coordinator.url, `http://127.0.0.1:${cluster.host("db2").plan.monitoringPort}`];
-    for (const page of pages) {
-      const headers = { authorization: `Bearer ${token}` };
-      const input = await (await fetch(`${page}/metrics`, { headers, signal: AbortSignal.timeout(ASK_MS) })).text();
-      // Also what it merely advises against.
-      const { status, stderr } = spawnSync("promtool", ["check", "metrics"], { input, encoding: "utf8" });
-      expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
-    }
-  });
+      const rules = await until("every rule is evaluated", LOOK, async () => {
+        const { groups } = await ask<{ groups: { rules: { name: string; health: string; lastError?: string }[] }[] }>(
+          "rules",
+        );
+        const found = groups.flatMap((group) => group.rules);
+        return found.some(({ health }) => health === "unknown") ? { missing: JSON.stringify(found) } : { found };
+      });
+      expect(rules.length).toBeGreaterThan(10);
+      expect(rules.filter(({ health }) => health !== "ok")).toEqual([]);
+
+      const pages = [cluster.coordinator.url, `http://127.0.0.1:${cluster.host("db2").plan.monitoringPort}`];
+      for (const page of pages) {
+        const headers = { authorization: `Bearer ${token}` };
+        const input = await (await fetch(`${page}/metrics`, { headers, signal: AbortSignal.timeout(ASK_MS) })).text();
+        // Also what it merely advises against.
+        const { status, stderr } = spawnSync("promtool", ["check", "metrics"], { input, encoding: "utf8" });
+        expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
+      }
+    },
+  );
 });
