@@ -59,6 +59,8 @@ export interface StartOptions {
   readOnlyFallback?: boolean;
   /** The agents answer load balancers and Prometheus. */
   isMonitored?: boolean;
+  /** Where a member's agent finds the server's programs, if these are not the pristine members'. */
+  binDirectoryOf?: (member: string) => string;
 }
 
 export class RealCluster {
@@ -110,9 +112,10 @@ export class RealCluster {
       agentRex,
       readOnlyFallback = false,
       isMonitored = false,
+      binDirectoryOf = () => pristine.binDirectory,
     }: StartOptions = {},
   ): Promise<RealCluster> {
-    const { database, binDirectory, account } = pristine;
+    const { database, account } = pristine;
     makeDirectory(directory);
     const members = await cloneMembers(directory, { ...pristine, members: pristine.members.slice(0, count) });
     const [coordinator, [connectorPort = 0, readOnlyPort = 0]] = await Promise.all([
@@ -139,7 +142,7 @@ export class RealCluster {
         coordinatorUrl: coordinator.url,
         token: tokens.get(name) ?? "",
         rex: agentRex,
-        server: member ? { database, member, binDirectory, account, leaseFirewall, more } : null,
+        server: member ? { database, member, binDirectory: binDirectoryOf(name), account, leaseFirewall, more } : null,
         connector: name === ROUTER ? connector : null,
         monitoringPort: monitoringPorts[index],
       });

@@ -99,7 +99,7 @@ export function provideAll(): string[] {
   return (Object.keys(SERVERS) as EngineName[]).flatMap((engine) => provide(engine) ?? []);
 }
 
-function whatIsMissing(find: () => unknown): string | null {
+export function whatIsMissing(find: () => unknown): string | null {
   try {
     find();
     return null;

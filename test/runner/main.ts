@@ -5,6 +5,7 @@
 import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../../harness/binaries.ts";
 import { FETCH_VARIABLE, provideAll } from "../../harness/provide.ts";
+import { provideVersions } from "../../harness/versions.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
 import { lanesOf, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
@@ -56,7 +57,7 @@ async function run(): Promise<FileOutcome[]> {
   }
   if (isChosen) return runVitest(words);
   try {
-    lacking.push(...provideAll(), ...lackingTools());
+    lacking.push(...provideAll(), ...(isAll ? provideVersions() : []), ...lackingTools());
   } catch (error) {
     if (error instanceof BinariesError) return [failureOf("the servers", error.message)];
     throw error;

@@ -1,7 +1,7 @@
 /**
- * `npm run -s test:versions -- [MAJOR ...] [--only NAME,NAME]`: the tests of the engine on real servers, and the demo's
- * `kill-primary`, on other versions of PostgreSQL than the one that `npm test` runs on. One file at a time; ends with a
- * table, and with the names of the tests that failed or did not run. Ends with 1 when anything failed.
+ * `npm run -s test:versions -- [VERSION ...] [--only NAME,NAME]`: the tests of the engines on real servers, and for PostgreSQL the
+ * demo's `kill-primary`, on other versions than those that `npm test` runs on. One file at a time; ends with
+ * tables, and with the names of the tests that failed or did not run. Ends with 1 when anything failed.
  */
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -10,6 +10,7 @@ import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { BIN_VARIABLE, findPostgres } from "../../harness/binaries.ts";
+import { BINLOG_VERSIONS, type BinlogVersion, versionOf } from "./binlog.ts";
 import { binDirectoryOf, MAJORS } from "./packages.ts";
 import {
   outcomeOfFile,
@@ -19,6 +20,7 @@ import {
   renderOutcomes,
   type Outcome,
   type Report,
+  type Version,
 } from "./outcome.ts";
 
 const ROOT = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
@@ -59,7 +61,7 @@ const SCENARIO = "kill-primary";
 const FILE_TIMEOUT_MS = 1_800_000;
 const SCENARIO_TIMEOUT_MS = 300_000;
 
-const { majors, names } = orderOrExit();
+const { majors, binlogs, names } = orderOrExit();
 build();
 const outcomes: Outcome[] = [];
 for (const major of majors) {
@@ -70,14 +72,15 @@ for (const major of majors) {
     outcomes.push(outcomeOfServer(major, findPostgres(environment).version));
     tryAll(major, environment);
   } catch (error) {
-    outcomes.push(outcomeOfNoServer(major, { error: error as Error, names }));
+    outcomes.push(outcomeOfNoServer(major, { error: error as Error, names: names.filter(isOfPostgres) }));
   }
 }
-process.stdout.write(renderOutcomes(outcomes));
-process.exitCode = outcomes.some(({ failed }) => failed.length > 0) ? 1 : 0;
+const tables = [outcomes, ...binlogs.map(tryBinlog)].filter(({ length }) => length > 0);
+process.stdout.write(tables.map(renderOutcomes).join("\n"));
+process.exitCode = tables.flat().some(({ failed }) => failed.length > 0) ? 1 : 0;
 
 function tryAll(major: number, environment: NodeJS.ProcessEnv): void {
-  for (const name of names) {
+  for (const name of names.filter(isOfPostgres)) {
     const file = FILES.find((path) => nameOf(path) === name);
     const outcome = file ? testFile(major, file, environment) : playScenario(major, environment);
     process.stderr.write(`  ${name}: ${outcome.told}\n`);
@@ -85,28 +88,50 @@ function tryAll(major: number, environment: NodeJS.ProcessEnv): void {
   }
 }
 
+function tryBinlog(version: BinlogVersion): Outcome[] {
+  const files = filesOf(version).filter((file) => names.includes(nameOf(file)));
+  if (files.length === 0) return [];
+  try {
+    const environment = { ...process.env, ...version.provide() };
+    const server = outcomeOfServer(version.name, versionOf(version, environment));
+    return [server, ...files.map((file) => testFile(version.name, file, environment))];
+  } catch (error) {
+    return [outcomeOfNoServer(version.name, { error: error as Error, names: files.map(nameOf) })];
+  }
+}
+
+function filesOf({ files }: BinlogVersion): string[] {
+  return files.map((name) => `test/live/${name}.test.ts`);
+}
+
 function nameOf(file: string): string {
   return basename(file).replace(/\.test\.ts$/, "");
 }
 
-function orderOrExit(): { majors: number[]; names: string[] } {
-  const every = [...FILES.map(nameOf), SCENARIO];
+function isOfPostgres(name: string): boolean {
+  return name === SCENARIO || FILES.some((file) => nameOf(file) === name);
+}
+
+function orderOrExit(): { majors: number[]; binlogs: BinlogVersion[]; names: string[] } {
+  const every = [...new Set([...FILES, SCENARIO, ...BINLOG_VERSIONS.flatMap(filesOf)].map(nameOf))];
+  const versions = [...MAJORS.map(String), ...BINLOG_VERSIONS.map(({ name }) => name)];
   const { values, positionals } = parseArgs({ allowPositionals: true, options: { only: { type: "string" } } });
   const wanted = values.only?.split(",") ?? every;
   const unknown = [
-    ...positionals.filter((major) => !MAJORS.includes(Number(major))).map((major) => `version ${major}`),
+    ...positionals.filter((major) => !versions.includes(major)).map((major) => `version ${major}`),
     ...wanted.filter((name) => !every.includes(name)),
   ];
   if (unknown.length > 0) {
     process.stderr.write(
-      `there is no ${unknown.join(", no ")}: give of ${MAJORS.join(", ")}; --only of ${every.join(",")}\n`,
+      `there is no ${unknown.join(", no ")}: give of ${versions.join(", ")}; --only of ${every.join(",")}\n`,
     );
     process.exit(2);
   }
   // `npm test` runs on the newest one.
-  const others = MAJORS.filter((major) => major !== findPostgres().major);
+  const chosen = positionals.length > 0 ? positionals : versions.filter((name) => name !== `${findPostgres().major}`);
   return {
-    majors: positionals.length > 0 ? positionals.map(Number) : others,
+    majors: wanted.some(isOfPostgres) ? MAJORS.filter((major) => chosen.includes(String(major))) : [],
+    binlogs: BINLOG_VERSIONS.filter(({ name }) => chosen.includes(name)),
     names: every.filter((name) => wanted.includes(name)),
   };
 }
@@ -118,7 +143,7 @@ function build(): void {
   }
 }
 
-function testFile(major: number, file: string, environment: NodeJS.ProcessEnv): Outcome {
+function testFile(major: Version, file: string, environment: NodeJS.ProcessEnv): Outcome {
   const scratch = mkdtempSync(join(tmpdir(), "interrex-versions-"));
   const report = join(scratch, "report.json");
   try {

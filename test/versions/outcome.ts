@@ -3,9 +3,12 @@ import { basename } from "node:path";
 
 const SERVER = "the server";
 
+/** A number is a major version of PostgreSQL. The others have their engine in their name. */
+export type Version = number | string;
+
 /** One file of tests, or one scenario of the demo, on one version. */
 export interface Outcome {
-  major: number;
+  major: Version;
   /** The file's name without its endings, or the scenario's. */
   what: string;
   /** What the cell of the table says. */
@@ -25,7 +28,7 @@ export interface Report {
 }
 
 /** A file of tests; `report` is null when none was written. */
-export function outcomeOfFile(major: number, file: string, report: Report | null): Outcome {
+export function outcomeOfFile(major: Version, file: string, report: Report | null): Outcome {
   const what = basename(file).replace(/\.test\.ts$/, "");
   const results = report?.testResults ?? [];
   const tests = results.flatMap(({ assertionResults }) => assertionResults);
@@ -52,7 +55,7 @@ export function outcomeOfFile(major: number, file: string, report: Report | null
 
 /** A run of the demo's scenario, by what it printed. */
 export function outcomeOfScenario(run: {
-  major: number;
+  major: Version;
   scenario: string;
   status: number | null;
   stdout: string;
@@ -72,12 +75,12 @@ export function outcomeOfScenario(run: {
 }
 
 /** Which server the rest was tried on. */
-export function outcomeOfServer(major: number, version: string): Outcome {
+export function outcomeOfServer(major: Version, version: string): Outcome {
   return { major, what: SERVER, told: version, failed: [], notRun: [] };
 }
 
 /** A version that could not be had: nothing of it was tried. */
-export function outcomeOfNoServer(major: number, { error, names }: { error: Error; names: string[] }): Outcome {
+export function outcomeOfNoServer(major: Version, { error, names }: { error: Error; names: string[] }): Outcome {
   return { major, what: SERVER, told: "NOT HAD", failed: [error.message], notRun: names };
 }
 
@@ -97,10 +100,10 @@ function figuresIn(stdout: string): Figures | null {
 export function renderOutcomes(outcomes: Outcome[]): string {
   const majors = [...new Set(outcomes.map(({ major }) => major))];
   const things = [...new Set(outcomes.map(({ what }) => what))];
-  const cell = (what: string, major: number) =>
+  const cell = (what: string, major: Version) =>
     outcomes.find((outcome) => outcome.what === what && outcome.major === major)?.told ?? "NOT TRIED";
   const rows = [
-    ["", ...majors.map((major) => `PostgreSQL ${major}`)],
+    ["", ...majors.map((major) => (typeof major === "number" ? `PostgreSQL ${major}` : major))],
     ...things.map((what) => [what].concat(majors.map((major) => cell(what, major)))),
   ];
   const widths = (rows[0] ?? []).map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0)));

@@ -45,8 +45,9 @@ const ESCAPES: Readonly<Record<string, string>> = { b: "\b", n: "\n", r: "\r", s
 /** An option's name as it is written, and its value; null if it has none. */
 export type Option = [name: string, value: string | null];
 
-/** The options of a group, in their order. Its name is compared without letter case. Throws if `file` cannot be read. */
-export function readGroup(file: string, group: string, depth = 0): Option[] {
+/** The options of one group or several, in their order. Names are compared without letter case. Throws if `file` cannot be read. */
+export function readGroup(file: string, group: string | readonly string[], depth = 0): Option[] {
+  const names = new Set<unknown>([group].flat().map((name) => name.toLowerCase()));
   const options: Option[] = [];
   let isInGroup = false;
   // Some editors begin a file with a byte order mark.
@@ -55,14 +56,14 @@ export function readGroup(file: string, group: string, depth = 0): Option[] {
     .split("\n");
   for (const line of lines.map(trimmed)) {
     if (line.startsWith("!")) options.push(...(depth < MAX_INCLUDE_DEPTH ? readIncluded(line, group, depth + 1) : []));
-    else if (line.startsWith("[")) isInGroup = /^\[(.*?)\s*]/.exec(line)?.[1]?.toLowerCase() === group.toLowerCase();
+    else if (line.startsWith("[")) isInGroup = names.has(/^\[(.*?)\s*]/.exec(line)?.[1]?.toLowerCase());
     else if (isInGroup && /^[^#;]/.test(line)) options.push(optionIn(line));
   }
   return options;
 }
 
 /** What cannot be read is skipped. */
-function readIncluded(line: string, group: string, depth: number): Option[] {
+function readIncluded(line: string, group: string | readonly string[], depth: number): Option[] {
   const [, isDirectory, path] = /^!\s*include(dir)?\s+(.+)$/.exec(line) ?? [];
   if (path === undefined) return [];
   const inDirectory = () =>
