@@ -50,6 +50,7 @@ export interface HostPorts {
 export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
   const { engine, firewall, service, connectorReport } = ports;
   let starts = 0;
+  let diverged: Reply["diverged"];
   const orders = () => ordersOf(shell.state);
   const shell: AgentShell = new AgentShell(
     {
@@ -64,13 +65,20 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       guard: ports.guard,
       hasServer: engine !== null,
       observe: (then) =>
-        void engine?.observe({ mayRestart: mayRestart(shell.state) && service?.order !== "stop", orders }).then(then),
+        void engine
+          ?.observe({
+            mayRestart: mayRestart(shell.state) && service?.order !== "stop",
+            orders,
+            divergedFrom: diverged?.primary,
+          })
+          .then(then),
       run: (task, { mayOpen, mayReplace, onProgress }, then) => {
         const count = Number(task.kind === "start" || task.kind === "restart");
         starts += count;
         void run(ports, task, {
           mayOpen: () => new Promise(mayOpen),
           mayReplace: () => new Promise(mayReplace),
+          mayRepair: diverged?.mayRepair === true,
           onProgress,
         })
           .finally(() => (starts -= count))
@@ -103,6 +111,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       return then(null);
     }
     const { reply } = outcome;
+    ({ diverged } = reply);
     // Before the routes, so that no client is let in whom an operator keeps out.
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS);
     routes.hear(reply.routes, poll.clocks);

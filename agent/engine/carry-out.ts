@@ -16,6 +16,7 @@ export interface Means {
   fetchCopy?: (member: string, request: CopyRequest) => Promise<void>;
   mayOpen: MayOpen;
   mayReplace: Copying["mayReplace"];
+  mayRepair?: boolean;
   onProgress: (value: string) => void;
 }
 
@@ -59,7 +60,8 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
     case "fetch-tail":
       return engine.takeTail(task.until, (range) => fetchTail(task, range), task.deadlineMs);
     case "rebuild": {
-      const outcome = await engine.rebuild(task.upstream, task.fork, task.deadlineMs, copyingFrom(task.upstream));
+      const copying = { ...copyingFrom(task.upstream), ...(means.mayRepair === true && { mayRepair: true }) };
+      const outcome = await engine.rebuild(task.upstream, task.fork, task.deadlineMs, copying);
       return outcome.ok ? { ...outcome, value: randomUUID() } : outcome;
     }
     case "provision": {

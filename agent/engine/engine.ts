@@ -25,6 +25,8 @@ export type Observation = ServerView;
 export interface Rights {
   mayRestart: boolean;
   orders?: OrdersNow;
+  /** The primary, while the coordinator says that the server has diverged from it. */
+  divergedFrom?: Endpoint | undefined;
 }
 
 /** An event after which the server should be observed at once. */
@@ -101,6 +103,8 @@ export interface Copying {
   onProgress: (progress: CopyProgress) => void;
   /** Asked right before other data takes the place of the server's. If it refuses, nothing is changed. */
   mayReplace: () => Promise<EngineOutcome>;
+  /** Whether a rebuild may keep the data of a server whose errant transactions changed none. That server is left running. */
+  mayRepair?: boolean;
   /** Has the agent of the server that is copied send the copy. Rejects, with a sentence for people, unless it arrives whole. */
   fetchCopy?: (request: CopyRequest) => Promise<void>;
 }

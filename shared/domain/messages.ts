@@ -7,6 +7,7 @@
  */
 import type { Clocks } from "./clocks.ts";
 import type { Policy, State } from "./datasource.ts";
+import type { Errant } from "./errant.ts";
 import type { DataserviceName, HostName, MemberName } from "./names.ts";
 import type { EngineName, Lsn, Position } from "./position.ts";
 import type { Epoch, ProofKind } from "./reign.ts";
@@ -160,6 +161,8 @@ export interface ServerHealth {
   paddingEnd?: Lsn | undefined;
   /** The latest repairs, oldest first; protocol version 3. */
   repairs?: Repair[] | undefined;
+  /** What the server has and the primary of `Reply.diverged` lacks; protocol version 3. */
+  errant?: Errant | undefined;
 }
 
 export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;
@@ -410,6 +413,13 @@ export interface OwnDatasource {
   primaryEnd: Lsn | null;
 }
 
+/** For a member of MariaDB or MySQL that has diverged. Its agent then reports its errant transactions. */
+export interface Divergence {
+  primary: Upstream;
+  /** Whether a `rebuild` may do without a copy, if the agent finds that they changed no data. */
+  mayRepair: boolean;
+}
+
 /** `drain`: new clients are refused, and open sessions continue. `offline`: these are ended, too. */
 export type ConnectorOrder = "online" | "drain" | "offline";
 
@@ -441,6 +451,8 @@ export interface Reply {
   logNeeds?: LogNeed[] | undefined;
   /** Absent for agents of protocol version 1, and on a host without a server. */
   datasource?: OwnDatasource | undefined;
+  /** Protocol version 3. */
+  diverged?: Divergence | undefined;
   routes: Route[];
   /** Absent for agents of protocol version 1, and while nothing is ordered. */
   connector?: ConnectorOrders | undefined;

@@ -5,6 +5,7 @@
  * never compared.
  */
 import * as z from "zod";
+import { MAX_ERRANT } from "../domain/errant.ts";
 import {
   GUARANTEES,
   MAX_TOLD,
@@ -137,6 +138,19 @@ export const zHealth = z.strictObject({
   repairs: z
     .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))
     .max(MAX_TROUBLES.repairs)
+    .optional(),
+  errant: z
+    .strictObject({
+      count: zCount,
+      gtids: z.string().max(MAX_ERRANT.gtids),
+      listed: z
+        .array(
+          z.strictObject({ gtid: z.string().max(MAX_ERRANT.gtid), statement: z.string().max(MAX_ERRANT.statement) }),
+        )
+        .max(MAX_ERRANT.listed),
+      unread: zCount,
+      isHarmless: z.boolean(),
+    })
     .optional(),
 });
 
@@ -357,6 +371,8 @@ export const zReply = z.strictObject({
       primaryEnd: zLsn.nullable(),
     })
     .optional(),
+  /** For a member of MariaDB or MySQL that has diverged; protocol version 3. */
+  diverged: z.strictObject({ primary: zUpstream, mayRepair: z.boolean() }).optional(),
   routes: z.array(zRoute).max(16),
   /** What operators have ordered for the host's connector; protocol version 2. */
   connector: z

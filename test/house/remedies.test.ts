@@ -78,11 +78,12 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
         "postgres/promoted-slots",
         "mariadb/engine",
         "mariadb/cluster",
+        "mariadb/copy-cluster",
         "mariadb/disk",
         "mariadb/watch-cluster",
       ),
     ],
-    13,
+    14,
   ],
   "problems/primary.ts": [CORE, 11],
 };

@@ -8,6 +8,7 @@ import type { Walk } from "./log/tail.ts";
 import type { Table } from "./conditions/table.ts";
 import type { ConnectionTarget, ServerConnection } from "./connection/connection.ts";
 import type { Control } from "./control.ts";
+import type { Gtids } from "./errant/find.ts";
 import type { BinlogOptions } from "./options.ts";
 import type { LogReader } from "./probe/log-reader.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
@@ -35,13 +36,14 @@ export interface Dialect {
   /** The last sequence number before a file of the binary log. */
   numberBefore: (file: string, dataDirectory: string) => Promise<number>;
   receiving: Receiving;
+  gtids: Gtids;
   follow: (control: Control, upstream: Endpoint, login: Login) => Promise<void>;
   adopt: (control: Control) => Promise<void>;
   promote: (control: Control, opening: Opening) => Promise<void>;
   /** Clean-up that runs in the background after a promotion. */
-  afterPromotion: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
+  afterPromotion?: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
   /** Prepares a running server for SIGTERM, so that it ends soon; null where it does so anyway. */
-  beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
+  beforeStop: ((connection: ServerConnection, ms: number, dataDirectory: string) => Promise<void>) | null;
   applySyncSet: (context: Syncing, set: SyncSet) => Promise<void>;
   rebuild: (control: Rebuilding) => Promise<string>;
   check: (options: BinlogOptions, targets: CheckTargets) => Promise<EngineCheck[]>;

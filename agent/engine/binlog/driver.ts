@@ -1,8 +1,8 @@
 /** The driver for one server that replicates by binary log. Its `Dialect` has what MariaDB and MySQL do differently. */
 import { setTimeout as pause } from "node:timers/promises";
-import type { Endpoint, LogNeed, SyncSet } from "#shared/domain/messages.ts";
+import { type Endpoint, type LogNeed, MAX_TROUBLES, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { Deadline } from "../../os/deadline.ts";
+import { Deadline, within } from "../../os/deadline.ts";
 import type { Conditions } from "../conditions.ts";
 import type {
   BlockTask,
@@ -30,6 +30,9 @@ import { literalPasswordOf, optionsOf, passwordOf } from "./connection/option-fi
 import { tlsIn } from "./connection/tls.ts";
 import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
+import { type Comparing, findErrant } from "./errant/find.ts";
+import { repair } from "./errant/repair.ts";
+import { ErrantWatch } from "./errant/watch.ts";
 import { limitChecks } from "./limits.ts";
 import { assertOptions, type BinlogOptions, socketPathOf } from "./options.ts";
 import { Probe } from "./probe/probe.ts";
@@ -41,12 +44,16 @@ import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replica
 import { ALREADY_PRIMARY, freeze } from "./replication/receiver.ts";
 import { accountsFor, wakeCommits } from "./replication/sync.ts";
 import { takeTail } from "./replication/take-tail.ts";
+import { ScheduledEvents, schedulerSetting, stopEvents } from "./server/events.ts";
 import { updateMetadata, readMetadata } from "./server/metadata.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { startServer } from "./server/start.ts";
 
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;
+
+/** The share of a switch's preparation in which the scheduled events are recorded. */
+const FOR_EVENTS = 1 / 2;
 
 /**
  * The share of the time for an orderly stop that its preparation may take. A switch leaves three seconds, and MySQL waits
@@ -81,6 +88,13 @@ class BinlogDriver implements Driver {
   readonly #commitLock: CommitLock;
   readonly #watch: UpstreamWatch;
   readonly #conditions: Conditions<Look, Survey, Means>;
+  readonly #events = new ScheduledEvents(
+    (use) => this.#apart(use),
+    (error) => this.#options.log.warn({ error: String(error) }, "scheduled events were not recorded or restored"),
+  );
+  readonly #errant = new ErrantWatch(
+    async (primary, isRunning) => (await findErrant(this.#comparing(primary, isRunning)))?.errant ?? null,
+  );
   /** Connections that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
   /** What a successor is reading of the dead server's log. */
@@ -93,7 +107,7 @@ class BinlogDriver implements Driver {
   #acknowledgers: readonly string[] = [];
   /** Who streamed when commits that wait were last helped. */
   #helped = "";
-  #afterPromotion: Promise<void> = Promise.resolve();
+  #afterPromotion: Promise<unknown> = Promise.resolve();
 
   constructor(options: BinlogOptions, dialect: Dialect, supervisor: Supervision) {
     this.#supervisor = supervisor;
@@ -141,8 +155,16 @@ class BinlogDriver implements Driver {
     });
   }
 
-  observe(rights?: Rights): Promise<Observation> {
-    return this.#conditions.observe(() => this.#observe(), rights?.orders);
+  async observe(rights?: Rights): Promise<Observation> {
+    const observation = await this.#conditions.observe(() => this.#observe(), rights?.orders);
+    const { report, health } = observation;
+    if (report.state !== "running" || !report.writable)
+      return rights ? this.#errant.after(observation, rights.divergedFrom) : observation;
+    const orders = rights?.orders?.();
+    if (this.#supervisor.isAtRest && orders !== null)
+      this.#events.watch((sql) => this.#probe.ask(sql), orders?.role === "primary");
+    const troubles = [...health.troubles, ...this.#events.troubles].slice(0, MAX_TROUBLES.count);
+    return { ...observation, health: { ...health, troubles } };
   }
 
   async #observe(): Promise<Observation> {
@@ -204,7 +226,8 @@ class BinlogDriver implements Driver {
     await assertPromotable(control, this.#dialect.engine);
     await this.#dialect.promote(control, { timeline, mayOpen, connect });
     this.#watch.watch(null);
-    this.#afterPromotion = this.#finishPromotion(task);
+    const resumed = this.#events.resume(() => schedulerSetting(this.#options, this.#dialect));
+    this.#afterPromotion = Promise.all([this.#finishPromotion(task), resumed]);
   }
 
   async follow(task: Task, upstream: Endpoint): Promise<void> {
@@ -236,6 +259,7 @@ class BinlogDriver implements Driver {
    * read at once when the server has stopped, even by an agent that has just started. Fails with `log-stopped`.
    */
   async prepareStop(deadline: Deadline): Promise<void> {
+    await within(this.#events.record(), deadline.remainingMs * FOR_EVENTS, "the events").catch(() => {});
     const needsNewFile = await this.#probe.needsNewLogFile();
     await this.#apart(async (connection) => {
       const ask = (sql: string) => connection.ask(sql, deadline.remainingMs);
@@ -271,7 +295,11 @@ class BinlogDriver implements Driver {
 
   async #replaceData(task: CopyTask, oldAs: Rebuilding["oldAs"]): Promise<string> {
     this.#watch.watch(null);
-    const how = await this.#dialect.rebuild({
+    const comparing = this.#comparing(task.upstream, processSeen(this.#options.dataDirectory) !== null);
+    // A copy keeps them all the same.
+    const found = await findErrant(comparing).catch(() => null);
+    const control: Rebuilding = {
+      found,
       ...this.#controlOf(task),
       ...task,
       oldAs,
@@ -280,9 +308,22 @@ class BinlogDriver implements Driver {
       upstreamTarget: this.#remote(task.upstream),
       onExit: () => this.#supervisor.hint("server-lost"),
       stopServer: (limits) => this.#stop(limits),
-    });
+    };
+    const repaired = found && task.mayRepair === true ? await repair(control, comparing, found) : null;
+    const how = repaired ?? (await this.#dialect.rebuild(control));
     this.#probe.forget();
+    // A repaired server still runs. A probe that began before is not to be reported after.
+    if (repaired !== null) await this.#probe.observe();
     return how;
+  }
+
+  #comparing(primary: Endpoint, isRunning: boolean): Comparing {
+    return {
+      gtids: this.#dialect.gtids,
+      dataDirectory: this.#options.dataDirectory,
+      ask: isRunning ? (sql) => this.#probe.ask(sql) : null,
+      primary: this.#remote(primary),
+    };
   }
 
   /** Also starts a server that is down. Spec: RESTART-1 */
@@ -359,7 +400,7 @@ class BinlogDriver implements Driver {
     this.#commitLock.release();
     this.#control.discard();
     // No other agent would start the server's events.
-    await this.#afterPromotion;
+    await within(this.#afterPromotion, AFTERWARDS_MS, "the promotion").catch(() => {});
     this.#probe.close();
     for (const connection of this.#shortConnections) connection.discard();
   }
@@ -376,7 +417,7 @@ class BinlogDriver implements Driver {
     const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
     try {
       // A server that does not answer is stopped all the same.
-      await this.#apart((connection) => beforeStop(connection, fastMs * BEFORE_STOP)).catch(() => {});
+      await this.#apart((connection) => beforeStop(connection, fastMs * BEFORE_STOP, dataDirectory)).catch(() => {});
       return await fenceProcess(dataDirectory, {
         ...limits,
         fastMs: orderly.remainingMs,
@@ -396,6 +437,7 @@ class BinlogDriver implements Driver {
     }
     if (!(await isReadOnly(control)))
       throw new Refusal("writable", "the server runs and accepts writes: fence it first");
+    await stopEvents(control);
     const { upstream } = readMetadata(this.#options.dataDirectory);
     // The server has started, whether it can follow or not: the coordinator repeats that.
     if (upstream === null) return;
@@ -407,6 +449,7 @@ class BinlogDriver implements Driver {
   async #follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
     await mustBeReadOnly(control, ALREADY_PRIMARY);
     await assertSteerable(control, this.#dialect.engine, upstream);
+    await stopEvents(control);
     await this.#dialect.follow(control, upstream, login);
   }
 
@@ -489,13 +532,10 @@ class BinlogDriver implements Driver {
       await this.#apart(async (connection) => {
         await Promise.all([connection.connect(), look]);
         if (!signal.aborted && connection.isUp) await connection.ask("RESET REPLICA ALL", AFTERWARDS_MS);
-        if (!signal.aborted) await this.#dialect.afterPromotion(this.#options, connection, AFTERWARDS_MS);
+        if (!signal.aborted) await this.#dialect.afterPromotion?.(this.#options, connection, AFTERWARDS_MS);
       });
     } catch (error) {
-      this.#options.log.warn(
-        { error: String(error) },
-        "the promotion was not finished: its former upstream, or its events",
-      );
+      this.#options.log.warn({ error: String(error) }, "the clean-up after the promotion was not finished");
     }
   }
 

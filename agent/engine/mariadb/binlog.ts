@@ -8,21 +8,21 @@ import { open } from "node:fs/promises";
 import type { Gtid } from "./gtid.ts";
 import {
   HEADER_BYTES,
-  CHECKSUM_BYTES,
   describesChecksums,
   Events,
   MAGIC_BYTES,
   IN_USE,
   FORMAT_DESCRIPTION,
+  QUERY,
   STOP,
+  statementOf,
+  XID,
   type Event,
 } from "../binlog/log/events.ts";
 import { logFiles } from "../binlog/log/files.ts";
 
 /** Event types, as in MariaDB's `log_event.h`. */
-const QUERY = 2;
 const ROTATE = 4;
-const XID = 16;
 const XA_PREPARE = 38;
 const GTID = 162;
 const GTID_LIST = 163;
@@ -105,9 +105,7 @@ async function walk(
 ): Promise<WalkEnd> {
   const end: WalkEnd = { before: [], beginsAt: 0, isClosed: false, wholeTo: from, unfinished: null };
   let group = unfinished;
-  const first = await events.at(MAGIC_BYTES);
-  if (first?.type !== FORMAT_DESCRIPTION) throw new Error("it does not begin as a binary log does");
-  events.hasChecksums = describesChecksums(first);
+  const first = await events.description();
   end.beginsAt = MAGIC_BYTES + first.bytes.length;
   const wasClosed = (first.flags & IN_USE) === 0;
   for (let place = from; ;) {
@@ -157,13 +155,6 @@ function endsGroup(event: Event, isStandalone: boolean, hasChecksums: boolean): 
   if (event.type === QUERY_COMPRESSED) return isStandalone;
   if (event.type !== QUERY) return false;
   return isStandalone || /^(?:COMMIT|ROLLBACK)$/i.test(statementOf(event.bytes, hasChecksums));
-}
-
-function statementOf(bytes: Buffer, hasChecksums: boolean): string {
-  const database = bytes.readUInt8(HEADER_BYTES + 8);
-  const variables = bytes.readUInt16LE(HEADER_BYTES + 11);
-  const from = HEADER_BYTES + 13 + variables + database + 1;
-  return bytes.toString("latin1", from, bytes.length - (hasChecksums ? CHECKSUM_BYTES : 0));
 }
 
 /** The whole transactions of a relay log behind sequence number `after`. Those up to it are applied. */

@@ -11,7 +11,7 @@ import { adopt } from "../binlog/replication/receiver.ts";
 import { follow } from "./follow.ts";
 import { promote } from "./promote.ts";
 import { applySyncSet } from "../binlog/replication/sync.ts";
-import { startEvents } from "../binlog/server/events.ts";
+import { MARIADB_GTIDS } from "./errant.ts";
 import { MARIADBD } from "./start.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import type { Engine } from "../engine.ts";
@@ -41,10 +41,10 @@ export const MARIADB: Dialect = {
   },
   numberBefore: async (file) => lastOf(await readBefore(file))?.sequence ?? 0,
   receiving: RECEIVING,
+  gtids: MARIADB_GTIDS,
   follow,
   adopt,
   promote,
-  afterPromotion: startEvents,
   beforeStop: null,
   applySyncSet,
   rebuild: (control) => rebuild(control, MARIADB_BACKUP),

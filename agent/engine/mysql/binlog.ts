@@ -1,15 +1,6 @@
 /** Reads a file of MySQL's binary log: which transactions are whole in it, and where each begins. */
 import { open } from "node:fs/promises";
-import {
-  describesChecksums,
-  type Event,
-  Events,
-  FORMAT_DESCRIPTION,
-  HEADER_BYTES,
-  IN_USE,
-  MAGIC_BYTES,
-  STOP,
-} from "../binlog/log/events.ts";
+import { type Event, Events, HEADER_BYTES, IN_USE, MAGIC_BYTES, STOP } from "../binlog/log/events.ts";
 import type { Place, Reading } from "../binlog/log/newest-file.ts";
 import type { Numbered } from "../binlog/log/tail.ts";
 import { countOf, type GtidSet, type Interval, NONE, union } from "./gtid.ts";
@@ -32,7 +23,7 @@ interface Walking {
    * mention them.
    */
   purged?: GtidSet;
-  onTransaction?: (one: Numbered) => void;
+  onTransaction?: (one: Numbered, gtid: { uuid: string; number: number }) => void;
   /** Where to begin; by default at the start. */
   from?: Pick<Place, "at" | "after"> | null;
 }
@@ -55,8 +46,8 @@ export async function heldBefore(path: string): Promise<GtidSet> {
   const file = await open(path, "r");
   try {
     const events = new Events(file);
-    const first = await events.at(MAGIC_BYTES);
-    const second = first && (await events.at(MAGIC_BYTES + first.bytes.length));
+    const first = await events.description();
+    const second = await events.at(MAGIC_BYTES + first.bytes.length);
     if (second?.type !== PREVIOUS_GTIDS) throw new Error(`${path} does not say what was written before it`);
     return previousGtids(second.bytes);
   } finally {
@@ -68,9 +59,7 @@ async function walk(
   events: Events,
   { purged = NONE, onTransaction = () => {}, from = null }: Walking,
 ): Promise<BinlogFile> {
-  const first = await events.at(MAGIC_BYTES);
-  if (first?.type !== FORMAT_DESCRIPTION) throw new Error("it does not begin as a binary log does");
-  events.hasChecksums = describesChecksums(first);
+  const first = await events.description();
   const beginsAt = MAGIC_BYTES + first.bytes.length;
   let before: GtidSet = purged;
   let [sequence, isClosed] = [from?.after ?? 0, false];
@@ -91,7 +80,7 @@ async function walk(
     } else if (event.type === STOP) isClosed = true;
     if (transaction !== null && next >= transaction.to) {
       sequence += 1;
-      onTransaction({ sequence, from: transaction.from, to: next });
+      onTransaction({ sequence, from: transaction.from, to: next }, transaction);
       add(written, transaction);
       transaction = null;
       wholeTo = next;

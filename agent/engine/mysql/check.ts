@@ -6,6 +6,7 @@ import type { Ask } from "../binlog/conditions/table.ts";
 import { type ConnectionTarget, isEnabled, type Row, ServerConnection } from "../binlog/connection/connection.ts";
 import { isOn } from "../binlog/server/defaults.ts";
 import { SERVICE_TABLE_SQL } from "./conditions.ts";
+import { checkEncryption } from "./encryption.ts";
 
 /** Older servers know `log_replica_updates` and `skip_replica_start` by other names. */
 const OLDEST = "8.0.26";
@@ -38,6 +39,7 @@ export const MYSQL_CHECKS: OwnChecks = {
     checkFilters(server.defaults),
     ...(await checkIds(server)),
     await checkXProtocol(server.ask),
+    ...(await checkEncryption(server.ask)),
   ],
 };
 

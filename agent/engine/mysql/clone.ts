@@ -1,5 +1,7 @@
 /** Copies another server with MySQL's CLONE plugin. The own server fetches the copy, so it must run. */
 import { setTimeout as pause } from "node:timers/promises";
+import { copyFile, chown, readdir, rename, rm } from "node:fs/promises";
+import { existsSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { serverProcesses } from "../../os/processes.ts";
 import { Refusal } from "../refusal.ts";
@@ -28,11 +30,55 @@ export const CLONE_PLUGIN: Copier = {
     await equip(control);
     // The server wants to create the directory.
     const directory = join(fresh, "data");
-    await fetchInto(control, directory);
+    const { dataDirectory } = control.options;
+    const detour = detourOf(dataDirectory, confinementOf(dataDirectory));
+    if (detour === null) await fetchInto(control, directory);
+    else {
+      const clear = () => rm(detour, { recursive: true, force: true, maxRetries: 5 });
+      await clear();
+      try {
+        await fetchInto(control, detour);
+        await rename(detour, directory);
+      } finally {
+        await clear();
+      }
+    }
+    await carryKeyring(dataDirectory, directory);
     // A copy has the GTIDs of its source, though not in its log.
     return { directory, complete: async () => {} };
   },
 };
+
+/** The AppArmor profile of the running server, as the kernel names it; empty if that is not known. */
+function confinementOf(dataDirectory: string): string {
+  try {
+    return readFileSync(`/proc/${serverProcesses(dataDirectory)[0]}/attr/current`, "utf8");
+  } catch {
+    return "";
+  }
+}
+
+/**
+ * Where a server under AppArmor writes the copy, which the agent then moves; null for any other. The packages' profile forbids a new directory
+ * beside `/var/lib/mysql`, and allows `/var/lib/mysql-files`. Accounts with the FILE privilege can read there, so no other server uses it.
+ */
+export function detourOf(dataDirectory: string, confinement: string): string | null {
+  const allowed = `${dataDirectory}-files`;
+  if (!/mysqld.* \(enforce\)/.test(confinement) || !existsSync(allowed)) return null;
+  if (statSync(allowed).dev === statSync(dataDirectory).dev) return join(allowed, "interrex.clone");
+  const remedy = `put ${allowed} on the file system of ${dataDirectory}`;
+  throw new Refusal(FAILED, `AppArmor lets the server write its copy only to ${allowed}, on another disk: ${remedy}`);
+}
+
+/** The files by which a server finds its keyring component may be in its data directory. A clone has none of them. */
+async function carryKeyring(dataDirectory: string, copy: string): Promise<void> {
+  const names = (await readdir(dataDirectory)).filter((name) => /^(?:mysqld\.my|component_\w+\.cnf)$/.test(name));
+  for (const name of names) {
+    const { uid, gid } = statSync(join(dataDirectory, name));
+    await copyFile(join(dataDirectory, name), join(copy, name));
+    if (process.getuid?.() === 0) await chown(join(copy, name), uid, gid);
+  }
+}
 
 /** A read-only server takes the plugin only when it starts. */
 async function equip(control: Rebuilding): Promise<void> {

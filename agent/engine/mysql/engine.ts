@@ -8,6 +8,8 @@ import { checkServer } from "../binlog/check.ts";
 import { MYSQL_CHECKS } from "./check.ts";
 import { CLONE_PLUGIN } from "./clone.ts";
 import { MYSQL_CONDITIONS } from "./conditions.ts";
+import { logStatusSql } from "./encryption.ts";
+import { MYSQL_GTIDS } from "./errant.ts";
 import { countOf, type GtidSet, parseGtidSet, union } from "./gtid.ts";
 import { heldBefore, walkBinlog } from "./binlog.ts";
 import { MysqlLogReader } from "./log-reader.ts";
@@ -28,7 +30,7 @@ export const MYSQL: Dialect = {
   columns:
     "@@global.log_bin AND @@global.log_replica_updates AS logs_all, 0 AS is_sync, @@global.super_read_only AS super_read_only",
   conditions: MYSQL_CONDITIONS,
-  logStatus: (version) => (/^8\.[01]\./.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS"),
+  logStatus: logStatusSql,
   committing:
     "SELECT id AS id FROM information_schema.processlist WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')",
   logReader: () => new MysqlLogReader(),
@@ -38,6 +40,7 @@ export const MYSQL: Dialect = {
   },
   numberBefore: async (file, dataDirectory) => countOf(union(await heldBefore(file), purgedOf(dataDirectory))),
   receiving: RECEIVING,
+  gtids: MYSQL_GTIDS,
   follow,
   adopt,
   promote,

@@ -34,6 +34,12 @@ export function parseGtidSet(text: string): GtidSet {
   return set;
 }
 
+/** As the server prints it. */
+export function textOfSet(set: GtidSet): string {
+  const range = ({ first, last }: Interval) => (first === last ? first : `${first}-${last}`);
+  return [...set].map(([source, intervals]) => [source, ...intervals.map(range)].join(":")).join();
+}
+
 /** How many GTIDs there are. */
 export function countOf(set: GtidSet): number {
   return [...set.values()].flat().reduce((count, { first, last }) => count + last - first + 1, 0);

@@ -4,6 +4,7 @@ import { NewestFile } from "../binlog/log/newest-file.ts";
 import { textOf } from "../binlog/connection/connection.ts";
 import { countOf, errantOf, type GtidSet, NONE, parseGtidSet, positionOf, type Reign, union } from "./gtid.ts";
 import { walkBinlog } from "./binlog.ts";
+import { notedEnd } from "./encryption.ts";
 
 export class MysqlLogReader implements LogReader {
   readonly columns = "@@global.gtid_executed AS executed, @@global.gtid_purged AS purged";
@@ -23,13 +24,15 @@ export class MysqlLogReader implements LogReader {
     return {
       position: positionOf({ systemId, held: union(executed, received), errant }),
       applied: countOf(executed) - countOf(errant),
+      start: countOf(this.#purged),
       troubles: [],
     };
   }
 
   async readDead({ logIndex, dataDirectory, systemId, purged }: DeadServer) {
     this.#purged = parseGtidSet(purged);
-    const log = await this.newest.read(logIndex, dataDirectory);
+    const noted = await notedEnd(logIndex, dataDirectory);
+    const log = noted ? { held: noted, isClosed: true } : await this.newest.read(logIndex, dataDirectory);
     const { held, isClosed } = log ?? { held: this.#purged, isClosed: false };
     const position = positionOf({ systemId, held });
     // The row of a later reign is in the log, and was not read.

@@ -1,6 +1,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../os/deadline.ts";
 import type { ServerConnection } from "../binlog/connection/connection.ts";
+import { noteEnd } from "./encryption.ts";
 
 const POLL_EVERY_MS = 5;
 /** So long the server needs to notice the end of the last session. */
@@ -10,8 +11,10 @@ const LAST_SESSION_MS = 20;
  * Ends all sessions, those of replicas and of the event scheduler included, and lets no new ones in. A server that is stopped while there is
  * one waits two seconds for it, and up to ten with replicas.
  */
-export async function endAllSessions(connection: ServerConnection, ms: number): Promise<void> {
+export async function endAllSessions(connection: ServerConnection, ms: number, dataDirectory: string): Promise<void> {
   const deadline = new Deadline(ms);
+  // Without it the stop does not count as one in good order.
+  await noteEnd(connection, ms / 2, dataDirectory).catch(() => {});
   const say = (sql: string) => connection.ask(sql, deadline.remainingMs);
   await say("SET GLOBAL offline_mode = ON");
   // Refused where the scheduler is disabled.

@@ -1,5 +1,6 @@
 /** Problems that an agent reports about its server. The conditions of `agent/engine/conditions.ts` bring their own words. */
 import { NOT_LOWER_ON_STANDBYS } from "../engines.ts";
+import { errantText } from "../errant.ts";
 import { listed, rex, rowsWith, say } from "./declare.ts";
 
 const SERVER = {
@@ -191,10 +192,11 @@ export const SERVER_PROBLEMS = {
     note: "MariaDB. Somebody has restarted or changed the server by hand. Replicas fail as diverged.",
   }),
   "events-disabled": server({
-    detail: ({ member, said }) => `${member} does not run events that were created on another server: ${said}`,
+    detail: ({ member, said }) =>
+      `${member} does not run these events, and it is not known whether the former primary did: ${said}`,
     remedy: () =>
       "For each that is to run: `ALTER DEFINER = ACCOUNT EVENT NAME ENABLE`, with its present definer, or it gets your privileges. `DISABLE` the others.",
-    note: "MariaDB leaves them disabled after a failover.",
+    note: "MariaDB and MySQL. They were changed in the last seconds before a failover, or their single run was due meanwhile.",
   }),
   "no-service-table": server({
     detail: ({ member, said }) => `${member} does not say which dataservice it belongs to: ${said}`,
@@ -205,3 +207,32 @@ export const SERVER_PROBLEMS = {
 };
 
 export type ServerProblemCode = keyof typeof SERVER_PROBLEMS;
+
+const ERRANT = {
+  member: "db2",
+  primary: "db1",
+  count: 1,
+  unread: 0,
+  /** All their GTIDs. */
+  range: "after 0-1-10 up to 0-2-11",
+  /** The first ones, each with its statement. */
+  gtids: ["0-2-11"] as readonly string[],
+  statements: ["ANALYZE TABLE app.t"] as readonly string[],
+  isHarmless: true,
+  isRepairable: true,
+};
+
+export const ERRANT_PROBLEMS = {
+  "errant-transactions": rowsWith(ERRANT)({
+    detail: ({ member, primary, count, unread, range, gtids, statements }) => {
+      const some = gtids.map((gtid, index) => ({ gtid, statement: statements[index] ?? "" }));
+      return `${member} has what ${primary} lacks, ${errantText({ count, unread, gtids: range, listed: some })}.`;
+    },
+    remedy: ({ member, isHarmless, isRepairable }) => {
+      if (isRepairable)
+        return say`No data was changed: ${rex(`datasource ${member} recover`)} repairs it without a copy.`;
+      return `${isHarmless ? "No data was changed, but it" : "Its data may differ, so it"} needs a copy. That keeps its binary log, and prints how to read these transactions.`;
+    },
+    note: "MariaDB and MySQL. Somebody wrote on a replica, or a former primary has commits that nobody received. Statements are shown without values.",
+  }),
+};

@@ -45,12 +45,14 @@ export interface Pair {
   remove: () => Promise<void>;
 }
 
-export async function makePair(kind: "mariadb" | "mysql"): Promise<Pair> {
-  const [database, dialect, binDirectory] =
+/** `programsIn` returns the directory of the programs, if these are not the installed ones. */
+export async function makePair(kind: "mariadb" | "mysql", programsIn?: (directory: string) => string): Promise<Pair> {
+  const [database, dialect, installed] =
     kind === "mariadb" ? [MARIADB, MARIADB_DIALECT, mariadbDirectory()] : [MYSQL, MYSQL_DIALECT, mysqlDirectory()];
   const [account, directory] = [await demoAccount(), await demoDirectory(`interrex-${kind}-pair-`)];
+  const binDirectory = programsIn?.(directory) ?? installed;
   const named = (await fixedPorts(2)).map((port, index) => ({ name: `db${index + 1}`, port }));
-  const members = await database.create({ binDirectory, directory, account, members: named });
+  const members = await database.create({ binDirectory: installed, directory, account, members: named });
   const [db1, db2] = members.map((member) => {
     const home = dirname(member.dataDirectory);
     const passwordFile = join(home, "passwords");

@@ -1,15 +1,18 @@
 /**
- * A cluster whose hosts have no `clone_command`, and allow no rebuilds: one agent copies from another.
- * Spec: PEER-5, PROVISION-1
+ * A cluster whose hosts have no `clone_command`, and at first allow no rebuilds: one agent copies from another.
+ * Spec: PEER-5, PROVISION-1, RECOVER-1
  */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, expect, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { FIRST_PRIMARY } from "../../../harness/cluster.ts";
+import { FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
 import { AGENT, MARIADB, REPLICATOR } from "../../../harness/mariadb.ts";
 import { Stage } from "../../../harness/stage.ts";
+import { until } from "../../../harness/until.ts";
+import { LOOK } from "../binlog/watched.ts";
+import { runAsAgent } from "../contract/mysql-clients.ts";
 
 const stage = await Stage.open(() => {}, {
   ...MARIADB,
@@ -18,6 +21,7 @@ const stage = await Stage.open(() => {}, {
     return settings;
   },
 });
+let cluster: RealCluster;
 
 afterAll(async () => {
   const left = await stage.end();
@@ -27,7 +31,7 @@ afterAll(async () => {
 test("`provision` needs a password for replicas and nothing else, and the primary keeps its epoch", async () => {
   const passwords = join(stage.tempdir, "passwords");
   writeFileSync(passwords, "", { mode: 0o600 });
-  const cluster = await stage.cluster({ server: { rebuild: "refuse", password_file: passwords } });
+  cluster = await stage.cluster({ server: { rebuild: "refuse", password_file: passwords } });
   const { epoch } = await cluster.untilOnline();
   const { member } = cluster.host(FIRST_PRIMARY).plan.server!;
   const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
@@ -36,4 +40,28 @@ test("`provision` needs a password for replicas and nothing else, and the primar
   writeFileSync(passwords, `[${REPLICATOR}]\npassword = secret\n`);
   expect(await cluster.rex(["datasource", "db3", "provision"])).toMatchObject({ status: 0 });
   expect(await cluster.untilOnline()).toMatchObject({ epoch, primary: FIRST_PRIMARY });
+});
+
+const memberOf = (name: string) => cluster.host(name).plan.server!.member;
+
+function untilProblem(code: string, text: RegExp) {
+  return until(`${code} of db3`, LOOK, async () => {
+    const { problems = [] } = await cluster.status();
+    const found = problems.find((each) => each.member === "db3" && each.code === code);
+    return found && text.test(`${found.detail} ${found.remedy}`) ? { found } : { missing: JSON.stringify(problems) };
+  });
+}
+
+test("`ls` names a replica's errant transaction, and its remedy needs no copy and no permission", async () => {
+  await runAsAgent(memberOf("db3"), "FLUSH STATUS");
+  await untilProblem("diverged", /./);
+  const { facts, commands = [] } = await untilProblem("errant-transactions", /without a copy/);
+  expect(facts).toMatchObject({
+    count: 1,
+    gtids: [expect.stringMatching(/^0-\d+-\d+$/)],
+    statements: ["FLUSH STATUS"],
+  });
+  const { status, stdout } = await cluster.rex(commands.join().split(" "));
+  expect([status, stdout]).toEqual([0, expect.stringContaining("without a copy")]);
+  await cluster.untilOnline();
 });

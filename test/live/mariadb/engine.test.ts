@@ -360,7 +360,11 @@ test("an administrator's event runs on the primary alone, and is named where it 
   await sql(0, `CREATE DEFINER = root@localhost EVENT ${CLIENT}.e ON SCHEDULE ${schedule} DO ${body}`);
   await untilReceived(1);
   await failOver(0);
-  const seen = await engineOf(1).observe();
+  // The former primary's engine had no orders, and so has recorded nothing.
+  const seen = await eventually("the event is named", async () => {
+    const observation = await engineOf(1).observe();
+    return observation.health.troubles.length > 0 ? observation : null;
+  });
   expect(seen.health.troubles).toMatchObject([{ code: "events-disabled", detail: "app.e" }]);
   await comeBack(0);
   await pause(5_000);

@@ -9,18 +9,23 @@ export const CHECKSUM_BYTES = 4;
 const CHUNK_BYTES = 1_048_576;
 
 /** Event types. */
+export const QUERY = 2;
 export const STOP = 3;
 export const FORMAT_DESCRIPTION = 15;
+export const XID = 16;
+
+/** The first byte of a file that MySQL has encrypted. */
+const ENCRYPTED = 0xfd;
 
 /** The flag of a format description that is cleared when the file is closed in good order. */
 export const IN_USE = 1;
 
-/** Whether a server writes to this file, or did so when it died. Throws the system's error. */
+/** Whether a server writes to this file, or did so when it died. An encrypted one does not say, and counts so. Throws the system's error. */
 export async function isInUse(path: string): Promise<boolean> {
   const file = await open(path, "r");
   try {
-    const { buffer } = await file.read({ buffer: Buffer.alloc(HEADER_BYTES), position: MAGIC_BYTES });
-    return (buffer.readUInt16LE(FLAGS_AT) & IN_USE) !== 0;
+    const { buffer } = await file.read({ buffer: Buffer.alloc(MAGIC_BYTES + HEADER_BYTES), position: 0 });
+    return buffer[0] === ENCRYPTED || (buffer.readUInt16LE(MAGIC_BYTES + FLAGS_AT) & IN_USE) !== 0;
   } finally {
     await file.close();
   }
@@ -42,6 +47,16 @@ export class Events {
 
   constructor(file: FileHandle) {
     this.#file = file;
+  }
+
+  /** Reads the first event, which describes the format of the others. Throws if the file is no plain log. */
+  async description(): Promise<Event> {
+    await this.#load(0, MAGIC_BYTES);
+    if (this.#window[0] === ENCRYPTED) throw new Error("the binary log is encrypted");
+    const first = await this.at(MAGIC_BYTES);
+    if (first?.type !== FORMAT_DESCRIPTION) throw new Error("it does not begin as a binary log does");
+    this.hasChecksums = describesChecksums(first);
+    return first;
   }
 
   /** The event that begins at `place`; null if the file ends before it does, or if it is damaged. */
@@ -86,6 +101,14 @@ export class Events {
 /** The last byte before its own checksum says whether other events have one. */
 export function describesChecksums({ bytes }: Event): boolean {
   return bytes.readUInt8(bytes.length - CHECKSUM_BYTES - 1) === 1;
+}
+
+/** The text of a query event. */
+export function statementOf(bytes: Buffer, hasChecksums: boolean): string {
+  const database = bytes.readUInt8(HEADER_BYTES + 8);
+  const variables = bytes.readUInt16LE(HEADER_BYTES + 11);
+  const from = HEADER_BYTES + 13 + variables + database + 1;
+  return bytes.toString("utf8", from, bytes.length - (hasChecksums ? CHECKSUM_BYTES : 0));
 }
 
 function isSound(bytes: Buffer): boolean {

@@ -25,6 +25,8 @@ export interface LogView {
   applied: number;
   /** The same, with transactions that have left nothing in the log. A dead server's log does not show these. */
   passed?: number;
+  /** Where the log begins by the server's own word, for files that cannot be read. */
+  start?: number;
   troubles: ProblemReport[];
 }
 

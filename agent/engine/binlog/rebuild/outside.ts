@@ -1,5 +1,5 @@
 /** Files and logs that a server keeps outside its data directory, which a rebuild must consider. */
-import { existsSync, realpathSync, constants } from "node:fs";
+import { existsSync, readFileSync, realpathSync, statSync, constants } from "node:fs";
 import { readdir, rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
 import { dirname, join, resolve, basename, relative } from "node:path";
 import type { EngineCheck } from "../../engine.ts";
@@ -30,6 +30,14 @@ const SYSTEM_TABLESPACE = "innodb-data-file-path";
 
 /** Why the next start of the server would not run on a copy alone, and what to do; null if it would. Spec: PROVISION-1 */
 export function filesOutside(options: BinlogOptions, defaults: Defaults): { found: string; remedy: string } | null {
+  const data = options.dataDirectory;
+  if (isMountPoint(data)) {
+    return {
+      found: `${data} is a mount point, and a copy takes the place of the directory itself`,
+      remedy:
+        "stop the server, move all that is in it but lost+found into a directory below it, and name that one in datadir and in server.data_directory",
+    };
+  }
   const named = optionsOutside(defaults, options.dataDirectory);
   if (named.length === 0) return null;
   return {
@@ -38,12 +46,24 @@ export function filesOutside(options: BinlogOptions, defaults: Defaults): { foun
   };
 }
 
-/** No line where the configuration allows no copy. */
+/** A bind mount can be on the device of its parent. The kernel writes blanks in its list as octal numbers. */
+function isMountPoint(directory: string): boolean {
+  if (!existsSync(directory)) return false;
+  if (statSync(directory).dev !== statSync(dirname(directory)).dev) return true;
+  const listed = realpathSync(directory).replaceAll(
+    /[ \t\n\\]/g,
+    (blank) => `\\${blank.charCodeAt(0).toString(8).padStart(3, "0")}`,
+  );
+  return readFileSync("/proc/self/mountinfo", "utf8")
+    .split("\n")
+    .some((line) => line.split(" ")[4] === listed);
+}
+
+/** `provision` needs no permission, so what prevents it is named on every host. */
 export function checkFilesOutside(options: BinlogOptions, defaults: Defaults): EngineCheck[] {
-  if (options.rebuild === null) return [];
   const name = "data files";
   const outside = filesOutside(options, defaults);
-  if (outside === null) return [well(name, "a copy replaces them all")];
+  if (outside === null) return options.rebuild === null ? [] : [well(name, "a copy replaces them all")];
   return [warning(name, `provision and rebuilds are refused, because ${outside.found}`, outside.remedy)];
 }
 
@@ -110,7 +130,7 @@ export class LogOutside {
     makeDirectory(kept);
     const log = new LogOutside({ index, listed: await readFile(index, "utf8"), files }, kept);
     try {
-      await log.#keepAll();
+      await keepFiles(files, kept);
     } catch (error) {
       await rm(kept, { recursive: true, force: true });
       throw error;
@@ -134,21 +154,19 @@ export class LogOutside {
     await writeFile(this.#index, this.#listed);
     await rm(this.#kept, { recursive: true, force: true });
   }
+}
 
-  async #keepAll(): Promise<void> {
-    const onOtherDisk = (await stat(this.#kept)).dev !== (await stat(dirname(this.#index))).dev;
-    if (onOtherDisk) await this.#mustFit();
-    for (const file of this.#files) await transfer(file, join(this.#kept, basename(file)));
-  }
-
-  async #mustFit(): Promise<void> {
-    const sizes = await Promise.all(this.#files.map(async (file) => (await stat(file)).size));
-    const bytes = sizes.reduce((sum, size) => sum + size, 0);
-    const { bavail, bsize } = await statfs(this.#kept);
-    if (bavail * bsize > bytes) return;
+/** Gives files of a binary log a second place, in the directory `kept`. Throws if there is no room. */
+export async function keepFiles(files: readonly string[], kept: string): Promise<void> {
+  const { dev } = await stat(kept);
+  const elsewhere = (await Promise.all(files.map((file) => stat(file)))).filter((file) => file.dev !== dev);
+  const bytes = elsewhere.reduce((sum, { size }) => sum + size, 0);
+  const { bavail, bsize } = await statfs(kept);
+  if (bavail * bsize < bytes) {
     const gigabytes = (bytes / 1e9).toFixed(1);
-    throw new Error(`the old binary log needs ${gigabytes} GB in ${dirname(this.#kept)}, and there is less room`);
+    throw new Error(`the old binary log needs ${gigabytes} GB in ${dirname(kept)}, and there is less room`);
   }
+  for (const file of files) await transfer(file, join(kept, basename(file)));
 }
 
 /** On one disk both names lead to the same content, and one can be deleted. */

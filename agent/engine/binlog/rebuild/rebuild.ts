@@ -4,9 +4,10 @@
  */
 import { chownSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { rename, rm, lstat, readdir } from "node:fs/promises";
-import { basename, dirname, join } from "node:path";
+import { basename, dirname, join, relative } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
+import { errantText } from "#shared/domain/errant.ts";
 import { lockData } from "../../../state/lock.ts";
 import { syncDirectory } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
@@ -16,6 +17,7 @@ import { orStuck, STUCK } from "../../exchange.ts";
 import type { FenceLimits } from "../server/stop.ts";
 import type { ConnectionTarget } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly } from "../control.ts";
+import type { Found } from "../errant/find.ts";
 import type { RebuildOptions } from "../options.ts";
 import { readDefaults } from "../server/defaults.ts";
 import { type Program, startServer } from "../server/start.ts";
@@ -32,6 +34,8 @@ export interface Rebuilding extends Control, Copying {
   upstreamTarget: ConnectionTarget;
   /** The word in the old directory's new name. */
   oldAs: "diverged" | "replaced";
+  /** The transactions that only this server has, if they are known. */
+  found?: Found | null;
   /** Ends the server that works in the data directory. */
   stopServer: (limits: FenceLimits) => Promise<EngineOutcome>;
   /** For further sessions on the own server. */
@@ -77,13 +81,12 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     const why = "rebuilds are disabled on this host";
     throw new Refusal("rebuild-not-allowed", `${why}: set ${copier.permission}`);
   }
-  const moment = new Date().toISOString().replaceAll(/[-:.]/g, "");
+  const moment = momentNow();
   const data = options.dataDirectory;
   const fresh = `${data}.clone-${moment}`;
   const places = { data, fresh, copy: fresh, old: `${data}.${control.oldAs}-${moment}` };
   const isNew = isWithoutData(data);
   try {
-    mustBeMovable(data);
     const elsewhere = filesOutside(options, await readDefaults(options, control.deadline, copier.program.name));
     if (elsewhere !== null) throw new Refusal(FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
@@ -112,20 +115,30 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     await rm(places.old, { recursive: true, force: true });
     return how;
   }
-  return `${how}; the data directory before it is ${places.old}`;
+  const done = `${how}; the data directory before it is ${places.old}`;
+  return control.found ? `${done}. ${whereErrant(control.found, places, join(allowed.keepDirectory, moment))}` : done;
+}
+
+/** For the names of directories. */
+export function momentNow(): string {
+  return new Date().toISOString().replaceAll(/[-:.]/g, "");
+}
+
+/** Where the transactions that only this server had are now, and how to read them. `outside`: where a log is kept that was not in `old`. */
+function whereErrant({ errant, files, difference }: Found, { data, old }: Places, outside: string): string {
+  const kept = files.map((file) =>
+    relative(data, file).startsWith("..") ? join(outside, basename(file)) : join(old, relative(data, file)),
+  );
+  const reading =
+    kept.length === 0
+      ? "A server that is started in that directory has their data"
+      : `To read them: \`${difference.reader} ${kept.join(" ")}\``;
+  return `It had ${errantText(errant)}. ${reading}`;
 }
 
 /** Whether a data directory holds no data, but at most what the agent has written there. */
 function isWithoutData(data: string): boolean {
   return readdirSync(data).every((name) => name.startsWith("interrex."));
-}
-
-/** Before a long copy is made. */
-function mustBeMovable(data: string): void {
-  if (statSync(data).dev === statSync(dirname(data)).dev) return;
-  const remedy =
-    "stop the server, move all that is in it into a directory below it, and name that one in server.data_directory";
-  throw new Refusal(FAILED, `${data} is a mount point, and a copy takes the place of the directory itself: ${remedy}`);
 }
 
 /** Removes unfinished copies of agents that were killed. */

@@ -1,22 +1,44 @@
 /**
- * The server's scheduled events. They run on the primary alone: on a replica those of an administrator would write in
- * spite of `read_only`, and end its replication.
+ * The server's scheduled events. They run on the primary alone: on a replica those of an administrator would write in spite of `read_only`.
+ *
+ * A replica marks every event that it receives as disabled on replicas, whether it is enabled on the primary or not. So the primary's agent
+ * records that in `interrex.events`, which is replicated, and the agent of the next primary restores it. A row counts only for the version of
+ * its event that it was made from.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import type { Row, ServerConnection } from "../connection/connection.ts";
+import type { Ask } from "../conditions/table.ts";
+import { codeOf, isEnabled, isServerRefusal, quoted, type Row, SESSION_SQL, textOf } from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
+import type { Dialect } from "../dialect.ts";
 import type { BinlogOptions } from "../options.ts";
 import { problemReport } from "../../engine.ts";
 import { isOn, readDefaults } from "./defaults.ts";
 
-const POLL_EVERY_MS = 30_000;
-/** While there are such events, so that the problem ends soon after its remedy. */
-const LOOK_AGAIN_MS = 3_000;
+const POLL_EVERY_MS = 5_000;
+/** The time of an event's last change has whole seconds. */
+const SECOND_MS = 1_000;
 const MAX_NAMED = 3;
 /** Reading the option files takes a process. The clients that have waited for a new primary come first, for this long. */
 const CLIENTS_FIRST_MS = 100;
+const DEFAULTS_MS = 30_000;
+/** A write may wait for a replica for long. It ends with the server. */
+const WRITE_MS = 3_600_000;
+/** No such table, no such database, no right to read it. */
+const NO_RECORD = new Set<unknown>([1_146, 1_049, 1_142]);
+
+/** MariaDB shows the time of the last change in the event's time zone, and MySQL in the session's, which is UTC. */
+const ALTERED = "/*M! CONVERT_TZ( */ last_altered /*M! , time_zone, '+00:00') */";
+const EVENTS_SQL = `SELECT event_schema AS db, event_name AS name, status AS status, definer AS definer, sql_mode AS mode,
+    character_set_client AS client, collation_connection AS collation, CAST(${ALTERED} AS CHAR) AS altered,
+    ${ALTERED} = NOW() AS is_fresh, CONVERT_TZ(execute_at, time_zone, '+00:00') <= NOW() AS is_past,
+    @@global.event_scheduler AS scheduler
+  FROM information_schema.events ORDER BY 1, 2`;
+const TABLE_SQL = `CREATE TABLE IF NOT EXISTS interrex.events (db VARCHAR(64) NOT NULL, name VARCHAR(64) NOT NULL,
+  altered VARCHAR(32) NOT NULL, status VARCHAR(32) NOT NULL, scheduler VARCHAR(32) NOT NULL, PRIMARY KEY (db, name))
+  ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin`;
+const COLUMNS = ["db", "name", "altered", "status", "scheduler"];
 
 /** Stops the scheduler of a replica, which an operator's start may have begun. */
 export async function stopEvents(control: Control): Promise<void> {
@@ -24,44 +46,184 @@ export async function stopEvents(control: Control): Promise<void> {
   if (row?.["value"] === "ON") await ask(control, "SET GLOBAL event_scheduler = OFF");
 }
 
-/** Starts the scheduler of a new primary, if the server's option files ask for it. */
-export async function startEvents(options: BinlogOptions, connection: ServerConnection, ms: number): Promise<void> {
-  const deadline = new Deadline(ms);
-  await pause(CLIENTS_FIRST_MS);
-  const defaults = await readDefaults(options, deadline);
-  // A connection that was lost would lead to the server's next life, which is a replica.
-  if (isOn(defaults.get("event-scheduler")) && connection.isUp) {
-    await connection.ask("SET GLOBAL event_scheduler = ON", deadline.remainingMs);
-  }
+/** What the server's option files say of its scheduler (null: nothing), and what its program does without that. */
+interface SchedulerSetting {
+  configured: boolean | null;
+  byDefault: boolean;
 }
 
-/**
- * Finds events that a primary does not run because they were created on another server. MariaDB does not remember which of them
- * were meant to run, so an operator has to say so.
- */
-export class DisabledEvents {
-  #pause = new Deadline(0);
-  #names: string[] = [];
+export async function schedulerSetting(options: BinlogOptions, dialect: Dialect): Promise<SchedulerSetting> {
+  await pause(CLIENTS_FIRST_MS);
+  const value = (await readDefaults(options, new Deadline(DEFAULTS_MS), dialect.program.name)).get("event-scheduler");
+  return { configured: value === undefined ? null : isOn(value), byDefault: dialect.engine === "mysql" };
+}
 
-  async look(query: (sql: string) => Promise<Row[]>): Promise<ProblemReport[]> {
-    if (this.#pause.isOver) {
-      this.#pause = new Deadline(POLL_EVERY_MS);
-      const rows = await query(
-        "SELECT CONCAT(event_schema, '.', event_name) AS name FROM information_schema.events WHERE status IN ('SLAVESIDE_DISABLED', 'REPLICA_SIDE_DISABLED')",
-      );
-      this.#names = rows.map((row) => String(row["name"]));
-      if (rows.length > 0) this.#pause = new Deadline(LOOK_AGAIN_MS);
-    }
-    const { length } = this.#names;
+export class ScheduledEvents {
+  readonly #apart: Control["apart"];
+  readonly #onFailure: (error: unknown) => void;
+  #pause = new Deadline(0);
+  /** The events when all was restored and recorded last. Nothing is written for a server that has none. */
+  #settled = "[]";
+  /** The events that do not run because it is not known whether they should. */
+  #undecided: string[] = [];
+  #work: Promise<void> = Promise.resolve();
+  #jobs = 0;
+
+  constructor(apart: Control["apart"], onFailure: (error: unknown) => void) {
+    this.#apart = apart;
+    this.#onFailure = onFailure;
+  }
+
+  get troubles(): ProblemReport[] {
+    const { length } = this.#undecided;
     if (length === 0) return [];
-    const named = this.#names.slice(0, MAX_NAMED).join(", ");
+    const named = this.#undecided.slice(0, MAX_NAMED).join(", ");
     const detail = length > MAX_NAMED ? `${named} and ${length - MAX_NAMED} more` : named;
     return [problemReport("events-disabled", detail)];
   }
 
-  /** To be called for a replica, where it is as it should be. */
-  forget(): void {
+  /** To be called at each probe of a writable server at rest. `look` is for statements that never wait. `isOurs`: it may be written to. */
+  watch(look: Ask, isOurs: boolean): void {
+    if (this.#jobs > 0 || !this.#pause.isOver) return;
+    this.#pause = new Deadline(POLL_EVERY_MS);
+    void this.#queue(async () => {
+      const events = await look(EVENTS_SQL).catch(() => null);
+      if (events === null) return;
+      if (!isOurs) this.#undecided = undecidedOf(events);
+      else if (stampOf(events) !== this.#settled) await this.#onPrimary((say) => this.#settle(say));
+    });
+  }
+
+  /** Brings the record up to date before a switch. Never rejects. */
+  record(): Promise<void> {
+    return this.#queue(() => this.#onPrimary((say) => this.#settle(say)));
+  }
+
+  /** Has a new primary run what the last one ran. Never rejects. */
+  resume(setting: () => Promise<SchedulerSetting>): Promise<void> {
+    this.#settled = "[]";
+    this.#undecided = [];
     this.#pause = new Deadline(0);
-    this.#names = [];
+    return this.#queue(async () => {
+      const { configured, byDefault } = await setting();
+      await this.#onPrimary(async (say) => {
+        const record = await recordOf(say);
+        const events = await this.#restore(say, await say(EVENTS_SQL), record);
+        this.#undecided = undecidedOf(events);
+        const ran = record[0] && record[0]["scheduler"] === "ON";
+        if (configured ?? ran ?? byDefault) await say("SET GLOBAL event_scheduler = ON");
+      });
+    });
+  }
+
+  /** Does nothing on a replica. A session that was lost is not opened again: the server's next life is a replica. */
+  #onPrimary(use: (say: Ask) => Promise<void>): Promise<void> {
+    return this.#apart(async (connection) => {
+      if (isEnabled((await connection.askOne("SELECT @@global.read_only AS value"))["value"])) return;
+      await use(async (sql) => {
+        if (!connection.isUp) throw new Error("the session was terminated");
+        return connection.ask(sql, WRITE_MS);
+      });
+    });
+  }
+
+  #queue(job: () => Promise<void>): Promise<void> {
+    this.#jobs += 1;
+    this.#work = this.#work
+      .then(job)
+      .catch(this.#onFailure)
+      .finally(() => (this.#jobs -= 1));
+    return this.#work;
+  }
+
+  async #settle(say: Ask): Promise<void> {
+    let events = await say(EVENTS_SQL);
+    if (stampOf(events) === this.#settled) return;
+    const record = await recordOf(say);
+    events = await this.#restore(say, events, record);
+    // It could be changed again without getting another time.
+    if (events.some(isFresh)) events = await pause(SECOND_MS).then(() => say(EVENTS_SQL));
+    this.#undecided = undecidedOf(events);
+    const known = events.filter((event) => !isFresh(event) && !isUndecided(event));
+    if (valuesOf(known).toSorted().join() !== valuesOf(record).toSorted().join()) {
+      if (record.length === 0) await say(TABLE_SQL);
+      await say("START TRANSACTION");
+      await say("DELETE FROM interrex.events");
+      if (known.length > 0) await say(`INSERT INTO interrex.events VALUES ${valuesOf(known).join()}`);
+      await say("COMMIT");
+    }
+    this.#settled = events.some(isFresh) ? "" : stampOf(events);
+  }
+
+  /** Returns the events as they are afterwards. */
+  async #restore(say: Ask, events: Row[], record: readonly Row[]): Promise<Row[]> {
+    const changes = events.flatMap((event) => {
+      const row = record.find((each) => ["db", "name", "altered"].every((key) => each[key] === event[key]));
+      // A copy has its source's status, and the scheduler disables an event that has expired on its own server only.
+      if (row?.["status"] === "DISABLED" && event["status"] !== "DISABLED") return [{ event, verb: "DISABLE" }];
+      // Nobody knows whether a single run whose time has passed took place.
+      const isDue = row?.["status"] === "ENABLED" && isUndecided(event) && Number(event["is_past"]) !== 1;
+      return isDue ? [{ event, verb: "ENABLE" }] : [];
+    });
+    for (const { event, verb } of changes) {
+      await alter(say, event, verb).catch((error: unknown) => {
+        if (!isServerRefusal(error)) throw error;
+        this.#onFailure(error);
+      });
+    }
+    return changes.length === 0 ? events : say(EVENTS_SQL);
+  }
+}
+
+/** An `ALTER EVENT` would give the event the session's account and character sets. */
+async function alter(say: Ask, event: Row, verb: string): Promise<void> {
+  const [mode, client, collation] = ["mode", "client", "collation"].map((key) => quoted(textOf(event[key])));
+  const [, user = "", host = ""] = /^([^]*)@([^@]*)$/.exec(textOf(event["definer"])) ?? [];
+  // A role of MariaDB has no host.
+  const definer = host === "" ? nameOf(user) : `${nameOf(user)}@${nameOf(host)}`;
+  await say(`SET SESSION sql_mode = ${mode}, character_set_client = ${client}, collation_connection = ${collation}`);
+  try {
+    await say(`ALTER DEFINER = ${definer} EVENT ${nameOf(event["db"])}.${nameOf(event["name"])} ${verb}`);
+  } finally {
+    await say(SESSION_SQL);
+  }
+}
+
+function recordOf(say: Ask): Promise<Row[]> {
+  return say(`SELECT ${COLUMNS.join()} FROM interrex.events`).catch((error: unknown) => {
+    if (NO_RECORD.has(codeOf(error))) return [];
+    throw error;
+  });
+}
+
+function nameOf(name: unknown): string {
+  return `\`${textOf(name).replaceAll("`", "``")}\``;
+}
+
+function valuesOf(events: readonly Row[]): string[] {
+  return events.map((event) => `(${COLUMNS.map((column) => quoted(textOf(event[column]))).join()})`);
+}
+
+function stampOf(events: readonly Row[]): string {
+  return JSON.stringify(valuesOf(events));
+}
+
+function isFresh(event: Row): boolean {
+  return Number(event["is_fresh"]) === 1;
+}
+
+function isUndecided({ status }: Row): boolean {
+  return status !== "ENABLED" && status !== "DISABLED";
+}
+
+function undecidedOf(events: readonly Row[]): string[] {
+  return events.filter(isUndecided).map(({ db, name }) => `${textOf(db)}.${textOf(name)}`);
+}
+
+/** Reports nothing: `ScheduledEvents` does. It goes with its last use in the probe. */
+export class DisabledEvents {
+  forget(): void {}
+  async look(_query: Ask): Promise<ProblemReport[]> {
+    return [];
   }
 }

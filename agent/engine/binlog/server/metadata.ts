@@ -23,6 +23,8 @@ export interface Metadata {
   hasLogGap: boolean;
   /** The replica's delay in seconds, from when it was ended for a failover until the server follows again; else 0. */
   endedDelayS: number;
+  /** Where an encrypted binary log ended before the last stop: the identity and size of its file, and all GTIDs. */
+  logEnd?: { file: string; bytes: number; gtids: string };
 }
 
 const FILE = "interrex.json";

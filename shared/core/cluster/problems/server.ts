@@ -3,12 +3,13 @@ import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
-import { AS_REPORTED, SERVER_PROBLEMS } from "../../../domain/problems/servers.ts";
+import { AS_REPORTED, ERRANT_PROBLEMS, SERVER_PROBLEMS } from "../../../domain/problems/servers.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
 import { isOnlyOfDurability } from "../durability/observed.ts";
 import { askedFor } from "../durability/sync-sets.ts";
 import { factsOfEngine, withNames } from "../engines.ts";
+import { errantOf } from "../errant.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
 import type { ClusterState } from "../state.ts";
 
@@ -24,7 +25,7 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
   const reported = health.troubles
     .filter((trouble) => matters(state, member, trouble))
     .map((trouble) => reportedProblem(state, member, trouble));
-  if (livingPrimary(state) !== member) return reported;
+  if (livingPrimary(state) !== member) return [...errantProblems(state, member), ...reported];
   const { policy, settings } = state.durable;
   const facts = { member, policy, stallMs: settings.stallMs, logDirectory: factsOfEngine(state, member).logDirectory };
   if ((health.commitWaitMs ?? 0) >= COMMIT_MS)
@@ -32,6 +33,15 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
   if ((health.acceptWaitMs ?? 0) >= ACCEPT_MS)
     return [problemOf(PRIMARY_PROBLEMS, "not-accepting", facts), ...reported];
   return reported;
+}
+
+/** Spec: RECOVER-1 */
+function errantProblems(state: ClusterState, member: MemberName): Problem[] {
+  const errant = errantOf(state, member);
+  if (errant === null) return [];
+  const { listed, gtids: range, ...rest } = errant;
+  const [gtids, statements] = [listed.map(({ gtid }) => gtid), listed.map(({ statement }) => statement)];
+  return [problemOf(ERRANT_PROBLEMS, "errant-transactions", { member, ...rest, range, gtids, statements })];
 }
 
 function matters(state: ClusterState, member: MemberName, trouble: ProblemReport): boolean {

@@ -20,6 +20,7 @@ import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
 import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
 import { isHolding } from "../operations/switchover.ts";
+import { divergenceOf } from "../errant.ts";
 import { isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
 import { syncFor } from "../durability/sync-sets.ts";
@@ -53,6 +54,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
     sync,
     ...(logNeeds && { logNeeds }),
     ...(decides && ownDatasource(ctx, poll)),
+    ...(decides && divergenceOf(ctx, poll)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
     routes: poll.connector && decides ? routesOf(ctx, writers, poll) : [],
     ...(orders && { connector: orders }),

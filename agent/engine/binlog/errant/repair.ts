@@ -1,0 +1,67 @@
+/**
+ * Brings a diverged server back without a copy, if its errant transactions changed no data: it forgets their GTIDs. No server can forget
+ * single ones, so its binary log begins again, as after a copy. The primary is only read.
+ */
+import { join } from "node:path";
+import { errantText } from "#shared/domain/errant.ts";
+import { makeDirectory } from "../../../os/files.ts";
+import { STUCK } from "../../exchange.ts";
+import { assertOk, Refusal } from "../../refusal.ts";
+import { isServerRefusal } from "../connection/connection.ts";
+import { ask, type Control, mustBeReadOnly } from "../control.ts";
+import { keepFiles } from "../rebuild/outside.ts";
+import { FAILED, momentNow, type Rebuilding } from "../rebuild/rebuild.ts";
+import { ALREADY_PRIMARY } from "../replication/receiver.ts";
+import { updateMetadata } from "../server/metadata.ts";
+import { type Comparing, compareWithPrimary, type Found } from "./find.ts";
+
+const LOCK_TIMEOUT_S = 20;
+
+/**
+ * Leaves the server running, and returns what was done, for people; null if only a copy will do. After `clone-failed` and `called-off`
+ * the GTIDs are as they were. After `clone-stuck` the server has none.
+ * Spec: RECOVER-1, RECOVER-2
+ */
+export async function repair(control: Rebuilding, comparing: Comparing, found: Found): Promise<string | null> {
+  const keepDirectory = (control.options.provision ?? control.allowed)?.keepDirectory;
+  if (!found.errant.isHarmless || keepDirectory === undefined) return null;
+  return control.apart(async (connection) => {
+    const locked: Control = { ...control, connection };
+    await lock(locked);
+    const difference = await compareWithPrimary(comparing);
+    if (difference?.gtids !== found.difference.gtids)
+      throw new Refusal(FAILED, "it has written further transactions meanwhile: stop what writes there, and try again");
+    const obstacle = await difference.obstacle(locked);
+    if (obstacle !== null) {
+      control.options.log.warn({ obstacle }, "its errant transactions changed no data, and it still needs a copy");
+      return null;
+    }
+    const kept = join(keepDirectory, momentNow());
+    makeDirectory(kept);
+    await keepFiles(found.files, kept);
+    await assertOk(control.mayReplace());
+    if (!connection.isUp) throw new Refusal(FAILED, "the session that held its read lock was terminated: try again");
+    updateMetadata(control.options.dataDirectory, { upstream: null });
+    await difference.reset(locked).catch((error: unknown) => {
+      throw isServerRefusal(error) ? new Refusal(FAILED, `its GTIDs were not reset: ${String(error)}`) : stuck(error);
+    });
+    await difference.restore(locked).catch((error: unknown) => {
+      throw stuck(error);
+    });
+    return `a reset of its GTIDs, without a copy, because no data was changed by its ${errantText(found.errant)}. Their binary log is kept in ${kept}`;
+  });
+}
+
+/** Until the session ends nobody commits, administrators included. */
+async function lock(control: Control): Promise<void> {
+  await mustBeReadOnly(control, ALREADY_PRIMARY);
+  await ask(control, "STOP REPLICA");
+  await ask(control, `SET SESSION lock_wait_timeout = ${LOCK_TIMEOUT_S}`);
+  await ask(control, "FLUSH TABLES WITH READ LOCK").catch((error: unknown) => {
+    throw new Refusal(FAILED, `it cannot be locked (${String(error)}): end the long queries there, and try again`);
+  });
+}
+
+function stuck(error: unknown): Refusal {
+  return new Refusal(STUCK, `its data is unchanged, but its GTIDs are lost (${String(error)}): provision it`);
+}

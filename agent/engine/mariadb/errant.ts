@@ -1,0 +1,64 @@
+/** Which GTIDs a MariaDB server has and its primary lacks, and how it forgets them. */
+import { quoted } from "../binlog/connection/connection.ts";
+import { ask, type Control } from "../binlog/control.ts";
+import type { Gtids } from "../binlog/errant/find.ts";
+import { findRelayIndex, replicaStatus } from "../binlog/replication/status.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
+import { readBefore, receivedAfter, walkLog } from "./binlog.ts";
+import { type Gtid, gtidText, lastOf, parseGtids } from "./gtid.ts";
+
+export const MARIADB_GTIDS: Gtids = {
+  variable: "gtid_binlog_state",
+  ofFile: async (file) => {
+    const last = new Map<number, Gtid>();
+    const { before } = await walkLog(file, ({ gtid }) => last.set(gtid.server, gtid));
+    return [...before.filter(({ server }) => !last.has(server)), ...last.values()].map(gtidText).join();
+  },
+  compare: (ownText, primaryText, dataDirectory) => {
+    const [own, primary] = [parseGtids(ownText), parseGtids(primaryText)];
+    if (new Set([...own, ...primary].map(({ domain }) => domain)).size > 1) return null;
+    const reached = ({ server }: Gtid) => primary.find((other) => other.server === server)?.sequence ?? 0;
+    const shared = (gtid: Gtid): Gtid => ({ ...gtid, sequence: Math.min(gtid.sequence, reached(gtid)) });
+    const fork = lastOf(own.map(shared))?.sequence ?? 0;
+    // A primary need not remember every server id that wrote before the fork.
+    const ends = own.filter(({ sequence }) => sequence > fork);
+    const last = lastOf(ends);
+    if (last === null) return null;
+    const isErrant = (gtid: Gtid) => ends.some(({ server }) => server === gtid.server) && gtid.sequence > reached(gtid);
+    const line = own.map((gtid) => (isErrant(gtid) ? shared(gtid) : gtid)).filter(({ sequence }) => sequence > 0);
+    const forkText = gtidText(lastOf(line) ?? { ...last, sequence: 0 });
+    return {
+      gtids: `after ${forkText} up to ${gtidText(last)}`,
+      count: last.sequence - fork,
+      before: async (file) => lastOf((await readBefore(file)).filter(isErrant))?.sequence ?? 0,
+      walk: (file, onErrant) =>
+        walkLog(file, ({ gtid, from, to }) => {
+          if (isErrant(gtid)) onErrant({ gtid: gtidText(gtid), from, to });
+        }),
+      reader: `mariadb-binlog -v --start-position=${forkText}`,
+      obstacle: async (control) => {
+        if (fork === 0) return "it has no transaction in common with the primary";
+        if (readMetadata(dataDirectory).hasLogGap) return "it has applied transactions that it has not logged";
+        const lacked = (await received(control, fork)).find((gtid) => gtid.sequence > reached(gtid));
+        return lacked ? `its relay log has ${gtidText(lacked)}, which the primary lacks` : null;
+      },
+      reset: (control) => ask(control, "RESET MASTER"),
+      restore: async (control) => {
+        const state = line.toSorted((a, b) => a.sequence - b.sequence).map(gtidText);
+        await ask(control, `SET GLOBAL gtid_binlog_state = ${quoted(state.join())}`);
+        await ask(control, "UNLOCK TABLES");
+        await ask(control, `SET GLOBAL gtid_slave_pos = ${quoted(forkText)}`);
+        // It discards the relay log, and the error at which replication has stopped.
+        if (await replicaStatus((sql) => ask(control, sql)))
+          await ask(control, "CHANGE MASTER TO master_use_gtid = slave_pos");
+      },
+    };
+  },
+};
+
+/** The last GTID of each server id in the relay log. */
+async function received(control: Control, after: number): Promise<Gtid[]> {
+  const status = await replicaStatus((sql) => ask(control, sql));
+  const index = status ? await findRelayIndex(control, status) : null;
+  return index === null ? [] : (await receivedAfter(index, after, control.options.dataDirectory)).last;
+}

@@ -1,0 +1,49 @@
+/** Which GTIDs a MySQL server has and its primary lacks, and how it forgets them. */
+import { quoted, textOf } from "../binlog/connection/connection.ts";
+import { ask } from "../binlog/control.ts";
+import type { Gtids } from "../binlog/errant/find.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
+import { heldBefore, walkBinlog } from "./binlog.ts";
+import { countOf, type GtidSet, parseGtidSet, textOfSet, without } from "./gtid.ts";
+
+export const MYSQL_GTIDS: Gtids = {
+  variable: "gtid_executed",
+  ofFile: async (file, dataDirectory) => {
+    const { held } = await walkBinlog(file, { purged: parseGtidSet(readMetadata(dataDirectory).purged) });
+    return textOfSet(held);
+  },
+  compare: (ownText, primaryText) => {
+    const own = parseGtidSet(ownText);
+    const errant = without(own, parseGtidSet(primaryText));
+    const count = countOf(errant);
+    if (count === 0) return null;
+    const countIn = (set: GtidSet) => count - countOf(without(errant, set));
+    const gtids = textOfSet(errant);
+    return {
+      gtids,
+      count,
+      before: async (file) => countIn(await heldBefore(file)),
+      walk: (file, onErrant) =>
+        walkBinlog(file, {
+          onTransaction: ({ from, to }, { uuid, number }) => {
+            if (errant.get(uuid)?.some(({ first, last }) => first <= number && number <= last))
+              onErrant({ gtid: `${uuid}:${number}`, from, to });
+          },
+        }),
+      reader: `mysqlbinlog -v --include-gtids=${gtids}`,
+      // Its relay log stays as it is.
+      obstacle: async () => null,
+      reset: async (control) => {
+        const [row] = await ask(control, "SELECT @@version AS version");
+        await ask(
+          control,
+          /^8\.[01]\./.test(textOf(row?.["version"])) ? "RESET MASTER" : "RESET BINARY LOGS AND GTIDS",
+        );
+      },
+      restore: async (control) => {
+        await ask(control, "UNLOCK TABLES");
+        await ask(control, `SET GLOBAL gtid_purged = ${quoted(textOfSet(without(own, errant)))}`);
+      },
+    };
+  },
+};

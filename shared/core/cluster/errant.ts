@@ -1,0 +1,39 @@
+/** What the coordinator knows of the errant transactions of a member of MariaDB or MySQL. Its agent finds them, and repairs it. */
+import type { Errant } from "../../domain/errant.ts";
+import type { Divergence, Poll } from "../../domain/messages.ts";
+import type { MemberName } from "../../domain/names.ts";
+import { lsnBytes } from "../../domain/position.ts";
+import { hasDiverged, livingPrimary } from "./datasources.ts";
+import type { ClusterState } from "./state.ts";
+
+/** The first protocol version with `Reply.diverged`. */
+const KNOWS_ERRANT = 3;
+
+/** The field of the reply; none unless the member has diverged from a living primary. Spec: RECOVER-1 */
+export function divergenceOf(
+  state: ClusterState,
+  { host, protocol, server }: Poll,
+): { diverged: Divergence } | undefined {
+  const member = livingPrimary(state);
+  if (protocol < KNOWS_ERRANT || !server || server.engine === "postgres") return undefined;
+  if (member === null || member === host || !hasDiverged(state, host)) return undefined;
+  const endpoint = state.durable.members[member]?.endpoint;
+  if (!endpoint) return undefined;
+  const logStart = state.live.hosts[member]?.poll.server?.health.logStart ?? "0/0";
+  // Equal GTIDs may stand for different transactions there.
+  const isInDoubt = state.durable.identities[host]?.isStray === true || server.wroteOutsideReign || server.isDamaged;
+  const mayRepair = !isInDoubt && Number(lsnBytes(logStart)) <= (server.applied ?? Infinity);
+  return { diverged: { primary: { member, ...endpoint }, mayRepair } };
+}
+
+/** Null if there are none, or its agent has not named them. */
+export function errantOf(
+  state: ClusterState,
+  name: MemberName,
+): (Errant & { primary: MemberName; isRepairable: boolean }) | null {
+  const poll = state.live.hosts[name]?.poll;
+  const errant = poll?.server?.health.errant;
+  const diverged = errant && divergenceOf(state, poll)?.diverged;
+  if (!diverged) return null;
+  return { ...errant, primary: diverged.primary.member, isRepairable: errant.isHarmless && diverged.mayRepair };
+}
