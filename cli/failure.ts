@@ -13,6 +13,7 @@ export type LocalCode =
   | "not-confirmed"
   | "operation-failed"
   | "operation-still-running"
+  | "not-in-time"
   | "interrupted"
   | "not-carried"
   | "not-installed";

@@ -1,4 +1,5 @@
 /** Gives the coordinator a command, and follows its operation. */
+import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "./client.ts";
 import type { Call, OptionSpec } from "./commands/command.ts";
 import { followOperation } from "./follow.ts";
@@ -24,11 +25,16 @@ export const FORCE: OptionSpec = {
  * Carries out an order to its end, and prints its transcript as it grows (with --json only the operation at its end).
  * Throws a Failure if the coordinator refuses it, or if it fails. Forced commands are expert-level.
  */
-export async function carryOut(session: Session, { words, command, wanted }: Order): Promise<void> {
+export async function carryOut(session: Session, order: Order): Promise<void> {
+  await followOperation(session, await send(session, order), order.wanted);
+}
+
+/** Gives the order, after the question that it may need, and returns its operation. */
+export async function send(session: Session, { words, command }: Order): Promise<OperationStatus> {
   const service = serviceOf(session);
   const isForced = session.state.isForced || ("force" in command && command.force === true);
   if (commandRow(command.command)?.isExpert || isForced) await confirmExpert(session, words);
-  await followOperation(session, await clientOf(session).command(service, command), wanted);
+  return clientOf(session).command(service, command);
 }
 
 /** The `force` field of a command that can be forced; nothing if neither its flag nor the session sets it. */

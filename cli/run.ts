@@ -61,7 +61,8 @@ export async function runCommand(
         const settings = resolveSettings(merged, console.environment);
         // With --json standard error is for scripts, which expect JSON there.
         if (merged.json !== true) warn(console, settings.warnings);
-        return settings;
+        const { service } = console.state;
+        return service === undefined || flags.service !== undefined ? settings : { ...settings, service };
       }),
     };
     try {

@@ -26,6 +26,8 @@ export interface SessionState {
   isForced: boolean;
   /** Set by `exit`. */
   isOver: boolean;
+  /** Set by `use`, and then replaces the configured dataservice. Null after `cd ..`. */
+  service?: string | null;
   /** The members in the latest status, for completion. */
   members: string[];
   /** The warnings that were already shown. Each is shown once. */
@@ -58,7 +60,7 @@ export function clientOf(session: Session): Client {
 export class NoService extends Failure {
   constructor(known: readonly string[] = []) {
     const there = known.length === 0 ? "" : `, and there are ${known.join(", ")}`;
-    const remedy = "give --service, REX_SERVICE, or service in ~/.config/rex.toml";
+    const remedy = "give --service, REX_SERVICE, or service in ~/.config/rex.toml; in a session, `use NAME`";
     super({ code: "usage", detail: `no dataservice is named${there}`, remedy, retryable: false });
   }
 }

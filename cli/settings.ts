@@ -108,7 +108,7 @@ export function parseSeconds(flag: string, text: string | undefined, fallbackS: 
 }
 
 /** The dataservice that a token names, so that its owner need not name it again. */
-function serviceOfToken(token: string | undefined): string | undefined {
+export function serviceOfToken(token: string | undefined): string | undefined {
   const match = /^rex_[a-z]+_([^_]+)_[^_]+_[^_]+$/.exec(token ?? "");
   return match?.[1] !== undefined && isName(match[1]) ? match[1] : undefined;
 }

@@ -62,7 +62,8 @@ async function runLine(console: Console, line: string, signal: AbortSignal): Pro
 }
 
 /** `[LOGICAL] /alpha > ` */
-export function promptOf(state: Pick<SessionState, "isExpert">, service: string | null): string {
+export function promptOf(state: Pick<SessionState, "isExpert" | "service">, configured: string | null): string {
+  const { service = configured } = state;
   return `[LOGICAL${state.isExpert ? ":EXPERT" : ""}] /${service ?? ""} > `;
 }
 

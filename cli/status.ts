@@ -13,6 +13,14 @@ export async function fetchStatus(session: Session): Promise<Status> {
   return status;
 }
 
+/** Throws a Failure that names the members if this is none of them. */
+export function datasourceOf({ dataservice, datasources }: Status, name: string): DatasourceStatus {
+  const datasource = datasources.find(({ member }) => member === name);
+  if (datasource) return datasource;
+  const known = datasources.map(({ member }) => member).join(", ");
+  throw failure("usage", `'${name}' is no member of '${dataservice}'`, `its members are ${known}`);
+}
+
 /** Draws the status, in colour if the screen has colours. With `isPart` only the boxes of the datasources. */
 export function draw(status: Status, session: Session, isPart = false): string {
   const options = session.screen.hasColour ? { ...PLAIN_LS, paint: colour } : PLAIN_LS;
@@ -30,18 +38,19 @@ export interface Awaited {
   withinMs?: number | undefined;
 }
 
-/** False if it is still not so after `withinMs`. */
+/** The status in which it is so; null if there is none after `withinMs`. */
 export async function untilStatus(
   session: Session,
   { what, isSo, withinMs = session.settings().followMs }: Awaited,
-): Promise<boolean> {
+): Promise<Status | null> {
   const endMs = performance.now() + withinMs;
-  const wait = async (): Promise<boolean> => {
+  const wait = async (): Promise<Status | null> => {
     for (;;) {
       // Agents hear of an order with their next poll, and report with the one after.
       await pause(session, Math.min(ASK_EVERY_MS, Math.max(0, endMs - performance.now())));
-      if (isSo(await fetchStatus(session))) return true;
-      if (performance.now() >= endMs) return false;
+      const status = await fetchStatus(session);
+      if (isSo(status)) return status;
+      if (performance.now() >= endMs) return null;
     }
   };
   return withProgress(session, `waiting for ${what}`, wait());
@@ -53,7 +62,7 @@ async function pause({ signal }: Session, forMs: number): Promise<void> {
   } catch {
     throw failure(
       "interrupted",
-      "the order stands, and is carried out without this console",
+      "the console waits no longer; what it has ordered is carried out without it",
       "`ls` shows how far it is",
     );
   }

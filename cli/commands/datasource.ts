@@ -1,7 +1,7 @@
 import { type CommandRow, type DatasourceCommand, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { carryOut, FORCE, forceOf } from "../order.ts";
-import { fetchStatus, untilStatus } from "../status.ts";
+import { datasourceOf, fetchStatus, untilStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
 import { plain } from "../render/text.ts";
 import { writeJson, type Session } from "../session.ts";
@@ -73,17 +73,9 @@ async function drain(session: Session, member: string, seconds: string | undefin
 }
 
 async function showConnections(session: Session, member: string, isLong: boolean): Promise<void> {
-  const { dataservice, datasources, routers } = await withProgress(
-    session,
-    "asking the coordinator",
-    fetchStatus(session),
-  );
-  const datasource = datasources.find((each) => each.member === member);
-  if (!datasource) {
-    const known = datasources.map((each) => each.member).join(", ");
-    throw failure("usage", `'${member}' is no member of '${dataservice}'`, `its members are ${known}`);
-  }
-  const connectors = routers.flatMap(({ name, pid, targets = [] }) =>
+  const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
+  const datasource = datasourceOf(status, member);
+  const connectors = status.routers.flatMap(({ name, pid, targets = [] }) =>
     targets.filter((target) => target.member === member).map(({ active }) => ({ name: `${name}[${pid}]`, active })),
   );
   const { active } = datasource.connections;

@@ -1,12 +1,13 @@
 import type { Status } from "#shared/protocol/api.ts";
-import { failure, usageFailure } from "../failure.ts";
-import { draw, fetchStatus } from "../status.ts";
+import { usageFailure } from "../failure.ts";
+import { datasourceOf, draw, fetchStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
 import { renderBeside, renderProblems } from "../render/problems.ts";
 import { renderVersions } from "../render/versions.ts";
 import { writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";
+import { showServices } from "./services.ts";
 
 /** Shows the status screen, or one member's part of it. */
 export const LS: CommandSpec = {
@@ -25,6 +26,8 @@ export const LS: CommandSpec = {
   next: (before, members) => (before.length === 0 ? members : []),
   run: async (call, session) => {
     const name = parseMember(call);
+    const isAtRoot = session.state.service === null && session.settings().service === null;
+    if (isAtRoot && name === null) return showServices(session);
     const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
     const shown = name === null ? status : only(status, name);
     if (session.json) return writeJson(session, shown);
@@ -44,11 +47,7 @@ function parseMember({ operands }: Call): string | null {
 
 /** The status without the other members and their problems. */
 function only(status: Status, name: string): Status {
-  const datasources = status.datasources.filter(({ member }) => member === name);
-  if (datasources.length === 0) {
-    const known = status.datasources.map(({ member }) => member).join(", ");
-    throw failure("usage", `'${name}' is no member of '${status.dataservice}'`, `its members are ${known}`);
-  }
+  const datasources = [datasourceOf(status, name)];
   const { problems, ...rest } = status;
   const own = problems?.filter(({ member }) => member === name || member === null);
   return { ...rest, datasources, ...(own && { problems: own }) };

@@ -76,7 +76,7 @@ async function obey(session: Session, typed: string, order: ConnectorOrder): Pro
       hosts.every((host) => routers.some((router) => router.host === host && obeys(router, order))),
     ...(order !== "drain" && { withinMs: OBEYED_WITHIN_MS }),
   });
-  if (session.json) return writeJson(session, { hosts, order, isDrained: order !== "drain" || isObeyed });
+  if (session.json) return writeJson(session, { hosts, order, isDrained: order !== "drain" || isObeyed !== null });
   const state = order === "online" ? "ONLINE" : "OFFLINE";
   const late =
     order === "drain" ? "OFFLINE, and its last sessions continue" : `to be ${state}, and has not reported that yet`;

@@ -2,6 +2,7 @@
 import { failure, type Failure } from "../failure.ts";
 import type { CommandSpec } from "./command.ts";
 import { CANCEL, FAILOVER, RECOVER, RESTART, SWITCH } from "./roles.ts";
+import { CLUSTER } from "./cluster.ts";
 import { CREATE } from "./create.ts";
 import { DATASOURCE } from "./datasource.ts";
 import { EVENTS } from "./events.ts";
@@ -15,6 +16,8 @@ import { OPERATIONS } from "./operations.ts";
 import { AGENT, COORDINATOR } from "./process.ts";
 import { VALIDATE, WHY } from "./readiness.ts";
 import { RESTORED, TAKEOVER } from "./coordinator.ts";
+import { REPLICATOR } from "./replicator.ts";
+import { SERVICES, SHOW, USE } from "./services.ts";
 import { ROUTER } from "./router.ts";
 import { SET } from "./set.ts";
 import { SETTINGS } from "./settings.ts";
@@ -35,10 +38,15 @@ export const COMMANDS: readonly CommandSpec[] = [
   MEMBER,
   ROUTER,
   PING,
+  SHOW,
+  SERVICES,
+  USE,
+  CLUSTER,
   SWITCH,
   FAILOVER,
   RECOVER,
   DATASOURCE,
+  REPLICATOR,
   RESTART,
   CANCEL,
   SET,
@@ -72,7 +80,7 @@ export function noSuchCommand(typed: string, place: Place): Failure {
     const remedy =
       place === "session"
         ? `run it from the command line: rex ${word}`
-        : "it works at the prompt and in scripts; on the command line, --yes answers the questions of other commands";
+        : `it works at the prompt and in scripts; on the command line, ${elsewhere === USE ? "--service names the dataservice" : "--yes answers the questions of other commands"}`;
     return failure("unknown-command", `'${word}' does not work here`, remedy);
   }
   const known = commandsIn(place)

@@ -2,17 +2,13 @@
 import { failure, type Failure } from "../failure.ts";
 
 const OWN_TOOLS = "use the database's own tools";
-const SEE_LS = "`ls` shows every component; with --json every field";
-const ONE_SERVICE =
-  "`ls --service NAME` shows one dataservice, and `set policy maintenance` stops its automatic failovers";
-const OTHER_SERVICE = "start `rex --service NAME`";
 
 const COPY = "`datasource MEMBER provision` copies another member";
 
 const INSTEAD: Record<string, string> = {
   status: "`ls` shows the dataservice",
   list: "`ls` shows the dataservice",
-  topology: "`ls` shows the dataservice",
+  topology: "`show topology` shows which member replicates from which",
   history: "`events` and `operations` show what has happened",
   switchover: "`switch` moves the primary",
   promote: "`failover` promotes a replica in place of a FAILED primary, and `switch` moves a healthy one",
@@ -30,13 +26,7 @@ const INSTEAD: Record<string, string> = {
   shun: "say of whom: `datasource MEMBER shun`",
   welcome: "say of whom: `datasource MEMBER welcome`",
   drain: "say of whom: `datasource MEMBER drain` or `router HOST drain`",
-  replicator: `\`datasource MEMBER shun\` keeps it out; ${OWN_TOOLS} on its host`,
-  cluster: "`validate` says what would stop a failover, and `ls` shows every component",
-  show: SEE_LS,
-  service: ONE_SERVICE,
-  services: ONE_SERVICE,
-  use: OTHER_SERVICE,
-  cd: OTHER_SERVICE,
+  trepctl: "`replicator MEMBER status` shows the replication of a member; `offline` and `online` stop and start it",
   logical: "every session is in logical mode; `exit` leaves expert mode with the session",
   physical: "there is no mode for single processes: use the host's service manager",
   admin: "there is nothing to administer in the console: use the coordinator's API",

@@ -99,7 +99,7 @@ function replicatorParts(replicator: DatasourceStatus["replicator"]): string[] {
   return [`role=${roleWord(replicator.role)}`, ...upstream, `state=${replicator.state.toUpperCase()}`];
 }
 
-function roleWord(role: DatasourceStatus["role"]): string {
+export function roleWord(role: DatasourceStatus["role"]): string {
   return role === "primary" ? "master" : "slave";
 }
 

@@ -77,6 +77,17 @@ export const OPERATOR_COMMANDS = {
     isExpert: true,
     listedAs: "datasource-recover",
   },
+  "replicator-offline": {
+    takes: ["member", "force"],
+    summary:
+      "orders a replica to stop receiving; `replicator.order` in the status says when it has. With force also if synchronous commits would wait",
+    listedAs: "datasource-offline",
+  },
+  "replicator-online": {
+    takes: ["member"],
+    summary: "orders a replica to replicate from the primary again",
+    listedAs: "datasource-online",
+  },
   restart: {
     takes: ["onlyPending"],
     summary: "restarts the replicas' servers one after the other, then the primary's by a switch",

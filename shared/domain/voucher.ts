@@ -33,6 +33,8 @@ export interface Voucher {
    */
   sync: { k: number; onLoss: "block" | "degrade" } | null | "unknown";
   aside: Exclusion[];
+  /** The other members whose replication an operator has stopped; absent if there are none. */
+  stopped?: MemberName[] | undefined;
 }
 
 type Text = [
@@ -50,6 +52,7 @@ type Text = [
   /** Missing in vouchers of an earlier version. */
   sync?: [k: number, onLoss: "block" | "degrade"] | null | "unknown",
   installation?: number,
+  stopped?: MemberName[],
 ];
 
 /** The text that is signed. */
@@ -62,7 +65,8 @@ export function voucherText(voucher: Voucher): string {
   const words = [named("manually-failed"), named("manually-shunned")] as const;
   const said: Text = [version, epoch, mintedWallMs, op, timeline, policy, ...sets, ...words];
   const promised = sync === "unknown" ? sync : sync && ([sync.k, sync.onLoss] satisfies Text[11]);
-  if (voucher.installation > 0) said.push(promised, voucher.installation);
+  if (voucher.stopped) said.push(promised, voucher.installation, voucher.stopped);
+  else if (voucher.installation > 0) said.push(promised, voucher.installation);
   else if (promised !== "unknown") said.push(promised);
   return JSON.stringify(said);
 }
@@ -70,12 +74,21 @@ export function voucherText(voucher: Voucher): string {
 /** Parses the text of a voucher. Only for one whose signature was checked: its shape is not. */
 export function voucherOfText(text: string): Voucher {
   const [version, epoch, mintedWallMs, op, timeline, policy, ...rest] = JSON.parse(text) as Text;
-  const [policyVersion, electorateVersion, syncVersion, failed, shunned, promised = "unknown", installation = 0] = rest;
+  const [
+    policyVersion,
+    electorateVersion,
+    syncVersion,
+    failed,
+    shunned,
+    promised = "unknown",
+    installation = 0,
+    stopped,
+  ] = rest;
   const sync = promised === "unknown" ? promised : promised && { k: promised[0], onLoss: promised[1] };
   const aside: Exclusion[] = [
     ...failed.map((member) => ({ member, as: "manually-failed" as const })),
     ...shunned.map((member) => ({ member, as: "manually-shunned" as const })),
   ];
   const numbers = { version, epoch, mintedWallMs, op, timeline, policyVersion, electorateVersion, syncVersion };
-  return { installation, ...numbers, policy, sync, aside };
+  return { installation, ...numbers, policy, sync, aside, ...(stopped && { stopped }) };
 }

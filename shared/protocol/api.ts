@@ -229,6 +229,8 @@ export const zStatus = z.strictObject({
       /** How much of the log is applied, as a display number; null if unknown. */
       progress: z.number().nullable(),
       latencyMs: z.number().nullable(),
+      /** The agent read what it reports after this time, by the coordinator's clock. Missing from an older one. */
+      observedAfterWallMs: z.number().nullable().optional(),
       writable: z.boolean(),
       endpoint: zEndpoint.nullable(),
       manager: z.strictObject({ state: z.enum(["online", "stopped"]), version: zAgentVersion }),
@@ -236,6 +238,8 @@ export const zStatus = z.strictObject({
         role: zRole,
         state: z.enum(["online", "synchronizing", "offline", "degraded", "unknown"]),
         upstream: zName.nullable(),
+        /** Only from `replicator-offline` until `replicator-online` is obeyed. */
+        order: z.enum(["stopping", "offline", "starting"]).optional(),
       }),
       dataserver: z.strictObject({
         state: z.enum(["online", "stopped", "unknown"]),

@@ -277,6 +277,11 @@ const CASES: Case[] = [
     },
   },
   {
+    code: "replicator-offline",
+    typed: ["replicator db3 online"],
+    provoke: ({ cluster }) => ask(cluster, { kind: "replicator-offline", member: "db3" }),
+  },
+  {
     code: "never-primary",
     typed: ["member set db3 never-primary off"],
     provoke: ({ cluster }) => changeHosts(cluster, { kind: "set-member", name: "db3", neverPrimary: true }),

@@ -161,6 +161,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "log-regained": ["members", (e) => `${e.member} has caught up with what it had lost.`],
   "login-refused": ["members", (e) => e.detail],
+  "replicator-set": ["members", (e) => `The replication of ${e.member} was set ${e.to.toUpperCase()}.`],
   "replicator-frozen": ["members", (e) => `${e.member} stopped receiving.`, INTERNAL],
   "catching-up": ["members", (e) => `${e.member} catches up with ${e.upstream}.`, INTERNAL],
   "replicator-awaited": ["members", (e) => `Waiting for the replication of ${e.member}.`, INTERNAL],

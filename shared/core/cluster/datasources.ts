@@ -17,7 +17,10 @@ import { member, setHost, setMember, setState, type StepContext } from "./contex
 /** Brings every member's state in line with what is known now. */
 export function observeDatasources(ctx: StepContext): void {
   recordReports(ctx);
-  for (const name of Object.keys(ctx.durable.members)) observeOne(ctx, name);
+  for (const name of Object.keys(ctx.durable.members)) {
+    observeReplicator(ctx, name);
+    observeOne(ctx, name);
+  }
 }
 
 /** Takes in what members report of themselves, and changes no state. */
@@ -80,9 +83,15 @@ export function isUsableReplica(state: ClusterState, name: MemberName, primary: 
   return isOnline(state, name) && streamsFrom(state, name, primary);
 }
 
-/** Whether a replica is ONLINE and may ever be the primary. Only such a one acknowledges commits, or is switched to. */
+/** Whether a replica is ONLINE and may be the primary. Only such a one acknowledges commits, or is switched to. */
 export function isPossibleSuccessor(state: Pick<ClusterState, "durable">, name: MemberName): boolean {
+  if (state.durable.members[name]?.replicator !== undefined) return false;
   return isOnline(state, name) && state.durable.members[name]?.neverPrimary !== true;
+}
+
+/** Whether a member has stopped receiving, and no `follow` is on its way to it. */
+export function staysFrozen({ durable, live }: ClusterState, name: MemberName): boolean {
+  return live.hosts[name]?.poll.server?.receiver.state === "frozen" && durable.commands[name]?.kind !== "follow";
 }
 
 /**
@@ -112,6 +121,17 @@ function noteStall(ctx: StepContext, name: MemberName): void {
   const isStalled = member(ctx, name).role === "replica" && server.receiver.state !== "streaming";
   if (isStalled === (host.stalledAt !== null)) return;
   setHost(ctx, name, { stalledAt: isStalled ? ctx.live.at : null });
+}
+
+/** Ends an operator's order to start replication once it is obeyed or cannot be, and any order to a primary. Spec: REPLICATOR-2 */
+function observeReplicator(ctx: StepContext, name: MemberName): void {
+  const { replicator, role } = member(ctx, name);
+  if (replicator === undefined || (replicator === "offline" && role === "replica")) return;
+  const command = ctx.durable.commands[name];
+  const result = ctx.live.hosts[name]?.poll.results.find(({ id }) => id === command?.id);
+  const isObeyed = command?.kind === "follow" && result?.outcome === "done";
+  if (isObeyed || role === "primary" || livingPrimary(ctx) === null || hasDiverged(ctx, name))
+    setMember(ctx, name, { replicator: undefined });
 }
 
 /** Spec: STATE-1, STATE-2 */
@@ -169,6 +189,7 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
   if (hasLostLog(ctx, name)) return setState(ctx, name, "failed", { kind: "log-lost" });
   if (primary === null) return;
   if (host.poll.server?.isDamaged === true || isPlannedWith(ctx, name)) return;
+  if (record.replicator === "offline") return;
   if (lacksRemovedLog(ctx, name)) return setState(ctx, name, "failed", { kind: "log-removed" });
   if (standsStill(ctx, name) && isAskedToReplicate(ctx, record, host)) {
     return setState(ctx, name, "failed", { kind: "not-replicating" });

@@ -211,6 +211,8 @@ export type LogEvent =
   | { kind: "policy-changed"; from: Policy; to: Policy; policyVersion: number }
   /** What a `datasource` command did, for the transcript: operators' scripts wait for its words. */
   | { kind: "datasource-set"; op: number; member: MemberName; to: State }
+  /** An operator's order. The member's agent has not heard it yet. */
+  | { kind: "replicator-set"; op: number; member: MemberName; to: "offline" | "online" }
   /** An operation of several steps reserves the dataservice, and later frees it. The policy itself does not change. */
   | { kind: "operation-locked"; op: number; policy: Policy }
   | { kind: "operation-unlocked"; op: number; policy: Policy }
@@ -297,6 +299,7 @@ export type Ineligible =
   | "log-lost"
   /** The same, but its server may not have read all of its log yet. */
   | "log-unread"
+  | "replicator-offline"
   | "still-receiving"
   | "not-frozen"
   /** Its server was not yet seen to use the sync set that it would open with. */

@@ -69,7 +69,9 @@ function memberProblems(
   const seen = stateProblem(state, record) ?? (reported.length === 0 ? unseenProblem(state, record) : null);
   const isExplained = seen !== null && EXPLAINED.has(seen.code) && isNamed(refused, record.name);
   const isNew = seen !== null && !isExplained && !isOfSuccession(state, seen);
-  return [...reported, isNew ? seen : null, recoveryProblem(state, record, failures)];
+  const isOrderedOff = record.replicator === "offline";
+  const ordered = isOrderedOff ? problemOf(MEMBER_PROBLEMS, "replicator-offline", { member: record.name }) : null;
+  return [...reported, ordered, isNew ? seen : null, recoveryProblem(state, record, failures)];
 }
 
 /** Whether the problem of the succession already says what has become of the last primary. */

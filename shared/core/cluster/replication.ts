@@ -179,7 +179,9 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   const hasAll = end === "untold" ? known?.hasAll === true : received >= end.lsn;
   const appliedAt = known === null || applied !== known.applied ? at : known.appliedAt;
   const hasMoved = (hasAll && !isRefusing) || appliedAt === at || received !== known?.received;
-  const passedMs = at - (known?.at ?? at);
+  // Nor does the time for which an operator has stopped its replication. Its data still grows old.
+  const isOrderedOff = ctx.durable.members[host.poll.host]?.replicator === "offline";
+  const passedMs = isOrderedOff ? 0 : at - (known?.at ?? at);
   const sinceStreamMs = host.stalledAt === null ? 0 : at - host.stalledAt;
   const isCounted = !isRefusing || sinceStreamMs > 0;
   return {

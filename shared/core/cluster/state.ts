@@ -254,6 +254,8 @@ export interface MemberRecord {
   neverPrimary: boolean;
   /** Until when the sessions of a SHUNNED replica may continue, in wall time; null in it: without an end. */
   drain: { untilWallMs: number | null } | null;
+  /** An operator has stopped its replication, or has started it and its agent has not obeyed yet. Spec: REPLICATOR-1 */
+  replicator?: "offline" | "starting" | undefined;
   role: Role;
   state: State;
   reason: StateReason;
@@ -533,6 +535,7 @@ export type OperatorRequest =
   | { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined }
   /** Rebuilds a member's data directory, as a copy of `from`; null for the least busy replica. */
   | { kind: "datasource-provision"; member: MemberName; from: MemberName | null }
+  | { kind: "replicator-offline" | "replicator-online"; member: MemberName }
   /** Restarts the servers of all replicas, one after the other, and then the primary's. */
   | { kind: "restart"; onlyPending: boolean }
   /** Ends the operation under way, if it can still be undone. */

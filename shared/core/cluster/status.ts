@@ -14,7 +14,7 @@ import type { ConnectorReport, Endpoint, MemberServerReport } from "../../domain
 import type { HostName, MemberName } from "../../domain/names.ts";
 import { positionNumber, type Position } from "../../domain/position.ts";
 import { expiryWaitMs } from "../../domain/settings.ts";
-import { livingPrimary } from "./datasources.ts";
+import { livingPrimary, staysFrozen } from "./datasources.ts";
 import { engineOf } from "./engines.ts";
 import { type BootstrapView, bootstrapOf } from "./requests/bootstrap-commands.ts";
 import { isDeciding } from "./identity/installation.ts";
@@ -25,7 +25,7 @@ import { problemsOf } from "./problems.ts";
 import type { FailedRecovery } from "./problems/member.ts";
 import { dataAgeMs } from "./replication.ts";
 import { heardAt } from "./silence.ts";
-import type { ClusterState, MemberRecord } from "./state.ts";
+import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
 import { type Doubt, doubtOf } from "./durability/observed.ts";
 import { askedFor, syncState } from "./durability/sync-sets.ts";
 import type { Problem } from "../../domain/problems/declare.ts";
@@ -42,10 +42,17 @@ export interface DatasourceView {
   position: Position | null;
   progress: number | null;
   latencyMs: number | null;
+  /** What its agent reports was read after this time; null if that is unknown. */
+  observedAfterWallMs: number | null;
   writable: boolean;
   endpoint: Endpoint | null;
   manager: { state: ManagerState };
-  replicator: { role: Role; state: ReplicatorState; upstream: MemberName | null };
+  replicator: {
+    role: Role;
+    state: ReplicatorState;
+    upstream: MemberName | null;
+    order?: "stopping" | "offline" | "starting";
+  };
   dataserver: { state: DataserverState; engine: string; version: string };
   connections: { created: number; active: number };
   tags: string[];
@@ -209,14 +216,25 @@ function datasourceView(state: ClusterState, stored: MemberRecord): DatasourceVi
     position: server?.position ?? null,
     progress: server?.applied ?? (server?.position ? positionNumber(server.position) : null),
     latencyMs: record.role === "replica" ? dataAgeMs(state, record.name) : (server?.latencyMs ?? null),
+    observedAfterWallMs: host ? observedAfter(host) : null,
     writable: report?.writable ?? false,
     endpoint: record.endpoint,
     manager: { state: isHeard ? "online" : "stopped" },
-    replicator,
+    replicator: { ...replicator, ...orderOf(state, record) },
     dataserver: { state: dataserver, engine: engineOf(state, record.name), version: server?.engineVersion ?? "" },
     connections: connectionsOf(state, record.name),
     tags: [],
   };
+}
+
+/** The agent names the newest nonce that it had when it began to look. Spec: REPLICATOR-3 */
+function observedAfter({ issued, poll }: LiveHost): number | null {
+  return issued.find(({ nonce }) => nonce === poll.server?.lookedAfter)?.wallMs ?? null;
+}
+
+function orderOf(state: ClusterState, { name, replicator }: MemberRecord): Pick<DatasourceView["replicator"], "order"> {
+  if (replicator === undefined) return {};
+  return { order: replicator === "offline" && !staysFrozen(state, name) ? "stopping" : replicator };
 }
 
 /**

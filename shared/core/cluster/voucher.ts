@@ -21,6 +21,10 @@ export function isRestoring({ durable }: Pick<ClusterState, "durable">): boolean
 export function voucherOf(durable: DurableState): Voucher {
   const { version, epoch, op, policy, policyVersion, reigns, restoration } = durable;
   const installation = durable.installation.number;
+  // No member is named twice: a poll has room for each name once.
+  const stopped = Object.values(durable.members).filter(
+    ({ replicator, reason }) => replicator === "offline" && !isSetByOperator(reason),
+  );
   const own: Voucher = {
     installation,
     version,
@@ -34,6 +38,7 @@ export function voucherOf(durable: DurableState): Voucher {
     syncVersion: durable.syncVersion,
     sync: durable.durability === "sync" ? durable.syncPolicy : null,
     aside: exclusionsOf(durable),
+    ...(stopped.length > 0 && { stopped: stopped.map(({ name }) => name) }),
   };
   // `known` already includes this state's own summary. Only its numbers continue.
   return restoration?.kind === "reporting" ? { ...restoration.known, installation, version, op } : own;
@@ -128,6 +133,7 @@ export function merged(a: Voucher, b: Voucher): Voucher {
     syncVersion: Math.max(a.syncVersion, b.syncVersion),
     sync: later.sync,
     aside: later.aside,
+    ...(later.stopped && { stopped: later.stopped }),
   };
 }
 

@@ -181,6 +181,12 @@ export const MEMBER_PROBLEMS = {
       "Nothing starts the server before `systemctl start` with the name of its service there, or the next boot.",
     note: "A primary is switched away from first.",
   }),
+  "replicator-offline": replica({
+    detail: ({ member }) =>
+      `An operator has stopped the replication of ${member}: it serves no readers, and no failover promotes it.`,
+    remedy: ({ member }) => say`Type ${rex(`replicator ${member} online`)}.`,
+    note: "Nothing automatic starts it again.",
+  }),
   "no-answer": replica({
     detail: ({ member }) => `The server of ${member} does not answer its agent.`,
     remedy: () => "Check its host and the server's error log.",

@@ -37,6 +37,7 @@ const NUMBERS: readonly [RegExp, string][] = [
   [/created=\d{4}\/\d\d\/\d\d \d\d:\d\d:\d\d UTC/g, "created=2025/01/28 09:07:59 UTC"],
   [/Savepoint (switch|failover)_\d+/g, "Savepoint $1_3"],
   [/A TOTAL OF \d+ ACTIVE/g, "A TOTAL OF 0 ACTIVE"],
+  [/(HAS APPLIED|' AT) \d+\b(?!\/)/g, "$1 24425632"],
   [/operation \d+/g, "operation 7"],
   [/token [0-9a-f]{12} /g, "token e3d5700406a1 "],
 ];

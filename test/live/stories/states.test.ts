@@ -4,6 +4,7 @@
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { eventually } from "../support/eventually.ts";
+import { tellOfReplicators } from "./replicators.ts";
 import { ENGINES, isIn, Story } from "./story.ts";
 
 const WATCH_MS = 2_000;
@@ -115,6 +116,8 @@ describe.each(ENGINES)("$title", (database) => {
       await story.cluster.untilOnline();
     });
   });
+
+  describe("the commands of Tungsten's console for replication", () => tellOfReplicators(() => story));
 
   async function statesOf(member: string, after: number): Promise<unknown[]> {
     const events = await story.eventsSince(after);

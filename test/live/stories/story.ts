@@ -13,7 +13,7 @@ const SOON_MS = 30_000;
 const POLL_EVERY_MS = 50;
 const SQL_MS = 20_000;
 
-/** Each story is told on both. */
+/** Each story is told on both. MySQL starts slowly, and has all its stories in `mysql.test.ts`. */
 export const ENGINES = [POSTGRES, MARIADB];
 
 /**
@@ -29,6 +29,10 @@ const LEVEL_SQL = {
   mariadb: {
     own: "select substring_index(@@gtid_current_pos, '-', -1) as reached",
     has: (end: string) => `select substring_index(@@gtid_slave_pos, '-', -1) + 0 >= ${end} as has`,
+  },
+  mysql: {
+    own: "select @@gtid_executed as reached",
+    has: (end: string) => `select gtid_subset('${end}', @@gtid_executed) as has`,
   },
 };
 
@@ -93,9 +97,7 @@ export class Story {
 
   /** The replicas have all that the primary has written for itself since it was opened. */
   async #untilLevel(): Promise<void> {
-    const { engine } = this.cluster.database;
-    if (engine === "mysql") throw new Error("no story is told on MySQL");
-    const sql = LEVEL_SQL[engine];
+    const sql = LEVEL_SQL[this.cluster.database.engine];
     await until("level replicas", { deadlineMs: SOON_MS, everyMs: POLL_EVERY_MS }, async () => {
       const [own] = await this.sqlOn(FIRST_PRIMARY, sql.own);
       if (typeof own?.["reached"] !== "string") return { missing: "the first checkpoint" };

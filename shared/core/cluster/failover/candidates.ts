@@ -62,6 +62,7 @@ export function ineligible(
   const record = durable.members[name];
   const isAsserted = phase.proof === "asserted";
   if (record?.neverPrimary && phase.isForced !== true) return "never-primary";
+  if (record?.replicator === "offline" && phase.isForced !== true) return "replicator-offline";
   if (!record || (!isElectable(state, name) && !isAsserted)) return "not-in-electorate";
   // In AUTOMATIC an OFFLINE member returns by itself. In other policies it stays out, unless it is the named target or
   // the primary that a switch has stopped.
@@ -282,6 +283,7 @@ const TEXTS: Record<Ineligible, string> = {
   "sync-unsettled": "its server has not applied its sync settings yet",
   "not-in-electorate": "it was away or excluded when the last primary reported last",
   "never-primary": "set never to be the primary",
+  "replicator-offline": "an operator has stopped its replication",
   "still-receiving": "its replication still receives",
   "not-frozen": "it has not stopped receiving yet",
   "not-seen-since": "its agent has not looked at its server since the primary ended",

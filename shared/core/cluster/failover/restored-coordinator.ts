@@ -315,6 +315,10 @@ function rebuildFromMembers(ctx: StepContext, waived: MemberName[]): void {
   const holder = holderFromMembers(ctx, waived);
   if (known.epoch > 0 && holder === null) vacate(ctx, known.epoch, waived);
   for (const name of Object.keys(ctx.durable.members)) restoreMember(ctx, name, { holder, aside: known.aside });
+  for (const { name, replicator, reason } of Object.values(ctx.durable.members)) {
+    if (known.stopped?.includes(name)) setMember(ctx, name, { replicator: "offline" });
+    else if (replicator !== undefined && !isSetByOperator(reason)) setMember(ctx, name, { replicator: "starting" });
+  }
   if (holder !== null) demoteByOperator(ctx, holder);
   for (const name of waived)
     emit(ctx, { kind: "reign-ended", epoch: known.epoch, member: name, proof: "asserted", cause: "none" });

@@ -64,6 +64,12 @@ export function isElectable({ durable: { electorate } }: Pick<ClusterState, "dur
   return electorate.members.includes(name) && !electorate.unconfirmed.includes(name);
 }
 
+/** Whether the primary has stored a list without this member, and so needs no promise from it. */
+export function isKnownToBeOut({ durable, live }: ClusterState, name: MemberName, primary: MemberName): boolean {
+  const { members, version } = durable.electorate;
+  return !members.includes(name) && (live.hosts[primary]?.poll.electorateVersion ?? 0) >= version;
+}
+
 /**
  * Whether the primary needs a promise from any other member. If not, it may write on without the coordinator, and time
  * does not end its reign.
@@ -119,7 +125,8 @@ const OUT: ReadonlySet<StateReason["kind"]> = new Set(["diverged", "needs-provis
 
 /** Whether a member must leave the electorate: it could give no promise, or would not be elected. Spec: ALONE-6 */
 function mustGo(ctx: StepContext, name: MemberName): boolean {
-  const { state, reason, neverPrimary } = member(ctx, name);
+  const { state, reason, neverPrimary, replicator } = member(ctx, name);
+  if (replicator !== undefined) return true;
   const isOut = neverPrimary || state === "shunned" || OUT.has(reason.kind);
   return isOut || isSetByOperator(reason) || isSilent(ctx, name);
 }

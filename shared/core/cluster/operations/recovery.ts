@@ -304,7 +304,8 @@ function beginFollowing(
 ): void {
   const { op, member: name } = plan;
   if (!plan.restart) emit(ctx, { kind: "recovery-using", op, member: name, primary }, op);
-  const { role } = member(ctx, name);
+  const { role, replicator } = member(ctx, name);
+  if (replicator !== undefined) setMember(ctx, name, { replicator: undefined });
   if (role === "primary") {
     emit(ctx, { kind: "role-changed", op, member: name, from: "primary", to: "replica" }, op);
     setMember(ctx, name, { role: "replica", sinceWallMs: ctx.live.wallMs });

@@ -82,7 +82,8 @@ export function giveWay(ctx: StepContext): void {
   if (plan?.kind === "recover" && operation?.requestedBy === "automatic") endPlan(ctx, "operator-went-first");
 }
 
-function mayRejoin(ctx: StepContext, { name, state, reason }: MemberRecord): boolean {
+function mayRejoin(ctx: StepContext, { name, state, reason, replicator }: MemberRecord): boolean {
+  if (replicator !== undefined) return false;
   if ((state !== "failed" && state !== "shunned") || !MAY_REJOIN.has(reason.kind)) return false;
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || server.isDamaged || !isHeard(ctx, name) || hasDuplicateAgent(ctx, name)) return false;

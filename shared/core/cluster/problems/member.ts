@@ -24,6 +24,7 @@ export function stateProblem(state: ClusterState, record: MemberRecord): Problem
   const { plan, policy } = state.durable;
   const copied = copyProblem(state, name);
   if (copied || reason.kind === "failover-aborted") return copied;
+  if (reason.kind === "none" && record.replicator !== undefined) return null;
   const facts = memberFacts(state, record);
   // Without a primary an OFFLINE member can only wait. In AUTOMATIC one that replicates is ONLINE with its next poll.
   const isJoining = policy === "automatic" && facts.isReplicating && facts.agent !== "new";
@@ -57,7 +58,7 @@ function recoveryOf(state: ClusterState, record: MemberRecord): MemberFacts["rec
   if (!isHeard(state, record.name)) return "needs-agent";
   // What an operator has excluded, or a recovery has left OFFLINE, does not come back by itself.
   const isAutomatic = settings.autoRejoin && policy === "automatic" && !isSetByOperator(record.reason);
-  return isAutomatic && record.state !== "offline" ? "automatic" : "manual";
+  return isAutomatic && record.state !== "offline" && record.replicator === undefined ? "automatic" : "manual";
 }
 
 function serverOf({ durable, live }: ClusterState, { name, role }: MemberRecord): MemberFacts["server"] {

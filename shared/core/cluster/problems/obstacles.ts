@@ -24,6 +24,7 @@ const REMEDIES: Record<Ineligible, (member: MemberName) => string> = {
   "not-on-lineage": recover,
   "log-lost": recover,
   "log-unread": BY_ITSELF,
+  "replicator-offline": (member) => `Type \`replicator ${member} online\`.`,
   "still-receiving": BY_ITSELF,
   "not-frozen": BY_ITSELF,
   "sync-unsettled": BY_ITSELF,

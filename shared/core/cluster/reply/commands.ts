@@ -18,7 +18,8 @@ import type { ProofKind } from "../../../domain/reign.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, catchUpFrom, eligibleMembers, freezeMode, ineligible } from "../failover/candidates.ts";
 import { mustAskEarly } from "../failover/inquiry.ts";
-import { hasDiverged, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import { hasDiverged, isStoppedByHost, livingPrimary, staysFrozen } from "../datasources.ts";
+import { isKnownToBeOut } from "../lease/electorate.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
@@ -228,6 +229,8 @@ function replicaGoal(
   // While a rebuild is under way, or after a failed one, there is no server to start or to repoint.
   if (server.isDamaged) return null;
   const record = member(ctx, name);
+  if (record.replicator !== undefined && isStandby(server.report) && phase.opened && !phase.isSuspected)
+    return replicatorGoal(ctx, phase, name);
   // Replicas are repointed once the new primary is open, so that this never delays the opening. A shunned replica goes
   // on replicating, but is not repointed to a primary that it never followed.
   if (!phase.opened || record.role === "primary" || record.state === "shunned" || isSetByOperator(record.reason))
@@ -243,6 +246,18 @@ function replicaGoal(
   if (!upstream || followsAlready(ctx, name, { server, upstream }) || hasDiverged(ctx, name)) return null;
   if (isStillReading(ctx, name)) return null;
   return wasToldOnce(ctx, name, upstream) ? null : { kind: "follow", upstream };
+}
+
+/**
+ * What an operator has ordered for a member's replication. A frozen member gives no promise, so the freeze waits until
+ * the primary needs none from it.
+ * Spec: REPLICATOR-1, REPLICATOR-2
+ */
+function replicatorGoal(ctx: StepContext, { primary }: PhaseOf<"reigning">, name: MemberName): Goal | null {
+  if (member(ctx, name).replicator === "offline")
+    return staysFrozen(ctx, name) || !isKnownToBeOut(ctx, name, primary) ? null : { kind: "freeze", proof: "asserted" };
+  const upstream = isStillReading(ctx, name) ? null : upstreamAt(ctx, primary);
+  return upstream && { kind: "follow", upstream };
 }
 
 /**

@@ -64,7 +64,8 @@ export function ownDatasource(
  * the best there is. A replica leaves the list when it is elected, so that nobody writes through the port for readers.
  * Spec: READ-1
  */
-export function isReadable(ctx: StepContext, { name, role, state }: MemberRecord): boolean {
+export function isReadable(ctx: StepContext, { name, role, state, replicator }: MemberRecord): boolean {
+  if (replicator !== undefined) return false;
   const { phase, settings } = ctx.durable;
   const isPromoted = phase.kind === "reigning" && phase.primary === name;
   // Readers can hold up what it has to apply first (Spec: CHOOSE-10).

@@ -25,6 +25,7 @@ import { beginSwitchTo, canSwitchTo } from "../operations/switchover.ts";
 import { cancelOperation } from "./cancel-command.ts";
 import { provision } from "./provision-command.ts";
 import { recoverAll } from "./recovery-commands.ts";
+import { startReplicator, stopReplicator } from "./replicator-commands.ts";
 import { restartAll } from "./restart-commands.ts";
 import { coordinatorRestored } from "../failover/restored-coordinator.ts";
 import { giveWay } from "../operations/rejoin.ts";
@@ -97,6 +98,10 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
       return datasource(ctx, request, { force, tell });
     case "datasource-provision":
       return provision(ctx, request, { force, tell });
+    case "replicator-offline":
+      return stopReplicator(ctx, request.member, { force, tell });
+    case "replicator-online":
+      return startReplicator(ctx, request.member, { force, tell });
     case "restart":
       return restartAll(ctx, request, tell);
   }
@@ -217,6 +222,7 @@ function tellPreview(
   emit(ctx, { kind: "operation-locked", op, policy }, op);
   const names = Object.values(members)
     .filter(({ name, state, reason }) => name !== deposed && state === "online" && !isSetByOperator(reason))
+    .filter(({ replicator }) => replicator === undefined)
     .map(({ name }) => name);
   emitPositions(ctx, op, names);
   const candidates = candidatesOf(ctx, names, null);
@@ -256,6 +262,8 @@ function whyNoTarget({ durable: { dataservice, members } }: StepContext, to: Mem
   if (members[to]?.neverPrimary) {
     return `'${to}@${dataservice}' is set never to be the primary: \`member set ${to} never-primary off\` first`;
   }
+  if (members[to]?.replicator === "offline")
+    return `the replicator of '${to}@${dataservice}' is OFFLINE: \`replicator ${to} online\` first`;
   const state = members[to]?.state ?? "failed";
   if (state !== "online") return `'${to}@${dataservice}' is ${state.toUpperCase()}: only an ONLINE replica takes over`;
   return `'${to}@${dataservice}' does not stream from '${primary}', so it cannot take over without losing writes`;

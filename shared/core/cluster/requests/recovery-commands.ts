@@ -69,7 +69,7 @@ export function recoverOne(ctx: StepContext, record: MemberRecord, { force, tell
   const isDivided = hasDuplicateAgent(ctx, name);
   if (isDivided && !force) return refusedAsDuplicate(ctx, name);
   // The state of a member whose agent is not heard may be outdated.
-  if (state === "online" && !isStopped(ctx, name) && !(force && !isHeard(ctx, name)))
+  if (state === "online" && record.replicator === undefined && !isStopped(ctx, name) && !(force && !isHeard(ctx, name)))
     return refused("wrong-state", `'${name}@${ctx.durable.dataservice}' is ONLINE: there is nothing to recover`);
   tell();
   const { phase } = ctx.durable;
@@ -112,7 +112,12 @@ function reopenLast(ctx: StepContext, phase: PhaseOf<"vacant">, force: boolean):
 }
 
 /** A replica that an operator has shunned, and that has replicated all along, needs no repair. */
-function isMerelyShunned(ctx: StepContext, { name, role, reason }: MemberRecord, primary: MemberName): boolean {
+function isMerelyShunned(
+  ctx: StepContext,
+  { name, role, reason, replicator }: MemberRecord,
+  primary: MemberName,
+): boolean {
+  if (replicator !== undefined) return false;
   return role === "replica" && reason.kind === "manually-shunned" && isReplicating(ctx, name, primary);
 }
 

@@ -82,6 +82,9 @@ function whyNotRestarted(
   const poll = ctx.live.hosts[name]?.poll;
   if (!poll || !isHeard(ctx, name)) return { code: "wrong-state", detail: "is not reporting: start its agent first" };
   if (isOldAgent(poll)) return { code: "not-supported", detail: `cannot do it: ${AGENT_TOO_OLD}` };
+  // A restart ends when the member has caught up.
+  if (ctx.durable.members[name]?.replicator === "offline")
+    return { code: "wrong-state", detail: `has its replicator OFFLINE: \`replicator ${name} online\` first` };
   if (isReplicating(ctx, name, primary)) return null;
   // After a change of the primary an ONLINE replica has no stream for a moment. The restart waits for it.
   if (ctx.durable.members[name]?.state === "online" && isHeard(ctx, primary)) return null;

@@ -1,0 +1,81 @@
+/** The dataservices of a coordinator: listing them, choosing one, and how its members replicate. */
+import { usageFailure } from "../failure.ts";
+import { withProgress } from "../progress.ts";
+import { renderService, renderTopology, topologyOf } from "../render/replication.ts";
+import { clientOf, writeJson, type Session } from "../session.ts";
+import { serviceOfToken } from "../settings.ts";
+import { fetchStatus } from "../status.ts";
+import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
+import { expectNoOperands, parseName } from "./operands.ts";
+
+export const SERVICES: CommandSpec = {
+  ...ORDINARY,
+  name: "services",
+  aliases: ["service"],
+  summary: "list the dataservices that your token may see, each with its primary and policy",
+  example: "services",
+  run: (call, session) => {
+    expectNoOperands(call, SERVICES);
+    return showServices(session);
+  },
+};
+
+export async function showServices(session: Session): Promise<void> {
+  const fetchAll = async () => Promise.all((await namesOf(session)).map((name) => clientOf(session).status(name)));
+  const statuses = await withProgress(session, "asking the coordinator", fetchAll());
+  const services = statuses.map(({ dataservice, primary, policy, datasources }) => ({
+    dataservice,
+    primary,
+    policy,
+    members: datasources.length,
+    online: datasources.filter(({ state }) => state === "online").length,
+  }));
+  if (session.json) return writeJson(session, { services });
+  session.screen.write(services.map((each) => `${renderService(each)}\n`).join(""));
+}
+
+/** Only the administrator may list them. Every other token is for one dataservice. */
+async function namesOf(session: Session): Promise<string[]> {
+  const { token } = session.settings();
+  const own = serviceOfToken(token ?? undefined);
+  return own === undefined ? clientOf(session).dataservices() : [own];
+}
+
+export const USE: CommandSpec = {
+  ...ORDINARY,
+  name: "use",
+  aliases: ["cd"],
+  operands: "{DATASERVICE | .. | /}",
+  summary: "choose the dataservice for the commands that follow",
+  details: ["After `cd ..` or `cd /` none is chosen, and `ls` lists them. On the command line, give --service."],
+  example: "use alpha",
+  place: "session",
+  run: async ({ operands }, session) => {
+    const [path, extra] = operands;
+    if (path === undefined || extra !== undefined) throw usageFailure("name one dataservice", usageOf(USE));
+    const typed = path.replace(/^(?:\.\.\/|\.\.$|\/)/, "").replace(/\/$/, "");
+    const service = typed === "" ? null : parseName(typed, "the dataservice");
+    // A name that does not exist, or that the token may not see, changes nothing.
+    const status =
+      service && (await withProgress(session, "asking the coordinator", clientOf(session).status(service)));
+    session.state.service = service;
+    session.state.members = status ? status.datasources.map(({ member }) => member) : [];
+    if (session.json) writeJson(session, { dataservice: service });
+  },
+};
+
+export const SHOW: CommandSpec = {
+  ...ORDINARY,
+  name: "show",
+  operands: "topology",
+  summary: "show which member replicates from which",
+  example: "show topology",
+  next: (before) => (before.length === 0 ? ["topology"] : []),
+  run: async ({ operands }, session) => {
+    if (operands.join(" ") !== "topology")
+      throw usageFailure(`'${["show", ...operands].join(" ")}' is not understood`, usageOf(SHOW));
+    const topology = topologyOf(await withProgress(session, "asking the coordinator", fetchStatus(session)));
+    if (session.json) writeJson(session, topology);
+    else session.screen.write(renderTopology(topology));
+  },
+};

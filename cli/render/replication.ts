@@ -1,0 +1,84 @@
+/** Renders one member's replication, the topology of a dataservice, and the list of dataservices. */
+import { positionNumber } from "#shared/domain/position.ts";
+import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
+import { roleWord } from "./ls.ts";
+import { plain } from "./text.ts";
+
+/** `stored` and `applied` are the numbers that `ls` calls progress. Null: not known. */
+export interface Replicator extends Pick<DatasourceStatus, "member" | "latencyMs"> {
+  dataservice: string;
+  role: DatasourceStatus["role"];
+  state: DatasourceStatus["replicator"]["state"];
+  upstream: string | null;
+  stored: number | null;
+  applied: number | null;
+  /** What is wrong with the member, as `ls` says it. */
+  problems: string[];
+}
+
+export function replicatorOf({ dataservice, problems = [] }: Status, datasource: DatasourceStatus): Replicator {
+  const { member, position, progress: applied, latencyMs } = datasource;
+  const { role, state, upstream } = datasource.replicator;
+  const stored = position && positionNumber(position);
+  const own = problems.filter((problem) => problem.member === member).map(({ detail }) => detail);
+  return { dataservice, member, role, state, upstream, stored, applied, latencyMs, problems: own };
+}
+
+/** With the names that scripts look for in the status of Tungsten's replicator. There -1 is an unknown number. */
+export function renderReplicator(replicator: Replicator): string {
+  const { dataservice, member, role, state, upstream, stored, applied, latencyMs, problems } = replicator;
+  const rows = {
+    appliedLastSeqno: applied ?? -1,
+    appliedLatency: (latencyMs === null ? -1 : latencyMs / 1_000).toFixed(3),
+    master: upstream ?? "NONE",
+    maximumStoredSeqNo: stored ?? -1,
+    pendingError: problems.join(" ") || "NONE",
+    role: roleWord(role),
+    serviceName: dataservice,
+    sourceId: member,
+    state: state.toUpperCase(),
+  };
+  return Object.entries(rows)
+    .map(([name, value]) => `${name.padEnd(18)}: ${plain(String(value))}\n`)
+    .join("");
+}
+
+export interface Topology extends Pick<Status, "dataservice" | "primary"> {
+  members: (Pick<DatasourceStatus, "member" | "role" | "state"> & {
+    replicator: Replicator["state"];
+    upstream: string | null;
+  })[];
+}
+
+export function topologyOf({ dataservice, primary, datasources }: Status): Topology {
+  const members = datasources.map(({ member, role, state, replicator }) => ({
+    member,
+    role,
+    state,
+    replicator: replicator.state,
+    upstream: replicator.upstream,
+  }));
+  return { dataservice, primary, members };
+}
+
+/** The primary, below it those that follow it, and then all others. */
+export function renderTopology({ dataservice, primary, members }: Topology): string {
+  const rank = ({ member, upstream }: Topology["members"][number]): number =>
+    member === primary ? 0 : primary !== null && upstream === primary ? 1 : 2;
+  const lines = members
+    .toSorted((a, b) => rank(a) - rank(b))
+    .map((each) => {
+      const { member, role, state, replicator, upstream } = each;
+      const source = upstream === null ? "" : `, master=${upstream}`;
+      const parts = `${roleWord(role)}:${state.toUpperCase()}${source}, replicator=${replicator.toUpperCase()}`;
+      return `${rank(each) === 1 ? "  +- " : ""}${member}(${parts})\n`;
+    });
+  return `DATASERVICE '${dataservice}'\n${lines.join("")}`;
+}
+
+type Service = Pick<Status, "dataservice" | "primary" | "policy"> & { members: number; online: number };
+
+/** `alpha(master=db1, policy=AUTOMATIC, online=3/3)` */
+export function renderService({ dataservice, primary, policy, members, online }: Service): string {
+  return `${dataservice}(master=${primary ?? "NONE"}, policy=${policy.toUpperCase()}, online=${online}/${members})`;
+}
