@@ -11,6 +11,7 @@ import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
 export type TranscriptEvent =
   | { kind: "founded"; primary: MemberName; how: "adopt" | "promote" }
   | { kind: "datasource-set"; member: MemberName; to: State }
+  | { kind: "replicator-set"; member: MemberName; to: "offline" | "online" }
   | { kind: "operation-locked" | "operation-unlocked"; policy: string }
   | { kind: "savepoint-created"; op: number; operation: string; wallMs: number }
   | { kind: "failover-started"; deposed: MemberName; cause: string }
@@ -89,6 +90,7 @@ const WORDS: Words = {
     how === "adopt" ? `ADOPT THE SERVING MASTER '${primary}@${s}'` : `PROMOTE THE FIRST MASTER '${primary}@${s}'`,
   ],
   "datasource-set": ({ member, to }, telling) => [datasourceSet(member, to, telling)],
+  "replicator-set": ({ member, to }) => [`REPLICATOR '${member}' IS TOLD TO GO ${to.toUpperCase()}`],
   "operation-locked": ({ policy }) => [`SET POLICY: ${policy.toUpperCase()} => MAINTENANCE`],
   "operation-unlocked": ({ policy }) => [`REVERT POLICY: MAINTENANCE => ${policy.toUpperCase()}`],
   "savepoint-created": ({ op, operation, wallMs }, { dataservice: s, coordinator }) => [

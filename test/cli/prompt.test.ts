@@ -9,7 +9,7 @@ const MEMBERS = ["db1", "db2", "app1"];
 describe("completion", () => {
   it.each<[string, string[]]>([
     ["fa", ["failover "]],
-    ["s", ["switch ", "set ", "settings "]],
+    ["s", ["show ", "services ", "service ", "switch ", "set ", "settings "]],
     ["e", ["events ", "expert ", "exit "]],
     ["switch to d", ["db1 ", "db2 "]],
     ["failover ", ["to "]],

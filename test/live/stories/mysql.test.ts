@@ -21,7 +21,9 @@ async function calmAndLevel(): Promise<void> {
   expect((await story.type("cluster flush")).status).toBe(0);
 }
 
-describe("the commands of Tungsten's console for replication", () => tellOfReplicators(() => story));
+describe("the commands of Tungsten's console for replication", () => {
+  tellOfReplicators(() => story);
+});
 
 describe("Understanding Datasource States", () => {
   it("SHUNNED, OFFLINE and FAILED", async () => {

@@ -117,7 +117,9 @@ describe.each(ENGINES)("$title", (database) => {
     });
   });
 
-  describe("the commands of Tungsten's console for replication", () => tellOfReplicators(() => story));
+  describe("the commands of Tungsten's console for replication", () => {
+    tellOfReplicators(() => story);
+  });
 
   async function statesOf(member: string, after: number): Promise<unknown[]> {
     const events = await story.eventsSince(after);
