@@ -61,7 +61,7 @@ export function readConfig(path: string): AgentConfig {
   if (!server && !config.connector) {
     throw new ConfigError([`${path}: neither [server] nor [connector] is there: add the one this host carries`]);
   }
-  const connector = config.connector && speaking(path, config.connector, server?.engine);
+  const connector = config.connector && speaking(config.connector, server?.engine);
   const base = dirname(resolve(path));
   const token = readToken(path, base, inline, token_file);
   const state_directory = within(base, config.state_directory);
@@ -79,14 +79,8 @@ export function readConfig(path: string): AgentConfig {
 type ConnectorConfig = z.infer<typeof zConnector>;
 
 /** What a connector's clients speak is by default what this host's server speaks. */
-function speaking(path: string, connector: ConnectorConfig, engine: EngineName = "postgres"): ConnectorConfig {
-  const protocol = connector.protocol ?? ENGINES[engine].protocol;
-  if (protocol === "mysql" && connector.read_only_fallback) {
-    throw new ConfigError([
-      `${path}: connector.read_only_fallback = true: on MariaDB and MySQL it would let readers write to the primary: remove it`,
-    ]);
-  }
-  return { ...connector, protocol };
+function speaking(connector: ConnectorConfig, engine: EngineName = "postgres"): ConnectorConfig {
+  return { ...connector, protocol: connector.protocol ?? ENGINES[engine].protocol };
 }
 
 function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof zServer>): void {

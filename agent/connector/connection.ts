@@ -13,8 +13,7 @@ import { Attempt, type AttemptOptions, KEEP_ALIVE_SOON_MS, resetServer } from ".
 import type { Carrier } from "./carrier/carrier.ts";
 import { Flow } from "./flow.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
-import { readOnlyStartup } from "./read-only-startup.ts";
-import type { WireProtocol } from "./protocol/wire-protocol.ts";
+import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
 import type { Refusal } from "./refusal.ts";
 import type { Destination, RouteChange } from "./route-rules.ts";
 
@@ -62,14 +61,18 @@ export interface ConnectionContext {
   closed: (connection: Connection) => void;
 }
 
-/** Changes a client's bytes before they go to the server. */
-type Edit = (bytes: Buffer) => Buffer;
-
 type Phase =
   /** `retry` is null while there is no server to dial: then only the next route starts an attempt. */
   | { kind: "held"; retry: NodeJS.Timeout | null }
-  /** The first `sent` early bytes have gone to the server, changed by `edit`. */
-  | { kind: "opening"; destination: Destination; attempt: Attempt; sent: number; edit: Edit; sinceMs: number }
+  /** The first `sent` early bytes have gone to the server, changed by `filter`. */
+  | {
+      kind: "opening";
+      destination: Destination;
+      attempt: Attempt;
+      sent: number;
+      filter: ReadOnlyFilter | null;
+      sinceMs: number;
+    }
   | { kind: "session"; destination: Destination; server: Socket; up: Flow; down: Flow; sinceMs: number }
   /** For each server that has not dealt with the request yet, what ends the wait for it. */
   | { kind: "cancelling"; waits: Map<Destination, () => void> }
@@ -191,9 +194,21 @@ export class Connection {
         this.#attemptFailed(destination.target.member, why);
       },
     });
-    const edit = destination.isFallback ? readOnlyStartup() : asItIs;
-    this.#phase = { kind: "opening", destination, attempt, sent: 0, edit, sinceMs: this.#context.now() };
+    const filter = destination.isFallback ? this.#context.protocol.readOnly(this.#ends()) : null;
+    this.#phase = { kind: "opening", destination, attempt, sent: 0, filter, sinceMs: this.#context.now() };
     this.#context.openingBegan(destination.target.member);
+  }
+
+  #ends(): SessionEnds {
+    return {
+      wakeClient: () => {
+        if (this.#phase.kind === "session") this.#phase.up.wake();
+      },
+      refuse: (error) => {
+        this.#client.write(error);
+        this.#client.destroySoon();
+      },
+    };
   }
 
   #attempt({ target }: Destination, events: Pick<AttemptOptions, "onConnected" | "onAnswer" | "onFailed">): Attempt {
@@ -262,24 +277,28 @@ export class Connection {
       return;
     }
     if (resendable === phase.sent) return;
-    phase.attempt.write(phase.edit(this.#early.subarray(phase.sent, resendable)));
+    const bytes = this.#early.subarray(phase.sent, resendable);
+    phase.attempt.write(phase.filter?.toServer(bytes) ?? bytes);
     phase.sent = resendable;
   }
 
   /** Spec: DOOR-2 */
-  #beginSession({ destination, attempt, sent, edit, sinceMs: dialledMs }: Extract<Phase, { kind: "opening" }>): void {
+  #beginSession({ destination, attempt, sent, filter, sinceMs: dialledMs }: Extract<Phase, { kind: "opening" }>): void {
     clearTimeout(this.#holdTimer);
     this.#stopReadingEarly();
     const client = this.#client;
     const { server, answer } = attempt.handOver();
     server.on("error", ignoreError);
     const mayForward = (): boolean => this.#context.covers(destination);
-    const first = edit(this.#early.subarray(sent));
+    const { toServer, toClient, isHolding } = filter ?? {};
+    const greeting = toClient?.(answer) ?? answer;
+    const unsent = this.#early.subarray(sent);
+    const first = toServer?.(unsent) ?? unsent;
     const { nextCarrier, coveredForMs } = this.#context;
     const carrier = nextCarrier();
     const rules = { mayForward, lending: carrier && { carrier, provedForMs: () => coveredForMs(destination) } };
-    const up = new Flow({ source: client, destination: server, first, ...(edit !== asItIs && { edit }), ...rules });
-    const down = new Flow({ source: server, destination: client, first: answer, ...rules });
+    const up = new Flow({ source: client, destination: server, first, edit: toServer, isHolding, ...rules });
+    const down = new Flow({ source: server, destination: client, first: greeting, edit: toClient, ...rules });
     this.#early = Buffer.alloc(0);
     const sinceMs = this.#context.now();
     const session = { kind: "session", destination, server, up, down, sinceMs } as const;
@@ -390,10 +409,6 @@ export class Connection {
     this.#context.openingEnded(this.#phase.destination.target.member);
     this.#context.turnEnded(null);
   }
-}
-
-function asItIs(bytes: Buffer): Buffer {
-  return bytes;
 }
 
 /** Every socket error is followed by `close`, which is handled. */

@@ -29,7 +29,9 @@ export interface FlowOptions {
   /** Bytes that were read from the source before the flow began. */
   first: Buffer;
   /** Changes each chunk before it goes to the destination. */
-  edit?: (chunk: Buffer) => Buffer;
+  edit?: ((chunk: Buffer) => Buffer) | undefined;
+  /** While `edit` holds bytes back, no more are read, and the source's end is not passed on. `wake` asks it again. */
+  isHolding?: (() => boolean) | undefined;
   mayForward: () => boolean;
   /** Of no effect beside `edit`. */
   lending?: Lending | null;
@@ -39,6 +41,8 @@ export class Flow {
   readonly #source: Socket;
   readonly #destination: Socket;
   readonly #mayForward: () => boolean;
+  readonly #edit: FlowOptions["edit"];
+  readonly #isHolding: FlowOptions["isHolding"];
   #waiting: Buffer | null;
   #isFlushing = false;
   #hasForwarded = false;
@@ -47,10 +51,12 @@ export class Flow {
   #loan: Loan | null = null;
 
   /** Takes over reading a paused `source`; nothing moves before the first `advance`. */
-  constructor({ source, destination, first, edit, mayForward, lending }: FlowOptions) {
+  constructor({ source, destination, first, edit, isHolding, mayForward, lending }: FlowOptions) {
     this.#source = source;
     this.#destination = destination;
     this.#mayForward = mayForward;
+    this.#edit = edit;
+    this.#isHolding = isHolding;
     this.#waiting = first.length > 0 ? first : null;
     this.#sourceEnded = source.readableEnded;
     readChunks(source, (chunk) => {
@@ -81,9 +87,16 @@ export class Flow {
       this.#source.pause();
       return;
     }
+    if (this.#isHolding?.()) return void this.#source.pause();
     // An end carries no bytes and acknowledges nothing, so it needs no proof.
     if (this.#sourceEnded) this.#destination.end();
     else if (this.#source.isPaused()) this.#source.resume();
+  }
+
+  /** Forwards what `edit` has held back, if it lets that pass now. */
+  wake(): void {
+    this.#waiting = Buffer.concat([this.#waiting ?? NOTHING, this.#edit?.(NOTHING) ?? NOTHING]);
+    this.advance();
   }
 
   /** Writes `chunk` if that is allowed; true if the kernel has taken all of it. Spec: DOOR-2 */

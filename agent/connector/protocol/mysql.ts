@@ -3,11 +3,11 @@
  * greeted it, and nothing can be executed twice.
  */
 import type { Socket } from "node:net";
+import { ERROR_PACKET, errorPacket, HEADER_BYTES } from "./mysql-packets.ts";
+import { MysqlReadOnly } from "./mysql-read-only.ts";
 import type { FirstAnswer, WireProtocol } from "./wire-protocol.ts";
 import type { Refusal } from "../refusal.ts";
 
-const HEADER_BYTES = 4;
-const ERROR_PACKET = 0xff;
 /** ER_SERVER_SHUTDOWN: tells drivers that trying again can help. */
 const SERVER_SHUTDOWN = 1_053;
 /** "Communication link failure" */
@@ -21,6 +21,7 @@ export const MYSQL_PROTOCOL: WireProtocol = {
   isCancel: () => false,
   readFirstAnswer,
   refuse,
+  readOnly: (ends) => new MysqlReadOnly(ends),
 };
 
 /** A server that is full (error 1040) has answered: its client must know. */
@@ -34,13 +35,7 @@ function readFirstAnswer(bytes: Buffer): FirstAnswer {
 
 /** An error in the place of the server's greeting. */
 export function encodeRefusal({ message, hint }: Refusal): Buffer {
-  const text = Buffer.from(`#${SQL_STATE}${message}. ${hint}`, "utf8");
-  const packet = Buffer.alloc(HEADER_BYTES + 3 + text.length);
-  packet.writeUIntLE(3 + text.length, 0, 3);
-  packet.writeUInt8(ERROR_PACKET, HEADER_BYTES);
-  packet.writeUInt16LE(SERVER_SHUTDOWN, HEADER_BYTES + 1);
-  text.copy(packet, HEADER_BYTES + 3);
-  return packet;
+  return errorPacket(0, { code: SERVER_SHUTDOWN, sqlState: SQL_STATE, text: `${message}. ${hint}` });
 }
 
 function refuse(client: Socket, _early: Buffer, refusal: Refusal): void {

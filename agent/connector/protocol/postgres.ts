@@ -1,6 +1,7 @@
 /** PostgreSQL's protocol, version 3: the client speaks first. */
 import { readFirstAnswer, type WireProtocol } from "./wire-protocol.ts";
 import { readFirstPacket, resendableBytes } from "../first-packet.ts";
+import { readOnlyStartup } from "../read-only-startup.ts";
 import { refuse } from "../refusal.ts";
 
 export const POSTGRES_PROTOCOL: WireProtocol = {
@@ -8,4 +9,5 @@ export const POSTGRES_PROTOCOL: WireProtocol = {
   isCancel: (early) => readFirstPacket(early).kind === "cancel",
   readFirstAnswer,
   refuse,
+  readOnly: () => ({ toServer: readOnlyStartup() }),
 };

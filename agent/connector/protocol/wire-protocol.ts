@@ -15,6 +15,26 @@ export interface WireProtocol {
   readFirstAnswer: (bytes: Buffer) => FirstAnswer;
   /** Refuses `client`, which has sent `early` so far, and closes it. Owns the socket from now on. */
   refuse: (client: Socket, early: Buffer, refusal: Refusal) => void;
+  /** For one session of a reader on the primary. */
+  readOnly: (ends: SessionEnds) => ReadOnlyFilter;
+}
+
+/** Changes the bytes of one direction, which it gets in their order. */
+export type Edit = (bytes: Buffer) => Buffer;
+
+/** Makes a session read-only. Spec: READ-3 */
+export interface ReadOnlyFilter {
+  toServer: Edit;
+  toClient?: Edit;
+  /** Whether bytes of the client wait for an answer of the server. No more are read meanwhile. */
+  isHolding?: () => boolean;
+}
+
+export interface SessionEnds {
+  /** Has `toServer` called again, without new bytes. */
+  wakeClient: () => void;
+  /** Sends these last bytes to the client, and closes the session. */
+  refuse: (error: Buffer) => void;
 }
 
 // Reads a server's first message. An error that only says "not now" does not count as an answer: the client has

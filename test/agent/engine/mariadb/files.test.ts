@@ -58,11 +58,10 @@ describe("agent.toml", () => {
   });
 
   test.each([
-    [`member_slots = "on"`, "", /server\.member_slots = "on": not supported for MariaDB: remove it/],
-    [`rebuild = "rewind"`, "", /use "clone"/],
-    ["", "[connector]\nport = 1\nread_only_port = 2\nread_only_fallback = true", /would let readers write/],
-  ])("refuses what MariaDB does not have: %s%s", (server, connector, complaint) => {
-    const attempt = () => read(`engine = "mariadb"\n${server}`, connector);
+    [`member_slots = "on"`, /server\.member_slots = "on": not supported for MariaDB: remove it/],
+    [`rebuild = "rewind"`, /use "clone"/],
+  ])("refuses what MariaDB does not have: %s", (server, complaint) => {
+    const attempt = () => read(`engine = "mariadb"\n${server}`, "");
     expect(attempt).toThrow(ConfigError);
     expect(attempt).toThrow(complaint);
   });

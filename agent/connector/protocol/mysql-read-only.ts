@@ -1,0 +1,174 @@
+/**
+ * Keeps a reader's session on a primary of MariaDB or MySQL read-only, so that a write fails there as it does on a replica.
+ *
+ * The login carries no settings. So the client's first command waits until the server has confirmed a statement of the connector's,
+ * and so does the first one after each command that resets the session. The connector must see the packets for that: its
+ * greeting offers neither TLS nor compression.
+ */
+import { randomBytes } from "node:crypto";
+import { ERROR_PACKET, errorPacket, type Packet, packetOf, PacketSieve, type Verdict } from "./mysql-packets.ts";
+import type { ReadOnlyFilter, SessionEnds } from "./wire-protocol.ts";
+
+const CLIENT_COMPRESS = 1 << 5;
+const CLIENT_SSL = 1 << 11;
+const CLIENT_ZSTD = 1 << 26;
+const CLIENT_QUERY_ATTRIBUTES = 1 << 27;
+const HIDE_PACKETS = CLIENT_COMPRESS | CLIENT_SSL | CLIENT_ZSTD;
+
+const OK_PACKET = 0x00;
+const GREETING = 0x0a;
+const COM_QUIT = 0x01;
+const COM_QUERY = 0x03;
+const COM_CHANGE_USER = 0x11;
+const COM_STMT_PREPARE = 0x16;
+const COM_RESET_CONNECTION = 0x1f;
+/** No attributes, in one set. */
+const NO_ATTRIBUTES = "\u0000\u0001";
+/** The marker, the code and the SQLSTATE. */
+const ERROR_HEAD_BYTES = 9;
+/** ER_NOT_SUPPORTED_YET */
+const NOT_SUPPORTED = { code: 1_235, sqlState: "42000" };
+
+const NOTHING = Buffer.alloc(0);
+
+type Phase =
+  | "greeting"
+  /** A login or a reset is under way, and ends with OK or an error. Even one that fails may have reset the session. */
+  | "resetting"
+  /** The server owes no answer, and the session could write. */
+  | "writable"
+  | "setting"
+  | "read-only"
+  /** A reset waits for the answers to earlier commands, which a client may have sent without waiting. */
+  | "draining"
+  | "refused";
+
+/** Spec: READ-3 */
+export class MysqlReadOnly implements ReadOnlyFilter {
+  readonly #ends: SessionEnds;
+  readonly #fromClient = new PacketSieve();
+  readonly #fromServer = new PacketSieve();
+  /** No valid statement. The syntax error that quotes it shows where the earlier answers end, without reading them. */
+  readonly #marker = `interrex_read_only_fallback_${randomBytes(8).toString("hex")}`;
+  #phase: Phase = "greeting";
+  #offered = 0;
+  /** The capabilities that both sides have; null until the client has answered the greeting. */
+  #agreed: number | null = null;
+  /** Whether the client's next packet continues a file that it sends, although its number is 0 again. */
+  #isWrapping = false;
+  /** The connector's own statement, which follows the client's packets that pass. */
+  #own: Buffer = NOTHING;
+
+  constructor(ends: SessionEnds) {
+    this.#ends = ends;
+  }
+
+  readonly isHolding = (): boolean => this.#fromClient.isHolding;
+
+  readonly toServer = (bytes: Buffer): Buffer => {
+    const passed = this.#fromClient.sift(bytes, (packet) => {
+      const verdict = this.#judgeClient(packet);
+      if (verdict === "pass") this.#isWrapping = packet.sequence === 255 && packet.payload.length > 0;
+      return verdict;
+    });
+    const own = this.#own;
+    this.#own = NOTHING;
+    return Buffer.concat([passed, own]);
+  };
+
+  readonly toClient = (bytes: Buffer): Buffer => {
+    const passed = this.#fromServer.sift(bytes, (packet) => this.#judgeServer(packet));
+    if (this.#fromClient.isHolding) this.#ends.wakeClient();
+    return passed;
+  };
+
+  #judgeClient(packet: Packet): Verdict {
+    const phase = this.#phase;
+    if (phase === "refused") return "drop";
+    if (phase === "greeting") return "hold";
+    if (this.#agreed === null) return this.#judgeLogin(packet);
+    if (packet.sequence !== 0 || this.#isWrapping) return "pass";
+    if (phase !== "writable" && phase !== "read-only") return "hold";
+    const [command] = packet.payload;
+    if (command === COM_QUIT) return "pass";
+    if (command === COM_RESET_CONNECTION || command === COM_CHANGE_USER) {
+      if (phase === "read-only") return this.#ask(this.#marker, "draining");
+      this.#phase = "resetting";
+      return "pass";
+    }
+    if (phase === "writable") return this.#ask("SET SESSION TRANSACTION READ ONLY", "setting");
+    if (packet.isWhole && (command === COM_QUERY || command === COM_STMT_PREPARE)) keepReadOnly(packet.payload);
+    return "pass";
+  }
+
+  #judgeLogin({ sequence, payload }: Packet): Verdict {
+    const wanted = payload.length < 4 ? 0 : payload.readUInt32LE(0);
+    if ((wanted & HIDE_PACKETS) !== 0) return this.#refuse(sequence + 1, "the client asks for TLS or compression");
+    this.#agreed = wanted & this.#offered;
+    return "pass";
+  }
+
+  #judgeServer({ sequence, payload }: Packet): Verdict {
+    const [kind] = payload;
+    switch (this.#phase) {
+      case "greeting":
+        if (kind === GREETING) this.#offered = withdrawOffers(payload);
+        this.#phase = "resetting";
+        return "pass";
+      case "resetting":
+        if (kind === OK_PACKET || kind === ERROR_PACKET) this.#phase = "writable";
+        return "pass";
+      case "setting":
+        if (kind !== OK_PACKET) return this.#refuse(sequence, payload.toString("utf8", ERROR_HEAD_BYTES));
+        this.#phase = "read-only";
+        return "drop";
+      case "draining":
+        if (kind !== ERROR_PACKET || !payload.includes(this.#marker)) return "pass";
+        this.#phase = "writable";
+        return "drop";
+      case "writable":
+      case "read-only":
+        return "pass";
+      case "refused":
+        return "drop";
+    }
+  }
+
+  /** Sends a statement ahead of the client's packet. */
+  #ask(statement: string, phase: Phase): Verdict {
+    const attributes = ((this.#agreed ?? 0) & CLIENT_QUERY_ATTRIBUTES) === 0 ? "" : NO_ATTRIBUTES;
+    this.#own = packetOf(0, Buffer.concat([Buffer.of(COM_QUERY), Buffer.from(attributes + statement, "latin1")]));
+    this.#phase = phase;
+    return "hold";
+  }
+
+  #refuse(sequence: number, why: string): Verdict {
+    this.#phase = "refused";
+    const text = `no replica serves readers, and read_only_fallback cannot make a session on the primary read-only: ${why}`;
+    this.#ends.refuse(errorPacket(sequence, { ...NOT_SUPPORTED, text }));
+    return "drop";
+  }
+}
+
+/** Takes TLS and compression out of a greeting, and returns the capabilities that are left. */
+function withdrawOffers(greeting: Buffer): number {
+  // The version ends with a zero. The session's number, 8 bytes of the challenge and a filler follow.
+  const low = greeting.indexOf(0, 1) + 14;
+  const high = low + 5;
+  if (greeting.length < high + 2) return 0;
+  const offered = (greeting.readUInt16LE(low) | (greeting.readUInt16LE(high) << 16)) & ~HIDE_PACKETS;
+  greeting.writeUInt16LE(offered & 0xffff, low);
+  greeting.writeUInt16LE(offered >>> 16, high);
+  return offered;
+}
+
+/** Only statements without a string, so that no value is changed. */
+const ABOUT_TRANSACTIONS = /^\s*(?:\/\*[^*]*\*\/\s*)?(?:set|start)\s[^'"`]*$/i;
+const READ_WRITE = /(\btransaction\s[\w\s,]*\bread\s+)write\b/gi;
+
+/** Drivers and pools say READ WRITE by themselves, as JDBC's `setReadOnly(false)` does. A replica stays read-only then. */
+function keepReadOnly(payload: Buffer): void {
+  const start = payload.toString("latin1", 1, 3) === NO_ATTRIBUTES ? 3 : 1;
+  const statement = payload.toString("latin1", start);
+  if (ABOUT_TRANSACTIONS.test(statement)) payload.write(statement.replaceAll(READ_WRITE, "$1ONLY "), start, "latin1");
+}
