@@ -11,6 +11,7 @@ import { DATASERVICE, type RealCluster } from "../harness/cluster.ts";
 import { median } from "../harness/figures.ts";
 import { Probe } from "../harness/probe.ts";
 import { untilSwitched } from "../harness/scenarios/switch.ts";
+import { POSTGRES } from "../harness/database.ts";
 import { Stage } from "../harness/stage.ts";
 import { processesIn } from "../harness/tempdir.ts";
 import { until } from "../harness/until.ts";
@@ -39,7 +40,7 @@ const FAULTS: Record<string, (cluster: RealCluster, primary: string) => Promise<
 async function measure(cluster: RealCluster, strike: (typeof FAULTS)[string]): Promise<number[]> {
   const [primary] = cluster.servers;
   if (!primary) throw new Error("no servers");
-  const [writer, probe] = [new Writer(cluster.servers), new Probe(cluster.servers)];
+  const [writer, probe] = [new Writer(cluster.servers, POSTGRES), new Probe(cluster.servers)];
   try {
     await cluster.untilOnline();
     await writer.start(primary);

@@ -1,7 +1,8 @@
 /**
  * Compares failover systems on this machine: how long an application cannot write after its primary's server was killed,
  * its host crashed or froze, and during a switchover. Every system gets new servers of the same PostgreSQL for each run,
- * and the same client, by turns. Prints a line of JSON for each run, and a table at the end.
+ * and the same client, by turns. Those named after MariaDB and MySQL run only when `--only` names them, and keep their servers
+ * for one run of each scenario. Prints a line of JSON for each run, and a table at the end.
  *
  *     node bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE] [--chart FILE.svg]
  *
@@ -16,7 +17,9 @@ import { parseArgs } from "node:util";
 import { signal } from "../agent/os/processes.ts";
 import { freezeAll, thawAll } from "../harness/freeze.ts";
 import { byServer, dualWrites, longestGapMs, lostNumbers, median, tenths } from "../harness/figures.ts";
-import { findPostgres } from "../harness/binaries.ts";
+import { type Database, POSTGRES } from "../harness/database.ts";
+import { MARIADB } from "../harness/mariadb.ts";
+import { MYSQL } from "../harness/mysql.ts";
 import { demoAccount } from "../harness/postgres.ts";
 import { MEMBERS } from "../harness/pristine.ts";
 import { Probe } from "../harness/probe.ts";
@@ -26,13 +29,14 @@ import { until } from "../harness/until.ts";
 import { buildAgent } from "./build-agent.ts";
 import { type Bar, chartOf } from "./failover/chart.ts";
 import { startBare } from "./failover/bare.ts";
+import { startBareBinlog } from "./failover/bare-binlog.ts";
 import { startInterrex } from "./failover/interrex.ts";
 import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
 import { type Plan, processesOf, type Server, type System, untilReady } from "./failover/system.ts";
 import { Writer } from "./failover/writer.ts";
 
-const SCENARIOS = ["server-killed", "host-crashed", "host-frozen", "switchover"] as const;
+const SCENARIOS = ["switchover", "server-killed", "host-crashed", "host-frozen"] as const;
 type Scenario = (typeof SCENARIOS)[number];
 const SCENARIO_TITLES: Readonly<Record<Scenario, string>> = {
   "server-killed": "the primary's server is killed",
@@ -41,7 +45,9 @@ const SCENARIO_TITLES: Readonly<Record<Scenario, string>> = {
   switchover: "planned switchover",
 };
 
-const SYSTEMS: Record<string, (stage: Stage, plan: Plan) => Promise<System>> = {
+type Start = (stage: Stage, plan: Plan) => Promise<System>;
+
+const ON_POSTGRES: Record<string, Start> = {
   interrex: (stage) => startInterrex(stage, "async"),
   "interrex-sync": (stage) => startInterrex(stage, "sync"),
   "interrex-no-firewall": (stage) => startInterrex(stage, "async", { leaseFirewall: "off" }),
@@ -51,6 +57,18 @@ const SYSTEMS: Record<string, (stage: Stage, plan: Plan) => Promise<System>> = {
   "repmgr-fastest": (_, plan) => startRepmgr(plan, "fastest"),
   bare: (_, plan) => startBare(plan),
 };
+const BINLOG_DATABASES = [MARIADB, MYSQL];
+const SYSTEMS: Record<string, Start> = { ...ON_POSTGRES };
+for (const database of BINLOG_DATABASES) {
+  SYSTEMS[database.engine] = (stage) => startInterrex(stage, "async");
+  SYSTEMS[`${database.engine}-sync`] = (stage) => startInterrex(stage, "sync");
+  SYSTEMS[`${database.engine}-bare`] = (_, plan) => startBareBinlog(plan, database);
+}
+
+function databaseOf(system: string): Database {
+  return BINLOG_DATABASES.find(({ engine }) => system.startsWith(engine)) ?? POSTGRES;
+}
+
 /** Nothing looks after a bare server's host. */
 const BARE_SCENARIOS = new Set<Scenario>(["server-killed", "switchover"]);
 
@@ -58,6 +76,8 @@ const BARE_SCENARIOS = new Set<Scenario>(["server-killed", "switchover"]);
 const WARM_UP_MS = { least: 2_000, most: 4_000 };
 const RECOVERY_MS = 180_000;
 const AFTER_MS = 3_000;
+/** Where no peer is measured, whose reactions take seconds, a run waits less. */
+const BRIEF_MS = 1_000;
 const POLL_EVERY_MS = 20;
 /** A search for processes holds the client up, so it waits until the fast failovers are over. */
 const FIND_AGAIN_MS = 1_000;
@@ -80,24 +100,40 @@ interface Figures {
   secondWriter: number;
 }
 
-async function measure(stage: Stage, name: string, scenario: Scenario): Promise<Figures> {
+/** Starts a system, and measures the first of these scenarios; also those after it, as long as it can recover. */
+async function* visit(stage: Stage, name: string, wanted: readonly Scenario[]): AsyncGenerator<Figures> {
   const directory = join(stage.tempdir, "compared");
   mkdirSync(directory, { mode: 0o711 });
-  const { binDirectory } = findPostgres();
+  const { binDirectory } = databaseOf(name).prepare();
   const system = await SYSTEMS[name]!(stage, { directory, binDirectory, account: await demoAccount() });
-  const writer = new Writer(system.servers);
-  const probe = new Probe(system.servers);
   try {
-    const primary = await untilReady(system);
+    for (const scenario of wanted) {
+      yield await measure(system, name, scenario);
+      if (!system.recover || scenario.startsWith("host-") || scenario === wanted.at(-1)) return;
+      await system.recover();
+    }
+  } finally {
+    await system.end();
+    await clearDirectory(directory, { files: [], segments: [] });
+  }
+}
+
+async function measure(system: System, name: string, scenario: Scenario): Promise<Figures> {
+  const database = databaseOf(name);
+  const writer = new Writer(system.servers, database);
+  const probe = new Probe(system.servers, database);
+  const isBrief = database !== POSTGRES;
+  try {
+    const primary = await untilReady(system, database);
     await writer.start(serverOf(system, primary));
     await probe.start(primary);
-    await pause(randomInt(WARM_UP_MS.least, WARM_UP_MS.most));
+    await pause(randomInt(WARM_UP_MS.least, WARM_UP_MS.most) - (isBrief ? BRIEF_MS : 0));
     const beganMs = await strike(scenario, system, primary);
     const struckMs = performance.now();
     await until("the next acknowledged write", { deadlineMs: RECOVERY_MS, everyMs: POLL_EVERY_MS }, () =>
       (writer.acks.at(-1)?.sentAtMs ?? 0) > struckMs ? { found: true } : { missing: "none yet" },
     );
-    await pause(AFTER_MS);
+    await pause(isBrief ? BRIEF_MS : AFTER_MS);
     if (scenario === "host-frozen") {
       thawAll(processesOf(system, primary, { serverOnly: false }));
       await pause(AFTER_MS);
@@ -120,8 +156,6 @@ async function measure(stage: Stage, name: string, scenario: Scenario): Promise<
     };
   } finally {
     await Promise.all([writer.stop(), probe.stop()]);
-    await system.end();
-    await clearDirectory(directory, { files: [], segments: [] });
   }
 }
 
@@ -200,7 +234,8 @@ function tableOf(summaries: readonly Summary[]): string {
   ];
   const rows = summaries.map(({ scenario, system, runs, medianS, longestS, lost, secondWriter }) => {
     const [middle, longest] = [medianS, longestS].map((seconds) => `${seconds.toFixed(2)} s`);
-    const own = summaries.find((each) => each.scenario === scenario && each.system === "interrex");
+    const reference = databaseOf(system) === POSTGRES ? "interrex" : databaseOf(system).engine;
+    const own = summaries.find((each) => each.scenario === scenario && each.system === reference);
     const ratio = own ? (medianS / own.medianS).toFixed(2) : "";
     return [SCENARIO_TITLES[scenario], titleOf(system), runs, middle, ratio, longest, lost, secondWriter].join(" | ");
   });
@@ -223,7 +258,9 @@ function titleOf(system: string): string {
     .replace("-no-firewall", ", no lease firewall")
     .replace("-sync", ", synchronous")
     .replace("-fastest", ", fastest settings")
-    .replace("bare", "PostgreSQL alone");
+    .replace("-bare", " alone")
+    .replace("bare", "PostgreSQL alone")
+    .replace(databaseOf(system).engine, databaseOf(system).title);
 }
 
 function recorded(file: string): Figures[] {
@@ -256,25 +293,35 @@ if (values.help) {
 }
 const runs = Number(values.runs);
 if (!Number.isSafeInteger(runs) || runs < 1) throw new Error(`--runs ${values.runs}: use a whole number above 0`);
-const systems = chosen(values.only, Object.keys(SYSTEMS));
+const systems = chosen(values.only ?? Object.keys(ON_POSTGRES).join(), Object.keys(SYSTEMS));
 const scenarios = chosen(values.scenario, SCENARIOS);
 // All run the version that Debian's packages of Patroni and repmgr are for.
 process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
 buildAgent();
-const stage = await Stage.open(console.error);
+const stages = new Map<Database, Stage>();
+for (const database of new Set(systems.map(databaseOf)))
+  stages.set(database, await Stage.open(console.error, database));
+const endStages = (): Promise<unknown> => Promise.all([...stages.values()].map((stage) => stage.end()));
 const figures = values.record ? recorded(values.record) : [];
-const end = (): void => void stage.end().then(() => process.exit(1));
+const end = (): void => void endStages().then(() => process.exit(1));
 for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, end);
+
+/** The scenarios that a system has not been through so many times. */
+function dueOf(name: string, times: number): Scenario[] {
+  const countOf = (scenario: Scenario): number =>
+    figures.filter((each) => each.system === name && each.scenario === scenario).length;
+  return scenarios.filter((each) => (!name.endsWith("bare") || BARE_SCENARIOS.has(each)) && countOf(each) < times);
+}
+
 try {
-  for (let run = 0; run < runs; run += 1) {
-    for (const scenario of scenarios) {
-      for (const name of systems) {
-        if (name === "bare" && !BARE_SCENARIOS.has(scenario)) continue;
-        if (figures.filter((each) => each.system === name && each.scenario === scenario).length > run) continue;
-        const result = await measure(stage, name, scenario);
-        figures.push(result);
-        console.log(JSON.stringify(result));
-        if (values.record) appendFileSync(values.record, `${JSON.stringify(result)}\n`);
+  for (let run = 1; run <= runs; run += 1) {
+    while (systems.some((name) => dueOf(name, run).length > 0)) {
+      for (const name of systems.filter((each) => dueOf(each, run).length > 0)) {
+        for await (const result of visit(stages.get(databaseOf(name))!, name, dueOf(name, run))) {
+          figures.push(result);
+          console.log(JSON.stringify(result));
+          if (values.record) appendFileSync(values.record, `${JSON.stringify(result)}\n`);
+        }
       }
     }
   }
@@ -282,5 +329,5 @@ try {
   const summaries = summariesOf(figures);
   console.log(tableOf(summaries));
   if (values.chart) writeFileSync(values.chart, chartOf("Median time without writes", barsOf(summaries)));
-  await stage.end();
+  await endStages();
 }

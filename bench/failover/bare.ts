@@ -49,7 +49,7 @@ export async function startBare(plan: Plan): Promise<System> {
   };
 }
 
-async function promoteAtEnd(pid: number, promote: () => Promise<unknown>, over: AbortSignal): Promise<void> {
+export async function promoteAtEnd(pid: number, promote: () => Promise<unknown>, over: AbortSignal): Promise<void> {
   while (isAlive(pid)) {
     if (over.aborted) return;
     await pause(POLL_EVERY_MS);

@@ -4,6 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { Durability } from "#shared/domain/datasource.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { DATASERVICE } from "../../harness/cluster.ts";
+import { POSTGRES } from "../../harness/database.ts";
 import type { Stage } from "../../harness/stage.ts";
 import { untilSwitched } from "../../harness/scenarios/switch.ts";
 import type { System } from "./system.ts";
@@ -23,6 +24,13 @@ export async function startInterrex(
       const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to });
       await untilSwitched(cluster, op);
     },
+    ...(cluster.database !== POSTGRES && {
+      recover: async () => {
+        await cluster.rex(["recover"]);
+        await cluster.untilOnline();
+        await cluster.untilSettled();
+      },
+    }),
     end: async () => void (await cluster.end()),
   };
 }

@@ -1,8 +1,8 @@
-/** What the comparison needs of a failover system: three PostgreSQL servers on this machine, kept available by it. */
+/** What the comparison needs of a failover system: three servers on this machine, kept available by it. */
 import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { withSession } from "../../harness/session.ts";
+import { type Database, POSTGRES, withClient } from "../../harness/database.ts";
 import { processesIn } from "../../harness/tempdir.ts";
 import type { Account } from "../../harness/postgres.ts";
 import { until } from "../../harness/until.ts";
@@ -24,6 +24,8 @@ export interface System {
   homes: (member: string) => string[];
   /** Moves the primary to another member; resolves when the system says that this is done. */
   switchOver: (from: string, to: string) => Promise<void>;
+  /** Brings a member back after a kill. A system that has this goes through all scenarios on the same servers. */
+  recover?: () => Promise<void>;
   end: () => Promise<void>;
 }
 
@@ -43,24 +45,23 @@ export function processesOf(system: System, member: string, { serverOnly }: { se
 }
 
 /** Waits for one server that accepts writes and has two replicas that stream from it. Returns its member. */
-export function untilReady({ servers }: Pick<System, "servers">): Promise<string> {
+export function untilReady({ servers }: Pick<System, "servers">, database = POSTGRES): Promise<string> {
   return until("a primary with two replicas", { deadlineMs: READY_MS, everyMs: POLL_EVERY_MS }, async () => {
-    for (const { member, port } of servers) {
-      const streams = await streamsOf(port).catch(() => -1);
-      if (streams === servers.length - 1) return { found: member };
-    }
+    for (const { member, port } of servers)
+      if (await isReady(port, database).catch(() => false)) return { found: member };
     return { missing: "no server has both" };
   });
 }
 
-async function streamsOf(port: number): Promise<number> {
-  const sql =
-    "SELECT count(*)::int AS streams FROM pg_stat_replication WHERE state = 'streaming' AND NOT pg_is_in_recovery()";
-  const [row] = await withSession(
-    { port, deadlineMs: ANSWER_MS },
-    async (client) => (await client.query<{ streams: number }>(sql)).rows,
-  );
-  return row?.streams ?? 0;
+const HAS_REPLICAS =
+  "SELECT count(*) = 2 AS value FROM pg_stat_replication WHERE state = 'streaming' AND NOT pg_is_in_recovery()";
+/** An application's account sees no streams. These servers are started by code that waits for their replicas. */
+const IS_OPEN = "SELECT NOT @@read_only AS value";
+
+async function isReady(port: number, database: Database): Promise<boolean> {
+  const sql = database === POSTGRES ? HAS_REPLICAS : IS_OPEN;
+  const { rows } = await withClient(database, { port, deadlineMs: ANSWER_MS }, (client) => client.query(sql));
+  return Number(rows[0]?.["value"]) === 1;
 }
 
 /** Runs a program of the system's to its end. Rejects with what it said. */

@@ -3,9 +3,8 @@
  * accepts writes, and writes every few milliseconds. When that fails it asks the next server.
  */
 import { setTimeout as pause } from "node:timers/promises";
-import { POSTGRES } from "../../harness/database.ts";
+import { type Database, POSTGRES, type SqlSession, withClient } from "../../harness/database.ts";
 import type { Ack } from "../../harness/figures.ts";
-import { openSession, type Session, withSession } from "../../harness/session.ts";
 import type { Server } from "./system.ts";
 
 const EVERY_MS = 5;
@@ -16,19 +15,22 @@ const READ_MS = 10_000;
 export class Writer {
   readonly acks: Ack[] = [];
   readonly #servers: readonly Server[];
-  #session: Session | null = null;
-  #lastNumber = 0;
+  readonly #database: Database;
+  #session: SqlSession | null = null;
+  /** The table may hold the rows of an earlier writer. */
+  #lastNumber = Date.now() * 1_000;
   #isStopping = false;
   #loop: Promise<void> = Promise.resolve();
 
-  constructor(servers: readonly Server[]) {
+  constructor(servers: readonly Server[], database: Database) {
+    this.#database = database;
     this.#servers = servers;
   }
 
   /** Creates its table on the primary, and begins to write. */
   async start(primary: Server): Promise<void> {
     const where = { port: primary.port, deadlineMs: READ_MS };
-    await withSession(where, (client) => client.query(POSTGRES.sql.createWrites));
+    await withClient(this.#database, where, (client) => client.query(this.#database.sql.createWrites));
     this.#loop = this.#write(this.#servers.indexOf(primary));
   }
 
@@ -39,8 +41,8 @@ export class Writer {
 
   /** The numbers that a server holds. */
   async present({ port }: Server): Promise<Set<number>> {
-    const { rows } = await withSession({ port, deadlineMs: READ_MS }, (client) =>
-      client.query<{ n: string }>("SELECT n FROM writes"),
+    const { rows } = await withClient(this.#database, { port, deadlineMs: READ_MS }, (client) =>
+      client.query("SELECT n FROM writes"),
     );
     return new Set(rows.map(({ n }) => Number(n)));
   }
@@ -65,23 +67,25 @@ export class Writer {
   }
 
   async #writeOnce(port: number): Promise<void> {
-    const session = (this.#session ??= await open(port));
+    const session = (this.#session ??= await open(port, this.#database));
     this.#lastNumber += 1;
     const n = this.#lastNumber;
     const sentAtMs = performance.now();
-    const { rows } = await within(session, ANSWER_MS, session.client.query(POSTGRES.sql.write, [n, "compared"]));
+    const { rows } = await within(session, ANSWER_MS, session.client.query(this.#database.sql.write, [n, "compared"]));
     const { server, timeline } = rows[0] as { server: unknown; timeline: unknown };
     this.acks.push({ n, server: Number(server), timeline: Number(timeline), sentAtMs, ackedAtMs: performance.now() });
   }
 }
 
 /** A connection to a server that accepts writes. Rejects for any other. */
-async function open(port: number): Promise<Session> {
-  const session = openSession(port);
+async function open(port: number, database: Database): Promise<SqlSession> {
+  const session = database.open(port);
   const ask = async (): Promise<void> => {
     await session.client.connect();
-    const { rows } = await session.client.query<{ is_replica: boolean }>("SELECT pg_is_in_recovery() AS is_replica");
-    if (rows[0]?.is_replica !== false) throw new Error("a replica");
+    const { rows } = await session.client.query(
+      `SELECT ${database === POSTGRES ? "pg_is_in_recovery()" : "@@read_only"} AS is_replica`,
+    );
+    if (Number(rows[0]?.["is_replica"]) !== 0) throw new Error("a replica");
   };
   try {
     await within(session, CONNECT_MS, ask());
@@ -92,7 +96,7 @@ async function open(port: number): Promise<Session> {
   }
 }
 
-async function within<T>(session: Session, ms: number, work: Promise<T>): Promise<T> {
+async function within<T>(session: SqlSession, ms: number, work: Promise<T>): Promise<T> {
   const timer = setTimeout(() => session.cut("no answer"), ms);
   try {
     return await work;
