@@ -1,11 +1,11 @@
 /**
- * A simulated server, PostgreSQL or MariaDB: a process that starts in recovery, a log made of timelines, streaming replication, and
+ * A simulated server, of any engine: a process that starts in recovery, a log made of timelines, streaming replication, and
  * clients that write whenever they can.
  *
  * It also imitates the inconvenient behaviour of a real one. Two promotions from one position choose the same timeline
  * number, unless numbers are reserved. A replica compares only these numbers. The unsent end of the log is lost with a
- * killed server. MariaDB differs: it counts transactions, does not sync what it receives, and lets an administrator
- * write on a replica.
+ * killed server. MariaDB and MySQL differ: they count transactions, do not sync what they receive, and let an
+ * administrator write on a replica. On MySQL a commit that waits for replicas is in the log, and not applied.
  */
 import type { Endpoint, ServerHealth, ProblemReport } from "#shared/domain/messages.ts";
 import type { EngineName, Position } from "#shared/domain/position.ts";
@@ -195,13 +195,19 @@ export class Server {
     return this.#beforeOwn === null ? position : { ...position, own: `0-1-${this.log.end}` };
   }
 
-  get #isMariadb(): boolean {
-    return this.#ports.engine === "mariadb";
+  get #isBinlog(): boolean {
+    return this.#ports.engine !== "postgres";
+  }
+
+  /** The first of MySQL's commits that wait. */
+  get #uncommitted(): Write | undefined {
+    return this.#ports.engine === "mysql" ? this.#waiting[0] : undefined;
   }
 
   /** How far the log is applied. */
   get applied(): number {
     if (this.#beforeOwn !== null) return this.#beforeOwn.end;
+    if (this.#uncommitted) return this.#uncommitted.lsn - 1;
     return this.#heldReplay ? Math.min(this.#heldReplay.from, this.log.end) : this.log.end;
   }
 
@@ -326,17 +332,19 @@ export class Server {
   /** An orderly stop: clients are ended first, then the followers get all log, the shutdown checkpoint last. */
   stopInOrder(): void {
     if (this.process.kind !== "running" || this.isHung || this.#isDiskStuck) return this.kill();
+    // MySQL would acknowledge it.
+    if (this.#uncommitted) return this.kill();
     const wasPrimary = !this.process.inRecovery;
     const { end } = this.log;
     if (wasPrimary) {
-      if (!this.#isMariadb) this.log = logs.extended(this.log, 0x78, this.#ports.world.nowMs);
+      if (!this.#isBinlog) this.log = logs.extended(this.log, 0x78, this.#ports.world.nowMs);
       this.#feed();
     }
     this.kill();
     // MariaDB writes no last record: whoever has the last transaction has all.
-    this.shutdownLsn = wasPrimary ? end - Number(this.#isMariadb) : null;
+    this.shutdownLsn = wasPrimary ? end - Number(this.#isBinlog) : null;
     const { random, world } = this.#ports;
-    if (this.#isMariadb && random.chance(0.3)) this.#isReadAtMs = world.nowMs + random.whole(0, LONGEST_READ_MS);
+    if (this.#isBinlog && random.chance(0.3)) this.#isReadAtMs = world.nowMs + random.whole(0, LONGEST_READ_MS);
   }
 
   /** Replaces the data directory by an older copy, while the server is down. */
@@ -425,7 +433,7 @@ export class Server {
     this.#isDiskStuck = false;
     this.#isDying = false;
     this.#stuckSinceMs = null;
-    const isUnsynced = this.#isMariadb && this.#heldReplay !== null && this.#beforeOwn === null;
+    const isUnsynced = this.#isBinlog && this.#heldReplay !== null && this.#beforeOwn === null;
     if (isUnsynced && !this.#syncsReceived) {
       this.#beforePowerLoss = this.log;
       this.log = logs.cutAt(this.log, this.applied);
@@ -464,7 +472,7 @@ export class Server {
     const before = this.#beforeOwn === null ? this.log : logs.countedWith(this.log, timeline);
     const forked = logs.branchedOff(before, this.#ports.nextBranch(), timeline);
     this.#beforeOwn = null;
-    this.log = logs.extended(forked, this.#isMariadb ? 1 : 0x70, this.#ports.world.nowMs);
+    this.log = logs.extended(forked, this.#isBinlog ? 1 : 0x70, this.#ports.world.nowMs);
     this.process = { ...process, inRecovery: false };
     this.#changed();
     return true;
@@ -482,7 +490,7 @@ export class Server {
   /** An administrator writes on a replica that nobody follows, in spite of `read_only`. */
   writeOnReplica(): void {
     const isReplica = this.process.kind === "running" && this.process.inRecovery && this.#isAnswering;
-    if (!isReplica || !this.#isMariadb || this.#beforeOwn !== null || this.#heldReplay !== null) return;
+    if (!isReplica || !this.#isBinlog || this.#beforeOwn !== null || this.#heldReplay !== null) return;
     if (this.#followers.size > 0) return;
     const before = this.log;
     const forked = logs.branchedOff(before, this.#ports.nextBranch(), this.timeline);
@@ -494,14 +502,14 @@ export class Server {
 
   /** A person or a backup ends the current log file early. */
   endLogFile(): void {
-    if (!this.accepts || this.#isMariadb) return;
+    if (!this.accepts || this.#isBinlog) return;
     this.log = logs.withFileEnded(this.log);
     this.#feed();
   }
 
   /** A checkpoint removes the log before `position`. */
   removeLogBefore(position: number): void {
-    if (this.accepts && !this.#isMariadb) this.log = logs.withoutFilesBefore(this.log, position);
+    if (this.accepts && !this.#isBinlog) this.log = logs.withoutFilesBefore(this.log, position);
   }
 
   /** Sets the server that this one follows. Null stops the receiver durably. */
@@ -601,7 +609,7 @@ export class Server {
   #write(): void {
     if (!this.accepts) return;
     const bytes = this.#ports.random.whole(0x40, 0x400);
-    this.log = logs.extended(this.log, this.#isMariadb ? 1 : bytes, this.#ports.world.nowMs);
+    this.log = logs.extended(this.log, this.#isBinlog ? 1 : bytes, this.#ports.world.nowMs);
     const { end } = this.log;
     this.#waiting.push({ branch: logs.branchAt(this.log, end), lsn: end, isGuarded: false });
     this.#release();

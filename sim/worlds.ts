@@ -20,7 +20,7 @@ const QUIET: Partial<Scenario> = {
   reignStays: null,
 };
 
-const MARIADB_FAULTS: Scenario["faults"] = [
+const BINLOG_FAULTS: Scenario["faults"] = [
   "replay-held",
   "server-crash",
   "machine-reboot",
@@ -155,7 +155,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ...QUIET,
     engine: "mariadb",
     durability: "async",
-    faults: ["written-on-replica", ...MARIADB_FAULTS],
+    faults: ["written-on-replica", ...BINLOG_FAULTS],
     faultEveryMs: 2_000,
   },
   // A host that loses its power drops what it had received and not applied, unless it acknowledges commits.
@@ -164,7 +164,22 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     engine: "mariadb",
     durability: "sync",
     syncPolicy: { k: 1, onLoss: "block" },
-    faults: MARIADB_FAULTS,
+    faults: BINLOG_FAULTS,
+    faultEveryMs: 2_000,
+  },
+  mysql: {
+    ...QUIET,
+    engine: "mysql",
+    durability: "async",
+    faults: ["written-on-replica", ...BINLOG_FAULTS],
+    faultEveryMs: 2_000,
+  },
+  // The seed says for how many replicas commits wait, and what happens without them.
+  "mysql-synchronous": {
+    ...QUIET,
+    engine: "mysql",
+    durability: "sync",
+    faults: ["agent-partition", ...BINLOG_FAULTS],
     faultEveryMs: 2_000,
   },
   switches: {
