@@ -51,7 +51,7 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     superuser: "root",
     log: "binary log",
     logDirectory: "the binary log",
-    maxAcknowledgements: 0,
+    maxAcknowledgements: Infinity,
     canCopyReplica: false,
     rebuildSetting: 'rebuild = "clone"',
   },

@@ -2,7 +2,7 @@
  * What MariaDB and MySQL do differently. `../mariadb/engine.ts` and `../mysql/engine.ts` each supply a dialect; the driver,
  * the probe and the rebuild in this folder serve both.
  */
-import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
+import type { Endpoint } from "#shared/domain/messages.ts";
 import type { MayOpen, EngineCheck, Surroundings } from "../engine.ts";
 import type { Walk } from "./log/tail.ts";
 import type { Table } from "./conditions/table.ts";
@@ -13,7 +13,7 @@ import type { BinlogOptions } from "./options.ts";
 import type { LogReader } from "./probe/log-reader.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import type { Login } from "./replication/login.ts";
-import type { Syncing } from "./replication/sync.ts";
+import type { SemiSync } from "./replication/semi-sync.ts";
 import type { Receiving } from "./replication/take-tail.ts";
 import type { Program } from "./server/start.ts";
 
@@ -21,8 +21,8 @@ export interface Dialect {
   engine: "mariadb" | "mysql";
   program: Program;
   /**
-   * Columns of a SELECT: `logs_all`, whether the binary log has all that the server writes and applies, and `is_sync`, whether commits wait for
-   * replicas; and what `conditions.often` needs.
+   * Columns of a SELECT: `logs_all`, whether the binary log has all that the server writes and applies, and what
+   * `conditions.often` needs.
    */
   columns: string;
   conditions: Table;
@@ -43,8 +43,15 @@ export interface Dialect {
   /** Clean-up that runs in the background after a promotion. */
   afterPromotion?: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
   /** Prepares a running server for SIGTERM, so that it ends soon; null where it does so anyway. */
-  beforeStop: ((connection: ServerConnection, ms: number, dataDirectory: string) => Promise<void>) | null;
-  applySyncSet: (context: Syncing, set: SyncSet) => Promise<void>;
+  beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
+  /**
+   * Comes before that, and resolves once no commit waits or can begin. With `isDone`, SIGKILL loses nothing that SIGTERM
+   * would save. Null where SIGTERM acknowledges no commit that waits.
+   */
+  endCommits:
+    | ((connection: ServerConnection, ms: number, dataDirectory: string) => Promise<{ isDone: boolean }>)
+    | null;
+  semiSync: SemiSync;
   rebuild: (control: Rebuilding) => Promise<string>;
   check: (options: BinlogOptions, targets: CheckTargets) => Promise<EngineCheck[]>;
 }

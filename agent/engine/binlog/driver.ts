@@ -42,7 +42,7 @@ import { CommitLock } from "./server/sessions.ts";
 import { type Login, tryLogins, askUpstream } from "./replication/login.ts";
 import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replication/named-connections.ts";
 import { ALREADY_PRIMARY, freeze } from "./replication/receiver.ts";
-import { accountsFor, wakeCommits } from "./replication/sync.ts";
+import { applySyncSet, wakeCommits } from "./replication/sync.ts";
 import { takeTail } from "./replication/take-tail.ts";
 import { ScheduledEvents, schedulerSetting, stopEvents } from "./server/events.ts";
 import { updateMetadata, readMetadata } from "./server/metadata.ts";
@@ -60,6 +60,8 @@ const FOR_EVENTS = 1 / 2;
  * for two of them if it still has a session.
  */
 const BEFORE_STOP = 1 / 6;
+/** The same for the commits that are under way. */
+const END_COMMITS = 1 / 2;
 
 /** How long the stop may make no progress. A busy replica may take long to write its tables. */
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
@@ -345,7 +347,7 @@ class BinlogDriver implements Driver {
       if (set.k > 0 && this.#probe.acknowledgesAlone)
         throw new Refusal("log-stopped", "no replica can acknowledge what is not logged");
       this.#acknowledgers = [];
-      await this.#dialect.applySyncSet({ ...control, isSuperseded }, set);
+      await applySyncSet({ ...control, semiSync: this.#dialect.semiSync, isSuperseded }, set);
       this.#acknowledgers = set.k === 0 ? [] : set.members;
     };
     return assertOk(this.#exclusively(deadline.remainingMs, apply));
@@ -359,7 +361,8 @@ class BinlogDriver implements Driver {
     const { waiting } = this.#probe;
     if (waiting === null || this.#probe.acknowledgesAlone || waiting.streams === this.#helped) return;
     this.#helped = waiting.streams;
-    await this.#exclusively(REVIEW_MS.change, (control) => admit(accountsFor(control), this.#acknowledgers));
+    const { semiSync } = this.#dialect;
+    await this.#exclusively(REVIEW_MS.change, (control) => admit({ ...control, semiSync }, this.#acknowledgers));
     await this.#apart((connection) => wakeCommits(connection)).catch(() => {});
   }
 
@@ -416,8 +419,10 @@ class BinlogDriver implements Driver {
     this.#probe.isStopping = true;
     const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
     try {
+      if (await this.#isToBeKilled(fastMs * END_COMMITS))
+        return await fenceProcess(dataDirectory, { fastMs: 0, deadlineMs: deadline.remainingMs });
       // A server that does not answer is stopped all the same.
-      await this.#apart((connection) => beforeStop(connection, fastMs * BEFORE_STOP, dataDirectory)).catch(() => {});
+      await this.#apart((connection) => beforeStop(connection, fastMs * BEFORE_STOP)).catch(() => {});
       return await fenceProcess(dataDirectory, {
         ...limits,
         fastMs: orderly.remainingMs,
@@ -426,6 +431,17 @@ class BinlogDriver implements Driver {
     } finally {
       this.#probe.isStopping = false;
     }
+  }
+
+  /** Where SIGTERM would gain nothing, or might acknowledge a commit that waits for a replica. Spec: FENCE-1 */
+  async #isToBeKilled(ms: number): Promise<boolean> {
+    const { endCommits } = this.#dialect;
+    const { dataDirectory } = this.#options;
+    if (endCommits === null) return false;
+    return this.#apart((connection) => endCommits(connection, ms, dataDirectory)).then(
+      ({ isDone }) => isDone,
+      () => readMetadata(dataDirectory).awaited > 0,
+    );
   }
 
   async #start(control: Control): Promise<void> {
@@ -457,7 +473,10 @@ class BinlogDriver implements Driver {
   #loginAt(upstream: Endpoint): Promise<Login> {
     const { dataDirectory, replicationUser, applicationName } = this.#options;
     const common = this.#remote(upstream);
-    const own = this.#remote(upstream, acknowledgerOf(replicationUser, applicationName));
+    const own = this.#remote(
+      upstream,
+      acknowledgerOf(replicationUser, applicationName, this.#dialect.semiSync.longestUser),
+    );
     return tryLogins(readMetadata(dataDirectory).awaited === 0 ? [common] : [own, common]);
   }
 

@@ -10,7 +10,7 @@ import { RECEIVING } from "./relay-log.ts";
 import { adopt } from "../binlog/replication/receiver.ts";
 import { follow } from "./follow.ts";
 import { promote } from "./promote.ts";
-import { applySyncSet } from "../binlog/replication/sync.ts";
+import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
 import { MARIADB_GTIDS } from "./errant.ts";
 import { MARIADBD } from "./start.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
@@ -25,9 +25,7 @@ export function mariadbEngine(options: BinlogOptions): Engine {
 export const MARIADB: Dialect = {
   engine: "mariadb",
   program: MARIADBD,
-  columns: `@@global.log_bin AND @@global.log_slave_updates AS logs_all, @@global.rpl_semi_sync_master_enabled AS is_sync,
-    @@global.rpl_semi_sync_master_timeout AS sync_timeout, @@global.rpl_semi_sync_master_wait_point AS sync_point,
-    @@global.rpl_semi_sync_master_wait_no_slave AS sync_waits_alone`,
+  columns: "@@global.log_bin AND @@global.log_slave_updates AS logs_all",
   conditions: MARIADB_CONDITIONS,
   logStatus: () => "SHOW MASTER STATUS",
   committing:
@@ -46,7 +44,8 @@ export const MARIADB: Dialect = {
   adopt,
   promote,
   beforeStop: null,
-  applySyncSet,
+  endCommits: null,
+  semiSync: MARIADB_SEMI_SYNC,
   rebuild: (control) => rebuild(control, MARIADB_BACKUP),
   check: (options, targets) => checkServer(options, targets, { dialect: MARIADB, own: MARIADB_CHECKS }),
 };

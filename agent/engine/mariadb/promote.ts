@@ -6,6 +6,7 @@ import { ask, type Control, mustBeReadOnly } from "../binlog/control.ts";
 import type { Opening } from "../binlog/dialect.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
+import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
 import { applyAtOnce, lastApplied } from "./relay-log.ts";
 import { waitForReplicas } from "../binlog/replication/sync.ts";
 import { ALREADY_PRIMARY, stopReceiving } from "../binlog/replication/receiver.ts";
@@ -40,7 +41,8 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     );
     await logLastApplied(control, opener);
     await opener.ask(`UPDATE interrex.service SET timeline = ${timeline}`, remainingMs);
-    if (readMetadata(control.options.dataDirectory).awaited > 0) await waitForReplicas(opener, remainingMs);
+    if (readMetadata(control.options.dataDirectory).awaited > 0)
+      await waitForReplicas((sql) => opener.ask(sql, remainingMs), MARIADB_SEMI_SYNC, 1);
     assertNotCancelled(control);
     await opener.ask("SET GLOBAL read_only = 0", remainingMs);
   } catch (error) {

@@ -16,6 +16,9 @@ import {
 } from "../binlog/conditions/table.ts";
 import { ask, mustBeReadOnly } from "../binlog/control.ts";
 import { ALREADY_PRIMARY } from "../binlog/replication/receiver.ts";
+import { syncConditions } from "../binlog/conditions/sync.ts";
+import { hasApplied } from "./relay-log.ts";
+import { MYSQL_SEMI_SYNC, refuseAdministrators } from "./semi-sync.ts";
 import { AT_EACH_START, comparePersisted } from "./start.ts";
 
 const REFUSES_ADMINISTRATORS: Often = {
@@ -33,11 +36,7 @@ const REFUSES_ADMINISTRATORS: Often = {
     run(async (control) => {
       // A server that was opened by hand has to be seen as such.
       await mustBeReadOnly(control, ALREADY_PRIMARY);
-      // It waits for writes that are under way, and a failover would wait behind it.
-      await control.apart(async (connection) => {
-        await ask({ ...control, connection }, "SET SESSION lock_wait_timeout = 1");
-        await ask({ ...control, connection }, "SET GLOBAL super_read_only = 1");
-      });
+      await refuseAdministrators(control);
     }),
 };
 
@@ -79,9 +78,12 @@ const NEXT_START: Seldom = {
     }),
 };
 
+const SYNC = syncConditions(MYSQL_SEMI_SYNC, hasApplied);
+
 export const MYSQL_CONDITIONS: Table = {
-  often: [REFUSES_ADMINISTRATORS],
+  often: [REFUSES_ADMINISTRATORS, ...SYNC.often],
   seldom: [
+    ...SYNC.seldom,
     NEXT_START,
     setting("persisted_globals_load", "1", ["G6"], atRestart("persisted_globals_load")),
     ...DURABLE_LOG,

@@ -1,6 +1,5 @@
-/** What MySQL 8.0 and 8.4 do otherwise than MariaDB. What is missing here is refused. */
+/** What MySQL 8.0 and 8.4 do otherwise than MariaDB. */
 import type { Engine } from "../engine.ts";
-import { Refusal } from "../refusal.ts";
 import type { Dialect } from "../binlog/dialect.ts";
 import { rebuild } from "../binlog/rebuild/rebuild.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
@@ -8,14 +7,15 @@ import { checkServer } from "../binlog/check.ts";
 import { MYSQL_CHECKS } from "./check.ts";
 import { CLONE_PLUGIN } from "./clone.ts";
 import { MYSQL_CONDITIONS } from "./conditions.ts";
-import { logStatusSql } from "./encryption.ts";
+import { logStatusSql } from "./log-end.ts";
 import { MYSQL_GTIDS } from "./errant.ts";
 import { countOf, type GtidSet, parseGtidSet, union } from "./gtid.ts";
 import { heldBefore, walkBinlog } from "./binlog.ts";
 import { MysqlLogReader } from "./log-reader.ts";
 import { MYSQLD } from "./start.ts";
+import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
 import { RECEIVING } from "./relay-log.ts";
-import { endAllSessions } from "./stop.ts";
+import { endAllSessions, endCommits } from "./stop.ts";
 import { adopt, follow, promote, equipPrimary } from "./replication.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { binlogEngine } from "../binlog/driver.ts";
@@ -27,12 +27,13 @@ export function mysqlEngine(options: BinlogOptions): Engine {
 export const MYSQL: Dialect = {
   engine: "mysql",
   program: MYSQLD,
-  columns:
-    "@@global.log_bin AND @@global.log_replica_updates AS logs_all, 0 AS is_sync, @@global.super_read_only AS super_read_only",
+  columns: "@@global.log_bin AND @@global.log_replica_updates AS logs_all, @@global.super_read_only AS super_read_only",
   conditions: MYSQL_CONDITIONS,
   logStatus: logStatusSql,
-  committing:
-    "SELECT id AS id FROM information_schema.processlist WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')",
+  // Those behind one that waits for a replica are in this state too.
+  committing: `SELECT id AS id FROM information_schema.processlist
+    WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')
+      AND NOT EXISTS (SELECT * FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%')`,
   logReader: () => new MysqlLogReader(),
   walk: (dataDirectory) => async (file, onTransaction, from) => {
     const { before, beginsAt } = await walkBinlog(file, { purged: purgedOf(dataDirectory), onTransaction, from });
@@ -46,10 +47,8 @@ export const MYSQL: Dialect = {
   promote,
   afterPromotion: (_, connection, ms) => equipPrimary((sql) => connection.ask(sql, ms)),
   beforeStop: endAllSessions,
-  applySyncSet: async (_, { k }) => {
-    if (k > 0)
-      throw new Refusal("not-supported", "commits of MySQL cannot wait for replicas yet: `set durability async`");
-  },
+  endCommits,
+  semiSync: MYSQL_SEMI_SYNC,
   rebuild: (control) => rebuild(control, CLONE_PLUGIN),
   check: (options, targets) => checkServer(options, targets, { dialect: MYSQL, own: MYSQL_CHECKS }),
 };

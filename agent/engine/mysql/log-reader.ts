@@ -2,12 +2,13 @@
 import type { Answers, DeadServer, LogReader, LogView } from "../binlog/probe/log-reader.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
 import { textOf } from "../binlog/connection/connection.ts";
-import { countOf, errantOf, type GtidSet, NONE, parseGtidSet, positionOf, type Reign, union } from "./gtid.ts";
+import { countOf, errantOf, type GtidSet, NONE, parseGtidSet, positionOf, type Reign, union, without } from "./gtid.ts";
+import { COMMITTING_COLUMNS, committingIn } from "./semi-sync.ts";
 import { walkBinlog } from "./binlog.ts";
-import { notedEnd } from "./encryption.ts";
+import { notedEnd } from "./log-end.ts";
 
 export class MysqlLogReader implements LogReader {
-  readonly columns = "@@global.gtid_executed AS executed, @@global.gtid_purged AS purged";
+  readonly columns = `${COMMITTING_COLUMNS}, @@global.gtid_executed AS executed, @@global.gtid_purged AS purged`;
   readonly newest = new NewestFile<GtidSet>(async (file, since, onTransaction) => {
     const from = since && { at: since.wholeTo, after: countOf(since.held) };
     const end = await walkBinlog(file, { purged: this.#purged, from, onTransaction });
@@ -19,11 +20,12 @@ export class MysqlLogReader implements LogReader {
   async look({ facts, isReadOnly, replica, systemId, ask }: Answers): Promise<LogView> {
     this.#purged = parseGtidSet(textOf(facts["purged"]));
     const executed = parseGtidSet(textOf(facts["executed"]));
-    const errant = await this.#errant(executed, { systemId, ask });
+    const logged = isReadOnly ? executed : union(executed, committingIn(facts));
+    const errant = await this.#errant(logged, { systemId, ask });
     const received = isReadOnly && replica ? parseGtidSet(textOf(replica["Retrieved_Gtid_Set"])) : NONE;
     return {
-      position: positionOf({ systemId, held: union(executed, received), errant }),
-      applied: countOf(executed) - countOf(errant),
+      position: positionOf({ systemId, held: union(logged, received), errant }),
+      applied: countOf(without(executed, errant)),
       start: countOf(this.#purged),
       troubles: [],
     };

@@ -3,7 +3,7 @@
  */
 import { basename } from "node:path";
 import { Refusal } from "../refusal.ts";
-import { isServerRefusal, quoted, textOf } from "../binlog/connection/connection.ts";
+import { isServerRefusal, quoted, type Row, textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../binlog/control.ts";
 import { stopIfDelayed } from "../binlog/replication/delay.ts";
 import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
@@ -51,6 +51,10 @@ async function until(
     if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
     await untilNextLook(control, "what was received to be applied");
   }
+}
+
+export async function hasApplied(control: Control, replica: Row | undefined): Promise<boolean> {
+  return without(parseGtidSet(textOf(replica?.["Retrieved_Gtid_Set"])), await executedOf(control)).size === 0;
 }
 
 export async function executedOf(control: Control): Promise<GtidSet> {

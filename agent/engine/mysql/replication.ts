@@ -12,7 +12,11 @@ import { restoreDelay } from "../binlog/replication/delay.ts";
 import { credentialsFor, type Login } from "../binlog/replication/login.ts";
 import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
 import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
-import { updateMetadata } from "../binlog/server/metadata.ts";
+import { setVariables } from "../binlog/replication/semi-sync.ts";
+import { followerIdOf } from "../binlog/replication/server-id.ts";
+import { waitForReplicas } from "../binlog/replication/sync.ts";
+import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
+import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
 import { AT_EACH_START } from "./start.ts";
 import { applyAtOnce, applyReceived } from "./relay-log.ts";
@@ -34,6 +38,7 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   // MySQL has the same words, but for their beginning.
   const tls = tlsClause(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
   await ask(control, "STOP REPLICA");
+  await setAcknowledging(control, login.user !== replicationUser);
   await ask(
     control,
     `CHANGE REPLICATION SOURCE TO SOURCE_HOST = ${quoted(upstream.host)}, SOURCE_PORT = ${upstream.port},
@@ -48,6 +53,16 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   await startReadOnly((sql) => ask(control, sql));
 }
 
+/** A primary counts acknowledgements by server id, and packages give every server the same. */
+async function setAcknowledging(control: Control, acknowledges: boolean): Promise<void> {
+  const [row] = await ask(control, "SELECT @@global.server_id AS value");
+  await ask(control, `SET GLOBAL server_id = ${followerIdOf(Number(row?.["value"]), control.options.applicationName)}`);
+  if (acknowledges) await MYSQL_SEMI_SYNC.install(control);
+  // What it acknowledges must outlive a crash of its host.
+  await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : "DEFAULT"}`);
+  await setVariables((sql) => ask(control, sql), { slave_enabled: acknowledges ? "1" : "0" });
+}
+
 /**
  * Opens a replica with a transaction under the marker of `timeline`. It writes down what there is and who reigns, so that each server can tell
  * what somebody writes elsewhere. Fails as the promotion of a MariaDB server does.
@@ -56,6 +71,7 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
 export async function promote(control: Control, { timeline, mayOpen, connect }: Opening): Promise<void> {
   await mustBeReadOnly(control, ALREADY_PRIMARY);
   await stopReceiving(control);
+  const { awaited } = readMetadata(control.options.dataDirectory);
   const opener = connect();
   try {
     // A lock of a reader's can hold up what is still to be applied.
@@ -65,10 +81,14 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     assertNotCancelled(control);
     await ask(control, "STOP REPLICA");
     await beginReign(control, opener, timeline);
+    if (awaited > 0)
+      await waitForReplicas((sql) => opener.ask(sql, control.deadline.remainingMs), MYSQL_SEMI_SYNC, awaited);
     assertNotCancelled(control);
     await opener.ask("SET GLOBAL read_only = 0", control.deadline.remainingMs);
   } catch (error) {
     await ask(control, "SET GLOBAL super_read_only = 1").catch(() => {});
+    // What the replica applies would wait for acknowledgements.
+    if (awaited > 0) await setVariables((sql) => ask(control, sql), { enabled: "0" }).catch(() => {});
     throw error;
   } finally {
     opener.discard();

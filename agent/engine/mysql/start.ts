@@ -29,6 +29,12 @@ export const START_SETTINGS: Readonly<Record<string, string>> = {
   "plugin-load-add": "mysql_clone.so",
 };
 
+/**
+ * Off at each start, under the names of both pairs of plugins: what a replica applies would wait for replicas of its own, and
+ * it acknowledges only when it is told to.
+ */
+const SEMI_SYNC = ["source", "replica", "master", "slave"].map((side) => `rpl_semi_sync_${side}_enabled`);
+
 // The variables that `SET PERSIST` has written to the data directory. They outweigh option files and the command line, so one of them can
 // make a server start writable.
 
@@ -71,7 +77,7 @@ function plain(value: string): string {
 
 /** The server persists a variable under its former name too. */
 function contradicts({ name, value }: { name: string; value: string }): boolean {
-  const wanted = START_SETTINGS[name.replace("slave", "replica").replaceAll("_", "-")];
+  const wanted = SEMI_SYNC.includes(name) ? "0" : START_SETTINGS[name.replace("slave", "replica").replaceAll("_", "-")];
   return wanted !== undefined && plain(wanted) !== plain(value);
 }
 
@@ -95,4 +101,8 @@ export function correctPersisted(dataDirectory: string): void {
   if (contrary.length > 0) writeDurably(join(dataDirectory, FILE), JSON.stringify(file));
 }
 
-export const MYSQLD: Program = { name: "mysqld", args: argumentsOf(START_SETTINGS), beforeStart: correctPersisted };
+export const MYSQLD: Program = {
+  name: "mysqld",
+  args: [...argumentsOf(START_SETTINGS), ...SEMI_SYNC.map((name) => `--loose-${name.replaceAll("_", "-")}=0`)],
+  beforeStart: correctPersisted,
+};

@@ -1,20 +1,61 @@
+/** What is done before a MySQL server gets its signal. */
 import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../os/deadline.ts";
-import type { ServerConnection } from "../binlog/connection/connection.ts";
-import { noteEnd } from "./encryption.ts";
+import type { Ask } from "../binlog/conditions/table.ts";
+import { isEnabled, type ServerConnection, textOf } from "../binlog/connection/connection.ts";
+import { endSession } from "../binlog/server/sessions.ts";
+import { noteEnd } from "./log-end.ts";
 
 const POLL_EVERY_MS = 5;
 /** So long the server needs to notice the end of the last session. */
 const LAST_SESSION_MS = 20;
 
+/** How long replicas get to receive the rest of a log that could be fetched afterwards. */
+const SENDING_MS = 100;
+
+const SETTINGS_SQL = `SELECT @@global.read_only AS read_only, @@version AS version,
+  @@global.binlog_encryption AS is_encrypted, @@global.innodb_fast_shutdown AS fast_shutdown`;
+const RUNNING_SQL = `SELECT id AS id FROM information_schema.processlist
+  WHERE user <> 'system user' AND command IN ('Query', 'Execute') AND id <> CONNECTION_ID()`;
+const SENDING_SQL = `SELECT 1 FROM information_schema.processlist
+  WHERE command LIKE 'Binlog Dump%' AND state NOT LIKE '%has sent all%'`;
+
+/**
+ * A server that shuts down stops waiting for replicas, and tells its clients success. So commits end first, while replicas
+ * still stream and acknowledge them.
+ *
+ * A primary that was prepared for a switch leaves its tables to the next start. Its shutdown would then only wait, for a
+ * second or more, until its threads wake up.
+ */
+export async function endCommits(
+  connection: ServerConnection,
+  ms: number,
+  dataDirectory: string,
+): Promise<{ isDone: boolean }> {
+  const deadline = new Deadline(ms);
+  const say: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
+  const [settings = {}] = await say(SETTINGS_SQL);
+  for (const { id } of await say(RUNNING_SQL)) await endSession({ connection }, Number(id), deadline.remainingMs);
+  // It waits for the commits that are under way.
+  await say("SET GLOBAL super_read_only = 1");
+  if (isEnabled(settings["read_only"])) return { isDone: false };
+  const [version, isEncrypted] = [textOf(settings["version"]), isEnabled(settings["is_encrypted"])];
+  const isNoted = await noteEnd(say, { dataDirectory, version, isEncrypted });
+  // Nobody can fetch afterwards what replicas lack of an encrypted log.
+  const patience = new Deadline(isEncrypted ? deadline.remainingMs / 2 : SENDING_MS);
+  while (!patience.isOver && (await say(SENDING_SQL)).length > 0) await pause(POLL_EVERY_MS);
+  if (!isNoted || Number(settings["fast_shutdown"]) !== 2) return { isDone: false };
+  // Tables of other storage engines would count as crashed.
+  await say("FLUSH LOCAL TABLES");
+  return { isDone: true };
+}
+
 /**
  * Ends all sessions, those of replicas and of the event scheduler included, and lets no new ones in. A server that is stopped while there is
  * one waits two seconds for it, and up to ten with replicas.
  */
-export async function endAllSessions(connection: ServerConnection, ms: number, dataDirectory: string): Promise<void> {
+export async function endAllSessions(connection: ServerConnection, ms: number): Promise<void> {
   const deadline = new Deadline(ms);
-  // Without it the stop does not count as one in good order.
-  await noteEnd(connection, ms / 2, dataDirectory).catch(() => {});
   const say = (sql: string) => connection.ask(sql, deadline.remainingMs);
   await say("SET GLOBAL offline_mode = ON");
   // Refused where the scheduler is disabled.

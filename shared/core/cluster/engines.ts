@@ -9,6 +9,16 @@ export function factsOfEngine(state: Pick<ClusterState, "live">, member: MemberN
   return ENGINES[engineOf(state, member)];
 }
 
+/** The first protocol version whose agents let commits of MySQL wait. */
+const MYSQL_WAITS_SINCE = 3;
+
+/** For how many replicas a commit on this member can wait. */
+export function maxAcknowledgementsOf(state: Pick<ClusterState, "live">, member: MemberName): number {
+  const protocol = state.live.hosts[member]?.poll.protocol ?? MYSQL_WAITS_SINCE;
+  const isTooOld = engineOf(state, member) === "mysql" && protocol < MYSQL_WAITS_SINCE;
+  return isTooOld ? 0 : factsOfEngine(state, member).maxAcknowledgements;
+}
+
 /** A member that has not reported its server has the same as the others. */
 export function engineOf({ live }: Pick<ClusterState, "live">, member: MemberName): EngineName {
   const polls = [live.hosts[member], ...Object.values(live.hosts)].map((host) => host?.poll);

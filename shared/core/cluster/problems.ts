@@ -44,8 +44,10 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     restorationProblem(state),
     successionProblem(state),
     durability,
-    // A commit that waits for replicas says nothing about the disk.
-    ...ofPrimary.filter(({ code }) => code !== "commit-stalled" || durability?.code !== "commits-wait"),
+    // A commit that waits for replicas says nothing about the disk, and is told once.
+    ...ofPrimary.filter(
+      ({ code }) => !["commit-stalled", "commits-wait"].includes(code) || durability?.code !== "commits-wait",
+    ),
     ...refused,
     ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
     ...connectorProblems(state),

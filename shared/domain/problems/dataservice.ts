@@ -60,7 +60,7 @@ export const BOOTSTRAP_PROBLEMS = {
   ),
   "not-synchronous": bootstrap(
     () =>
-      "a commit of MariaDB can wait for one replica only, and of MySQL for none: delete the dataservice, and create it again: on MariaDB with `--sync 1`, on MySQL without `--sync`",
+      "a commit of MariaDB can wait for one replica only: delete the dataservice, and create it again with `--sync 1`. On MySQL, upgrade the agents that are older than 0.3.0",
     "MariaDB and MySQL.",
   ),
 };

@@ -58,10 +58,21 @@ test("on MariaDB a commit can wait for one replica, and more are refused", () =>
   expect(set(cluster, ONE).answer).toMatchObject({ kind: "accepted" });
 });
 
-test("on MySQL a commit can wait for nobody", () => {
+test("on MySQL a commit can wait for several replicas, once no agent is too old for that", () => {
   const cluster = running();
-  poll(cluster, "db1", { server: { engine: "mysql" } });
-  expect(refusalOf(set(cluster, ONE))).toBe("not-supported");
+  const two = { ...ONE, k: 2 };
+  for (const host of ["db1", ...REPLICAS]) {
+    const known = cluster.state.live.hosts[host]!;
+    known.poll = {
+      ...known.poll,
+      protocol: host === "db3" ? 2 : 3,
+      server: { ...known.poll.server!, engine: "mysql" },
+    };
+  }
+  expect(refusalOf(set(cluster, two))).toBe("not-supported");
+  const old = cluster.state.live.hosts["db3"]!;
+  old.poll = { ...old.poll, protocol: 3 };
+  expect(set(cluster, two).answer).toMatchObject({ kind: "accepted" });
 });
 
 /** db1 was told a set, and its server does not use it yet. */

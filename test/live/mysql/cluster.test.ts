@@ -1,4 +1,4 @@
-/** A MySQL cluster is switched and restarted while applications write through the connector. */
+/** A MySQL cluster is switched, restarted and made synchronous while applications write through the connector. */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { WritingClients } from "../../../harness/clients.ts";
 import { HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
@@ -37,6 +37,12 @@ async function untilWritten(): Promise<void> {
   );
 }
 
+async function expectNothingLost(): Promise<void> {
+  const acks = [...clients.perWrite.acks, ...clients.kept.acks];
+  const present = await clients.present();
+  expect(acks.filter(({ n }) => !present.has(n))).toEqual([]);
+}
+
 // Spec: RESTART-2, SWITCH-4
 test("all servers are restarted, one after the other, right after a switch under load", async () => {
   await untilWritten();
@@ -44,7 +50,21 @@ test("all servers are restarted, one after the other, right after a switch under
   expect(await cluster.rex(["restart", "--rolling"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   await untilWritten();
-  const acks = [...clients.perWrite.acks, ...clients.kept.acks];
-  const present = await clients.present();
-  expect(acks.filter(({ n }) => !present.has(n))).toEqual([]);
+  await expectNothingLost();
+});
+
+// Spec: SYNC-1, SYNC-5, SYNC-8
+test("with `sync 2` a switch and the loss of the primary's host lose nothing, and `degrade` lets writers continue", async () => {
+  expect(await cluster.rex(["set", "durability", "sync", "2", "degrade"])).toMatchObject({ status: 0 });
+  await untilWritten();
+  const { primary: before } = await cluster.untilSettled();
+  const next = before === "db3" ? "db1" : "db3";
+  expect(await cluster.rex(["switch", "to", next])).toMatchObject({ status: 0 });
+  await cluster.untilOnline();
+  await untilWritten();
+  const { epoch } = await cluster.untilSettled();
+  await cluster.host(next).crash();
+  await cluster.untilPrimary({ afterEpoch: epoch });
+  await untilWritten();
+  await expectNothingLost();
 });

@@ -1,21 +1,33 @@
-/** What a MariaDB primary says about its semi-synchronous replication. */
+/** What a primary says about its semi-synchronous replication. */
 import { setTimeout as pause } from "node:timers/promises";
 import { followerIdOf } from "../replication/server-id.ts";
-import { textOf } from "../connection/connection.ts";
+import { type Row, textOf } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
+import { readStatus, readVariables, type SemiSync } from "../replication/semi-sync.ts";
 import type { Ask, Look } from "./table.ts";
-
-const PREFIX = "Rpl_semi_sync_master_";
-const NAMES = ["status", "clients", "wait_sessions", "yes_tx", "no_tx"].map((name) => `'${PREFIX}${name}'`);
 
 /** The stream of a member that connects again is counted twice for a moment. */
 const CONFIRM = { times: 3, everyMs: 700 };
 
-export async function semiSyncStatus(ask: Ask): Promise<NonNullable<Look["semiSync"]>> {
-  const rows = await ask(`SHOW GLOBAL STATUS WHERE variable_name IN (${NAMES.join()})`);
-  return Object.fromEntries(
-    rows.map((row) => [textOf(row["Variable_name"]).slice(PREFIX.length), textOf(row["Value"])]),
-  );
+/** The variables are read only where the agent has had the server wait, and the status only where it does. */
+export async function lookAtSemiSync(
+  ask: Ask,
+  { isSet, isReadOnly }: { isSet: boolean; isReadOnly: boolean },
+): Promise<Pick<Look, "syncVariables" | "semiSync">> {
+  const syncVariables = isSet ? await readVariables(ask) : {};
+  const isWaiting = !isReadOnly && syncVariables.enabled?.value === "1";
+  return { syncVariables, semiSync: isWaiting ? await readStatus(ask) : null };
+}
+
+/** For how long fewer replicas have offered acknowledgements than a commit needs. */
+export class TooFew {
+  #sinceMs: number | null = null;
+
+  after({ syncVariables, semiSync }: Pick<Look, "syncVariables" | "semiSync">): number {
+    const k = Number(syncVariables.wait_for_slave_count?.value ?? 1);
+    this.#sinceMs = Number(semiSync?.["clients"]) < k ? (this.#sinceMs ?? performance.now()) : null;
+    return this.#sinceMs === null ? 0 : performance.now() - this.#sinceMs;
+  }
 }
 
 /** Counts the commits that have ended without an acknowledgement, until a later one is acknowledged. */
@@ -49,22 +61,24 @@ export class Unacknowledged {
  * its agent sets at run time: a copy from a backup may have the first, and not the second.
  * Spec: SYNC-1
  */
-export async function strangersOf(ask: Ask, replicationUser: string): Promise<string[] | null> {
+export async function strangersOf(ask: Ask, replicationUser: string, { replicas }: SemiSync): Promise<string[] | null> {
   for (let time = 1; ; time += 1) {
-    const hosts = await ask("SHOW SLAVE HOSTS");
+    const hosts = await ask(replicas);
     const [row] = await ask(
-      `SELECT COUNT(DISTINCT user) AS accounts,
-         (SELECT variable_value FROM information_schema.global_status WHERE variable_name = '${PREFIX}clients') AS clients
-       FROM information_schema.processlist WHERE command = 'Binlog Dump' AND ${isAcknowledgerSql("user", replicationUser)}`,
+      `SELECT COUNT(DISTINCT user) AS accounts FROM information_schema.processlist
+       WHERE command LIKE 'Binlog Dump%' AND ${isAcknowledgerSql("user", replicationUser)}`,
     );
-    const others = hosts.filter((host) => !isOfMember(Number(host["Server_id"])));
-    if (Number(row?.["clients"]) <= Math.min(Number(row?.["accounts"]), hosts.length - others.length)) return null;
+    const clients = Number((await readStatus(ask))["clients"] ?? 0);
+    const others = hosts.filter((host) => !isOfMember(serverIdOf(host)));
+    if (clients <= Math.min(Number(row?.["accounts"]), hosts.length - others.length)) return null;
     if (time === CONFIRM.times)
-      return others.map(
-        (host) => `${textOf(host["Host"])}:${String(host["Port"])} with server_id ${String(host["Server_id"])}`,
-      );
+      return others.map((host) => `${textOf(host["Host"])}:${String(host["Port"])} with server_id ${serverIdOf(host)}`);
     await pause(CONFIRM.everyMs);
   }
+}
+
+function serverIdOf(host: Row): number {
+  return Number(host["Server_id"] ?? host["Server_Id"]);
 }
 
 function isOfMember(serverId: number): boolean {

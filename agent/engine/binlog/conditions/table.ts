@@ -4,6 +4,7 @@ import type { Condition, ConditionTable } from "../../conditions.ts";
 import { hasValue, type Row, textOf } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import type { BinlogOptions } from "../options.ts";
+import type { Status, Variables } from "../replication/semi-sync.ts";
 
 export type Ask = (sql: string) => Promise<Row[]>;
 
@@ -11,8 +12,12 @@ export type Ask = (sql: string) => Promise<Row[]>;
 export interface Look {
   /** The columns of `Dialect.columns`. */
   settings: Row;
-  /** The status variables `Rpl_semi_sync_master_*` without that prefix; null unless commits are set to wait. */
-  semiSync: Readonly<Record<string, string>> | null;
+  /** Empty unless the dataservice is synchronous. */
+  syncVariables: Variables;
+  /** Null unless commits are set to wait. */
+  semiSync: Status | null;
+  /** For how long fewer replicas have acknowledged than a commit needs. */
+  tooFewMs: number;
   /** How many commits have ended without an acknowledgement, and are not known to be on a replica yet. */
   unacknowledged: number;
 }
@@ -21,6 +26,7 @@ export interface Look {
 export interface Survey {
   /** The global variables of `Table.variables`. */
   settings: Row;
+  syncVariables: Variables;
   /** The state of its replication; undefined if it has no upstream. */
   replica: Row | undefined;
   /** `binlog_do_db` and `binlog_ignore_db`. */
@@ -71,7 +77,7 @@ export function atRestart(name: string): string {
   return `Remove ${name} from the server's option files, and restart it.`;
 }
 
-export const COMMON_VARIABLES = ["sync_binlog", "innodb_flush_log_at_trx_commit", "binlog_format"];
+export const COMMON_VARIABLES = ["sync_binlog", "innodb_flush_log_at_trx_commit", "binlog_format", "sync_relay_log"];
 
 /** After a crash of the host, tables and binary log could differ, or lack what the server has acknowledged. */
 export const DURABLE_LOG = [

@@ -9,7 +9,8 @@ import type { Probe } from "../probe/probe.ts";
 import { replicaStatus } from "../replication/status.ts";
 import { readMetadata } from "../server/metadata.ts";
 import { type Ask, type Look, type Means, type Survey, NO_FILTERS } from "./table.ts";
-import { semiSyncStatus, strangersOf } from "./semi-sync.ts";
+import { lookAtSemiSync, strangersOf } from "./semi-sync.ts";
+import { readVariables } from "../replication/semi-sync.ts";
 import { isEnabled, textOf } from "../connection/connection.ts";
 
 interface Watching {
@@ -37,18 +38,19 @@ export function watchConditions(watching: Watching): Conditions<Look, Survey, Me
 async function readChanging(
   ask: Ask,
   { dialect, options, look }: { dialect: Dialect; options: BinlogOptions; look: Look | null },
-): Promise<Pick<Survey, "settings" | "strangers" | "options">> {
+): Promise<Pick<Survey, "settings" | "syncVariables" | "strangers" | "options">> {
   const settings = await readSettings(ask, dialect);
-  const strangers = look?.semiSync ? await strangersOf(ask, options.replicationUser) : null;
-  return { settings, strangers, options };
+  const strangers = look?.semiSync ? await strangersOf(ask, options.replicationUser, dialect.semiSync) : null;
+  const syncVariables = readMetadata(options.dataDirectory).awaited > 0 ? await readVariables(ask) : {};
+  return { settings, syncVariables, strangers, options };
 }
 
 /** The rows as lines of `rex agent --check`. Rejects with the server's error. */
 export async function checkConditions(ask: Ask, dialect: Dialect, options: BinlogOptions): Promise<EngineCheck[]> {
   const [settings = {}] = await ask(`SELECT @@global.read_only AS read_only, ${dialect.columns}`);
   const isReadOnly = isEnabled(settings["read_only"]);
-  const semiSync = !isReadOnly && isEnabled(settings["is_sync"]) ? await semiSyncStatus(ask) : null;
-  const look = { settings, semiSync, unacknowledged: 0 };
+  const isSet = readMetadata(options.dataDirectory).awaited > 0;
+  const look = { settings, ...(await lookAtSemiSync(ask, { isSet, isReadOnly })), unacknowledged: 0, tooFewMs: 0 };
   const survey = {
     ...(await readFixed(ask, dialect, options)),
     ...(await readChanging(ask, { dialect, options, look })),

@@ -284,6 +284,8 @@ const MYSQL = {
   transaction_isolation: "'REPEATABLE-READ'",
   transaction_read_only: 0,
   max_execution_time: 0,
+  // The hash of a password is copied as text.
+  print_identified_with_as_hex: 1,
 };
 
 function assignments(settings: Readonly<Record<string, string | number>>): string {

@@ -10,7 +10,7 @@ import { serverProcesses } from "../../../os/processes.ts";
 import { isLogClosed, LogStart, stateOfLog } from "../log/files.ts";
 import type { Place } from "../log/newest-file.ts";
 import type { Look } from "../conditions/table.ts";
-import { semiSyncStatus, Unacknowledged } from "../conditions/semi-sync.ts";
+import { lookAtSemiSync, TooFew, Unacknowledged } from "../conditions/semi-sync.ts";
 import type { AcceptWatch } from "../../watches.ts";
 import { watchListener, CommitWatch, StoppedApplier } from "./watches.ts";
 import {
@@ -75,6 +75,7 @@ export class Probe {
   readonly #commits = new CommitWatch();
   readonly #accepts: AcceptWatch;
   readonly #applier = new StoppedApplier();
+  readonly #tooFew = new TooFew();
   readonly unacknowledged = new Unacknowledged();
   /** What the last probe read for the conditions; null if a task ran meanwhile. */
   look: Look | null = null;
@@ -219,11 +220,15 @@ export class Probe {
     const isReadOnly = isEnabled(facts["read_only"]);
     if (isReadOnly) this.#events.forget();
     const events = isReadOnly ? [] : await this.#events.look((sql) => this.#connection.ask(sql));
-    const semiSync = isReadOnly || !isEnabled(facts["is_sync"]) ? null : await semiSyncStatus((sql) => this.ask(sql));
+    // An operator's own semi-synchronous replication is no promise of the dataservice.
+    const isSet = this.acknowledgesAlone || readMetadata(dataDirectory).awaited > 0;
+    const sync = await lookAtSemiSync((sql) => this.ask(sql), { isSet, isReadOnly });
+    const { semiSync } = sync;
+    const tooFewMs = this.#tooFew.after(sync);
     this.waiting = Number(semiSync?.["wait_sessions"]) > 0 ? await this.#streams() : null;
     const unacknowledged = this.unacknowledged.after(semiSync);
     const isAtRest = this.#options.isAtRestSince(beganMs);
-    this.look = isAtRest ? { settings: facts, semiSync, unacknowledged } : null;
+    this.look = isAtRest ? { settings: facts, ...sync, unacknowledged, tooFewMs } : null;
     this.replica = slave;
     const relayIndex = relayIndexOf(facts["relay_index"], slave, dataDirectory);
     const logIndex = facts["log_index"] ? resolve(dataDirectory, textOf(facts["log_index"])) : null;
@@ -248,9 +253,7 @@ export class Probe {
     const logsAll = isEnabled(facts["logs_all"]);
     this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
     if (this.#hasLogStopped && isReadOnly) updateMetadata(dataDirectory, { hasLogGap: true });
-    const isUnguarded = this.#hasLogStopped && !isReadOnly && isEnabled(facts["is_sync"]);
-    // An operator's own semi-synchronous replication is no promise of the dataservice.
-    this.acknowledgesAlone = isUnguarded && (this.acknowledgesAlone || readMetadata(dataDirectory).awaited > 0);
+    this.acknowledgesAlone = this.#hasLogStopped && semiSync !== null;
     const isUnsteered = isReadOnly && connections.named.some(isRunning);
     const position = systemId !== null && logsAll && !this.#hasLogStopped && !isUnsteered ? log.position : null;
     missing.push(...namedTroubles(connections, this.#options.member));
@@ -321,7 +324,7 @@ export class Probe {
 
   async #streams(): Promise<{ streams: string }> {
     const streams = await this.#connection.ask(
-      "SELECT id AS id FROM information_schema.processlist WHERE command = 'Binlog Dump' ORDER BY id",
+      "SELECT id AS id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%' ORDER BY id",
     );
     return { streams: streams.map(({ id }) => String(id)).join() };
   }

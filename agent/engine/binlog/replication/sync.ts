@@ -1,112 +1,127 @@
 /**
- * Synchronous replication: commits that wait for a replica, by MariaDB's semi-synchronous replication.
- *
- * The server takes one acknowledgement, from whichever replica is first, so `k` is 1 at most. `acknowledgers.ts` says
- * who may acknowledge.
- *
- * A commit waits for as long as it takes, and others can read it meanwhile (AFTER_COMMIT). With AFTER_SYNC they could
- * not, but commits that wait would then lock the binary log. If their acknowledgement was lost with a replica's stream,
- * nothing more could be written that the replica would acknowledge, and they would wait for ever.
+ * Synchronous replication: commits that wait for replicas, by the server's semi-synchronous replication. The server takes
+ * acknowledgements from whichever replicas are first; `acknowledgers.ts` says who may give them. A commit waits for as
+ * long as it takes.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal } from "../../refusal.ts";
-import { type ServerConnection, textOf } from "../connection/connection.ts";
-import { type Control, isReadOnly, untilNextLook } from "../control.ts";
-import { updateMetadata } from "../server/metadata.ts";
-import { type Accounts, admit, dismissOthers, streamsOf } from "./acknowledgers.ts";
+import type { Ask } from "../conditions/table.ts";
+import { isEnabled, type ServerConnection } from "../connection/connection.ts";
+import { ask, type Control, isReadOnly, untilNextLook } from "../control.ts";
+import { readMetadata, updateMetadata } from "../server/metadata.ts";
+import { type Accounts, admit, admitted, dismissOthers, endStreams, namesOf, streamsOf } from "./acknowledgers.ts";
+import { readStatus, readVariables, type SemiSync, setVariables, waitingFor } from "./semi-sync.ts";
 
 /** How long the replicas get to offer acknowledgements, before commits wait for them. */
 const OFFER_MS = 5_000;
 const OFFER_POLL_MS = 50;
 const WAKE_MS = 30_000;
-/** Ten years, in ms: after that time the server would continue without a replica. */
-export const ENDLESS_MS = 315_360_000_000;
+/** How long commits that are under way get to end. Other tasks wait meanwhile. */
+const COMMITS_MS = 1_000;
 
-export interface Syncing extends Control {
+export interface Syncing extends Accounts {
   /** Whether a newer set has been requested. */
   isSuperseded: () => boolean;
 }
 
 /**
- * Has commits wait for one of the members of `set`, or for nobody. A read-only server begins with that when it is opened.
- * Fails with `not-supported`, `superseded`, `foreign-acknowledger`, `not-in-time`.
+ * Has commits wait for `k` of the members of `set`, or for nobody. A read-only server begins with that when it is opened.
+ * Fails with `not-supported`, `superseded`, `commits-wait`, `foreign-acknowledger`, `not-in-time`.
  * Spec: SYNC-3
  */
 export async function applySyncSet(context: Syncing, { k, members }: SyncSet): Promise<void> {
-  if (k > 1) throw new Refusal("not-supported", "MariaDB waits for one replica only: `set durability sync 1`");
-  const { connection, deadline } = context;
-  const accounts = accountsFor(context);
-  updateMetadata(context.options.dataDirectory, { awaited: k });
+  const { semiSync, options } = context;
+  if (k > 1 && semiSync.haveCommitsEnded === null)
+    throw new Refusal("not-supported", "MariaDB waits for one replica only: `set durability sync 1`");
+  const say: Ask = (sql) => ask(context, sql);
+  updateMetadata(options.dataDirectory, { awaited: k });
   const isReplica = await isReadOnly(context);
-  if (k === 0 || isReplica) await stopWaiting(context);
+  // A primary thereby acknowledges what waits: nothing is promised then. A replica must never wait. Spec: SYNC-9
+  if (k === 0 || isReplica) await setVariables(say, { enabled: "0" });
   if (k === 0) return;
-  await admit(accounts, members);
-  if (!isReplica && !(await isWaiting(context))) {
-    await untilOffered(context);
-    await waitForReplicas(connection, deadline.remainingMs);
+  await install(context);
+  const isCounting = k > 1 && !isReplica;
+  if (isCounting) await refuseNewcomers(context, members);
+  await admit(context, members);
+  if (!isReplica) {
+    if ((await awaitedBy(context)) < k) await untilOffered(context, k);
+    await waitForReplicas(say, semiSync, k);
   }
   goOn(context);
-  await dismissOthers(accounts, members);
-  if (!isReplica) await refuseForeign(context, accounts);
+  await (isCounting ? dismissCounted(context, members) : dismissOthers(context, members));
+  if (!isReplica) await refuseForeign(context);
 }
 
-export function accountsFor({ connection, deadline, options }: Control): Accounts {
-  return { connection, replicationUser: options.replicationUser, ms: () => deadline.remainingMs };
+export async function install(accounts: Accounts): Promise<void> {
+  if (await accounts.semiSync.install(accounts)) await endStreams(accounts, new Set());
 }
 
-/** Every commit from now on waits until a replica has it. */
-export async function waitForReplicas(connection: ServerConnection, ms: number): Promise<void> {
-  const deadline = new Deadline(ms);
-  const settings = [
-    "rpl_semi_sync_master_wait_point = AFTER_COMMIT",
-    `rpl_semi_sync_master_timeout = ${ENDLESS_MS}`,
-    "rpl_semi_sync_master_wait_no_slave = 1",
-    "rpl_semi_sync_master_enabled = 1",
-  ];
-  for (const setting of settings) await connection.ask(`SET GLOBAL ${setting}`, deadline.remainingMs);
+/** Every commit from now on waits until `k` replicas have it. Fails with `not-supported`. */
+export async function waitForReplicas(say: Ask, semiSync: SemiSync, k: number): Promise<void> {
+  const { enabled } = await setVariables(say, waitingFor(k, semiSync));
+  if (!enabled) throw new Refusal("not-supported", "the server has no plugin for semi-synchronous replication");
 }
 
 /**
- * Has the server send something more. A replica that comes back acknowledges nothing that it had before, so a commit
- * would wait for ever if no other follows it.
+ * Has the server send something more. A replica of MariaDB that comes back acknowledges nothing that it had before, so a
+ * commit would wait for ever if no other follows it.
  */
 export async function wakeCommits(connection: ServerConnection): Promise<void> {
-  // It changes nothing, and is logged all the same. A server that was restarted meanwhile is a replica, and must not log it.
-  // One that waits locks its table's name, so each has another.
-  const statement = `IF @@global.read_only = 0 THEN DROP TABLE IF EXISTS interrex.wake_${Date.now()}; END IF`;
-  await connection.ask(`BEGIN NOT ATOMIC ${statement}; END`, WAKE_MS);
+  const { value } = await connection.askOne("SELECT @@global.read_only AS value", WAKE_MS);
+  // A server that was restarted meanwhile is a replica, and must log nothing.
+  if (isEnabled(value) || connection.id === null) return;
+  // It changes nothing, and is logged all the same. One that waits locks its table's name, so each has another.
+  await connection.ask(`DROP TABLE IF EXISTS interrex.wake_${Date.now()}`, WAKE_MS);
 }
 
-/** A primary thereby acknowledges what waits: nothing is promised then. A replica must never wait. Spec: SYNC-9 */
-async function stopWaiting({ connection, deadline }: Syncing): Promise<void> {
-  await connection.ask("SET GLOBAL rpl_semi_sync_master_enabled = 0", deadline.remainingMs);
+// A server that counts to two remembers the first acknowledgement, also after its replica has left the set. With that of a
+// replica that joins later it would confirm a commit that no sync set has `k` times. So while a commit may be waiting
+// since a member left, only the members of that time are admitted.
+
+async function dismissCounted(context: Syncing, members: readonly string[]): Promise<void> {
+  const { dataDirectory } = context.options;
+  const [before, names] = [await admitted(context), namesOf(context, members)];
+  if (before.some((name) => !names.includes(name))) updateMetadata(dataDirectory, { countedWith: before });
+  await dismissOthers(context, members);
+  if (readMetadata(dataDirectory).countedWith !== null) await forgetCounted(context);
 }
 
-async function isWaiting({ connection, deadline }: Syncing): Promise<boolean> {
-  const row = await connection.askOne(
-    "SELECT @@global.rpl_semi_sync_master_enabled AS enabled, @@global.rpl_semi_sync_master_wait_point AS point",
-    deadline.remainingMs,
-  );
-  return Number(row["enabled"]) === 1 && textOf(row["point"]) === "AFTER_COMMIT";
+async function refuseNewcomers(context: Syncing, members: readonly string[]): Promise<void> {
+  const { countedWith } = readMetadata(context.options.dataDirectory);
+  if (countedWith === null || namesOf(context, members).every((name) => countedWith.includes(name))) return;
+  if (!(await forgetCounted(context)))
+    throw new Refusal("commits-wait", "commits wait since a replica has left the sync set: no new one is admitted");
+}
+
+async function forgetCounted(context: Syncing): Promise<boolean> {
+  const haveEnded = (await context.semiSync.haveCommitsEnded?.(context, COMMITS_MS)) === true;
+  if (haveEnded) updateMetadata(context.options.dataDirectory, { countedWith: null });
+  return haveEnded;
+}
+
+/** For how many replicas commits wait. */
+async function awaitedBy(context: Syncing): Promise<number> {
+  const { enabled, wait_point: point, wait_for_slave_count: count } = await readVariables((sql) => ask(context, sql));
+  return enabled?.value === "1" && point?.value === context.semiSync.point ? Number(count?.value ?? 1) : 0;
 }
 
 /** Clients need not wait while replicas change their accounts. Where none comes, commits wait: that is what was asked. */
-async function untilOffered(context: Syncing): Promise<void> {
+async function untilOffered(context: Syncing, k: number): Promise<void> {
   const patience = new Deadline(Math.min(OFFER_MS, context.deadline.remainingMs / 2));
-  while (!patience.isOver && (await clientsOf(context)) === 0) {
+  while (!patience.isOver && (await clientsOf(context)) < k) {
     goOn(context);
     await pause(OFFER_POLL_MS);
   }
 }
 
 /** A replica that is no member, and acknowledges commits all the same, would have them confirmed that no member has. */
-async function refuseForeign(context: Syncing, accounts: Accounts): Promise<void> {
+async function refuseForeign(context: Syncing): Promise<void> {
   const patience = new Deadline(OFFER_MS);
-  while ((await clientsOf(context)) > (await streamsOf(accounts)).length) {
+  while ((await clientsOf(context)) > (await streamsOf(context)).length) {
     if (patience.isOver) {
-      const remedy = "SET GLOBAL rpl_semi_sync_slave_enabled = 0, and restart its replication";
+      const remedy = `SET GLOBAL rpl_semi_sync_${context.semiSync.words.replica}_enabled = 0, and restart its replication`;
       throw new Refusal("foreign-acknowledger", `a replica that is no member acknowledges commits: there ${remedy}`);
     }
     goOn(context);
@@ -115,9 +130,8 @@ async function refuseForeign(context: Syncing, accounts: Accounts): Promise<void
 }
 
 /** How many replicas acknowledge commits. */
-async function clientsOf({ connection, deadline }: Syncing): Promise<number> {
-  const [row] = await connection.ask("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_clients'", deadline.remainingMs);
-  return Number(row?.["Value"] ?? 0);
+async function clientsOf(control: Control): Promise<number> {
+  return Number((await readStatus((sql) => ask(control, sql)))["clients"] ?? 0);
 }
 
 function goOn({ isSuperseded }: Syncing): void {

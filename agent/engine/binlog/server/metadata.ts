@@ -14,6 +14,8 @@ export interface Metadata {
   upstream: Endpoint | null;
   /** How many replicas must have a commit before it is acknowledged, once the server is opened. */
   awaited: number;
+  /** The accounts whose acknowledgements the server may still count, since one of them has left the sync set; else null. */
+  countedWith: string[] | null;
   /** The index files of the binary and the relay log, as the server said. */
   logIndex: string | null;
   relayIndex: string | null;
@@ -23,7 +25,7 @@ export interface Metadata {
   hasLogGap: boolean;
   /** The replica's delay in seconds, from when it was ended for a failover until the server follows again; else 0. */
   endedDelayS: number;
-  /** Where an encrypted binary log ended before the last stop: the identity and size of its file, and all GTIDs. */
+  /** Where the binary log of a MySQL primary ended before the last stop: the identity and size of its file, and all GTIDs. */
   logEnd?: { file: string; bytes: number; gtids: string };
 }
 
@@ -32,6 +34,7 @@ const NOTHING: Metadata = {
   systemId: null,
   upstream: null,
   awaited: 0,
+  countedWith: null,
   logIndex: null,
   relayIndex: null,
   purged: "",

@@ -14,7 +14,7 @@
  */
 import type { Durability } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { factsOfEngine } from "../engines.ts";
+import { factsOfEngine, maxAcknowledgementsOf } from "../engines.ts";
 import { type Answer, noPrimary, refused } from "../responses.ts";
 import { livingPrimary } from "../datasources.ts";
 import type { DurabilityFailure } from "../events.ts";
@@ -55,12 +55,13 @@ export function setDurability(ctx: StepContext, sync: SyncPolicy | null, tellOf:
 }
 
 function whyUnable({ durable, live }: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
+  const unable = Object.keys(durable.members).filter((name) => k > maxAcknowledgementsOf({ live }, name));
+  if (unable.length === 0) return null;
   const { maxAcknowledgements, title } = factsOfEngine({ live }, primary);
-  if (k <= maxAcknowledgements) return null;
   const most =
-    maxAcknowledgements === 0
-      ? "where Interrex does not support synchronous durability: leave it at `async`"
-      : "where a commit can wait for one replica only: `set durability sync 1`";
+    k > maxAcknowledgements
+      ? "where a commit can wait for one replica only: `set durability sync 1`"
+      : `where older agents replicate asynchronously only: upgrade Interrex on ${unable.join(", ")} first`;
   return refused("not-supported", `'${durable.dataservice}' runs ${title}, ${most}`);
 }
 

@@ -5,7 +5,7 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
-import { factsOfEngine, withNames } from "../engines.ts";
+import { maxAcknowledgementsOf, withNames } from "../engines.ts";
 import type { BootstrapObstacle } from "../events.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 
@@ -46,9 +46,7 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   const waiting = namesOf(({ name }) => state.durable.durability === "async" && waitsForNobody(state, name));
   if (waiting.length > 0) return { kind: "blocked", why: "commits-would-wait", members: waiting };
   const { durability, syncPolicy } = state.durable;
-  const unable = namesOf(
-    ({ name }) => durability === "sync" && syncPolicy.k > factsOfEngine(state, name).maxAcknowledgements,
-  );
+  const unable = namesOf(({ name }) => durability === "sync" && syncPolicy.k > maxAcknowledgementsOf(state, name));
   if (unable.length > 0) return { kind: "blocked", why: "not-synchronous", members: unable };
   const first = servers.find(({ name }) => name === primary)?.server;
   if (first?.report.state !== "running") return { kind: "blocked", why: "primary-not-running", members: [primary] };

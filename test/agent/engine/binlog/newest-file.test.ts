@@ -35,7 +35,15 @@ beforeEach(() => {
   // As servers write it with `log_bin = logs/binlog`.
   writeFileSync(join(dataDirectory, "logs", "binlog.index"), "logs/binlog.000002\n");
   const logIndex = join(dataDirectory, "logs", "binlog.index");
-  const kept = { upstream: null, awaited: 0, relayIndex: null, purged: "", hasLogGap: false, endedDelayS: 0 };
+  const kept = {
+    upstream: null,
+    awaited: 0,
+    countedWith: null,
+    relayIndex: null,
+    purged: "",
+    hasLogGap: false,
+    endedDelayS: 0,
+  };
   dead = { ...kept, dataDirectory, logIndex, systemId: "7" };
 });
 afterEach(() => rmSync(dataDirectory, { recursive: true }));

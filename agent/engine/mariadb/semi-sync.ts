@@ -1,0 +1,20 @@
+import type { SemiSync } from "../binlog/replication/semi-sync.ts";
+
+/**
+ * A commit waits for one replica, and others can read it meanwhile. With AFTER_SYNC they could not, but commits that wait
+ * would then lock the binary log. If their acknowledgement was lost with a replica's stream, nothing more could be written
+ * that the replica would acknowledge, and they would wait for ever.
+ */
+export const MARIADB_SEMI_SYNC: SemiSync = {
+  point: "AFTER_COMMIT",
+  words: { source: "master", replica: "slave" },
+  longestUser: 128,
+  replicas: "SHOW SLAVE HOSTS",
+  install: () => Promise.resolve(false),
+  unlocked: (_, work) => work(),
+  creation: (account, definition) => [
+    definition.replace(/^CREATE USER/, "CREATE OR REPLACE USER"),
+    `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
+  ],
+  haveCommitsEnded: null,
+};
