@@ -20,6 +20,8 @@ import type { Program } from "./server/start.ts";
 export interface Dialect {
   engine: "mariadb" | "mysql";
   program: Program;
+  /** The variables that the server has persisted, which outweigh its option files. Throws a Refusal. */
+  persisted?: (dataDirectory: string) => Record<string, string>;
   /**
    * Columns of a SELECT: `logs_all`, whether the binary log has all that the server writes and applies, and what
    * `conditions.often` needs.

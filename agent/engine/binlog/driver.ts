@@ -35,6 +35,7 @@ import { repair } from "./errant/repair.ts";
 import { ErrantWatch } from "./errant/watch.ts";
 import { limitChecks } from "./limits.ts";
 import { assertOptions, type BinlogOptions, socketPathOf } from "./options.ts";
+import { PendingSettings } from "./probe/pending-settings.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import { acknowledgerOf, admit } from "./replication/acknowledgers.ts";
@@ -124,6 +125,7 @@ class BinlogDriver implements Driver {
       member: options.applicationName,
       dataDirectory,
       stateDirectory: options.stateDirectory,
+      pending: new PendingSettings(options, dialect),
       target: this.#local(),
       timeoutMs: options.probeTimeoutMs,
       onLost: () => supervisor.connectionLost(),

@@ -12,7 +12,7 @@ import { MYSQL_GTIDS } from "./errant.ts";
 import { countOf, type GtidSet, parseGtidSet, union } from "./gtid.ts";
 import { heldBefore, walkBinlog } from "./binlog.ts";
 import { MysqlLogReader } from "./log-reader.ts";
-import { MYSQLD } from "./start.ts";
+import { MYSQLD, persistedIn } from "./start.ts";
 import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
 import { RECEIVING } from "./relay-log.ts";
 import { endAllSessions, endCommits } from "./stop.ts";
@@ -27,6 +27,7 @@ export function mysqlEngine(options: BinlogOptions): Engine {
 export const MYSQL: Dialect = {
   engine: "mysql",
   program: MYSQLD,
+  persisted: persistedIn,
   columns: "@@global.log_bin AND @@global.log_replica_updates AS logs_all, @@global.super_read_only AS super_read_only",
   conditions: MYSQL_CONDITIONS,
   logStatus: logStatusSql,

@@ -101,6 +101,10 @@ export function correctPersisted(dataDirectory: string): void {
   if (contrary.length > 0) writeDurably(join(dataDirectory, FILE), JSON.stringify(file));
 }
 
+export function persistedIn(dataDirectory: string): Record<string, string> {
+  return Object.fromEntries([...variablesIn(read(dataDirectory))].map(({ name, value }) => [name, value]));
+}
+
 export const MYSQLD: Program = {
   name: "mysqld",
   args: [...argumentsOf(START_SETTINGS), ...SEMI_SYNC.map((name) => `--loose-${name.replaceAll("_", "-")}=0`)],

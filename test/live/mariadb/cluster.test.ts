@@ -3,7 +3,7 @@
  * again, and somebody writes on a replica. Then it becomes synchronous, and loses one primary after the other.
  * Applications write through the connector all the while.
  */
-import { chmodSync } from "node:fs";
+import { appendFileSync, chmodSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -15,7 +15,7 @@ import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
 import { WritingClients } from "../../../harness/clients.ts";
 import { DATASERVICE, FIRST_PRIMARY, HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
 import { withClient } from "../../../harness/database.ts";
-import { AGENT, CLIENT, MARIADB, REPLICATOR } from "../../../harness/mariadb.ts";
+import { AGENT, CLIENT, MARIADB, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
@@ -196,9 +196,20 @@ test("a replica whose data differs, though its log does not, stops at an error, 
 });
 
 // Spec: RESTART-1, RESTART-2
-test("all servers are restarted, one after the other", async () => {
-  expect(await cluster.rex(["restart", "--rolling"])).toMatchObject({ status: 0 });
+test("all servers are restarted for a changed setting, one after the other", async () => {
+  const untilPending = (count: number) =>
+    until(`${count} pending restarts`, LOOK, async () => {
+      const { problems = [] } = await cluster.status();
+      const found = problems.filter(({ code }) => code === "restart-pending");
+      return found.length === count ? { found } : { missing: JSON.stringify(problems) };
+    });
+  const members = cluster.servers.map(({ member }) => memberOf(member));
+  for (const member of members) appendFileSync(optionFileOf(member), "back-log = 70\n");
+  await untilPending(members.length);
+  expect(await cluster.rex(["restart", "--rolling", "--pending"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
+  await untilPending(0);
+  for (const member of members) expect(await rowsOf(member, "SELECT @@back_log AS value")).toEqual([{ value: 70 }]);
   await untilWritten();
   await expectNothingLost();
 });

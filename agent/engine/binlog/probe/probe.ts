@@ -30,6 +30,7 @@ import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { DisabledEvents } from "../server/events.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
 import type { LogReader } from "./log-reader.ts";
+import type { PendingSettings } from "./pending-settings.ts";
 import { ReplacedProgram } from "../../replaced-program.ts";
 
 const PURGE = { looks: 10, pauseMs: 10 };
@@ -55,6 +56,7 @@ export interface ProbeOptions {
   member: string;
   dataDirectory: string;
   stateDirectory?: string | undefined;
+  pending: PendingSettings;
   target: ConnectionTarget;
   timeoutMs: number;
   /** Called when the server ends the connection. */
@@ -260,7 +262,8 @@ export class Probe {
     if (this.#hasLogStopped) missing.push(problemReport("log-stopped", "the server could not rotate it"));
     if (!logsAll) missing.push(problemReport("log-incomplete", "log_bin and log_slave_updates are not both on"));
     missing.push(...log.troubles, ...this.#applier.troubles(isReadOnly ? slave : undefined, isAtRest));
-    const replaced = (this.#program ??= new ReplacedProgram(dataDirectory)).trouble;
+    const pending = await this.#options.pending.look((sql) => this.#connection.ask(sql), version);
+    const replaced = pending ?? (this.#program ??= new ReplacedProgram(dataDirectory)).trouble;
     if (replaced) disks.push(replaced);
     const troubles = [...missing, ...this.#replicationTroubles(isReadOnly ? slave : undefined), ...disks, ...events];
     return {

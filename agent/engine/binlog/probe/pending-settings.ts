@@ -1,0 +1,151 @@
+/**
+ * Notices settings that wait for a restart. Neither MariaDB nor MySQL knows them, and a server rounds and limits many a value.
+ * So its files are compared with what they said when it had started, and only what has changed since with what is in force.
+ */
+import { createHash } from "node:crypto";
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import type { ProblemReport } from "#shared/domain/messages.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { readIfThere, writeDurably } from "../../../os/files.ts";
+import { problemReport } from "../../engine.ts";
+import type { Ask } from "../conditions/table.ts";
+import { isServerRefusal } from "../connection/connection.ts";
+import { readGroup } from "../connection/option-file.ts";
+import type { Dialect } from "../dialect.ts";
+import { type BinlogOptions, socketPathOf } from "../options.ts";
+
+const LOOK_EVERY_MS = 3_000;
+const FILE = "server-options.json";
+const USUAL_FILES = ["/etc/my.cnf", "/etc/mysql/my.cnf"];
+const GROUPS = { mariadb: ["mariadb", "mariadbd", "client-server", "galera"], mysql: [] };
+/** The agent gives these at each start, beside the arguments of the program. */
+const PLACE = ["datadir", "socket", "pid_file", "port"];
+const MAX_NAMED = 8;
+
+/** Values by the names of variables. */
+type Settings = Record<string, string>;
+
+interface Start {
+  /** When the server made its Unix socket, which tells one start from the next. */
+  atMs: number;
+  /** A digest of each value, because some are passwords. */
+  digests: Settings;
+}
+
+export class PendingSettings {
+  readonly #options: BinlogOptions;
+  readonly #dialect: Dialect;
+  #start: Start | null = null;
+  #seenAtMs = 0;
+  #names: string[] = [];
+  #next = new Deadline(0);
+
+  constructor(options: BinlogOptions, dialect: Dialect) {
+    this.#options = options;
+    this.#dialect = dialect;
+  }
+
+  /** For a server that answers. Never rejects: while files or server cannot be read, what was found before stands. */
+  async look(ask: Ask, version: string): Promise<ProblemReport | null> {
+    const { stateDirectory } = this.#options;
+    if (stateDirectory === undefined) return null;
+    try {
+      const atMs = statSync(socketPathOf(this.#options)).mtimeMs;
+      const isRestarted = atMs !== this.#seenAtMs;
+      this.#seenAtMs = atMs;
+      if (isRestarted) this.#names = [];
+      if (isRestarted || this.#next.isOver) await this.#compare(ask, version, join(stateDirectory, FILE));
+    } catch {
+      // The probe reports a server that does not answer, and `--check` files that cannot be read.
+    }
+    return this.#names.length === 0 ? null : problemReport("restart-pending", this.#names.join(", "), this.#names);
+  }
+
+  async #compare(ask: Ask, version: string, file: string): Promise<void> {
+    this.#next = new Deadline(LOOK_EVERY_MS);
+    const atMs = this.#seenAtMs;
+    const settings = this.#read(version);
+    const digests = Object.fromEntries(Object.entries(settings).map(([name, value]) => [name, digestOf(value)]));
+    this.#start ??= readStart(file);
+    if (this.#start?.atMs !== atMs) {
+      this.#start = { atMs, digests };
+      writeDurably(file, JSON.stringify(this.#start));
+    }
+    const before = this.#start.digests;
+    const changed = Object.keys({ ...before, ...digests }).filter(
+      (name) => before[name] !== digests[name] && !this.#isOverridden(name),
+    );
+    const names: string[] = [];
+    for (const name of changed.toSorted())
+      if (names.length < MAX_NAMED && !(await isInForce(ask, name, settings[name]))) names.push(name);
+    this.#names = names;
+  }
+
+  /** What the next start would read. */
+  #read(version: string): Settings {
+    const { configFile, dataDirectory } = this.#options;
+    const { engine, persisted } = this.#dialect;
+    const series = version.split(".").slice(0, 2).join(".");
+    const groups = ["mysqld", "server", ...GROUPS[engine]].flatMap((group) => [group, `${group}-${series}`]);
+    const files = configFile === null ? USUAL_FILES.filter((path) => readIfThere(path) !== null) : [configFile];
+    const options = files.flatMap((path) => readGroup(path, groups));
+    const settings: Settings = {};
+    for (const [option, value] of options) {
+      const name = variableOf(option);
+      // Each line of these adds to the lines before it.
+      const isList = /^(?:plugin_load_add|replicate_\w+_(?:db|table)|binlog_(?:do|ignore)_db)$/.test(name);
+      settings[name] = [...(isList && name in settings ? [settings[name]] : []), value ?? "1"].join();
+    }
+    return { ...settings, ...persisted?.(dataDirectory) };
+  }
+
+  /** A restart by the agent would not change it. */
+  #isOverridden(name: string): boolean {
+    const own = this.#dialect.program.args.map((word) => variableOf(/^--([^=]*)/.exec(word)?.[1] ?? ""));
+    const isSame = (other: string) => other.replace("slave", "replica") === name.replace("slave", "replica");
+    return name !== "plugin_load_add" && [...PLACE, ...own].some(isSame);
+  }
+}
+
+function variableOf(option: string): string {
+  return option
+    .toLowerCase()
+    .replaceAll("-", "_")
+    .replace(/^loose_/, "");
+}
+
+function digestOf(value: string): string {
+  return createHash("sha256").update(plain(value)).digest("hex");
+}
+
+/** Null where no start was noted, or the file is damaged. */
+function readStart(file: string): Start | null {
+  try {
+    return JSON.parse(readIfThere(file) ?? "null") as Start | null;
+  } catch {
+    return null;
+  }
+}
+
+/** As after `SET GLOBAL`. It is not known of a line that was removed, nor of an option that is no variable. */
+async function isInForce(ask: Ask, name: string, value: string | undefined): Promise<boolean> {
+  if (value === undefined || !/^\w+(?:\.\w+)?$/.test(name)) return false;
+  try {
+    const [row] = await ask(`SELECT CAST(@@global.${name} AS CHAR) AS value`);
+    return plain(typeof row?.["value"] === "string" ? row["value"] : "") === plain(value);
+  } catch (error) {
+    if (isServerRefusal(error)) return false;
+    throw error;
+  }
+}
+
+const SWITCHES = new Map(Object.entries({ on: "1", true: "1", off: "0", false: "0" }));
+
+/** One spelling for `64M` and `67108864`, `ON` and `1`, `0.5` and `0.500000`, and for a list in any order. */
+function plain(value: string): string {
+  const words = value.toLowerCase();
+  const [, number, unit = ""] = /^(\d+(?:\.\d+)?)([kmgt]?)$/.exec(words) ?? [];
+  if (number !== undefined) return String(Number(number) * 1_024 ** ["", "k", "m", "g", "t"].indexOf(unit));
+  return SWITCHES.get(words) ?? words.split(",").toSorted().join();
+}
