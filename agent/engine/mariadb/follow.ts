@@ -6,7 +6,6 @@ import { codeOf, quoted, UPSTREAM_UNREADABLE } from "../binlog/connection/connec
 import { tlsIn } from "../binlog/connection/tls.ts";
 import { tlsClause } from "../binlog/replication/tls-clause.ts";
 import { ask, type Control } from "../binlog/control.ts";
-import { stopEvents } from "../binlog/server/events.ts";
 import { updateMetadata } from "../binlog/server/metadata.ts";
 import { restoreDelay } from "../binlog/replication/delay.ts";
 import { credentialsFor, type Login } from "../binlog/replication/login.ts";
@@ -31,7 +30,6 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   const { replicationUser, passwordFile, dataDirectory, applicationName } = control.options;
   const acknowledges = login.user !== replicationUser;
   const { user, password } = credentialsFor(login, await replicaStatus((sql) => ask(control, sql)));
-  await stopEvents(control);
   await stopReceiving(control);
   await applyReceived(control);
   updateMetadata(dataDirectory, { upstream });

@@ -88,8 +88,6 @@ export const MYSQL_CONDITIONS: Table = {
     setting("persisted_globals_load", "1", ["G6"], atRestart("persisted_globals_load")),
     ...DURABLE_LOG,
     setting("binlog_error_action", "ABORT_SERVER", ["G2", "G5"]),
-    // The agent reads the log of a stopped server.
-    setting("binlog_encryption", "0", []),
     setting(
       "gtid_mode",
       "ON",
@@ -111,7 +109,6 @@ export const MYSQL_CONDITIONS: Table = {
     ...COMMON_VARIABLES,
     "persisted_globals_load",
     "binlog_error_action",
-    "binlog_encryption",
     "gtid_mode",
     "replica_preserve_commit_order",
     "replica_exec_mode",

@@ -17,8 +17,9 @@ const MEMBER = {
   log: "WAL",
   rebuildSetting: 'rebuild = "rewind" or "clone"',
 };
-export type MemberFacts = typeof MEMBER;
-const state = rowsWith(MEMBER);
+/** `isRepairable`: its errant transactions changed no data. */
+export type MemberFacts = typeof MEMBER & { isRepairable?: boolean };
+const state = rowsWith<MemberFacts>(MEMBER);
 
 /** How a member that needs no new data comes back. */
 function recovery({ member, recovery: how }: MemberFacts) {
@@ -31,7 +32,8 @@ function recovery({ member, recovery: how }: MemberFacts) {
   }[how];
 }
 
-function rebuild({ member, rebuildSetting }: MemberFacts) {
+function rebuild({ member, rebuildSetting, isRepairable }: MemberFacts) {
+  if (isRepairable === true) return say`Type ${recover(member)}.`;
   return say`Type ${recover(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
 }
 

@@ -126,6 +126,8 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       await db1.engine.observe({ mayRestart: false, orders });
       return (await valueOn(db1, "SELECT COUNT(*) FROM interrex.events").catch(String)) === "3";
     });
+    // It answers after any look at the events that has begun, so the next change is not recorded.
+    await db1.engine.observe();
     await db1.sql("ALTER EVENT app.changed DISABLE");
     const definitions = `SELECT GROUP_CONCAT(definer, sql_mode, time_zone, character_set_client, collation_connection ORDER BY event_name)
       FROM information_schema.events`;

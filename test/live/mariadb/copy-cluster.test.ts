@@ -2,13 +2,14 @@
  * A cluster whose hosts have no `clone_command`, and at first allow no rebuilds: one agent copies from another.
  * Spec: PEER-5, PROVISION-1, RECOVER-1
  */
-import { writeFileSync } from "node:fs";
+import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, expect, test } from "vitest";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { backupProgram } from "../../../agent/engine/mariadb/copy-source.ts";
 import { FIRST_PRIMARY, type RealCluster } from "../../../harness/cluster.ts";
-import { AGENT, MARIADB, REPLICATOR } from "../../../harness/mariadb.ts";
+import { AGENT, MARIADB, mariadbDirectory, REPLICATOR } from "../../../harness/mariadb.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 import { LOOK } from "../binlog/watched.ts";
@@ -64,4 +65,35 @@ test("`ls` names a replica's errant transaction, and its remedy needs no copy an
   const { status, stdout } = await cluster.rex(commands.join().split(" "));
   expect([status, stdout]).toEqual([0, expect.stringContaining("without a copy")]);
   await cluster.untilOnline();
+});
+
+/** A directory of programs whose `mbstream` does not end before there is a file `gate`. */
+function withSlowUnpacking(gate: string): string {
+  const directory = join(stage.tempdir, "bin");
+  mkdirSync(directory);
+  symlinkSync(join(mariadbDirectory(), "mariadbd"), join(directory, "mariadbd"));
+  const real = backupProgram({ binDirectory: mariadbDirectory(), applicationName: "db3" }, "mbstream");
+  const script = `#!/bin/sh -e\n${real} "$@"\nuntil [ -e ${gate} ]; do sleep 0.1; done\n`;
+  writeFileSync(join(directory, "mbstream"), script, { mode: 0o755 });
+  return directory;
+}
+
+test("`recover` of a replica whose data differs needs the permission, and shows the copy's progress", async () => {
+  await runAsAgent(memberOf("db3"), "CREATE TABLE app.mine (id INT)");
+  await untilProblem("diverged", /./);
+  await untilProblem("errant-transactions", /CREATE TABLE app\.mine .*needs a copy/);
+  const refused = await cluster.rex(["datasource", "db3", "recover"]);
+  expect([refused.status, refused.stdout]).toEqual([1, expect.stringContaining("rebuilds are disabled")]);
+
+  const db3 = cluster.host("db3");
+  const gate = join(stage.tempdir, "gate");
+  await db3.serveAnother({
+    binDirectory: withSlowUnpacking(gate),
+    more: { ...db3.plan.server?.more, rebuild: "clone" },
+  });
+  const recovery = cluster.rex(["datasource", "db3", "recover"]);
+  await untilProblem("provisioning", /[\d.]+ of [\d.]+ MB, about .* left/).finally(() => writeFileSync(gate, ""));
+  const { status, stdout } = await recovery;
+  expect([status, stdout]).toEqual([0, expect.stringMatching(/CREATE TABLE app\.mine .*mariadb-binlog .*\.diverged-/)]);
+  expect(await cluster.untilOnline()).toMatchObject({ primary: FIRST_PRIMARY });
 });

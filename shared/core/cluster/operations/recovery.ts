@@ -21,6 +21,7 @@ import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { hasDiverged, isHeard, isReplicating, livingPrimary } from "../datasources.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
+import { errantOf } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
 import { hasApplied, idleMs, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
@@ -181,11 +182,9 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
       "its log has nothing in common with the primary's: replace its data directory by a copy of the primary (pg_basebackup)";
     return fail(ctx, plan, { code: "rebuild-refused", detail });
   }
-  emit(
-    ctx,
-    { kind: "recovery-rebuilding", op, member: name, fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) },
-    op,
-  );
+  // What somebody wrote on a replica is not part of its position.
+  const amount = amountOf(own, errantOf(ctx, name)?.count ?? logBeyond(own, fork));
+  emit(ctx, { kind: "recovery-rebuilding", op, member: name, fork, end: own.lsn, ...amount }, op);
   setStep(ctx, {
     ...plan,
     step: { kind: "rebuilding", fork: own.engine === "postgres" ? withinLog(fork, own) : fork },

@@ -7,6 +7,7 @@ import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, type MemberFacts, REFUSALS, STATES } from "../../../domain/problems/members.ts";
 import { hasDiverged, hasReported, isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
 import { engineOf, factsOfEngine } from "../engines.ts";
+import { errantOf } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { installing } from "../identity/other-engine.ts";
@@ -47,6 +48,7 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
     agent: isHeard(state, member) ? "reporting" : hasReported(state, member) ? "silent" : "new",
     isReplicating: primary !== null && streamsFrom(state, member, primary),
     hasDiverged: hasDiverged(state, member),
+    ...(errantOf(state, member)?.isRepairable === true && { isRepairable: true }),
     log,
     rebuildSetting,
   };

@@ -48,6 +48,8 @@ function matters(state: ClusterState, member: MemberName, trouble: ProblemReport
   const { code } = trouble;
   if (isOnlyOfDurability(trouble)) return askedFor(state.durable) !== null;
   if (code === "own-standby-names") return state.durable.durability === "async" && waitsForNobody(state, member);
+  // MariaDB stops replicating at an errant transaction, which has its own remedy.
+  if (code === "replay-failed") return errantOf(state, member)?.isRepairable !== true;
   // The bootstrap names it with another remedy.
   if (code === "server-id-reset") return state.durable.phase.kind !== "founding";
   // Without a primary no replica can stream, and its server is not to blame.

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { optionsOutside } from "../../../../agent/engine/binlog/rebuild/outside.ts";
+import { checkFilesOutside, optionsOutside } from "../../../../agent/engine/binlog/rebuild/outside.ts";
+import type { BinlogOptions } from "../../../../agent/engine/binlog/options.ts";
 import { parseDefaults } from "../../../../agent/engine/binlog/server/defaults.ts";
 
 const outside = (options: string) => optionsOutside(parseDefaults(`${options} --port=3306 \n`), "/srv/my data");
@@ -26,4 +27,14 @@ test.each([
   "--innodb --innodb-doublewrite=1 --innodb-undo-tablespaces=3 --log-bin=/disk/binlog --tmpdir=/disk",
 ])("%s does not", (options) => {
   expect(outside(options)).toEqual([]);
+});
+
+// Spec: PROVISION-1
+test("the check names a data directory that is a mount point, also where only `provision` could copy", () => {
+  const check = (dataDirectory: string) =>
+    checkFilesOutside({ dataDirectory, rebuild: null } as BinlogOptions, new Map());
+  expect(check("/proc")).toMatchObject([
+    { level: "warning", detail: expect.stringContaining("mount point") as string },
+  ]);
+  expect(check("/proc/self/fd")).toEqual([]);
 });

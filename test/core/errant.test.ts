@@ -1,0 +1,56 @@
+/** What the coordinator tells a MariaDB replica that has diverged, and says of its errant transactions. Spec: RECOVER-1 */
+import { expect, test } from "vitest";
+import { divergenceOf } from "#shared/core/cluster/errant.ts";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import type { Errant } from "#shared/domain/errant.ts";
+import { type MemberServerReport, NOTHING_SAID } from "#shared/domain/messages.ts";
+import { type Cluster, MEMBERS, runningCluster } from "./builders.ts";
+import { live, say, serverOf } from "./living.ts";
+
+const FLUSHED: Errant = {
+  count: 1,
+  gtids: "after 0-1-10 up to 0-2-11",
+  listed: [{ gtid: "0-2-11", statement: "FLUSH STATUS" }],
+  unread: 0,
+  isHarmless: true,
+};
+
+function withErrant(errant: Errant, more: Partial<MemberServerReport> = {}): Cluster {
+  const cluster = runningCluster();
+  for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mariadb" } });
+  const { position } = serverOf(cluster, "db2");
+  const health = { ...NOTHING_SAID, errant, troubles: [{ code: "replay-failed", detail: "1950 out of order" }] };
+  say(cluster, "db2", {
+    server: { position: position && { ...position, own: "0-2-11" }, receiver: { state: "none" }, health, ...more },
+  });
+  live(cluster, 2_000);
+  return cluster;
+}
+
+const divergence = ({ state }: Cluster, host: string, protocol = 3) => {
+  const poll = state.live.hosts[host]?.poll;
+  return poll && divergenceOf(state, { ...poll, protocol })?.diverged;
+};
+
+test("only a diverged member hears of it, and only if its protocol knows that", () => {
+  const cluster = withErrant(FLUSHED);
+  expect(divergence(cluster, "db2")).toMatchObject({ primary: { member: "db1" }, mayRepair: true });
+  expect([divergence(cluster, "db2", 2), divergence(cluster, "db3")]).toEqual([undefined, undefined]);
+});
+
+test.each([{ wroteOutsideReign: true }, { isDamaged: true }])("a member with %j is not repaired", (more) => {
+  expect(divergence(withErrant(FLUSHED, more), "db2")?.mayRepair).toBe(false);
+});
+
+test("nor is one that needs a binary log which the primary has purged", () => {
+  const cluster = withErrant(FLUSHED, { applied: 10 });
+  say(cluster, "db1", { server: { health: { ...NOTHING_SAID, logStart: "0/B" } } });
+  live(cluster, 2_000);
+  expect(divergence(cluster, "db2")?.mayRepair).toBe(false);
+});
+
+test("no problem of a member that can be repaired asks for a copy", () => {
+  const remedies = (errant: Errant) => problemsOf(withErrant(errant).state).map(({ remedy }) => remedy);
+  expect(remedies(FLUSHED).join()).not.toMatch(/provision|rebuild/);
+  expect(remedies({ ...FLUSHED, isHarmless: false }).join()).toMatch(/needs a copy.*rebuilds its server/);
+});
