@@ -27,7 +27,6 @@ import type { Dialect } from "../dialect.ts";
 import { isLoginRefused } from "../replication/login.ts";
 import { connectionsOf, isRunning, namedTroubles } from "../replication/named-connections.ts";
 import { relayIndexOf, replicaStatus } from "../replication/status.ts";
-import { DisabledEvents } from "../server/events.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
 import type { LogReader } from "./log-reader.ts";
 import type { PendingSettings } from "./pending-settings.ts";
@@ -72,7 +71,6 @@ export class Probe {
   #pending: Promise<Answer> | null = null;
   #systemId: string | null = null;
   readonly #log: LogReader;
-  readonly #events = new DisabledEvents();
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
   readonly #accepts: AcceptWatch;
@@ -220,8 +218,6 @@ export class Probe {
     this.login = slave ? loginOf(slave) : null;
     const missing = await this.#identify();
     const isReadOnly = isEnabled(facts["read_only"]);
-    if (isReadOnly) this.#events.forget();
-    const events = isReadOnly ? [] : await this.#events.look((sql) => this.#connection.ask(sql));
     // An operator's own semi-synchronous replication is no promise of the dataservice.
     const isSet = this.acknowledgesAlone || readMetadata(dataDirectory).awaited > 0;
     const sync = await lookAtSemiSync((sql) => this.ask(sql), { isSet, isReadOnly });
@@ -236,7 +232,7 @@ export class Probe {
     const logIndex = facts["log_index"] ? resolve(dataDirectory, textOf(facts["log_index"])) : null;
     const disks = diskTroubles([dataDirectory, logIndex === null ? undefined : dirname(logIndex), stateDirectory]);
     // Unknown counts as never removed.
-    const logStart = logIndex === null ? null : await this.#logStart.find(logIndex, dataDirectory).catch(() => null);
+    const firstKept = logIndex === null ? null : await this.#logStart.find(logIndex, dataDirectory).catch(() => null);
     if (isReadOnly) this.#commits.end();
     const commitWaitMs = isReadOnly ? null : await this.#commitWait(logIndex);
     const systemId = this.#systemId;
@@ -251,6 +247,7 @@ export class Probe {
       ask: (sql) => this.#connection.ask(sql),
     });
     if (logIndex !== null) void this.#log.newest.readAhead(logIndex, dataDirectory);
+    const logStart = firstKept ?? log.start ?? null;
     const version = textOf(facts["version"]);
     const logsAll = isEnabled(facts["logs_all"]);
     this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
@@ -265,7 +262,7 @@ export class Probe {
     const pending = await this.#options.pending.look((sql) => this.#connection.ask(sql), version);
     const replaced = pending ?? (this.#program ??= new ReplacedProgram(dataDirectory)).trouble;
     if (replaced) disks.push(replaced);
-    const troubles = [...missing, ...this.#replicationTroubles(isReadOnly ? slave : undefined), ...disks, ...events];
+    const troubles = [...missing, ...this.#replicationTroubles(isReadOnly ? slave : undefined), ...disks];
     return {
       engine: dialect.engine,
       report: { state: "running", inRecovery: isReadOnly, writable: !isReadOnly },
@@ -426,9 +423,16 @@ function troublesOf(slave: Row): ProblemReport[] {
   const isStopped = slave["Slave_IO_Running"] === "No" && (ioError === 0 || UNREACHABLE.has(ioError));
   if (isStopped && Number(slave["SQL_Remaining_Delay"]) > 0) return [AWAITS_ITS_DELAY];
   return [
-    ...(sqlError > 0 ? [problemReport("replay-failed", `${sqlError} ${textOf(slave["Last_SQL_Error"])}`)] : []),
+    ...(sqlError > 0
+      ? [problemReport("replay-failed", `${sqlError} ${withoutQuery(textOf(slave["Last_SQL_Error"]))}`)]
+      : []),
     ...(ioError > 0 ? [problemReport("not-streaming", `${ioError} ${textOf(slave["Last_IO_Error"])}`)] : []),
   ];
+}
+
+/** The server quotes the statement that has failed, which can hold a password. Its error log has it. */
+function withoutQuery(error: string): string {
+  return error.replace(/ Query: '[^]*$/, "");
 }
 
 function refusalOf(error: unknown): ProblemReport | null {

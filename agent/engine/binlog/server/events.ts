@@ -219,11 +219,3 @@ function isUndecided({ status }: Row): boolean {
 function undecidedOf(events: readonly Row[]): string[] {
   return events.filter(isUndecided).map(({ db, name }) => `${textOf(db)}.${textOf(name)}`);
 }
-
-/** Reports nothing: `ScheduledEvents` does. It goes with its last use in the probe. */
-export class DisabledEvents {
-  forget(): void {}
-  async look(_query: Ask): Promise<ProblemReport[]> {
-    return [];
-  }
-}
