@@ -110,6 +110,7 @@ async function untilApplied(control: Control, end: number, onProgress: () => Pro
 
 export const RECEIVING: Receiving = {
   applyAtOnce,
+  stop: async (control) => void (await ask(control, "STOP REPLICA")),
   applyFrom: (control, place) => applyFrom(control, place, { keepsDelay: false }),
   untilApplied,
   rotate: "FLUSH RELAY LOGS",

@@ -8,6 +8,7 @@ import { ask, type Control, untilNextLook } from "../binlog/control.ts";
 import { stopIfDelayed } from "../binlog/replication/delay.ts";
 import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
 import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
+import { stopApplier } from "./applier.ts";
 import { countOf, type GtidSet, parseGtidSet, without } from "./gtid.ts";
 
 /** Fails with `not-applied`, `not-in-time`. */
@@ -64,6 +65,7 @@ export async function executedOf(control: Control): Promise<GtidSet> {
 
 export const RECEIVING: Receiving = {
   applyAtOnce,
+  stop: stopApplier,
   applyFrom,
   untilApplied: (control, end, onProgress) => until(control, (executed) => countOf(executed) >= end, onProgress),
   // Without LOCAL the statement itself is written to the binary log.

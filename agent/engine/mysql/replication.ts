@@ -17,6 +17,7 @@ import { followerIdOf } from "../binlog/replication/server-id.ts";
 import { waitForReplicas } from "../binlog/replication/sync.ts";
 import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
+import { stopApplier } from "./applier.ts";
 import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
 import { AT_EACH_START } from "./start.ts";
 import { applyAtOnce, applyReceived } from "./relay-log.ts";
@@ -37,7 +38,7 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   const options = optionsOf(passwordFile, replicationUser);
   // MySQL has the same words, but for their beginning.
   const tls = tlsClause(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
-  await ask(control, "STOP REPLICA");
+  await stopApplier(control);
   await setAcknowledging(control, login.user !== replicationUser);
   await ask(
     control,
@@ -79,7 +80,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     await applyAtOnce(control, whileApplying(control, opener));
     await assertOk(mayOpen());
     assertNotCancelled(control);
-    await ask(control, "STOP REPLICA");
+    await stopApplier(control);
     await beginReign(control, opener, timeline);
     if (awaited > 0)
       await waitForReplicas((sql) => opener.ask(sql, control.deadline.remainingMs), MYSQL_SEMI_SYNC, awaited);

@@ -1,4 +1,4 @@
-/** A link to a server that carries questions and short answers, and stalls when a copy begins. */
+/** A link to a server that carries questions and short answers, and stalls in the middle of a copy or a large transaction. */
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -27,6 +27,7 @@ export async function stallingLinkTo(server: Endpoint): Promise<StallingLink> {
     source.on("end", () => client.end());
     source.on("data", (bytes) => {
       if (source.bytesRead <= CARRIED_BYTES) return void client.write(bytes);
+      client.write(bytes.subarray(0, Math.max(0, CARRIED_BYTES - (source.bytesRead - bytes.length))));
       source.pause();
       stalled.add(client);
     });

@@ -30,6 +30,8 @@ export interface RelayPlace {
 export interface Receiving {
   /** Applies all that was received, without the replica's delay. `onProgress` is called meanwhile. */
   applyAtOnce: (control: Control, onProgress: () => Promise<void>) => Promise<void>;
+  /** Stops a replica that receives nothing, and has applied every transaction that it has whole. */
+  stop: (control: Control) => Promise<void>;
   /** Begins to apply the relay log from a place on, without the replica's delay. */
   applyFrom: (control: Control, place: RelayPlace) => Promise<void>;
   /** Waits until all up to a sequence number is applied. */
@@ -67,7 +69,7 @@ export async function takeTail(control: Control, { receiving, own, until, fetch 
   await receiving.applyAtOnce(control, onProgress);
   // A newer command may be to follow a primary that lacks the tail.
   assertNotCancelled(control);
-  await ask(control, "STOP REPLICA");
+  await receiving.stop(control);
   const file = await usedRelayLog(control, receiving);
   replaceContent(file, tail);
   await receiving.applyFrom(control, { file, position: FIRST_EVENT });

@@ -1,0 +1,57 @@
+/**
+ * Stops a replica whose stream may have ended in the middle of a transaction. With parallel workers, MySQL's default,
+ * `STOP REPLICA` then waits 60 s for the rest of it. A thread that is killed rolls it back at once.
+ */
+import { open } from "node:fs/promises";
+import type { Row } from "../binlog/connection/connection.ts";
+import { ask, type Control, untilNextLook } from "../binlog/control.ts";
+import { CHECKSUM_BYTES, HEADER_BYTES, XID } from "../binlog/log/events.ts";
+import { logFiles } from "../binlog/log/files.ts";
+import { findRelayIndex, replicaStatus } from "../binlog/replication/status.ts";
+import { endSession } from "../binlog/server/sessions.ts";
+
+/** Without and with a checksum. */
+const XID_BYTES = [HEADER_BYTES + 8, HEADER_BYTES + 8 + CHECKSUM_BYTES];
+const [TYPE_AT, SIZE_AT] = [4, 9];
+
+/** It is started before its workers. */
+const COORDINATOR_SQL = "SELECT MIN(id) AS id FROM information_schema.processlist WHERE user = 'system user'";
+
+/** For a replica that receives nothing, and has applied every transaction that it has whole. Spec: CHOOSE-8 */
+export async function stopApplier(control: Control): Promise<void> {
+  const look = () => replicaStatus((sql) => ask(control, sql));
+  const status = await look();
+  if (status?.["Slave_SQL_Running"] === "Yes" && !(await endsWhole(control, status))) {
+    // A stop that came before it has ended would have it wait after all.
+    do {
+      const [row] = await ask(control, COORDINATOR_SQL);
+      if (row?.["id"]) await endSession(control, Number(row["id"]), control.deadline.remainingMs);
+      await untilNextLook(control, "the end of the SQL thread");
+    } while ((await look())?.["Slave_SQL_Running"] === "Yes");
+  }
+  await ask(control, "STOP REPLICA");
+}
+
+/** False where that is not known. The kill does no harm then, but leaves an error in the server's log. */
+async function endsWhole(control: Control, status: Row): Promise<boolean> {
+  const isSameFile = status["Master_Log_File"] === status["Relay_Master_Log_File"];
+  // The server notes what it has applied only a few times a second.
+  if (isSameFile && String(status["Read_Master_Log_Pos"]) === String(status["Exec_Master_Log_Pos"])) return true;
+  const index = await findRelayIndex(control, status);
+  const path = index === null ? undefined : (await logFiles(index, control.options.dataDirectory)).at(-1);
+  return path !== undefined && endsInCommit(path);
+}
+
+async function endsInCommit(path: string): Promise<boolean> {
+  const file = await open(path);
+  try {
+    const end = Buffer.alloc(Math.max(...XID_BYTES));
+    await file.read(end, 0, end.length, Math.max(0, (await file.stat()).size - end.length));
+    return XID_BYTES.some((bytes) => {
+      const event = end.subarray(-bytes);
+      return event[TYPE_AT] === XID && event.readUInt32LE(SIZE_AT) === bytes;
+    });
+  } finally {
+    await file.close();
+  }
+}
