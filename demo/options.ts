@@ -32,7 +32,7 @@ applications that write through it. Everything is in one temporary directory and
 
   (no options)          a console to play at
   --engine mariadb      MariaDB instead of PostgreSQL
-  --engine mysql        MySQL, an experiment
+  --engine mysql        MySQL instead of PostgreSQL
   --script FILE         run the console commands of FILE, and end with 0 or 1; demo/tour.rex is a tour
   --scenario NAME       measure one of
                         ${SCENARIOS.slice(0, 5).join(", ")},

@@ -21,16 +21,16 @@ function unlessGone<T>(read: () => T, otherwise: T): T {
   }
 }
 
-/** The Unix socket on which a process listens; null if the kernel shows none. */
-export function listeningSocketOf(pid: number): string | null {
+/** The Unix sockets on which a process listens, as far as the kernel shows them. */
+export function listeningSocketsOf(pid: number): string[] {
   try {
     const table = readFileSync(`/proc/${pid}/net/unix`, "utf8");
     const listening = [...table.matchAll(/^\S+ \S+ \S+ 00010000 \S+ \S+ +(\d+) (\/.+)$/gm)];
     const own = socketsOf(pid);
-    return listening.find(([, inode = ""]) => own.has(inode))?.[2] ?? null;
+    return listening.flatMap(([, inode = "", path = ""]) => (own.has(inode) ? [path] : []));
   } catch {
     // The process has ended, or this account may not examine it.
-    return null;
+    return [];
   }
 }
 

@@ -12,29 +12,53 @@ export interface Block {
   isSecret?: boolean;
 }
 
+const END = "# Interrex: end\n";
+const beginOf = (title: string): string => `# Interrex: ${title}\n`;
+
+/** The text before a block, its lines, and the text after it; null if there is no such block. */
+function around(text: string, title: string): [before: string, inside: string, after: string] | null {
+  const from = text.indexOf(beginOf(title));
+  const to = from < 0 ? -1 : text.indexOf(END, from);
+  return to < 0
+    ? null
+    : [text.slice(0, from), text.slice(from + beginOf(title).length, to), text.slice(to + END.length)];
+}
+
+export function blockIn(text: string, title: string): string[] {
+  return around(text, title)?.[1].split("\n") ?? [];
+}
+
 export function withBlock(text: string, { title, lines, place }: Block): string {
-  const [begin, end] = [`# Interrex: ${title}\n`, "# Interrex: end\n"];
-  const block = `${begin}${lines.join("\n")}\n${end}`;
-  const from = text.indexOf(begin);
-  const to = from < 0 ? -1 : text.indexOf(end, from);
-  if (to >= 0) return text.slice(0, from) + block + text.slice(to + end.length);
+  const block = `${beginOf(title)}${lines.join("\n")}\n${END}`;
+  const parts = around(text, title);
+  if (parts !== null) return parts[0] + block + parts[2];
   return place === "first" ? block + text : `${text}${text === "" || text.endsWith("\n") ? "" : "\n"}${block}`;
 }
 
+const ROOTS_FILE = { uid: 0, gid: 0, mode: 0o644 };
+
 /** No change if the file has the block. `fresh`: the owner and mode of a file that is not there yet. */
-export function putBlock(path: string, block: Block, fresh = { uid: 0, gid: 0, mode: 0o644 }): Change[] {
+export function putBlock(path: string, block: Block, fresh = ROOTS_FILE): Change[] {
   if (block.lines.length === 0 || withBlock(textOf(path) ?? "", block) === textOf(path)) return [];
-  const apply = (): void => {
-    const link = lstatSync(path, { throwIfNoEntry: false });
-    const { uid, gid, mode } = link ? statSync(path) : fresh;
-    if (link && link.uid !== 0 && link.uid !== uid)
-      throw new SetupError([`${path} is a link to a file of another account: write the lines there yourself`]);
-    // Whatever its encoding, the operator's text stays as it is.
-    const before = link ? readFileSync(path, "latin1") : "";
-    const content = Buffer.from(withBlock(before, block), "latin1");
-    putFile({ path: link ? realpathSync(path) : path, content, mode: mode & 0o777, owner: { uid, gid } });
-  };
+  const apply = (): void => edit(path, (text) => withBlock(text, block), fresh);
   return [
     { what: `write into ${path}: ${block.title}`, details: block.isSecret === true ? [] : [...block.lines], apply },
   ];
+}
+
+/** No change if the file does not have the block. */
+export function deleteBlock(path: string, title: string): Change[] {
+  if (around(textOf(path) ?? "", title) === null) return [];
+  const without = (text: string): string => around(text, title)?.toSpliced(1, 1).join("") ?? text;
+  return [{ what: `take out of ${path}: ${title}`, details: [], apply: () => edit(path, without, ROOTS_FILE) }];
+}
+
+function edit(path: string, change: (text: string) => string, fresh: typeof ROOTS_FILE): void {
+  const link = lstatSync(path, { throwIfNoEntry: false });
+  const { uid, gid, mode } = link ? statSync(path) : fresh;
+  if (link && link.uid !== 0 && link.uid !== uid)
+    throw new SetupError([`${path} is a link to a file of another account: write the lines there yourself`]);
+  // Whatever its encoding, the operator's text stays as it is.
+  const content = Buffer.from(change(link ? readFileSync(path, "latin1") : ""), "latin1");
+  putFile({ path: link ? realpathSync(path) : path, content, mode: mode & 0o777, owner: { uid, gid } });
 }

@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import type * as z from "zod";
 import { resolve } from "node:path";
+import type { EngineName } from "#shared/domain/position.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { proxyFor } from "#shared/net/proxy.ts";
 import { SERVER_PATHS } from "../config.ts";
@@ -9,7 +10,7 @@ import { beforeFile } from "./before.ts";
 import { SetupError, textOf, unitIs, writeFile, type Change } from "./changes.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
 import { agentFile, proxyFile, tokenFile, type Host } from "./host.ts";
-import type { FoundServer, SetupEngine, SetupOptions } from "./server.ts";
+import type { FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
 import { parseToml, TABLES, zConfig } from "../config-keys.ts";
 
@@ -48,13 +49,9 @@ function placed(host: Host, table: Table, keys: readonly string[]): Table {
 }
 
 /** The engine of the configured server; undefined without one. */
-export function engineIn(configured: ConfigValues | null): SetupEngine | undefined {
+export function engineIn(configured: ConfigValues | null): EngineName | undefined {
   const server = configured?.tables["server"];
-  if (server?.["engine"] === "mysql")
-    throw new SetupError([
-      "this host's agent is for MySQL, which setup does not know: docs/install/mysql.md says what to do",
-    ]);
-  return server && ((server["engine"] ?? "postgres") as SetupEngine);
+  return server && ((server["engine"] ?? "postgres") as EngineName);
 }
 
 export function readToken(host: Host, { tokenFile: typed }: SetupOptions): string {

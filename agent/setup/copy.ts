@@ -39,6 +39,8 @@ export function copyPrimary(host: Host, { found, values, token }: Copying, repor
     const primary = view.members.find(({ member }) => member === view.primary)?.server;
     if (!primary) throw new SetupError(["the dataservice has no primary just now: type this again"]);
     const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
+    // Without systemd the copy writes its error log there, before any agent has run.
+    mkdirSync(config.state_directory, { recursive: true, mode: 0o700 });
     const release = await software.holdLog(config, primary);
     await setAside(host, found, unit).catch(async (error: unknown) => {
       await release();

@@ -93,5 +93,5 @@ export const tokenFile = (host: Host): string => join(host.configuration, "token
 /** The egress proxy of the shell in which setup was typed: a unit does not see its variables. */
 export const proxyFile = (host: Host): string => join(host.configuration, "proxy.env");
 export const caFile = (host: Host): string => join(host.configuration, "ca.pem");
-/** The passwords of the accounts with which MariaDB's agents log in. */
+/** The passwords of the accounts with which the agents of MariaDB and MySQL log in. */
 export const passwordsFile = (host: Host): string => join(host.configuration, "passwords");

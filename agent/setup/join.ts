@@ -24,7 +24,7 @@ import { parseJoin, type Join } from "#shared/protocol/join.ts";
 
 /** The account with which replicas log in, unless the operator names another. */
 const LOGIN = "interrex";
-const CONNECTOR_PORTS = { postgres: 6432, mariadb: 3306 };
+const CONNECTOR_PORTS = { postgres: 6432, mysql: 3306 };
 /** The hosts may be set up in any order, or all at once. */
 const PRIMARY_MS = 600_000;
 const ANSWER_MS = 2_000;
@@ -108,8 +108,8 @@ async function then(host: Host, first: Omit<Plan, "tasks"> & Partial<Plan>, word
 
 async function planRouter(host: Host, { words, files, look }: Joining, first: HostView): Promise<Plan> {
   const { engine: seen } = words.engine ? first : await awaitView(host, look, "a member", ({ engine }) => !!engine);
-  const engine = words.engine ?? (seen === "postgres" ? "postgres" : "mariadb");
-  const port = CONNECTOR_PORTS[engine];
+  const engine = words.engine ?? seen ?? "postgres";
+  const port = CONNECTOR_PORTS[ENGINES[engine].protocol];
   const ports = words.connectorPort === undefined ? { connectorPort: port, readOnlyPort: port + 1 } : {};
   const found = [`This host is the router ${words.host} of ${words.dataservice}.`];
   return then(host, { found, changes: files() }, { ...ports, ...words, engine, isWithoutServer: true });
@@ -192,7 +192,7 @@ async function answers(agent: Endpoint): Promise<boolean> {
 }
 
 function createServer(host: Host, { engine }: HostView): Change {
-  const asked = engine === "postgres" || engine === "mariadb" ? [ALL[engine]] : Object.values(ALL);
+  const asked = engine ? [ALL[engine]] : Object.values(ALL);
   const [change] = asked.flatMap((software) => software.create(host) ?? []);
   if (change) return change;
   const title = engine ? ENGINES[engine].title : "the database server";

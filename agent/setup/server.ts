@@ -1,4 +1,4 @@
-/** A database server of this host, and what setup asks of each software: PostgreSQL and MariaDB. */
+/** A database server of this host, and what setup asks of each software. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { AgentConfig } from "../config.ts";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -16,11 +16,8 @@ export type Starter =
   | { kind: "unit"; unit: string }
   | { kind: "nobody" };
 
-/** What setup knows. Agents of MySQL are set up by hand. */
-export type SetupEngine = Exclude<EngineName, "mysql">;
-
 export interface LocalServer {
-  engine: SetupEngine;
+  engine: EngineName;
   /** `15/main`, or the data directory if no package has a name for it. */
   name: string;
   dataDirectory: string;
@@ -37,6 +34,8 @@ export interface LocalServer {
 export interface ServerFacts {
   port: number;
   socketDirectory: string;
+  /** MariaDB and MySQL: the name of the socket, unless it is the usual one. */
+  socketName?: string;
   /** Null where the server finds it by itself. */
   configFile: string | null;
   /** The account that owns the data directory. */
@@ -175,6 +174,6 @@ export interface SetupOptions {
   connectorPort?: number | undefined;
   readOnlyPort?: number | undefined;
   /** The software of the dataservice's servers, where the host does not show it. */
-  engine?: SetupEngine | undefined;
+  engine?: EngineName | undefined;
   monitoringPort?: number | undefined;
 }

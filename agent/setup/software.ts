@@ -1,16 +1,18 @@
 /** Finds the database servers of this host: those that a package knows, and those that run without one. */
 import { readdirSync, readlinkSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
+import type { EngineName } from "#shared/domain/position.ts";
 import { isManagersUnit } from "../engine/postgres/check/managers.ts";
 import { parentOf, unitOf } from "../os/processes.ts";
 import { SetupError } from "./changes.ts";
 import { identityOf, type Host } from "./host.ts";
-import { MARIADB } from "../engine/mariadb/setup/software.ts";
+import { MARIADB } from "../engine/mariadb/setup.ts";
+import { MYSQL } from "../engine/mysql/setup.ts";
 import { POSTGRES } from "../engine/postgres/setup/software.ts";
-import type { LocalServer, SetupEngine, Software, SetupOptions } from "./server.ts";
+import type { LocalServer, Software, SetupOptions } from "./server.ts";
 import { isOwnUnit } from "./unit-files.ts";
 
-export const ALL: Record<SetupEngine, Software> = { postgres: POSTGRES, mariadb: MARIADB };
+export const ALL: Record<EngineName, Software> = { postgres: POSTGRES, mariadb: MARIADB, mysql: MYSQL };
 
 export function softwareOf({ engine }: Pick<LocalServer, "engine">): Software {
   return ALL[engine];
@@ -34,20 +36,21 @@ export async function findServers(host: Host): Promise<LocalServer[]> {
 export function serverAt(
   host: Host,
   servers: LocalServer[],
-  { directory, engine }: { directory: string; engine: SetupEngine | undefined },
+  { directory, engine }: { directory: string; engine: EngineName | undefined },
 ): LocalServer | null {
   const wanted = identityOf(host, directory);
   const known = servers.find(({ dataDirectory }) => identityOf(host, dataDirectory) === wanted);
   return known ?? unknownServerAt(host, resolve(directory), engine);
 }
 
-function unknownServerAt(host: Host, dataDirectory: string, engine: SetupEngine | undefined): LocalServer | null {
+function unknownServerAt(host: Host, dataDirectory: string, engine: EngineName | undefined): LocalServer | null {
   const asked = engine === undefined ? Object.values(ALL) : [ALL[engine]];
   const found = asked.flatMap((software) => software.at(host, dataDirectory) ?? []);
   // An empty directory is a place for whatever is installed.
   const [only = found[0] ?? null, ...more] = found.filter(({ binDirectory }) => binDirectory !== null);
   if (more.length === 0) return only && runningNow(host, only);
-  throw new SetupError([`${dataDirectory} is empty: say what it is for with --engine postgres or --engine mariadb`]);
+  const choices = [only, ...more].map((each) => `--engine ${each?.engine}`).join(" or ");
+  throw new SetupError([`${dataDirectory} is empty: say what it is for with ${choices}`]);
 }
 
 /** Adds what only the running server shows. */
@@ -88,11 +91,17 @@ async function withStarter(host: Host, server: LocalServer): Promise<LocalServer
   return isOthers ? server : { ...server, starter: { kind: "unit", unit } };
 }
 
+const PROGRAMS: [EngineName, RegExp][] = [
+  ["postgres", /^postgres\b/],
+  ["mariadb", /^mariadbd\b/],
+  ["mysql", /^mysqld\b/],
+];
+
 /** Which server's program a process runs; null for any other program. */
-function engineOf(pid: number): SetupEngine | null {
+function engineOf(pid: number): EngineName | null {
   try {
     const program = basename(readlinkSync(`/proc/${pid}/exe`));
-    return /^postgres\b/.test(program) ? "postgres" : /^mariadbd\b/.test(program) ? "mariadb" : null;
+    return PROGRAMS.find(([, name]) => name.test(program))?.[0] ?? null;
   } catch {
     return null;
   }

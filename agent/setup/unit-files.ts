@@ -1,6 +1,6 @@
 /** Reads the service units of this host, as packages and administrators have written them. */
-import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { basename, join } from "node:path";
 import { on, type Host } from "./host.ts";
 
 /** The names of all units. */
@@ -10,10 +10,7 @@ export function unitNames(host: Host): string[] {
 
 /** A unit as systemd reads it: the administrator's file before the package's, then its drop-ins; empty without a file. */
 export function unitText(host: Host, unit: string): string {
-  const file = directories(host)
-    .map((directory) => join(directory, unit))
-    // A masked unit is a link to /dev/null. The package's file still says what it starts.
-    .find((path) => existsSync(path) && statSync(path).isFile());
+  const file = unitFile(host, unit);
   const added = join(host.units, `${unit}.d`);
   const files = [
     ...(file ? [file] : []),
@@ -22,6 +19,18 @@ export function unitText(host: Host, unit: string): string {
       .map((name) => join(added, name)),
   ];
   return files.map((path) => readFileSync(path, "utf8")).join("\n");
+}
+
+function unitFile(host: Host, unit: string): string | undefined {
+  const paths = directories(host).map((directory) => join(directory, unit));
+  // A masked unit is a link to /dev/null. The package's file still says what it starts.
+  return paths.find((path) => existsSync(path) && statSync(path).isFile());
+}
+
+/** Whether this is only another name of a unit. */
+export function isAlias(host: Host, unit: string): boolean {
+  const file = unitFile(host, unit);
+  return file !== undefined && basename(realpathSync(file)) !== unit;
 }
 
 function directories(host: Host): string[] {

@@ -86,13 +86,14 @@ function serverTable(host: Host, found: FoundServer, address: string, rebuild = 
   const { passwordFile, replicationUser } = facts;
   const unit = unitOf(host, server);
   // That is where its unit has sent its output.
-  const isJournal = unit !== null && server.engine === "mariadb";
+  const isJournal = unit !== null && server.engine !== "postgres";
   return {
     ...values(found),
     data_directory: dataDirectory,
     ...(facts.configFile !== null && { config_file: facts.configFile }),
     bin_directory: binDirectory,
     socket_directory: facts.socketDirectory,
+    ...(facts.socketName !== undefined && { socket_name: facts.socketName }),
     host: address,
     port: facts.port,
     ...(replicationUser !== null && { replication_user: replicationUser.name }),
@@ -133,7 +134,7 @@ function connectorTable(
     ...before,
     port,
     ...(readOnlyPort !== undefined && { read_only_port: readOnlyPort }),
-    ...(engine === "mariadb" && { protocol: "mysql" }),
+    ...(engine !== undefined && engine !== "postgres" && { protocol: "mysql" }),
   };
 }
 

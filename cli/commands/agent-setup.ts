@@ -36,7 +36,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--rebuild <word>", summary: "setup: what `recover` may do to a diverged server: clone, rewind or refuse" },
   { flags: "--connector-port <port>", summary: "setup: where applications of this host find the primary" },
   { flags: "--read-only-port <port>", summary: "setup: where they find replicas" },
-  { flags: "--engine <word>", summary: "setup: postgres or mariadb, where this host does not show it" },
+  { flags: "--engine <word>", summary: "setup: postgres, mariadb or mysql, where this host does not show it" },
   { flags: "--monitoring-port <port>", summary: "setup: where load balancers and Prometheus ask this host" },
   { flags: "--without-server", summary: "setup: only the connector, though a database server is there" },
   { flags: "--apply", summary: "setup, remove: do what was shown" },
@@ -78,8 +78,8 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
     throw failure("usage", `--rebuild is '${rebuild}'`, "give clone, rewind or refuse");
   if (rebuild !== undefined) words["rebuild"] = rebuild;
   const engine = optionText(call, "engine");
-  if (engine !== undefined && !["postgres", "mariadb"].includes(engine))
-    throw failure("usage", `--engine is '${engine}'`, "give postgres or mariadb");
+  if (engine !== undefined && !["postgres", "mariadb", "mysql"].includes(engine))
+    throw failure("usage", `--engine is '${engine}'`, "give postgres, mariadb or mysql");
   if (engine !== undefined) words["engine"] = engine;
   for (const [name, flag] of [
     ["connectorPort", "--connector-port"],

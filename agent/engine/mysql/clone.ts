@@ -1,19 +1,21 @@
-/** Copies another server with MySQL's CLONE plugin. The own server fetches the copy, so it must run. */
+/** Copies another server with MySQL's CLONE plugin. A running server fetches the copy: the own one, if there is one. */
 import { setTimeout as pause } from "node:timers/promises";
-import { copyFile, chown, readdir, rename, rm } from "node:fs/promises";
+import { chmod, copyFile, chown, readdir, rename, rm } from "node:fs/promises";
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { serverProcesses } from "../../os/processes.ts";
-import { Refusal } from "../refusal.ts";
-import { quoted, ServerConnection } from "../binlog/connection/connection.ts";
+import { assertNotCancelled, Refusal } from "../refusal.ts";
+import { codeOf, quoted, ServerConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";
 import { watchGrowth, type Copier, FAILED, type Rebuilding, stop } from "../binlog/rebuild/rebuild.ts";
 import { tryLogins } from "../binlog/replication/login.ts";
 import { startServer } from "../binlog/server/start.ts";
 import { isWithoutTables } from "../binlog/server/metadata.ts";
+import { withFetcher } from "./fetcher.ts";
 import { MYSQLD } from "./start.ts";
 
 const POLL_EVERY_MS = 100;
+const BUSY_RETRY_MS = 2_000;
 const KILL_TIMEOUT_MS = 5_000;
 /** Three weeks. The rebuild has a deadline of its own, which begins again while the copy grows. */
 const ENDLESS_MS = 2_000_000_000;
@@ -23,36 +25,41 @@ export const CLONE_PLUGIN: Copier = {
   permission: 'server.rebuild = "clone"',
   program: MYSQLD,
   copy: async (control, fresh) => {
-    if (isWithoutTables(control.options.dataDirectory)) {
-      const remedy = "make one there with `mysqld --initialize-insecure`";
-      throw new Refusal(FAILED, `the own server fetches the copy, and there is none: ${remedy}`);
-    }
-    await equip(control);
+    const { dataDirectory } = control.options;
+    const hasServer = !isWithoutTables(dataDirectory);
+    if (hasServer) await equip(control);
+    const fetch = (into: string): Promise<void> =>
+      hasServer ? inTurn(control, into) : withFetcher(control, `${into}-fetcher`, (own) => inTurn(own, into));
     // The server wants to create the directory.
     const directory = join(fresh, "data");
-    const { dataDirectory } = control.options;
     const detour = detourOf(dataDirectory, confinementOf(dataDirectory));
-    if (detour === null) await fetchInto(control, directory);
+    if (detour === null) await fetch(directory);
     else {
       const clear = () => rm(detour, { recursive: true, force: true, maxRetries: 5 });
       await clear();
       try {
-        await fetchInto(control, detour);
+        await fetch(detour);
         await rename(detour, directory);
       } finally {
         await clear();
       }
     }
-    await carryKeyring(dataDirectory, directory);
+    await carryOwnFiles(dataDirectory, directory);
+    // The socket may be there, which this opens or closes to others.
+    await chmod(directory, statSync(dataDirectory).mode);
     // A copy has the GTIDs of its source, though not in its log.
     return { directory, complete: async () => {} };
   },
 };
 
-/** The AppArmor profile of the running server, as the kernel names it; empty if that is not known. */
+/** The AppArmor profile of the running server, or without one all profiles, as the kernel names them; empty if that is not known. */
 function confinementOf(dataDirectory: string): string {
   try {
-    return readFileSync(`/proc/${serverProcesses(dataDirectory)[0]}/attr/current`, "utf8");
+    const [pid] = serverProcesses(dataDirectory);
+    return readFileSync(
+      pid === undefined ? "/sys/kernel/security/apparmor/profiles" : `/proc/${pid}/attr/current`,
+      "utf8",
+    );
   } catch {
     return "";
   }
@@ -70,9 +77,10 @@ export function detourOf(dataDirectory: string, confinement: string): string | n
   throw new Refusal(FAILED, `AppArmor lets the server write its copy only to ${allowed}, on another disk: ${remedy}`);
 }
 
-/** The files by which a server finds its keyring component may be in its data directory. A clone has none of them. */
-async function carryKeyring(dataDirectory: string, copy: string): Promise<void> {
-  const names = (await readdir(dataDirectory)).filter((name) => /^(?:mysqld\.my|component_\w+\.cnf)$/.test(name));
+/** The persisted variables, and the files by which a server finds its keyring component. A clone has none of them. */
+async function carryOwnFiles(dataDirectory: string, copy: string): Promise<void> {
+  const own = /^(?:mysqld-auto\.cnf|mysqld\.my|component_\w+\.cnf)$/;
+  const names = (await readdir(dataDirectory)).filter((name) => own.test(name));
   for (const name of names) {
     const { uid, gid } = statSync(join(dataDirectory, name));
     await copyFile(join(dataDirectory, name), join(copy, name));
@@ -90,6 +98,27 @@ async function equip(control: Rebuilding): Promise<void> {
     await stop(control);
   }
   await startServer(control, MYSQLD);
+}
+
+/** ER_CLONE_DONOR, and the source's own ER_CLONE_TOO_MANY_CONCURRENT_CLONES in its message. */
+function isSourceBusy(error: unknown): boolean {
+  return codeOf(error) === 3_862 && /\b3634\b/.test(String(error));
+}
+
+/** A server sends one copy at a time, and hosts may be set up all at once. */
+async function inTurn(control: Rebuilding, directory: string): Promise<void> {
+  for (;;) {
+    try {
+      return await fetchInto(control, directory);
+    } catch (error) {
+      if (!isSourceBusy(error)) throw error;
+      if (control.deadline.remainingMs <= BUSY_RETRY_MS)
+        throw new Refusal(FAILED, "the source is sending another copy: try again when that is done");
+    }
+    await rm(directory, { recursive: true, force: true });
+    await pause(BUSY_RETRY_MS);
+    assertNotCancelled(control);
+  }
 }
 
 async function fetchInto(control: Rebuilding, directory: string): Promise<void> {

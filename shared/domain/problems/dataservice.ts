@@ -22,7 +22,7 @@ export const BOOTSTRAP_PROBLEMS = {
   },
   "several-systems": bootstrap(
     () =>
-      "its members' servers are not copies of one server (their system identifiers differ): replace the wrong ones with pg_basebackup",
+      "its members' servers are not copies of one server (their system identifiers differ): replace the wrong ones by copies of the primary",
     "Every member must be a copy of the primary.",
   ),
   "member-has-an-epoch": bootstrap(

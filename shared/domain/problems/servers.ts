@@ -202,7 +202,7 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) => `${member} does not say which dataservice it belongs to: ${said}`,
     remedy: ({ member }) =>
       `Create that table on the primary: \`rex agent --check\` on ${member} prints the statements.`,
-    note: "MariaDB and MySQL. The dataservice cannot be bootstrapped. On MariaDB, `rex agent setup --apply` on the primary's host creates the table.",
+    note: "MariaDB and MySQL. The dataservice cannot be bootstrapped. `rex agent setup --apply` on the primary's host creates the table.",
   }),
 };
 

@@ -1,5 +1,14 @@
 /** The whole way on a host of Red Hat's: what is done, in which order, and what is said. */
-import { chmodSync, existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  statSync,
+  writeFileSync,
+  renameSync,
+  symlinkSync,
+} from "node:fs";
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -287,6 +296,44 @@ describe("a host of Debian's MariaDB", () => {
   test("has a connector that speaks its protocol", async () => {
     expect(await setupMain(words({ connectorPort: 3307, engine: "mariadb" }), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/\[connector\][^]*protocol = "mysql"/);
+  });
+});
+
+describe("a host of MySQL's packages", () => {
+  const DATA = "/var/lib/mysql";
+  const units = () => join(host.root, "usr/lib/systemd/system");
+
+  function layOut(unit: string, defaults = ""): void {
+    host.remove();
+    const account = { id: "mysql\n", getent: "mysql:x:100:101::/nonexistent:/bin/false\n" };
+    host = fileHost({ ...account, systemctl: "", "/usr/sbin/mysqld --print-defaults": defaults });
+    host.put("token", "rex_agent_alpha_1_2\n");
+    host.put("/usr/sbin/mysqld", "");
+    host.put(`/usr/lib/systemd/system/${unit}`, "[Service]\nExecStart=/usr/sbin/mysqld\n");
+    mkdirSync(join(host.root, DATA), { recursive: true });
+  }
+
+  test("whose server is down is asked to start it, by its unit's own name", async () => {
+    layOut("mysqld.service");
+    symlinkSync("mysqld.service", join(units(), "mysql.service"));
+    for (const name of ["mysql.ibd", "mysql/general_log.CSV"]) host.put(`${DATA}/${name}`, "");
+    expect(await setupMain(words(), APPLY, host)).toBe(1);
+    expect(said()).toMatch(/MySQL .* cannot be taken over[^]*systemctl start mysqld\.service/);
+  });
+
+  test("keeps the socket of the rpm packages", async () => {
+    layOut("mysqld.service", `--datadir=${DATA} --socket=${DATA}/mysql.sock`);
+    expect(await setupMain(words(), APPLY, host)).toBe(0);
+    expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mysql"[^]*socket_name = "mysql.sock"/);
+  });
+
+  test("is not one whose mysqld and mysql.service are links to MariaDB's", async () => {
+    layOut("mariadb.service");
+    renameSync(join(host.root, "usr/sbin/mysqld"), join(host.root, "usr/sbin/mariadbd"));
+    symlinkSync("mariadbd", join(host.root, "usr/sbin/mysqld"));
+    symlinkSync("mariadb.service", join(units(), "mysql.service"));
+    expect(await setupMain(words({ dataDirectory: DATA }), APPLY, host)).toBe(0);
+    expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mariadb"/);
   });
 });
 

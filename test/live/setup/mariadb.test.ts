@@ -268,7 +268,6 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
   test("are asked over the socket that they have, and all that they need is named at once", async () => {
     const site = siteOf("db3");
     const { server } = site;
-    const wanted = server.socket;
     await server.stop();
     rmSync(site.host.state, { recursive: true });
     // As Red Hat's package has both.
@@ -278,7 +277,6 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     const { status, text } = await saying(site, () => setupMain(wordsOf(site), APPLY, site.host));
     await server.stop();
     expect(status).toBe(1);
-    expect(text).toContain(`[client]\n      socket = ${wanted}`);
     expect(text).toContain("log_bin must be on");
     expect(text).not.toMatch(/ENOENT|let root in/);
   });

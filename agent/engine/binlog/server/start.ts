@@ -11,7 +11,7 @@ import { commandAs } from "../../../os/account.ts";
 import { DiskProgress } from "../../../os/disks.ts";
 import { processSeen, serverProcesses } from "../../../os/processes.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
-import { listeningSocketOf } from "../../../os/sockets.ts";
+import { listeningSocketsOf } from "../../../os/sockets.ts";
 import { isServerRefusal, type ServerConnection } from "../connection/connection.ts";
 import { type BinlogOptions, socketPathOf } from "../options.ts";
 import { readDefaults } from "./defaults.ts";
@@ -120,7 +120,7 @@ async function untilAnswering(
   // One that listens has recovered. If it does not answer, what it does for others is no progress.
   const recovery = new DiskProgress(() => {
     const pid = processSeen(options.dataDirectory);
-    return pid === null || listeningSocketOf(pid) !== null ? [] : [pid];
+    return pid === null || listeningSocketsOf(pid).length > 0 ? [] : [pid];
   });
   for (;;) {
     const end = ended();

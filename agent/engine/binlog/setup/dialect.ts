@@ -1,0 +1,55 @@
+/** What setup does differently for MariaDB and for MySQL. `setup.ts` of each engine supplies it. */
+import type { Change, Task } from "../../../setup/changes.ts";
+import type { Host } from "../../../setup/host.ts";
+import type { Arrangement, ServerFacts } from "../../../setup/server.ts";
+import type { OwnChecks } from "../check.ts";
+import type { Row } from "../connection/connection.ts";
+
+/** The global variables of a server, as `SHOW` spells them. */
+export type Variables = Readonly<Record<string, string>>;
+
+export interface SetupDialect {
+  engine: "mariadb" | "mysql";
+  /** The server's program, after which its group in option files is named, and its client. */
+  program: string;
+  client: string;
+  /** The names that packages give its unit. */
+  units: readonly string[];
+  checks: Pick<OwnChecks, "version" | "serviceTable" | "copyRights">;
+  /** The table of accounts, and the condition for those that may log in with TLS alone. */
+  accounts: { table: string; needsTls: string };
+  /** What a running server can be told, as a statement says it. */
+  live: Readonly<Record<string, string>>;
+  /** Those of them that a replica refuses while its SQL thread runs. */
+  notWhileApplying: readonly string[];
+  /** The variable that has a replica log what it applies. */
+  logsUpdates: string;
+  /** The option file of `--join`. Its name comes after those of the package's files, and before `zz-`. */
+  replicationFile: string;
+  /** What every start needs, whoever starts the server. */
+  startSettings: Readonly<Record<string, string>>;
+  /** Why such a server belongs to a cluster of another kind; null if it does not. */
+  otherCluster: (variables: Variables) => string | null;
+  /** What else makes a server unfit. `typed` makes the command line for statements. */
+  unfit: (server: { variables: Variables; replica: Row | undefined }, typed: (sql: string) => string) => Task[];
+  /** The password of the account that `--join` creates, from the one that the coordinator gives. */
+  passwordOf: (given: string) => string;
+  /** No change if the account is as it should be. */
+  makeAccount: (facts: ServerFacts, login: { name: string; password: string }) => Promise<Change[]>;
+  /** What else `--join` needs. `variables` is null while the server is down. Throws a SetupError. */
+  arrange: (
+    host: Host,
+    server: { facts: ServerFacts; variables: Variables | null },
+    wanted: Arrangement,
+  ) => Promise<Arranging>;
+  /** Takes back what the agent has set in the server itself, and says what of that is left to a person. */
+  giveBack: (facts: ServerFacts) => { changes: Change[]; tasks: Task[] };
+}
+
+export interface Arranging {
+  /** Lines for the option file that take a restart, and those that do not. */
+  afterRestart: string[];
+  others: string[];
+  changes: Change[];
+  tasks: Task[];
+}

@@ -1,0 +1,60 @@
+/** What setup does in its own way for MariaDB. */
+import { createHash } from "node:crypto";
+import type { Change } from "../../setup/changes.ts";
+import type { ServerFacts, Software } from "../../setup/server.ts";
+import { isEnabled } from "../binlog/connection/connection.ts";
+import { ask } from "../binlog/setup/administrator.ts";
+import { softwareFor } from "../binlog/setup/software.ts";
+import { MARIADB_CHECKS } from "./check.ts";
+import { REQUIRED_SETTINGS } from "./start.ts";
+
+/** From 11.4 on a server without replicas of its own would keep its binary logs for ever. */
+const PURGES = "loose_slave_connections_needed_for_purge = 0";
+
+/** An operator's own word on events counts again after a promotion. */
+const OPERATORS = "event-scheduler";
+
+const BY_GTID = "STOP SLAVE; CHANGE MASTER TO master_use_gtid = slave_pos; START SLAVE";
+
+export const MARIADB: Software = softwareFor({
+  engine: "mariadb",
+  program: "mariadbd",
+  client: "mariadb",
+  units: ["mariadb.service"],
+  checks: MARIADB_CHECKS,
+  accounts: { table: "mysql.global_priv", needsTls: "JSON_VALUE(priv, '$.ssl_type') > 0" },
+  live: { binlog_format: "'ROW'", gtid_strict_mode: "1", sync_binlog: "1", innodb_flush_log_at_trx_commit: "1" },
+  notWhileApplying: [],
+  logsUpdates: "log_slave_updates",
+  replicationFile: "90-interrex-replication.cnf",
+  startSettings: Object.fromEntries(Object.entries(REQUIRED_SETTINGS).filter(([name]) => name !== OPERATORS)),
+  otherCluster: (variables) =>
+    isEnabled(variables["wsrep_on"])
+      ? "It belongs to a Galera cluster, which has several primaries and no failover"
+      : null,
+  unfit: ({ replica }, typed) =>
+    replica?.["Using_Gtid"] === "No" ? [{ why: "It replicates without GTIDs. Type", lines: [typed(BY_GTID)] }] : [],
+  passwordOf: (given) => given,
+  makeAccount,
+  arrange: async () => ({ afterRestart: [], others: [PURGES], changes: [], tasks: [] }),
+  giveBack: () => ({ changes: [], tasks: [] }),
+});
+
+async function makeAccount(
+  facts: ServerFacts,
+  { name, password }: { name: string; password: string },
+): Promise<Change[]> {
+  // No log of the server gets the password itself.
+  const once = createHash("sha1").update(password).digest();
+  const hash = `*${createHash("sha1").update(once).digest("hex").toUpperCase()}`;
+  const known = `SELECT 1 FROM mysql.user WHERE user = '${name}' AND authentication_string = '${hash}' AND repl_slave_priv = 'Y'`;
+  if ((await ask(facts, known)).length > 0) return [];
+  const account = `${name}@'%'`;
+  const apply = async (): Promise<void> =>
+    void (await ask(
+      facts,
+      `CREATE OR REPLACE USER ${account} IDENTIFIED BY PASSWORD '${hash}'`,
+      `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
+    ));
+  return [{ what: `create the account ${account}, which may replicate`, details: [], apply }];
+}
