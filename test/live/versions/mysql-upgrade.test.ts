@@ -1,13 +1,14 @@
 /** The upgrade from MySQL 8.0 to 8.4 of docs/operate/upgrades.md, member by member, while applications write. */
 import { appendFileSync, renameSync, symlinkSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { WritingClients } from "../../../harness/clients.ts";
 import type { RealCluster } from "../../../harness/cluster.ts";
 import { withClient } from "../../../harness/database.ts";
 import { CLIENT, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
 import { MYSQL, mysqlDirectory } from "../../../harness/mysql.ts";
 import { MEMBERS } from "../../../harness/pristine.ts";
+import { runRex } from "../../../harness/rex.ts";
 import { startReadOnly } from "../../../harness/server.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
@@ -16,6 +17,10 @@ import { runAsAgent } from "../contract/mysql-clients.ts";
 import { clientsOf, expectWritesKept, LOOK, memberOf } from "./serving.ts";
 
 const [OLD, NEW] = [mysqlOfVersion("8.0"), mysqlDirectory()];
+
+/** On a busy machine a server takes minutes to upgrade its tables. */
+const UPGRADE_MS = 600_000;
+vi.setConfig({ testTimeout: 2 * UPGRADE_MS });
 
 const ACCOUNTS_OF_5_7 = [
   "SET GLOBAL super_read_only = 0, SESSION sql_log_bin = 0",
@@ -60,7 +65,9 @@ afterAll(async () => {
 async function upgrade(name: string): Promise<void> {
   appendFileSync(optionFileOf(memberOf(cluster, name)), "loose-mysql-native-password = ON\n");
   install(name, NEW);
-  expect(await cluster.rex(["datasource", name, "restart"])).toMatchObject({ status: 0 });
+  const words = ["datasource", name, "restart", "--wait", String(UPGRADE_MS / 1_000)];
+  const ended = await runRex(words, { environment: cluster.rexEnvironment(), timeoutMs: UPGRADE_MS });
+  expect(ended).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   await expectWritesKept(clients);
   // It has missed all that was written meanwhile.
