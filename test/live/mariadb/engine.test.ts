@@ -753,13 +753,13 @@ test("the checks pass, and name what is missing", async () => {
   const found = (await engineOf(1).check()).filter(({ level }) => level !== "ok");
   const names = [
     "GTID domains",
-    "replication filters",
     "accounts that write on replicas",
+    "replication filters",
     "tables without transactions",
   ];
   expect(found.map(({ name }) => name)).toEqual(names);
   expect(found[0]?.remedy).toContain("DELETE_DOMAIN_ID");
-  expect(found[1]?.detail).toContain("replicate_wild_ignore_table = app.cache%");
+  expect(found[2]?.detail).toContain("replicate_wild_ignore_table = app.cache%");
   for (const table of ["old", "brief"]) expect(found.at(-1)?.detail).toContain(`${CLIENT}.${table}`);
   expect(await engineOf(1).fence(FENCE)).toEqual({ ok: true });
   expect((await engineOf(1).check())[0]).toMatchObject({ name: "server", ok: false });
