@@ -22,7 +22,7 @@ export const BINLOG_VERSIONS: BinlogVersion[] = [
   {
     name: "mysql-8.0",
     provide: () => ({ [MYSQL_VARIABLE]: mysqlOfVersion("8.0") }),
-    files: ["contract/mysql", "mysql/cluster"],
+    files: ["contract/mysql", "mysql/cluster", "mysql/sync"],
   },
   { name: "mysql-9", provide: () => ({ [MYSQL_VARIABLE]: mysqlOfVersion("9") }), files: ["contract/mysql"] },
 ];
