@@ -179,6 +179,10 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return coordinator.command({ kind: "set-policy", policy: random.pick(["automatic", "manual", "maintenance"]) });
     case "operator-durability":
       return coordinator.command({ kind: "set-durability", sync: anyDurability(ports) });
+    case "operator-replicator": {
+      const kind = random.chance(0.6) ? "replicator-offline" : "replicator-online";
+      return coordinator.command({ kind, member: host.name }, random.chance(0.2));
+    }
     case "operator-force":
       return byForce(ports, host);
     case "operator-hosts":

@@ -76,7 +76,8 @@ export class Freshness {
 
   #judge(state: ClusterState, { name, server }: Host): void {
     const { world, checkers } = this.#ports;
-    const isClaimed = state.durable.members[name]?.state === "online" && isHeard(state, name);
+    const record = state.durable.members[name];
+    const isClaimed = record?.state === "online" && record.replicator === undefined && isHeard(state, name);
     // With a restart MariaDB drops what it has received and not applied. It gets time to receive that again.
     const hasDropped = server.log.end < (this.#ends.get(name) ?? 0);
     this.#ends.set(name, server.log.end);

@@ -171,6 +171,11 @@ function calm({ world, network, coordinator, hosts, copies, scenario }: Stage): 
   }
 }
 
+function startReplicators({ coordinator }: Stage): void {
+  for (const { name, replicator } of Object.values(coordinator.stored.durable.members))
+    if (replicator === "offline") coordinator.command({ kind: "replicator-online", member: name });
+}
+
 /** For each identity with two agents, an operator has stopped the copy, and tells the coordinator. */
 function settleDuplicates({ coordinator, hosts }: Stage): void {
   const { identities, phase } = coordinator.stored.durable;
@@ -245,6 +250,7 @@ function heal(stage: Stage): Rest {
     world.runUntil(world.nowMs + POLL_EVERY_MS, () => checkers.violation !== null);
     readmitForgetful(stage);
     settleDuplicates(stage);
+    startReplicators(stage);
     // An operator first waits whether it heals by itself.
     const isLate = world.nowMs > endMs - HEALING_MS / 2;
     takeOver(stage, isLate);

@@ -86,7 +86,11 @@ export const DURABILITY_FAULTS = ["operator-durability"] as const;
 /** An operator changes settings by which leases and polls are timed. This has worlds of its own. */
 export const SETTINGS_FAULTS = ["operator-settings"] as const;
 
+/** An operator stops and starts the replication of members. This has a world of its own (`stopped-replicators`). */
+export const REPLICATOR_FAULTS = ["operator-replicator"] as const;
+
 export type FaultKind =
+  | (typeof REPLICATOR_FAULTS)[number]
   | (typeof FAULT_KINDS)[number]
   | (typeof STORAGE_FAULTS)[number]
   | (typeof POWER_FAULTS)[number]

@@ -182,6 +182,11 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     faults: ["agent-partition", ...BINLOG_FAULTS],
     faultEveryMs: 2_000,
   },
+  "stopped-replicators": {
+    ...QUIET,
+    faults: ["operator-replicator", "operator-replicator", "agent-partition", "coordinator-crash", ...BINLOG_FAULTS],
+    faultEveryMs: 1_500,
+  },
   switches: {
     ...QUIET,
     faults: ["operator-switch", "operator-switch", "operator-recover", "server-partition", "server-crash"],
