@@ -24,7 +24,7 @@ import {
   TOO_MANY_CONNECTIONS,
 } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
-import { isLoginRefused } from "../replication/login.ts";
+import { isLoginRefused, PLUGIN_NOT_LOADED } from "../replication/login.ts";
 import { connectionsOf, isRunning, namedTroubles } from "../replication/named-connections.ts";
 import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
@@ -418,7 +418,10 @@ const UNREACHABLE = new Set([2_002, 2_003, 2_013]);
 const UNREACHABLE_MS = 3_000;
 
 function troublesOf(slave: Row): ProblemReport[] {
-  const [ioError, sqlError] = [Number(slave["Last_IO_Errno"]), Number(slave["Last_SQL_Errno"])];
+  // A receiver never stops for a login that is refused: somebody has stopped it since.
+  const isOutdated = slave["Slave_IO_Running"] === "No" && isLoginRefused(slave);
+  const [ioError, sqlError] = [isOutdated ? 0 : Number(slave["Last_IO_Errno"]), Number(slave["Last_SQL_Errno"])];
+  const hint = ioError === PLUGIN_NOT_LOADED ? " (MySQL also says so of an account that does not exist)" : "";
   // The error of a stream from the former primary stays when the receiver is stopped.
   const isStopped = slave["Slave_IO_Running"] === "No" && (ioError === 0 || UNREACHABLE.has(ioError));
   if (isStopped && Number(slave["SQL_Remaining_Delay"]) > 0) return [AWAITS_ITS_DELAY];
@@ -426,7 +429,7 @@ function troublesOf(slave: Row): ProblemReport[] {
     ...(sqlError > 0
       ? [problemReport("replay-failed", `${sqlError} ${withoutQuery(textOf(slave["Last_SQL_Error"]))}`)]
       : []),
-    ...(ioError > 0 ? [problemReport("not-streaming", `${ioError} ${textOf(slave["Last_IO_Error"])}`)] : []),
+    ...(ioError > 0 ? [problemReport("not-streaming", `${ioError} ${textOf(slave["Last_IO_Error"])}${hint}`)] : []),
   ];
 }
 

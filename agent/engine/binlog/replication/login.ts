@@ -12,8 +12,10 @@ import {
 import { commonAccountOf } from "./acknowledgers.ts";
 
 const LOGIN_TIMEOUT_MS = 1_000;
+/** MySQL treats an account that does not exist as one with a plugin chosen at random, which may not be loaded. */
+export const PLUGIN_NOT_LOADED = 1_524;
 /** The account does not exist, has another password, or is locked (MariaDB's number, and MySQL's). */
-const LOGIN_REFUSED = new Set<unknown>([1_045, 1_698, 4_151, 3_118]);
+const LOGIN_REFUSED = new Set<unknown>([1_045, 1_698, 4_151, 3_118, PLUGIN_NOT_LOADED]);
 
 /** An account with its password from the password file, and what the upstream has said to them. */
 export interface Login {
