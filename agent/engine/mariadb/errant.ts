@@ -1,5 +1,5 @@
 /** Which GTIDs a MariaDB server has and its primary lacks, and how it forgets them. */
-import { quoted } from "../binlog/connection/connection.ts";
+import { quoted, textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control } from "../binlog/control.ts";
 import type { Gtids } from "../binlog/errant/find.ts";
 import { findRelayIndex, replicaStatus } from "../binlog/replication/status.ts";
@@ -9,6 +9,7 @@ import { type Gtid, gtidText, lastOf, parseGtids } from "./gtid.ts";
 
 export const MARIADB_GTIDS: Gtids = {
   variable: "gtid_binlog_state",
+  ofPrimary: { columns: "@@global.gtid_binlog_state AS gtids", read: (row) => textOf(row["gtids"]) },
   ofFile: async (file) => {
     const last = new Map<number, Gtid>();
     const { before } = await walkLog(file, ({ gtid }) => last.set(gtid.server, gtid));

@@ -4,10 +4,15 @@ import { ask } from "../binlog/control.ts";
 import type { Gtids } from "../binlog/errant/find.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { heldBefore, walkBinlog } from "./binlog.ts";
-import { countOf, type GtidSet, parseGtidSet, textOfSet, without } from "./gtid.ts";
+import { countOf, type GtidSet, parseGtidSet, textOfSet, union, without } from "./gtid.ts";
+import { COMMITTING_COLUMNS, committingIn } from "./semi-sync.ts";
 
 export const MYSQL_GTIDS: Gtids = {
   variable: "gtid_executed",
+  ofPrimary: {
+    columns: `${COMMITTING_COLUMNS}, @@global.gtid_executed AS gtids`,
+    read: (row) => textOfSet(union(parseGtidSet(textOf(row["gtids"])), committingIn(row))),
+  },
   ofFile: async (file, dataDirectory) => {
     const { held } = await walkBinlog(file, { purged: parseGtidSet(readMetadata(dataDirectory).purged) });
     return textOfSet(held);

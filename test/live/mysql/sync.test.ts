@@ -6,6 +6,8 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { positionNumber } from "#shared/domain/position.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
+import { compareWithPrimary } from "../../../agent/engine/binlog/errant/find.ts";
+import { MYSQL_GTIDS } from "../../../agent/engine/mysql/errant.ts";
 import { assertOk } from "../../../agent/engine/refusal.ts";
 import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
 import { MYSQL } from "../../../harness/mysql.ts";
@@ -125,6 +127,10 @@ test("a commit waits for the members of the set, whoever else has it, and nobody
     return hasBoth ? { found } : { missing: JSON.stringify({ report, position, applied }) };
   });
   expect(health.commitWaitMs).toBeNull();
+  // Nor are they errant on the replica that has them.
+  const primary = { at: db1.engine.endpoint, user: REPLICATOR, password: () => "", takesKey: true };
+  const ask = async (sql: string) => [{ gtids: await valueOn(db3, sql) }];
+  expect(await compareWithPrimary({ gtids: MYSQL_GTIDS, dataDirectory: "", ask, primary })).toBeNull();
   await follow(db2);
   expect(await behind.end).toBe("acknowledged");
 });

@@ -1,7 +1,7 @@
 /** Finds the transactions that a server has and its primary lacks, and reads them in its binary log. */
 import { open } from "node:fs/promises";
 import { type Errant, type ErrantTransaction, MAX_ERRANT } from "#shared/domain/errant.ts";
-import { type ConnectionTarget, isEnabled, ServerConnection, textOf } from "../connection/connection.ts";
+import { type ConnectionTarget, isEnabled, type Row, ServerConnection, textOf } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import { Events } from "../log/events.ts";
 import { logFiles } from "../log/files.ts";
@@ -13,6 +13,8 @@ import { cut, describe } from "./statements.ts";
 export interface Gtids {
   /** The variable that names all that a server has. */
   variable: string;
+  /** Asks a primary for the same, with the commits that wait for replicas: these may have them already. */
+  ofPrimary: { columns: string; read: (row: Row) => string };
   /** Its value for a stopped server, from the newest file of the binary log. */
   ofFile: (file: string, dataDirectory: string) => Promise<string>;
   /** Null if the primary has everything. */
@@ -68,15 +70,17 @@ export async function compareWithPrimary({
   ask,
   primary,
 }: Comparing): Promise<Difference | null> {
-  const sql = `SELECT @@global.${gtids.variable} AS gtids, @@global.read_only AS read_only`;
   const own = ask
-    ? textOf((await ask(sql))[0]?.["gtids"])
+    ? textOf((await ask(`SELECT @@global.${gtids.variable} AS gtids`))[0]?.["gtids"])
     : await gtids.ofFile((await filesOf(dataDirectory)).at(-1) ?? "", dataDirectory);
   const connection = new ServerConnection(primary);
   try {
-    const row = await connection.askOne(sql, ANSWER_MS);
+    const row = await connection.askOne(
+      `SELECT ${gtids.ofPrimary.columns}, @@global.read_only AS read_only`,
+      ANSWER_MS,
+    );
     if (isEnabled(row["read_only"])) throw new Error("the server to compare with is no primary");
-    return gtids.compare(own, textOf(row["gtids"]), dataDirectory);
+    return gtids.compare(own, gtids.ofPrimary.read(row), dataDirectory);
   } finally {
     connection.discard();
   }
