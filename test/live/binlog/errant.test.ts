@@ -111,6 +111,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: RECOVER-1
   test("a crashed primary's transactions are named without their values, and a copy keeps them; its events run on db2", async () => {
+    const inUtc = `CONVERT_TZ(last_altered, ${kind === "mysql" ? "@@time_zone" : "time_zone"}, '+00:00')`;
     const every = "ON SCHEDULE EVERY 1 SECOND";
     const run = (name: string) =>
       `DO INSERT INTO app.runs SELECT '${name}' FROM DUAL WHERE @@port = ${db2.member.port}`;
@@ -150,6 +151,10 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       "ENABLED",
     ]);
     expect(await valueOn(db2, definitions)).toBe(defined);
+    // The next primary would know what this one has restored.
+    const recorded = `SELECT GROUP_CONCAT(name ORDER BY name) FROM interrex.events r JOIN information_schema.events e
+      ON CAST(e.event_name AS BINARY) = CAST(r.name AS BINARY) AND CAST(r.altered AS DATETIME) = ${inUtc}`;
+    expect(await valueOn(db2, recorded)).toBe("disabled,enabled");
     expect((await db2.engine.observe()).health.troubles).toContainEqual({
       code: "events-disabled",
       detail: "app.changed",

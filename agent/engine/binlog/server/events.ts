@@ -165,13 +165,26 @@ export class ScheduledEvents {
       const isDue = row?.["status"] === "ENABLED" && isUndecided(event) && Number(event["is_past"]) !== 1;
       return isDue ? [{ event, verb: "ENABLE" }] : [];
     });
+    if (changes.length === 0) return events;
+    const altered = new Set<string>();
     for (const { event, verb } of changes) {
-      await alter(say, event, verb).catch((error: unknown) => {
+      try {
+        await alter(say, event, verb);
+        altered.add(keyOf(event));
+      } catch (error) {
         if (!isServerRefusal(error)) throw error;
         this.#onFailure(error);
-      });
+      }
     }
-    return changes.length === 0 ? events : say(EVENTS_SQL);
+    const after = await say(EVENTS_SQL);
+    // These are new versions, for which the next primary would have no row if this one ended now.
+    for (const event of after.filter((each) => altered.has(keyOf(each)))) {
+      const [time, status] = ["altered", "status"].map((column) => quoted(textOf(event[column])));
+      await say(
+        `UPDATE interrex.events SET altered = ${time} WHERE (db, name) = ${keyOf(event)} AND status = ${status}`,
+      );
+    }
+    return after;
   }
 }
 
@@ -194,6 +207,10 @@ function recordOf(say: Ask): Promise<Row[]> {
     if (NO_RECORD.has(codeOf(error))) return [];
     throw error;
   });
+}
+
+function keyOf({ db, name }: Row): string {
+  return `(${quoted(textOf(db))}, ${quoted(textOf(name))})`;
 }
 
 function nameOf(name: unknown): string {
