@@ -54,7 +54,7 @@ async function change(session: Session, call: Call, { member, to }: Change): Pro
   await send(session, { words: `replicator ${member} ${to}`, command });
   const isDone = (status: Status) => hasObeyed(datasourceOf(status, member), to);
   // Without a primary there is nothing to replicate from, and so nothing to wait for.
-  const isSettled = (status: Status) => isDone(status) || (to === "online" && status.primary === null);
+  const isSettled = (status: Status) => isDone(status) || (to === "online" && !isPrimaryHeard(status));
   const seen = await untilStatus(session, { what: `the replicator of ${member}`, isSo: isSettled });
   if (seen === null) {
     throw failure(
@@ -64,8 +64,16 @@ async function change(session: Session, call: Call, { member, to }: Change): Pro
     );
   }
   if (session.json) return writeJson(session, replicatorOf(seen, datasourceOf(seen, member)));
-  const state = isDone(seen) ? `is now ${to.toUpperCase()}` : "goes ONLINE when there is a primary, and may be elected";
+  const waiting =
+    seen.primary === null
+      ? "goes ONLINE when there is a primary, and may be elected"
+      : `goes ONLINE when '${seen.primary}' reports again. If that host is down for good, type \`failover\``;
+  const state = isDone(seen) ? `is now ${to.toUpperCase()}` : waiting;
   session.screen.write(`Replicator '${member}' ${state}\n`);
+}
+
+function isPrimaryHeard(status: Status): boolean {
+  return status.primary !== null && datasourceOf(status, status.primary).manager.state === "online";
 }
 
 function hasObeyed({ replicator: { state, order } }: DatasourceStatus, to: Change["to"]): boolean {
