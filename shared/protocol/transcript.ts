@@ -26,7 +26,7 @@ export type TranscriptEvent =
   | { kind: "read-quorum-awaited"; missing: MemberName[] }
   | { kind: "read-quorum-overridden"; member: MemberName; missing: MemberName[] }
   | { kind: "durability-changing"; from: Durability; to: Durability; k: number }
-  | { kind: "durability-changed"; to: Durability }
+  | { kind: "durability-changed"; to: Durability; mayDegrade?: true }
   | { kind: "durability-unchanged"; code: string }
   | { kind: "durability-awaited"; to: Durability; code: string }
   | { kind: "sync-set-told"; member: MemberName; k: number; members: MemberName[] }
@@ -136,10 +136,11 @@ const WORDS: Words = {
   "durability-changing": ({ from, to, k }) => [
     `SET DURABILITY: ${from.toUpperCase()} => ${to.toUpperCase()}${to === "sync" ? `, ${k} TO ACKNOWLEDGE` : ""}`,
   ],
-  "durability-changed": ({ to }, { dataservice: s }) => [
+  "durability-changed": ({ to, mayDegrade }, { dataservice: s }) => [
     to === "sync"
       ? `'${s}' IS SYNCHRONOUS: NO FAILOVER LOSES A COMMIT THAT IS ACKNOWLEDGED FROM NOW ON`
       : `'${s}' IS ASYNCHRONOUS: NO COMMIT WAITS FOR A SLAVE`,
+    ...(mayDegrade ? ["UNLESS TOO FEW SLAVES ARE LEFT: THEN COMMITS WAIT FOR FEWER, OR FOR NONE (DEGRADE)"] : []),
   ],
   "durability-unchanged": ({ code }, { dataservice: s }) => [`'${s}' IS STILL ASYNCHRONOUS: ${spelled(code)}`],
   "durability-awaited": ({ to, code }, { dataservice: s }) => [

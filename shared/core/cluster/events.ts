@@ -178,7 +178,7 @@ export type LogEvent =
   | { kind: "durability-unobserved"; op: number; member: MemberName; deposed: MemberName; forMs: number }
   /** The durability is being changed; `k` members are to acknowledge. */
   | { kind: "durability-changing"; op: number; from: Durability; to: Durability; k: number }
-  | { kind: "durability-changed"; op: number; to: Durability }
+  | { kind: "durability-changed"; op: number; to: Durability; mayDegrade?: true }
   /** The change failed before anything was promised. */
   | { kind: "durability-unchanged"; op: number; code: DurabilityFailure }
   /** The durability is as asked for, but not yet seen in force everywhere. That follows by itself. */

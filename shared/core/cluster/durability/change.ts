@@ -213,7 +213,8 @@ export function interruptDurability(ctx: StepContext, code: DurabilityFailure): 
 }
 
 function succeed(ctx: StepContext, { op }: DurabilityChange, to: Durability): void {
-  emit(ctx, { kind: "durability-changed", op, to }, op);
+  const mayDegrade = to === "sync" && ctx.durable.syncPolicy.onLoss === "degrade";
+  emit(ctx, { kind: "durability-changed", op, to, ...(mayDegrade && { mayDegrade }) }, op);
   ctx.durable = { ...ctx.durable, durabilityChange: null };
   endOperation(ctx, "");
 }

@@ -17,6 +17,6 @@ export function refuseFewer(ctx: StepContext, name: MemberName): Answer | null {
   if (left >= syncPolicy.k) return null;
   return refused(
     "wrong-state",
-    `each commit in '${dataservice}' waits for ${syncPolicy.k} replicas, and without '${name}' there would be ${left}: add or recover another member first, or \`set durability\``,
+    `each commit in '${dataservice}' waits for ${syncPolicy.k} replica${syncPolicy.k === 1 ? "" : "s"}, and without '${name}' there would be ${left}: add or recover another member first, or \`set durability\``,
   );
 }
