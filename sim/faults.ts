@@ -180,8 +180,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
     case "operator-durability":
       return coordinator.command({ kind: "set-durability", sync: anyDurability(ports) });
     case "operator-replicator": {
-      const kind = random.chance(0.6) ? "replicator-offline" : "replicator-online";
-      return coordinator.command({ kind, member: host.name }, random.chance(0.2));
+      const order = random.chance(0.6) ? "replicator-offline" : "replicator-online";
+      return coordinator.command({ kind: order, member: host.name }, random.chance(0.2));
     }
     case "operator-force":
       return byForce(ports, host);
