@@ -67,7 +67,7 @@ async function change(session: Session, call: Call, { member, to }: Change): Pro
   const waiting =
     seen.primary === null
       ? "goes ONLINE when there is a primary, and may be elected"
-      : `goes ONLINE when '${seen.primary}' reports again. If that host is down for good, type \`failover\``;
+      : `goes ONLINE when '${seen.primary}' reports again. If that host is down for good, type \`failover --force\``;
   const state = isDone(seen) ? `is now ${to.toUpperCase()}` : waiting;
   session.screen.write(`Replicator '${member}' ${state}\n`);
 }
