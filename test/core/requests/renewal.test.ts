@@ -20,6 +20,7 @@ import {
   type PollPatch,
 } from "../builders.ts";
 import { live, liveUntil, restartCoordinator, say, serverOf } from "../living.ts";
+import { round, synchronous } from "../synchronous.ts";
 
 const MEMBERS = ["db1", "db2", "db3", "db4"];
 const GIB = 1_073_741_824;
@@ -324,6 +325,22 @@ describe("a restart", () => {
     expect(restartsOf(cluster)).toEqual(["db2", "db3", "db4"]);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2 });
     expect(cluster.state.durable.members["db1"]).toMatchObject({ state: "online", role: "replica" });
+  });
+
+  // Spec: SYNC-5
+  test("of all leaves the sync set as it is, until the switch", () => {
+    const cluster = synchronous({ k: 2, onLoss: "degrade" });
+    round(cluster);
+    for (const host of MEMBERS) say(cluster, host, { protocol: PROTOCOL_VERSION });
+    live(cluster, 2_000);
+    const { syncSets } = cluster.state.durable;
+    expect(codeOf(ask(cluster, RESTART_ALL).answer)).toBe("accepted");
+    const obey = (_: string, { kind, id, op }: Command): PollPatch | undefined => {
+      const results: CommandResult[] = [{ id, op, outcome: "done", code: "", value: "", detail: "" }];
+      return kind === "restart" ? { results, server: { receiver: { state: "none" } } } : undefined;
+    };
+    liveUntil(cluster, () => cluster.state.durable.plan?.kind === "switch", { obey });
+    expect(cluster.state.durable.syncSets).toEqual(syncSets);
   });
 
   test("of all stops at the first server that does not come back", () => {

@@ -54,9 +54,11 @@ test("all servers are restarted, one after the other, right after a switch under
 });
 
 // Spec: SYNC-1, SYNC-5, SYNC-8
-test("with `sync 2` a switch and the loss of the primary's host lose nothing, and `degrade` lets writers continue", async () => {
+test("with `sync 2` a restart, a switch and the loss of the primary's host lose nothing, and `degrade` lets writers continue", async () => {
   expect(await cluster.rex(["set", "durability", "sync", "2", "degrade"])).toMatchObject({ status: 0 });
   await untilWritten();
+  expect(await cluster.rex(["restart", "--rolling"])).toMatchObject({ status: 0 });
+  await cluster.untilOnline();
   const { primary: before } = await cluster.untilSettled();
   const next = before === "db3" ? "db1" : "db3";
   expect(await cluster.rex(["switch", "to", next])).toMatchObject({ status: 0 });

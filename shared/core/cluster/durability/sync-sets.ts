@@ -413,7 +413,8 @@ function wantedSet({ k, onLoss }: SyncPolicy, fit: MemberName[]): Wanted | null 
 export function membersFit(ctx: StepContext, primary: MemberName, before: readonly MemberName[]): MemberName[] {
   return (
     Object.values(ctx.durable.members)
-      .filter(({ name, role }) => role === "replica" && name !== primary && isPossibleSuccessor(ctx, name))
+      .filter(({ name, role }) => role === "replica" && name !== primary)
+      .filter(({ name }) => isPossibleSuccessor(ctx, name) || (before.includes(name) && isBackFromRestart(ctx, name)))
       // A member of the set stays in it until it has received nothing for `silentMs`. A new one must stream and be
       // electable: a failover could not use the acknowledgements of any other.
       .filter(({ name }) => before.includes(name) || (streamsFrom(ctx, name, primary) && isElectable(ctx, name)))
@@ -421,6 +422,15 @@ export function membersFit(ctx: StepContext, primary: MemberName, before: readon
       .filter(({ name }) => !standsStill(ctx, name))
       .map(nameOf)
   );
+}
+
+/**
+ * Such a member is OFFLINE until it has caught up, and may be switched to right after that. MySQL connects a replica again that leaves
+ * or joins the set, and the switch would find its target without a stream.
+ */
+function isBackFromRestart({ durable: { plan, members } }: ClusterState, name: MemberName): boolean {
+  const isRestarted = plan?.kind === "recover" && plan.restart !== undefined && plan.member === name;
+  return isRestarted && members[name]?.state === "offline" && members[name].neverPrimary !== true;
 }
 
 function nameOf({ name }: { name: MemberName }): MemberName {
