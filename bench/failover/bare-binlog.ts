@@ -1,6 +1,7 @@
 /**
  * The limit: MariaDB or MySQL alone. A watcher in this process sees at once that the primary's server has ended, and opens a
- * replica on a connection that it has kept. For a switchover it stops the server first, as Interrex does.
+ * replica on a connection that it has kept. For a switchover it ends the server first, as Interrex does: MariaDB by its
+ * shutdown, and MySQL, whose shutdown takes seconds, by a kill once the replica has all that it wrote.
  */
 import { join } from "node:path";
 import { ServerConnection, textOf } from "../../agent/engine/binlog/connection/connection.ts";
@@ -29,8 +30,9 @@ export async function startBareBinlog(plan: Plan, database: Database): Promise<S
     servers: serversOf(members),
     homes: (member) => [join(plan.directory, member)],
     switchOver: async () => {
-      await old.ask("SET GLOBAL innodb_fast_shutdown = 2");
-      signal(pid, "SIGTERM");
+      if (database.engine === "mysql") await seal(old, next);
+      else await old.ask("SET GLOBAL innodb_fast_shutdown = 2");
+      signal(pid, database.engine === "mysql" ? "SIGKILL" : "SIGTERM");
       await opened;
     },
     end: async () => {
@@ -43,6 +45,12 @@ export async function startBareBinlog(plan: Plan, database: Database): Promise<S
 
 function connectionTo(member: RealMember): ServerConnection {
   return new ServerConnection({ at: { socketPath: socketPathOf(member) }, user: AGENT, password: () => "" });
+}
+
+async function seal(old: ServerConnection, next: ServerConnection): Promise<void> {
+  await old.ask("SET GLOBAL super_read_only = 1", STEP_MS);
+  const { executed } = await old.askOne("SELECT @@gtid_executed AS executed");
+  await next.ask(`SELECT WAIT_FOR_EXECUTED_GTID_SET('${textOf(executed)}')`, STEP_MS);
 }
 
 async function promote(connection: ServerConnection, { engine }: Database): Promise<void> {
