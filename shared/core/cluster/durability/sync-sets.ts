@@ -430,7 +430,7 @@ export function membersFit(ctx: StepContext, primary: MemberName, before: readon
  */
 function isBackFromRestart({ durable: { plan, members } }: ClusterState, name: MemberName): boolean {
   const isRestarted = plan?.kind === "recover" && plan.restart !== undefined && plan.member === name;
-  return isRestarted && members[name]?.state === "offline" && members[name].neverPrimary !== true;
+  return isRestarted && members[name]?.state === "offline" && !members[name].neverPrimary;
 }
 
 function nameOf({ name }: { name: MemberName }): MemberName {
