@@ -405,7 +405,7 @@ export class Checkers {
     if (reason.kind !== "primary-opened" || plan?.kind !== "switch" || plan.step.kind !== "stopping") return;
     const [old, successor] = [this.#servers.get(plan.primary), this.#servers.get(plan.target)];
     if (reason.member !== plan.target || !old || !successor) return;
-    if (!old.isPrefixOf(successor))
+    if (!old.hasHandedAllTo(successor))
       this.fail("switch", `${plan.target} succeeds ${plan.primary} and lacks what it wrote`);
   }
 

@@ -589,6 +589,11 @@ export class Server {
     return logs.isPrefixOf(this.log, other.log);
   }
 
+  /** Whether the other has all that this one held before somebody wrote on it as a replica. */
+  hasHandedAllTo(other: Server): boolean {
+    return logs.isPrefixOf(this.#beforeOwn ?? this.log, other.log);
+  }
+
   /** Whether it has all of the other's log, or had before it lost its power, which its last report may not know yet. */
   hasReceivedAll({ log }: Server): boolean {
     return [this.log, this.#beforePowerLoss].some((own) => own !== null && logs.isPrefixOf(log, own));
