@@ -1,6 +1,6 @@
 /**
  * Where the time of an outage goes, by the coordinator's events and the writes of the application of `failover.ts`.
- * `node bench/failover-phases.ts [--runs N]`.
+ * `node bench/failover-phases.ts [--runs N] [--engine postgres|mariadb|mysql] [--sync]`.
  */
 import { randomInt } from "node:crypto";
 import { join } from "node:path";
@@ -9,6 +9,8 @@ import { parseArgs } from "node:util";
 import { signal } from "../agent/os/processes.ts";
 import { DATASERVICE, type RealCluster } from "../harness/cluster.ts";
 import { median } from "../harness/figures.ts";
+import { MARIADB } from "../harness/mariadb.ts";
+import { MYSQL } from "../harness/mysql.ts";
 import { Probe } from "../harness/probe.ts";
 import { untilSwitched } from "../harness/scenarios/switch.ts";
 import { POSTGRES } from "../harness/database.ts";
@@ -40,7 +42,7 @@ const FAULTS: Record<string, (cluster: RealCluster, primary: string) => Promise<
 async function measure(cluster: RealCluster, strike: (typeof FAULTS)[string]): Promise<number[]> {
   const [primary] = cluster.servers;
   if (!primary) throw new Error("no servers");
-  const [writer, probe] = [new Writer(cluster.servers, POSTGRES), new Probe(cluster.servers)];
+  const [writer, probe] = [new Writer(cluster.servers, cluster.database), new Probe(cluster.servers, cluster.database)];
   try {
     await cluster.untilOnline();
     await writer.start(primary);
@@ -66,17 +68,28 @@ async function measure(cluster: RealCluster, strike: (typeof FAULTS)[string]): P
   }
 }
 
-const { values } = parseArgs({ options: { runs: { type: "string", default: "15" } } });
+const { values } = parseArgs({
+  options: {
+    runs: { type: "string", default: "15" },
+    engine: { type: "string", default: "postgres" },
+    sync: { type: "boolean", default: false },
+  },
+});
+const database = [POSTGRES, MARIADB, MYSQL].find(({ engine }) => engine === values.engine);
+if (!database) throw new Error(`--engine ${values.engine}: use postgres, mariadb or mysql`);
 const runs = Number(values.runs);
 if (!Number.isSafeInteger(runs) || runs < 1) throw new Error(`--runs ${values.runs}: use a whole number above 0`);
 process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
 buildAgent();
-const stage = await Stage.open(console.error);
+const stage = await Stage.open(console.error, database);
 try {
   const found = Object.values(FAULTS).map((strike) => ({ strike, samples: [] as number[][] }));
   for (let run = 1; run <= runs; run += 1) {
     console.error(`run ${run} of ${runs}`);
-    for (const { strike, samples } of found) samples.push(await measure(await stage.cluster(), strike));
+    for (const { strike, samples } of found)
+      samples.push(
+        await measure(await stage.cluster({ create: { durability: values.sync ? "sync" : "async" } }), strike),
+      );
   }
   const rows = PHASES.map((phase, index) =>
     [phase].concat(found.map(({ samples }) => `${median(samples.map((each) => Number(each[index]))).toFixed(0)} ms`)),
