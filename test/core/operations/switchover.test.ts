@@ -484,6 +484,19 @@ describe("a switch whose primary has been stopped", () => {
     expect(restored(undone("switch-stopping", unread))).toEqual(withPriorPrimary("stop-not-clean"));
   });
 
+  test("is waited for while a slow target has not reported the end of the log", () => {
+    const cluster = switchRows["switch-stopping"]();
+    const told = listen(cluster);
+    const endStall = stall(cluster);
+    liveUntil(cluster, () => cluster.state.durable.phase.kind === "collecting");
+    live(cluster, 2_000);
+    endStall();
+    const { position: end } = serverOf(cluster, "db2");
+    say(cluster, "db3", { server: { position: end && { ...end, lsn: further(end.lsn, 0x80) } } });
+    liveUntil(cluster, () => !standing(cluster).isBusy);
+    expect([endOf(told, "switch"), standing(cluster).reigns]).toEqual(["succeeded", "db3"]);
+  });
+
   test("and whose target lacks its shutdown checkpoint opens it again", () => {
     let endStall = () => {};
     const lacking = undone("switch-stopping", {}, (cluster) => {

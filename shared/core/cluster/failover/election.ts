@@ -184,8 +184,10 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   if (verdict === "complete" && isFinal) return succeed(ctx, phase, plan.target);
   const waited = ctx.live.at - ctx.live.phaseAt;
   const isLost = !isHeard(ctx, plan.primary);
-  if (verdict === "unread" && !isLost && waited < STOP_TIMEOUT_MS) return;
   const isBehind = verdict === "waiting" || verdict === "complete";
+  // To start the old primary again takes longer than a busy host needs for its report.
+  const mayStillReport = isBehind ? isHeard(ctx, plan.target) : verdict === "unread";
+  if (mayStillReport && !isLost && waited < STOP_TIMEOUT_MS) return;
   if (isBehind && waited < patienceMs(ctx, phase)) return;
   const { op } = plan;
   const found = isBehind ? "target-incomplete" : verdict === "unread" ? "stop-not-clean" : verdict;

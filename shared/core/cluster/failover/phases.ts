@@ -33,7 +33,7 @@ import { considerRejoin } from "../operations/rejoin.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
 import { isStalled, stallCause } from "./stalled-commit.ts";
-import { advanceSwitch } from "../operations/switchover.ts";
+import { advanceSwitch, STOP_TIMEOUT_MS } from "../operations/switchover.ts";
 import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
 import { watchNoPrimary } from "./no-primary.ts";
 import {
@@ -355,6 +355,7 @@ function phaseDue(state: ClusterState): number | null {
       const stages = [
         ...(phase.inquiry.kind === "asking" ? [since + inquiryMs(state)] : []),
         ...(phase.salvage.kind === "fetching" ? [since + settings.salvageMs] : []),
+        ...(phase.cause === "switch" ? [since + STOP_TIMEOUT_MS] : []),
         since + heldBackMs(state, phase),
         since + patienceMs(state, phase),
         since + settings.failsafeReturnMs,
