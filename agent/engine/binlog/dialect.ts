@@ -46,6 +46,8 @@ export interface Dialect {
   afterPromotion?: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
   /** Prepares a running server for SIGTERM, so that it ends soon; null where it does so anyway. */
   beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
+  /** Takes its place when the stop ends the session block of a switch. */
+  beforeSwitchStop?: (connection: ServerConnection, ms: number) => Promise<void>;
   /**
    * Comes before that, and resolves once no commit waits or can begin. With `isDone`, SIGKILL loses nothing that SIGTERM
    * would save. Null where SIGTERM acknowledges no commit that waits.

@@ -247,8 +247,9 @@ class BinlogDriver implements Driver {
   }
 
   fence(limits: FenceLimits): Promise<EngineOutcome> {
+    const forSwitch = this.#sessionBlock.isInForce ? this.#dialect.beforeSwitchStop : undefined;
     this.#sessionBlock.abandon();
-    return this.#stop(limits);
+    return this.#stop(limits, forSwitch);
   }
 
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome> {
@@ -410,9 +411,8 @@ class BinlogDriver implements Driver {
     for (const connection of this.#shortConnections) connection.discard();
   }
 
-  async #stop(limits: FenceLimits): Promise<EngineOutcome> {
+  async #stop(limits: FenceLimits, beforeStop = this.#dialect.beforeStop): Promise<EngineOutcome> {
     const { dataDirectory } = this.#options;
-    const { beforeStop } = this.#dialect;
     const { fastMs, deadlineMs } = limits;
     // An orderly stop could end the lock before the commits that wait for it.
     if (this.#probe.acknowledgesAlone) return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs });

@@ -13,6 +13,7 @@ import { promote } from "./promote.ts";
 import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
 import { MARIADB_GTIDS } from "./errant.ts";
 import { MARIADBD } from "./start.ts";
+import { shutDownAfterSending } from "./stop.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import type { Engine } from "../engine.ts";
 import { binlogEngine } from "../binlog/driver.ts";
@@ -44,6 +45,7 @@ export const MARIADB: Dialect = {
   adopt,
   promote,
   beforeStop: null,
+  beforeSwitchStop: shutDownAfterSending,
   endCommits: null,
   semiSync: MARIADB_SEMI_SYNC,
   rebuild: (control) => rebuild(control, MARIADB_BACKUP),

@@ -3,6 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../os/deadline.ts";
 import type { Ask } from "../binlog/conditions/table.ts";
 import { isEnabled, type ServerConnection, textOf } from "../binlog/connection/connection.ts";
+import { untilAllIsSent } from "../binlog/replication/sending.ts";
 import { endSession } from "../binlog/server/sessions.ts";
 import { noteEnd } from "./log-end.ts";
 
@@ -17,8 +18,6 @@ const SETTINGS_SQL = `SELECT @@global.read_only AS read_only, @@version AS versi
   @@global.binlog_encryption AS is_encrypted, @@global.innodb_fast_shutdown AS fast_shutdown`;
 const RUNNING_SQL = `SELECT id AS id FROM information_schema.processlist
   WHERE user <> 'system user' AND command IN ('Query', 'Execute') AND id <> CONNECTION_ID()`;
-const SENDING_SQL = `SELECT 1 FROM information_schema.processlist
-  WHERE command LIKE 'Binlog Dump%' AND state NOT LIKE '%has sent all%'`;
 
 /**
  * A server that shuts down stops waiting for replicas, and tells its clients success. So commits end first, while replicas
@@ -42,8 +41,7 @@ export async function endCommits(
   const [version, isEncrypted] = [textOf(settings["version"]), isEnabled(settings["is_encrypted"])];
   const isNoted = await noteEnd(say, { dataDirectory, version, isEncrypted });
   // Nobody can fetch afterwards what replicas lack of an encrypted log.
-  const patience = new Deadline(isEncrypted ? deadline.remainingMs / 2 : SENDING_MS);
-  while (!patience.isOver && (await say(SENDING_SQL)).length > 0) await pause(POLL_EVERY_MS);
+  await untilAllIsSent(say, new Deadline(isEncrypted ? deadline.remainingMs / 2 : SENDING_MS));
   if (!isNoted || Number(settings["fast_shutdown"]) !== 2) return { isDone: false };
   // Tables of other storage engines would count as crashed.
   await say("FLUSH LOCAL TABLES");

@@ -157,6 +157,31 @@ async function fill(index: number): Promise<Connection[]> {
   return taken;
 }
 
+// Spec: SWITCH-4
+test("the stop of a switch first sends the replica the rest of the log", async () => {
+  const signalReplica = (name: string) => {
+    for (const pid of serverProcesses(members[1]?.dataDirectory ?? "")) process.kill(pid, name);
+  };
+  await sql(0, `CREATE TABLE ${CLIENT}.late (said MEDIUMTEXT)`);
+  signalReplica("SIGSTOP");
+  // More than the sockets hold.
+  await sql(0, `INSERT INTO ${CLIENT}.late SELECT REPEAT('x', 1000000) FROM ${CLIENT}.seq_1_to_32`);
+  const { lsn } = await positionOf(0);
+  expect(await engineOf(0).blockSessions({ drainMs: 0, deadlineMs: STEP_MS, successor: "db2" })).toMatchObject({
+    ok: true,
+  });
+  const stopping = engineOf(0).fence({ fastMs: 300_000, killMs: 300_000, deadlineMs: 300_000 });
+  signalReplica("SIGCONT");
+  expect(await stopping).toEqual({ ok: true });
+  await eventually("the stream has ended", async () => !(await engineOf(1).observe()).receiver.streaming);
+  const received = (await positionOf(1)).lsn;
+  await engineOf(0).start(STEP_MS);
+  await promote(0);
+  await sql(0, `DROP TABLE ${CLIENT}.late`);
+  await follow(1);
+  expect(received).toBe(lsn);
+});
+
 test("a statement ends when its connection is given up, and leaves the next connection alone", async () => {
   const at = { socketPath: socketPathOf(members[0] as RealMember) };
   const connection = new ServerConnection({ at, user: AGENT, password: () => "" });

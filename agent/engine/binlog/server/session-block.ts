@@ -30,6 +30,8 @@ export class SessionBlock {
   /** Grows with every request to begin or end a block. Only the newest request counts. */
   #request = 0;
   #loop: Promise<unknown> = Promise.resolve();
+  /** The latest block that has ended all sessions. */
+  #reached: Block | null = null;
 
   /** `sessions.connection` is used for the session block alone. */
   constructor(sessions: Sessions, isServerGone: () => boolean) {
@@ -53,9 +55,13 @@ export class SessionBlock {
     this.#loop = emptying;
     const outcome = await emptying;
     if (isCancelled()) return CANCELLED;
-    if (outcome.ok) this.#loop = this.#keepEmpty(block).catch(() => {});
+    if (outcome.ok) [this.#reached, this.#loop] = [block, this.#keepEmpty(block).catch(() => {})];
     else this.#sessions.connection.discard();
     return outcome;
+  }
+
+  get isInForce(): boolean {
+    return this.#reached !== null && !this.#reached.deadline.isOver && !this.#reached.isCancelled();
   }
 
   /** Once this settles, no more sessions are ended. */

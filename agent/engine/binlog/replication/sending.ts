@@ -1,0 +1,17 @@
+/** What a primary's dump threads have still to send. */
+import { setTimeout as pause } from "node:timers/promises";
+import type { Deadline } from "../../../os/deadline.ts";
+import type { Ask } from "../conditions/table.ts";
+
+const POLL_EVERY_MS = 5;
+const SENDING_SQL = `SELECT 1 FROM information_schema.processlist
+  WHERE command LIKE 'Binlog Dump%' AND state NOT LIKE '%has sent all%'`;
+
+/** Resolves with whether all of them came to wait for new events in time. */
+export async function untilAllIsSent(ask: Ask, patience: Deadline): Promise<boolean> {
+  while (!patience.isOver) {
+    if ((await ask(SENDING_SQL)).length === 0) return true;
+    await pause(POLL_EVERY_MS);
+  }
+  return false;
+}
