@@ -132,6 +132,22 @@ export const zConnector = z
     hold_timeout_ms: duration(0, 600_000)
       .default(15_000)
       .describe("how long a client waits for a server before it is refused"),
+    keep_sessions: zBoolean
+      .default(false)
+      .describe("PostgreSQL: whether idle sessions move to the new primary in a switch, instead of being terminated"),
+    password_file: zText
+      .optional()
+      .describe("for `keep_sessions`: the applications' passwords, in libpq's format, with mode 600"),
+    keep_settings: zText
+      .regex(/^[\s,]*(?:[\w$]+(?:\.[\w$]+)+(?:[\s,]+|$))*$/, 'must be names with a dot, such as "app.tenant, app.user"')
+      .optional()
+      .describe("for `keep_sessions`: custom settings whose names are computed when they are set, with commas between"),
+    server_tls: choice("disable", "prefer", "require", "verify-ca", "verify-full")
+      .default("prefer")
+      .describe(
+        "how kept sessions are encrypted on the way to the server: `disable`, `prefer`, `require`, `verify-ca` or `verify-full`",
+      ),
+    server_ca_file: zText.optional().describe("the CA for `verify-ca` and `verify-full`; by default the public ones"),
     carrier_threads: typed("count", z.int().min(0).max(16))
       .default(2)
       .describe(
@@ -161,6 +177,10 @@ export const zConnector = z
   .refine(({ read_only_port, read_only_fallback }) => !read_only_fallback || read_only_port !== undefined, {
     path: ["read_only_fallback"],
     error: "is about the port for readers, and there is none: add read_only_port",
+  })
+  .refine(({ keep_sessions, password_file }) => !keep_sessions || password_file !== undefined, {
+    path: ["keep_sessions"],
+    error: "needs the applications' passwords, to log in at the next server: add password_file",
   });
 
 const zPeer = z.strictObject({

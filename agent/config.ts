@@ -61,8 +61,13 @@ export function readConfig(path: string): AgentConfig {
   if (!server && !config.connector) {
     throw new ConfigError([`${path}: neither [server] nor [connector] is there: add the one this host carries`]);
   }
-  const connector = config.connector && speaking(config.connector, server?.engine);
   const base = dirname(resolve(path));
+  const connector = config.connector && placeConnector(speaking(config.connector, server?.engine), base);
+  if (connector?.keep_sessions && connector.protocol !== "postgres") {
+    throw new ConfigError([
+      `${path}: connector.keep_sessions = true: only sessions of PostgreSQL can be kept: remove the line`,
+    ]);
+  }
   const token = readToken(path, base, inline, token_file);
   const state_directory = within(base, config.state_directory);
   return {
@@ -81,6 +86,16 @@ type ConnectorConfig = z.infer<typeof zConnector>;
 /** What a connector's clients speak is by default what this host's server speaks. */
 function speaking(connector: ConnectorConfig, engine: EngineName = "postgres"): ConnectorConfig {
   return { ...connector, protocol: connector.protocol ?? ENGINES[engine].protocol };
+}
+
+/** The connector's section with absolute paths. */
+function placeConnector(connector: ConnectorConfig, base: string): ConnectorConfig {
+  const { password_file, server_ca_file } = connector;
+  return {
+    ...connector,
+    ...(password_file !== undefined && { password_file: within(base, password_file) }),
+    ...(server_ca_file !== undefined && { server_ca_file: within(base, server_ca_file) }),
+  };
 }
 
 function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof zServer>): void {

@@ -25,6 +25,7 @@ import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clock
 import { ConfigError, readConfig, type AgentConfig } from "./config.ts";
 import { Carrier } from "./connector/carrier/carrier.ts";
 import { chunkClock } from "./connector/chunk-clock.ts";
+import { keepingOf } from "./connector/keep/configure.ts";
 import { Connector } from "./connector/connector.ts";
 import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
@@ -233,7 +234,13 @@ async function serve(parts: {
   const tell = tellOutcomes(log);
   const connectorReport = () => connector?.report() ?? null;
   const monitoring = config.monitoring
-    ? new Monitoring({ ...config.monitoring, hasServer: engine !== null, connectorReport, log })
+    ? new Monitoring({
+        ...config.monitoring,
+        hasServer: engine !== null,
+        connectorReport,
+        moveTotals: () => connector?.moveTotals ?? null,
+        log,
+      })
     : null;
   const service = config.server ? new ServiceLink(config.state_directory, log, pollSoon) : null;
   const tidy = config.server ? keepUnitTidy(config.server, config.state_directory, log) : null;
@@ -326,6 +333,7 @@ async function startConnector(
     acceptProxy: options.accept_proxy,
     sendProxy: options.send_proxy,
     carriers: Array.from({ length: options.carrier_threads }, () => new Carrier(waiting.log)),
+    keeping: keepingOf(options, waiting.log),
     dialTimeoutMs: DIAL_TIMEOUT_MS,
     protocol: options.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
     lookup,

@@ -6,16 +6,24 @@
  * be served. Until the server's first byte has been passed on, the client's bytes are kept and another server can be
  * tried. After that the session depends on its destination: it pauses without a proof, and is cut when the destination is
  * superseded.
+ *
+ * With `keep_sessions`, the client's keeper is `talking` before each session, and after one that is to leave its server. Once it is saved
+ * the client is `held` again, and restored on the next server.
  */
 import type { LookupFunction, Socket } from "node:net";
+import { CUT_REASONS, type CutReason } from "#shared/domain/kept-sessions.ts";
 import type { MemberName } from "#shared/domain/names.ts";
-import { Attempt, type AttemptOptions, KEEP_ALIVE_SOON_MS, resetServer } from "./attempt.ts";
+import { Attempt, type AttemptOptions } from "./attempt.ts";
 import type { Carrier } from "./carrier/carrier.ts";
-import { Flow } from "./flow.ts";
+import { ChannelClosed, type Link } from "./keep/channel.ts";
+import { CannotMove, ServerUnavailable } from "./keep/keeper.ts";
+import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
+import type { Moves } from "./keep/moves.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
-import type { Refusal } from "./refusal.ts";
+import { closeWith, type Refusal } from "./refusal.ts";
 import type { Destination, RouteChange } from "./route-rules.ts";
+import { resetLink, Session } from "./session.ts";
 
 /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
 export type SendProxy = boolean | number;
@@ -30,8 +38,16 @@ export interface ConnectionContext {
   sendProxy: SendProxy;
   /** The carrier to which a new session may be lent; null without one. */
   nextCarrier: () => Carrier | null;
-  /** Where to dial now, without the members in `tried`; null when there is nothing to dial. */
-  nextDestination: (tried: ReadonlySet<MemberName>) => Destination | null;
+  /** Null without `keep_sessions`. */
+  moves: Moves | null;
+  /** Where to dial now, without the members in `tried`; null when there is nothing to dial. `isMoving`: for a saved session. */
+  nextDestination: (tried: ReadonlySet<MemberName>, isMoving: boolean) => Destination | null;
+  /** Whether a switch is about to end the sessions on this destination. */
+  isVacated: (destination: Destination) => boolean;
+  /** Whether a session that has left `from` may continue on `to` without being told. */
+  mayMove: (from: Destination, to: Destination) => boolean;
+  /** The client of a saved session has sent a request: it should not wait for idle ones. */
+  hurry: (connection: Connection) => void;
   /** The servers where a session of this port may be open now. */
   reachable: () => Destination[];
   /** Whether bytes may pass on this destination at this moment. */
@@ -73,12 +89,17 @@ type Phase =
       filter: ReadOnlyFilter | null;
       sinceMs: number;
     }
-  | { kind: "session"; destination: Destination; server: Socket; up: Flow; down: Flow; sinceMs: number }
+  /** `dialledMs` is null once the client's turn has ended. */
+  | { kind: "talking"; destination: Destination; talk: Talk; kept: KeptSession; dialledMs: number | null }
+  | { kind: "session"; destination: Destination; session: Session }
   /** For each server that has not dealt with the request yet, what ends the wait for it. */
   | { kind: "cancelling"; waits: Map<Destination, () => void> }
   | { kind: "refusing" }
   | { kind: "closed" };
 
+type PhaseOf<K extends Phase["kind"]> = Extract<Phase, { kind: K }>;
+
+const NOTHING = Buffer.alloc(0);
 const RETRY_MS = 100;
 /** How long a login may take from the server's first answer on. */
 const LOGIN_MS = 1_000;
@@ -90,6 +111,7 @@ export class Connection {
   readonly #context: ConnectionContext;
   /** For servers that expect the PROXY protocol; null for others. */
   readonly #proxyHeader: Buffer | null;
+  readonly #kept: KeptSession | null;
   #holdTimer: NodeJS.Timeout;
   #phase: Phase = { kind: "held", retry: null };
   #early: Buffer = Buffer.alloc(0);
@@ -108,8 +130,8 @@ export class Connection {
     this.#holdTimer = setTimeout(this.#holdOver, context.holdTimeoutMs);
     client.on("error", ignoreError);
     client.once("close", this.#clientClosed);
-    client.on("data", this.#earlyBytes);
-    client.once("end", this.#earlyEnd);
+    this.#kept = context.moves && new KeptSession(context.moves, this.#ends());
+    client.on("data", this.#earlyBytes).once("end", this.#earlyEnd);
     this.#dial();
   }
 
@@ -119,13 +141,32 @@ export class Connection {
 
   /** Whether the client has asked a server to let it in, and that has not answered yet. */
   get awaitsAnswer(): boolean {
-    return this.#phase.kind === "opening" && this.#phase.sent > 0;
+    const phase = this.#phase;
+    if (phase.kind === "talking") return phase.talk.purpose === "login" && phase.dialledMs !== null;
+    return phase.kind === "opening" && phase.sent > 0;
+  }
+
+  /** Whether its session is saved, and not restored yet. */
+  get isParked(): boolean {
+    return this.#kept !== null && this.#kept.from !== null;
+  }
+
+  /** Whether it is parked, and its client does not wait for anything. */
+  get isDormant(): boolean {
+    return this.isParked && this.#early.length === 0;
+  }
+
+  /** Whether its session is to leave its server, and may still do so. */
+  get isLeaving(): boolean {
+    const phase = this.#phase;
+    if (phase.kind !== "talking" && phase.kind !== "session") return false;
+    return this.#context.isVacated(phase.destination) && (phase.kind === "talking" || this.#kept?.mayLeave === true);
   }
 
   /** The server that is being opened or in use; null without one. */
   get destination(): Destination | null {
     const phase = this.#phase;
-    return phase.kind === "opening" || phase.kind === "session" ? phase.destination : null;
+    return "destination" in phase ? phase.destination : null;
   }
 
   /** A new route has arrived, or its proof runs longer. Spec: DOOR-3 */
@@ -139,13 +180,13 @@ export class Connection {
         if (this.#context.isSuperseded(phase.destination)) this.#dial();
         else this.#feed();
         return;
+      case "talking":
+        if (this.#context.isSuperseded(phase.destination)) phase.talk.interrupt("superseded");
+        else phase.talk.wake();
+        return;
       case "session":
-        if (this.#context.isSuperseded(phase.destination)) {
-          this.destroy();
-          return;
-        }
-        phase.up.advance();
-        phase.down.advance();
+        if (this.#context.isSuperseded(phase.destination)) this.destroy();
+        else phase.session.advance();
         return;
       case "cancelling":
         for (const [destination, end] of phase.waits) if (this.#context.isSuperseded(destination)) end();
@@ -158,17 +199,29 @@ export class Connection {
   /** No proof came for the whole hold timeout: cuts a session, refuses a waiting client. Spec: DOOR-5 */
   proofStayedAway(): void {
     if (this.#phase.kind === "session") this.destroy();
+    else if (this.#phase.kind === "talking") this.#phase.talk.interrupt("no proof came");
     else if (this.#phase.kind === "opening") this.#refuse();
+  }
+
+  /** A switch has begun. Spec: KEEP-2 */
+  vacate(): void {
+    if (this.#kept) this.#kept.staysFor = null;
+    this.#leaveIfIdle();
   }
 
   /** Refuses the connection if it is waiting for a server. */
   stopWaiting(): void {
-    if (this.#phase.kind === "held" || this.#phase.kind === "opening") this.#refuse();
+    if (!this.isParked && (this.#phase.kind === "held" || this.#phase.kind === "opening")) this.#refuse();
   }
 
   /** Ends both sides at once. Spec: DOOR-3 */
   destroy(): void {
-    if (this.#phase.kind === "session") resetServer(this.#phase.server, this.#phase.up.hasForwarded);
+    const phase = this.#phase;
+    if (phase.kind === "talking") resetLink(phase.talk.server.link);
+    if (phase.kind === "session") {
+      if (phase.session.isClientThere) this.#countCut(phase.destination);
+      phase.session.resetServer();
+    }
     this.#client.destroy();
   }
 
@@ -176,7 +229,7 @@ export class Connection {
     if (this.#cancel()) return;
     this.#leavePhase();
     this.#tried.clear();
-    const destination = this.#context.nextDestination(this.#tried);
+    const destination = this.#context.nextDestination(this.#tried, this.isParked);
     if (destination) {
       this.#open(destination);
       return;
@@ -186,6 +239,8 @@ export class Connection {
   }
 
   #open(destination: Destination): void {
+    const from = this.#kept?.from;
+    if (from && !this.#context.mayMove(from, destination)) return this.#cut("no-handover");
     const attempt = this.#attempt(destination, {
       onConnected: () => this.#feed(),
       onAnswer: () => this.#feed(),
@@ -202,7 +257,7 @@ export class Connection {
   #ends(): SessionEnds {
     return {
       wakeClient: () => {
-        if (this.#phase.kind === "session") this.#phase.up.wake();
+        if (this.#phase.kind === "session") this.#phase.session.wakeClient();
       },
       refuse: (error) => {
         this.#client.write(error);
@@ -229,7 +284,8 @@ export class Connection {
    * Spec: DOOR-4
    */
   #cancel(): boolean {
-    if (!this.#context.protocol.isCancel(this.#early)) return false;
+    if (this.isParked || !this.#context.protocol.isCancel(this.#early)) return false;
+    const request = this.#context.moves?.protocol.cancelFor(this.#early) ?? this.#early;
     const destinations = this.#context.reachable();
     if (destinations.length === 0) return false;
     this.#leavePhase();
@@ -243,7 +299,7 @@ export class Connection {
         waits.delete(destination);
         if (waits.size === 0) this.#client.destroySoon();
       };
-      const ask = (): void => (this.#context.covers(destination) ? attempt.write(this.#early) : end());
+      const ask = (): void => (this.#context.covers(destination) ? attempt.write(request) : end());
       const attempt = this.#attempt(destination, { onConnected: ask, onAnswer: end, onFailed: end });
       waits.set(destination, end);
     }
@@ -251,18 +307,18 @@ export class Connection {
   }
 
   /** Tries another server at once. Only when all have failed does the client wait a moment. */
-  #attemptFailed(member: MemberName, why: string): void {
+  #attemptFailed(member: MemberName, why: string, hasTurn = true): void {
     this.#phase = { kind: "held", retry: null };
     this.#context.openingEnded(member);
     this.#context.failed(member, why);
     this.#tried.add(member);
-    const next = this.#isHoldOver ? null : this.#context.nextDestination(this.#tried);
+    const next = this.#isHoldOver ? null : this.#context.nextDestination(this.#tried, this.isParked);
     if (next) {
       this.#open(next);
       return;
     }
     this.#phase = { kind: "held", retry: setTimeout(() => this.#dial(), RETRY_MS) };
-    this.#context.turnEnded(null);
+    if (hasTurn) this.#context.turnEnded(null);
     if (this.#isHoldOver) this.#refuse();
   }
 
@@ -271,6 +327,10 @@ export class Connection {
     if (this.#cancel()) return;
     const phase = this.#phase;
     if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;
+    const kept = phase.destination.isFallback || phase.sent > 0 ? null : this.#kept;
+    const isTaken = kept === null ? false : this.isParked || kept.moves.protocol.takes(this.#early);
+    if (isTaken === null && !phase.attempt.hasAnswered) return;
+    if (kept && isTaken) return this.#beginKept(phase, kept);
     const resendable = this.#context.protocol.resendable(this.#early);
     if (phase.attempt.hasAnswered || resendable === "never") {
       this.#beginSession(phase);
@@ -282,66 +342,174 @@ export class Connection {
     phase.sent = resendable;
   }
 
-  /** Spec: DOOR-2 */
-  #beginSession({ destination, attempt, sent, filter, sinceMs: dialledMs }: Extract<Phase, { kind: "opening" }>): void {
-    clearTimeout(this.#holdTimer);
-    this.#stopReadingEarly();
-    const client = this.#client;
+  #beginSession({ destination, attempt, sent, filter, sinceMs }: PhaseOf<"opening">): void {
     const { server, answer } = attempt.handOver();
     server.on("error", ignoreError);
-    const mayForward = (): boolean => this.#context.covers(destination);
-    const { toServer, toClient, isHolding } = filter ?? {};
-    const greeting = toClient?.(answer) ?? answer;
-    const unsent = this.#early.subarray(sent);
-    const first = toServer?.(unsent) ?? unsent;
-    const { nextCarrier, coveredForMs } = this.#context;
+    this.#early = this.#early.subarray(sent);
+    this.#opened(destination, sinceMs);
+    this.#pass(destination, { server: { raw: server, stream: server }, fromServer: answer, edits: filter });
+  }
+
+  /** `dialledMs`: when the client's turn began; null if that has ended. */
+  #opened({ target: { member } }: Destination, dialledMs: number | null): void {
+    clearTimeout(this.#holdTimer);
+    this.#context.openingEnded(member);
+    this.#context.sessionBegan(member);
+    if (dialledMs !== null) this.#context.turnEnded(this.#context.now() - dialledMs);
+  }
+
+  /** Lets bytes pass, beginning with those that were read so far. `own` is the connector's word to the client. Spec: DOOR-2 */
+  #pass(
+    destination: Destination,
+    passed: { server: Link; fromServer: Buffer; own?: Buffer; edits: ReadOnlyFilter | null },
+  ): void {
+    const { server, fromServer, own = NOTHING, edits } = passed;
+    const { nextCarrier, covers, coveredForMs, now } = this.#context;
+    const { toServer, toClient, isHolding } = edits ?? {};
+    this.#stopReadingEarly();
+    const greeting = Buffer.concat([own, toClient?.(fromServer) ?? fromServer]);
+    const first = toServer?.(this.#early) ?? this.#early;
+    this.#early = NOTHING;
     const carrier = nextCarrier();
-    const rules = { mayForward, lending: carrier && { carrier, provedForMs: () => coveredForMs(destination) } };
-    const up = new Flow({ source: client, destination: server, first, edit: toServer, isHolding, ...rules });
-    const down = new Flow({ source: server, destination: client, first: greeting, edit: toClient, ...rules });
-    this.#early = Buffer.alloc(0);
-    const sinceMs = this.#context.now();
-    const session = { kind: "session", destination, server, up, down, sinceMs } as const;
-    this.#phase = session;
-    client.once("end", () => server.setKeepAlive(true, KEEP_ALIVE_SOON_MS));
-    server.once("end", () => this.#serverEnded(session));
-    server.once("close", (hadError) => this.#serverClosed(session, hadError));
-    this.#context.openingEnded(destination.target.member);
-    this.#context.sessionBegan(destination.target.member);
-    this.#context.turnEnded(sinceMs - dialledMs);
-    up.advance();
-    down.advance();
+    const sinceMs = now();
+    const session = new Session({
+      client: this.#client,
+      server,
+      toServer: { first, edit: toServer, isHolding },
+      toClient: { first: greeting, edit: toClient },
+      mayForward: () => covers(destination),
+      lending: carrier && { carrier, provedForMs: () => coveredForMs(destination) },
+      onPassed: this.#kept?.passesFor === null ? this.#leaveIfIdle : undefined,
+      onServerLeft: (how) => this.#serverLeft(destination, { how, ageMs: now() - sinceMs }),
+      onServerClosed: () => this.#closeIfDone(),
+    });
+    this.#phase = { kind: "session", destination, session };
+    session.advance();
   }
 
   /**
-   * The server has closed in good order. The kernel does that for a killed server, too. After a refused login the server is well, but the
+   * A server closes in good order also when it is killed: the kernel does that. After a refused login the server is well, but the
    * connector cannot read the refusal behind TLS. So it judges by the session's age. If a server is killed during a login, everybody else
    * notices at once: older sessions, and whoever connects next.
    */
-  #serverEnded(session: Extract<Phase, { kind: "session" }>): void {
-    if (!this.#isWithoutSql(session)) return;
-    if (this.#context.now() - session.sinceMs < LOGIN_MS) this.#context.endedEarly();
-    else this.#context.failed(session.destination.target.member, "closed by the server");
+  #serverLeft(destination: Destination, { how, ageMs }: { how: "closed" | "reset"; ageMs: number }): void {
+    this.#countCut(destination);
+    const hasLoggedIn = this.#kept?.passesFor === null;
+    if (how === "closed" && ageMs < LOGIN_MS && !hasLoggedIn) this.#context.endedEarly();
+    else this.#context.failed(destination.target.member, `${how} by the server`);
   }
 
-  /** If the server ends a session after it has sent data, and the client did not end it, the server may have failed. */
-  #isWithoutSql({ down }: Extract<Phase, { kind: "session" }>): boolean {
-    return !this.#client.readableEnded && !this.#client.destroyed && down.hasForwarded;
+  #countCut(destination: Destination): void {
+    if (this.#context.isVacated(destination)) this.#kept?.countCut();
   }
 
-  #serverClosed(session: Extract<Phase, { kind: "session" }>, hadError: boolean): void {
-    // What a client still sends to a server that has closed is answered with a reset, which says nothing new.
-    const wasReset = hadError && !session.server.readableEnded;
-    if (wasReset && this.#isWithoutSql(session))
-      this.#context.failed(session.destination.target.member, "reset by the server");
-    if (hadError || !session.server.readableEnded) this.#client.destroy();
-    this.#closeIfDone();
+  /** Has the keeper relay the client's login, or restore its saved session. */
+  #beginKept({ destination, attempt, sinceMs }: PhaseOf<"opening">, kept: KeptSession): void {
+    const { server, answer } = attempt.handOver();
+    server.on("error", ignoreError);
+    const link = { raw: server, stream: server };
+    const purpose = this.isParked ? "restore" : "login";
+    if (purpose === "login") this.#stopReadingEarly();
+    this.#talk({ purpose, destination, kept, server: { link, first: answer }, dialledMs: sinceMs });
+  }
+
+  /** Spec: KEEP-2 */
+  readonly #leaveIfIdle = (): void => {
+    const [phase, kept] = [this.#phase, this.#kept];
+    if (phase.kind !== "session" || !kept?.mayLeave) return;
+    const { destination, session } = phase;
+    if (!this.#context.isVacated(destination) || !kept.keeper.isIdle || !session.isQuiet) return;
+    session.detach();
+    this.#readEarly();
+    const server = { link: session.server, first: NOTHING };
+    this.#talk({ purpose: "save", destination, kept, server, dialledMs: null });
+  };
+
+  #talk(
+    about: Omit<PhaseOf<"talking">, "kind" | "talk"> & { purpose: Purpose; server: { link: Link; first: Buffer } },
+  ): void {
+    const { purpose, server, destination, kept, dialledMs } = about;
+    const { covers, turnEnded, now } = this.#context;
+    const talk = new Talk({
+      purpose,
+      destination,
+      server,
+      client: purpose === "login" ? { socket: this.#client, first: this.#early } : null,
+      moves: kept.moves,
+      mayPass: () => covers(destination),
+      // The rest of a login takes as long as its client likes.
+      onAnswer: () => {
+        const sinceMs = phase.dialledMs;
+        if (purpose !== "login" || sinceMs === null) return;
+        phase.dialledMs = null;
+        turnEnded(now() - sinceMs);
+      },
+    });
+    const phase: PhaseOf<"talking"> = { kind: "talking", destination, talk, kept, dialledMs };
+    this.#phase = phase;
+    kept.run(talk).then(
+      (outcome) => this.#phase === phase && this.#talked(phase, outcome),
+      (error: unknown) => this.#phase === phase && this.#talkFailed(phase, error),
+    );
+  }
+
+  #talked({ destination, talk, kept, dialledMs }: PhaseOf<"talking">, outcome: "saved" | "continues"): void {
+    const { fromServer, fromClient } = talk.end();
+    const server = talk.server.link;
+    this.#early = fromClient ?? this.#early;
+    kept.moves.changed();
+    if (outcome === "saved") {
+      server.stream.destroySoon();
+      kept.from = destination;
+      this.#phase = { kind: "held", retry: null };
+      this.#context.sessionEnded(destination.target.member);
+      this.#isHoldOver = false;
+      this.#holdTimer = setTimeout(this.#holdOver, this.#context.holdTimeoutMs);
+      return this.#dial();
+    }
+    if (talk.purpose !== "save") this.#opened(destination, dialledMs);
+    const edits = kept.passesFor === null ? kept.keeper : null;
+    this.#pass(destination, { server, fromServer, own: kept.arrive(), edits });
+    // The route or the socket has changed while the keeper finished.
+    if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
+  }
+
+  #talkFailed({ destination, talk, kept, dialledMs }: PhaseOf<"talking">, error: unknown): void {
+    const { member } = destination.target;
+    const why = error instanceof Error ? error.message : String(error);
+    const isClosed = error instanceof ChannelClosed;
+    if (this.#client.destroyed) return;
+    if (talk.purpose !== "save" && (error instanceof ServerUnavailable || (isClosed && talk.purpose === "restore"))) {
+      const { fromClient } = talk.end();
+      resetLink(talk.server.link);
+      if (fromClient) this.#readEarly(fromClient);
+      if (error instanceof ServerUnavailable && error.isDown) this.#context.foundDown(destination);
+      return this.#attemptFailed(member, why, dialledMs !== null);
+    }
+    if (!(error instanceof CannotMove)) kept.moves.failed({ step: talk.purpose, member, why });
+    this.#cut(error instanceof CannotMove ? error.reason : "failed", talk.purpose === "login" ? why : null);
+  }
+
+  /** Ends a kept session between two servers, or a login that failed for `loginFailure`. Spec: KEEP-3 */
+  #cut(reason: CutReason, loginFailure: string | null = null): void {
+    const kept = this.#kept;
+    if (!kept) return;
+    this.#leavePhase();
+    clearTimeout(this.#holdTimer);
+    this.#stopReadingEarly();
+    this.#phase = { kind: "refusing" };
+    if (loginFailure === null) kept.countCut(reason);
+    const text =
+      loginFailure === null
+        ? `the connector cannot keep some sessions in a switch: ${CUT_REASONS[reason]}`
+        : `the connector could not pass the login on: ${loginFailure}`;
+    closeWith(this.#client, kept.keeper.farewell(text));
   }
 
   readonly #clientClosed = (hadError: boolean): void => {
     clearTimeout(this.#holdTimer);
     const phase = this.#phase;
-    if (phase.kind === "session" && (hadError || !this.#client.readableEnded)) phase.server.destroy();
+    if (phase.kind === "session" && (hadError || !this.#client.readableEnded)) phase.session.server.stream.destroy();
     this.#closeIfDone();
   };
 
@@ -349,24 +517,33 @@ export class Connection {
     const phase = this.#phase;
     if (phase.kind === "closed" || !this.#client.closed) return;
     if (phase.kind === "session") {
-      if (!phase.server.closed) return;
+      if (!phase.session.isServerClosed) return;
       this.#context.sessionEnded(phase.destination.target.member);
     }
     this.#leavePhase();
     this.#phase = { kind: "closed" };
+    this.#kept?.close();
     this.#context.closed(this);
   }
 
   readonly #earlyBytes = (chunk: Buffer): void => {
     this.#early = Buffer.concat([this.#early, chunk]);
     if (this.#early.length >= EARLY_BYTES) this.#client.pause();
+    if (this.isParked) this.#context.hurry(this);
     this.#feed();
   };
 
-  /** A client that closes before it was answered has given up, unless what it sent needs no answer. */
+  /** A client that closes before it was answered has given up, unless what it sent needs no answer, or goes to a session. */
   readonly #earlyEnd = (): void => {
-    if (this.#context.protocol.resendable(this.#early) !== "never") this.#client.destroy();
+    const isSession = this.#kept?.passesFor === null;
+    const isWanted = isSession ? this.#early.length > 0 : this.#context.protocol.resendable(this.#early) === "never";
+    if (!isWanted) this.#client.destroy();
   };
+
+  #readEarly(early: Buffer = NOTHING): void {
+    this.#early = early;
+    this.#client.on("data", this.#earlyBytes).once("end", this.#earlyEnd).resume();
+  }
 
   #stopReadingEarly(): void {
     this.#client.pause();
@@ -392,6 +569,10 @@ export class Connection {
   };
 
   #refuse(): void {
+    if (this.isParked) {
+      this.#kept?.moves.failed({ step: "restore", member: "", why: "no server within hold_timeout_ms" });
+      return this.#cut("failed");
+    }
     this.#leavePhase();
     clearTimeout(this.#holdTimer);
     this.#stopReadingEarly();
@@ -404,10 +585,19 @@ export class Connection {
   #leavePhase(): void {
     if (this.#phase.kind === "held" && this.#phase.retry) clearTimeout(this.#phase.retry);
     if (this.#phase.kind === "cancelling") for (const end of this.#phase.waits.values()) end();
+    if (this.#phase.kind === "talking") this.#abandonTalk(this.#phase);
     if (this.#phase.kind !== "opening") return;
     this.#phase.attempt.abandon();
     this.#context.openingEnded(this.#phase.destination.target.member);
     this.#context.turnEnded(null);
+  }
+
+  #abandonTalk({ talk, destination, dialledMs }: PhaseOf<"talking">): void {
+    talk.end();
+    resetLink(talk.server.link);
+    if (talk.purpose === "save") this.#context.sessionEnded(destination.target.member);
+    else this.#context.openingEnded(destination.target.member);
+    if (dialledMs !== null) this.#context.turnEnded(null);
   }
 }
 

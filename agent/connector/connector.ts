@@ -6,10 +6,12 @@
  * this process or its whole machine hung. A client that finds no server waits without an error, up to a limit.
  */
 import type { LookupFunction } from "node:net";
+import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection.ts";
+import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
 import { Listener, type Served } from "./listener.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { type FallbackState, READ_ONLY_OR_PRIMARY } from "./read-only.ts";
@@ -43,11 +45,13 @@ export interface ConnectorOptions {
   sendProxy?: SendProxy;
   /** They take busy sessions by turns, and count their proofs down by the boot clock, so `now` must keep pace with that. */
   carriers?: readonly Carrier[];
+  /** With it, idle sessions move to their next server in a switch. */
+  keeping?: Keeping | undefined;
   /** A monotonic clock in ms: the same that gives the sending times for `setRoute`. */
   now: () => number;
   /** A dial failed or a server ended a session: a failover may be under way. Called at most once in 50 ms. */
   onTrouble: () => void;
-  /** A route with `hold` has taken effect: new writers wait from now on, and `report` says so. */
+  /** A route with `hold` has taken effect: new writers wait from now on, or kept sessions have left or arrived. `report` says so. */
   onHeld: () => void;
   log: ConnectorLog;
 }
@@ -60,6 +64,11 @@ export class Connector {
   readonly #trouble: SpacedSignal;
   readonly #readWrite: Listener<RouteState, ReadWriteRoute>;
   readonly #readOnly: Listener<FallbackState, Route> | null;
+  readonly #moves: Moves | null;
+  /** The latest switch that has moved sessions; `isHolding` until writers are let in again. */
+  #switch: { epoch: number; isHolding: boolean } | null = null;
+  /** What the coordinator waits for, as it was at the last change. */
+  #awaited = { leaving: 0, parked: 0 };
   #isEnabled = true;
 
   constructor(options: ConnectorOptions) {
@@ -71,7 +80,8 @@ export class Connector {
     const onTrouble = (): void => this.#trouble.raise();
     let sessions = 0;
     const nextCarrier = (): Carrier | null => carriers[sessions++ % carriers.length] ?? null;
-    const passing = { acceptProxy, sendProxy, nextCarrier };
+    this.#moves = options.keeping ? new Moves(options.keeping, log, () => this.#tellMoved()) : null;
+    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#moves };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onTrouble, log };
     this.#readWrite = new Listener({
       ...common,
@@ -125,13 +135,51 @@ export class Connector {
     switch (route.service) {
       case "read-write":
         if (this.#options.readOnlyFallback) this.#readOnly?.setRoute(route, sentMs);
-        if (this.#readWrite.setRoute(route, sentMs) === "changed" && route.hold) {
-          this.#readWrite.onceHeld(this.#options.onHeld);
-        }
-        return;
+        return this.#setWritersRoute(route, sentMs);
       case "read-only":
         this.#readOnly?.setRoute(route, sentMs);
     }
+  }
+
+  #setWritersRoute(route: ReadWriteRoute, sentMs: number): void {
+    const change = this.#readWrite.setRoute(route, sentMs);
+    if (change !== "ignored") this.#followSwitch(route);
+    if (change === "changed" && route.hold) this.#readWrite.onceHeld(this.#options.onHeld);
+  }
+
+  /** Writers leave the primary, and readers its successor, until writers are let in again. Spec: KEEP-2 */
+  #followSwitch({ epoch, target, switchTo }: ReadWriteRoute): void {
+    if (!this.#moves) return;
+    const { isAccepting } = this.#readWrite;
+    if (this.#switch?.isHolding) {
+      if (!isAccepting) return;
+      this.#switch.isHolding = false;
+      for (const listener of this.#listeners()) listener.vacate(null);
+    } else if (switchTo !== undefined && target && !isAccepting) {
+      this.#switch = { epoch, isHolding: true };
+      this.#moves.beginSwitch();
+      this.#readWrite.vacate(target.member);
+      this.#readOnly?.vacate(switchTo);
+      this.#awaited = this.#moving();
+    }
+  }
+
+  #moving(): Pick<SessionMoves, "leaving" | "parked"> {
+    const all = this.#listeners().map(({ moving }) => moving);
+    return all.reduce((a, b) => ({ leaving: a.leaving + b.leaving, parked: a.parked + b.parked }));
+  }
+
+  #tellMoved(): void {
+    const before = this.#awaited;
+    if (!this.#switch?.isHolding && before.leaving + before.parked === 0) return;
+    this.#awaited = this.#moving();
+    const { leaving, parked } = this.#awaited;
+    if ((leaving === 0 && before.leaving > 0) || (parked === 0 && before.parked > 0)) this.#options.onHeld();
+  }
+
+  /** What has become of sessions in all switches since the start; null without `keep_sessions`. */
+  get moveTotals(): MoveCounts | null {
+    return this.#moves?.totals ?? null;
   }
 
   /** Carries out what operators have ordered. The sessions on a replica that is drained continue. Spec: ROUTER-1, ROUTER-2 */
@@ -158,13 +206,21 @@ export class Connector {
       const served = sum(servedBy(member, counts));
       return { member, created: served.created, active: served.active };
     });
-    return { pid: process.pid, state: this.#readWrite.state, created, active, targets };
+    const sessions = this.#sessionMoves();
+    return { pid: process.pid, state: this.#readWrite.state, created, active, targets, ...(sessions && { sessions }) };
+  }
+
+  #sessionMoves(): SessionMoves | null {
+    if (!this.#moves || !this.#switch) return null;
+    const { moved, cut } = this.#moves.latest;
+    return { epoch: this.#switch.epoch, ...this.#moving(), moved, cut };
   }
 
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */
   async close(): Promise<void> {
     this.#trouble.close();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
+    this.#moves?.close();
     await Promise.all((this.#options.carriers ?? []).map((carrier) => carrier.close()));
   }
 

@@ -35,6 +35,8 @@ export interface FlowOptions {
   mayForward: () => boolean;
   /** Of no effect beside `edit`. */
   lending?: Lending | null;
+  /** All that was read has been forwarded. */
+  onPassed?: (() => void) | undefined;
 }
 
 export class Flow {
@@ -43,7 +45,10 @@ export class Flow {
   readonly #mayForward: () => boolean;
   readonly #edit: FlowOptions["edit"];
   readonly #isHolding: FlowOptions["isHolding"];
+  readonly #onPassed: FlowOptions["onPassed"];
+  readonly #stopReading: () => void;
   #waiting: Buffer | null;
+  #isStopped = false;
   #isFlushing = false;
   #hasForwarded = false;
   #sourceEnded: boolean;
@@ -51,7 +56,7 @@ export class Flow {
   #loan: Loan | null = null;
 
   /** Takes over reading a paused `source`; nothing moves before the first `advance`. */
-  constructor({ source, destination, first, edit, isHolding, mayForward, lending }: FlowOptions) {
+  constructor({ source, destination, first, edit, isHolding, mayForward, lending, onPassed }: FlowOptions) {
     this.#source = source;
     this.#destination = destination;
     this.#mayForward = mayForward;
@@ -59,16 +64,26 @@ export class Flow {
     this.#isHolding = isHolding;
     this.#waiting = first.length > 0 ? first : null;
     this.#sourceEnded = source.readableEnded;
-    readChunks(source, (chunk) => {
+    this.#onPassed = onPassed;
+    this.#stopReading = readChunks(source, (chunk) => {
       this.#waiting = edit ? edit(chunk) : chunk;
       this.advance();
       this.#smallChunks = chunk.length < LEND_AFTER.belowBytes ? this.#smallChunks + 1 : 0;
       if (lending && !edit && this.#smallChunks >= LEND_AFTER.chunks) this.#lend(lending);
     });
-    source.once("end", () => {
-      this.#sourceEnded = true;
-      this.advance();
-    });
+    source.once("end", this.#ended);
+  }
+
+  /** Whether no byte that was read is still to be forwarded. */
+  get isEmpty(): boolean {
+    return this.#waiting === null && !this.#isFlushing && this.#isHolding?.() !== true;
+  }
+
+  /** Pauses the source, and leaves it to somebody else. For an empty flow that is not lent. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#stopReading();
+    this.#source.off("end", this.#ended).pause();
   }
 
   /** Whether any byte has been forwarded. */
@@ -82,7 +97,7 @@ export class Flow {
    */
   advance(): void {
     if (this.#loan) return this.#loan.renew();
-    if (this.#isFlushing) return;
+    if (this.#isFlushing || this.#isStopped) return;
     if (this.#waiting && !this.#forward(this.#waiting)) {
       this.#source.pause();
       return;
@@ -91,6 +106,7 @@ export class Flow {
     // An end carries no bytes and acknowledges nothing, so it needs no proof.
     if (this.#sourceEnded) this.#destination.end();
     else if (this.#source.isPaused()) this.#source.resume();
+    this.#onPassed?.();
   }
 
   /** Forwards what `edit` has held back, if it lets that pass now. */
@@ -128,6 +144,11 @@ export class Flow {
     this.#waiting = bytes;
     // A session that is being cut gets no more bytes.
     if (!this.#source.destroyed && !this.#destination.destroyed) this.advance();
+  };
+
+  readonly #ended = (): void => {
+    this.#sourceEnded = true;
+    this.advance();
   };
 
   readonly #flushed = (): void => {

@@ -35,6 +35,7 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   acceptProxy: boolean;
   sendProxy: SendProxy;
   nextCarrier: ConnectionContext["nextCarrier"];
+  moves: ConnectionContext["moves"];
   /** `unavailable` is for a client that waited in vain, `offline` for one that finds the connector offline, `unproxied` for one
    * that was to come through a load balancer. */
   refusals: { unavailable: Refusal; offline: Refusal; unproxied: Refusal };
@@ -79,6 +80,8 @@ export class Listener<State, AnyRoute extends Route> {
   #route: State;
   #isEnabled = true;
   #drained: ReadonlySet<MemberName> = new Set();
+  /** The member whose sessions a switch is about to end; null without `keep_sessions`. */
+  #vacated: MemberName | null = null;
   #isListening = false;
   /** Since when new clients have had to wait; Infinity while they need not. */
   #heldSinceMs = Number.POSITIVE_INFINITY;
@@ -190,13 +193,37 @@ export class Listener<State, AnyRoute extends Route> {
     this.#letIn(LET_IN_AT_A_TIME);
   }
 
+  /** Has the sessions on this member move as soon as they are idle, and sends no new ones there. Null ends that. Spec: KEEP-2 */
+  vacate(member: MemberName | null): void {
+    this.#vacated = member;
+    if (member !== null) for (const connection of this.#connections) connection.vacate();
+    this.#queueHeld();
+    this.#letIn(LET_IN_AT_A_TIME);
+  }
+
+  /** Whether the newest route lets new clients in. */
+  get isAccepting(): boolean {
+    return this.#options.rules.dialable(this.#route, this.#options.now()).length > 0;
+  }
+
+  /** How many sessions are still to leave their server, and how many are between two. */
+  get moving(): { leaving: number; parked: number } {
+    const all = [...this.#connections];
+    return {
+      leaving: all.filter(({ isLeaving }) => isLeaving).length,
+      parked: all.filter(({ isParked }) => isParked).length,
+    };
+  }
+
   endSessions(): void {
-    for (const connection of this.#connections) if (connection.phase === "session") connection.destroy();
+    for (const connection of this.#connections)
+      if (connection.phase === "session" || connection.phase === "talking" || connection.isParked) connection.destroy();
   }
 
   /** All clients that wait for a server wait for their turn from now on. */
   #queueHeld(): void {
-    this.#waiting = new Set([...this.#connections].filter(({ phase }) => phase === "held"));
+    const held = [...this.#connections].filter(({ phase }) => phase === "held");
+    this.#waiting = new Set(held.toSorted((a, b) => Number(a.isDormant) - Number(b.isDormant)));
     this.#pace = new LetInPace(this.#options.now());
   }
 
@@ -265,7 +292,8 @@ export class Listener<State, AnyRoute extends Route> {
   #destinations(): Destination[] {
     if (!this.#isEnabled) return [];
     const destinations = this.#options.rules.dialable(this.#route, this.#options.now());
-    return destinations.filter(({ target, isFallback }) => isFallback || !this.#drained.has(target.member));
+    const isOpen = (member: MemberName): boolean => !this.#drained.has(member) && member !== this.#vacated;
+    return destinations.filter(({ target, isFallback }) => isFallback || isOpen(target.member));
   }
 
   #makeContext(): ConnectionContext {
@@ -279,9 +307,16 @@ export class Listener<State, AnyRoute extends Route> {
       holdTimeoutMs,
       dialTimeoutMs,
       lookup,
-      nextDestination: (tried) => {
+      moves: this.#options.moves,
+      nextDestination: (tried, isMoving) => {
         const untried = this.#destinations().filter(({ target }) => !tried.has(target.member));
-        return this.#spread.take(untried, now());
+        // A restored session would not be read-only there.
+        return this.#spread.take(isMoving ? untried.filter(({ isFallback }) => !isFallback) : untried, now());
+      },
+      isVacated: ({ target }) => target.member === this.#vacated,
+      mayMove: (from, to) => rules.mayMove?.(from, to) ?? true,
+      hurry: (connection) => {
+        if (this.#waiting.delete(connection)) connection.routeArrived("changed");
       },
       reachable: () => rules.reachable(this.#route, now()),
       covers: (destination) => rules.covers(this.#route, destination, now()),

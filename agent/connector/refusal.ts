@@ -15,11 +15,11 @@ const CANNOT_CONNECT_NOW = "57P03";
 const DECLINED = Buffer.from("N", "latin1");
 
 /** A FATAL ErrorResponse of protocol version 3. */
-export function encodeRefusal(refusal: Refusal): Buffer {
+export function encodeRefusal(refusal: Refusal, sqlState = CANNOT_CONNECT_NOW): Buffer {
   const fields = [
     ["S", "FATAL"],
     ["V", "FATAL"],
-    ["C", CANNOT_CONNECT_NOW],
+    ["C", sqlState],
     ["M", refusal.message],
     ["H", refusal.hint],
   ];
@@ -84,5 +84,16 @@ export function refuse(client: Socket, early: Buffer, refusal: Refusal): void {
   };
   client.on("data", listen);
   listen(Buffer.alloc(0));
+  client.resume();
+}
+
+/** Sends a client its last bytes, in any protocol. Owns the socket from now on. */
+export function closeWith(client: Socket, last: Buffer): void {
+  const deadline = setTimeout(() => client.destroy(), CONVERSATION_MS);
+  client.once("close", () => clearTimeout(deadline));
+  // What the client sends is read and dropped. Closing a socket with unread bytes would reset it, and the reset could
+  // overtake these bytes.
+  client.on("data", () => {});
+  client.end(last);
   client.resume();
 }

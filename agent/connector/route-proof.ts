@@ -111,12 +111,14 @@ export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   reachable: ({ proof }, nowMs) => (proof && nowMs < proof.validUntilMs ? [proof] : []),
   covers,
   isSuperseded,
+  // Spec: KEEP-4
+  mayMove: (from, to) => to.epoch === from.epoch || to.inherits === from.epoch,
   proofEndsMs: ({ proof }) => (proof ? [proof.validUntilMs] : []),
 };
 
 function newDestination(route: ReadWriteRoute, sentMs: number): RouteState {
-  const { epoch, target, validMs } = route;
-  const proof = target && { epoch, target, validUntilMs: sentMs + validMs };
+  const { epoch, target, validMs, inherits } = route;
+  const proof = target && { epoch, target, validUntilMs: sentMs + validMs, ...(inherits && { inherits }) };
   return { epoch, sentMs, proof, accepting: target !== null && !route.hold };
 }
 

@@ -11,6 +11,8 @@ export interface Destination {
   target: Upstream;
   /** Set for a reader's destination to the primary: it comes after every replica, and its proof is the writers'. */
   isFallback?: boolean;
+  /** The earlier epoch of which this primary has every commit, because a switch has handed over to it. */
+  inherits?: Epoch | undefined;
 }
 
 /** `changed`: waiting connections may find another server than before. `renewed`: at most, the proof runs longer. */
@@ -32,6 +34,8 @@ export interface RouteRules<State, AnyRoute extends Route> {
   covers: (state: State, destination: Destination, nowMs: number) => boolean;
   /** Whether `destination` is over for good. */
   isSuperseded: (state: State, destination: Destination) => boolean;
+  /** Whether a session that has left `from` may continue on `to` without being told; absent where it always may. */
+  mayMove?: (from: Destination, to: Destination) => boolean;
   /** For each proof the first instant at which it no longer holds; empty while no server is named. */
   proofEndsMs: (state: State) => number[];
 }

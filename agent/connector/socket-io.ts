@@ -48,10 +48,18 @@ export function withKeptBuffer(accepted: Socket): Socket {
   return socket;
 }
 
-/** Passes each chunk of a paused socket to `onChunk`, which must pause the socket if it needs the chunk any longer. */
-export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): void {
-  if (source instanceof KeptBufferSocket) source.onChunk = onChunk;
-  else source.on("data", onChunk);
+/**
+ * Passes each chunk of a paused socket to `onChunk`, which must pause the socket if it needs the chunk any longer. Returns what ends
+ * that.
+ */
+export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): () => void {
+  if (!(source instanceof KeptBufferSocket)) {
+    source.on("data", onChunk);
+    return () => void source.off("data", onChunk);
+  }
+  const before = source.onChunk;
+  source.onChunk = onChunk;
+  return () => void (source.onChunk = before);
 }
 
 /**
@@ -60,6 +68,8 @@ export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): vo
  * `bytesWritten` does not count these bytes.
  */
 export function writeAtOnce(socket: Socket, chunk: Buffer): number {
+  // Its descriptor is that of the connection below the encryption.
+  if ("encrypted" in socket) return 0;
   const descriptor = descriptorOf(socket);
   if (descriptor < 0 || !socket.writable || socket.writableLength > 0) return 0;
   try {

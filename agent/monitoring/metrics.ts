@@ -1,5 +1,6 @@
 /** The agent's own metrics. They continue while the coordinator is away. docs/operate/monitoring.md lists them. */
 import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
+import { CUT_REASONS, type SessionMoves } from "#shared/domain/kept-sessions.ts";
 import { isStandby } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
@@ -9,6 +10,8 @@ import type { HostView } from "./checks.ts";
 export interface MeasuredHost extends HostView {
   /** How many polls ended in each way since the agent started. */
   polls: Record<PollOutcome["kind"], number>;
+  /** With `keep_sessions`: what has become of sessions in all switches since the agent started. */
+  moves?: Pick<SessionMoves, "moved" | "cut"> | null | undefined;
 }
 
 export const METRICS: readonly Metric<MeasuredHost>[] = [
@@ -54,6 +57,18 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
   ),
   own("counter", "connector_accepted_total", "Connections that the connector has accepted.", ({ connector }) =>
     connector ? [{ value: connector.created }] : [],
+  ),
+  own(
+    "counter",
+    "connector_sessions_moved_total",
+    "Sessions that `keep_sessions` has moved in a switch.",
+    ({ moves }) => (moves ? [{ value: moves.moved }] : []),
+  ),
+  own("counter", "connector_sessions_cut_total", "Sessions that `keep_sessions` could not move.", ({ moves }) =>
+    Object.keys(moves ? CUT_REASONS : {}).map((reason) => ({
+      labels: { reason },
+      value: moves?.cut.find((each) => each.reason === reason)?.count ?? 0,
+    })),
   ),
   {
     name: "process_start_time_seconds",

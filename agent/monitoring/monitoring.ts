@@ -18,6 +18,7 @@ export interface MonitoringOptions {
   tags?: string | undefined;
   hasServer: boolean;
   connectorReport: () => ConnectorReport | null;
+  moveTotals?: () => MeasuredHost["moves"];
   log: Pick<Logger, "info" | "error">;
 }
 
@@ -119,6 +120,7 @@ export class Monitoring {
       connector: connectorReport(),
       polledMsAgo: clocks.bootMs - this.#polledBootMs,
       polls: this.#polls,
+      moves: this.#options.moveTotals?.(),
     };
   }
 }

@@ -40,6 +40,8 @@ const COMMENTS: Record<string, string> = {
   "connector.port": "writers: always the primary",
   "connector.read_only_port": "readers: replicas only",
   "connector.protocol": "what applications speak: postgres, or mysql for MariaDB and MySQL",
+  "connector.keep_sessions": "idle sessions move to the new primary in a switch",
+  "connector.password_file": "the applications' passwords, in libpq's format, with mode 600",
   peer: "Where the other agents reach this one. If they cannot, failovers take longer, and a primary stops writing\n# when the coordinator is away for longer than a lease.",
   "peer.host": "the address that it listens on",
   "peer.port": "open this port (TCP) between the hosts of the dataservice",

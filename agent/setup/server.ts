@@ -173,6 +173,8 @@ export interface SetupOptions {
   rebuild?: string | undefined;
   connectorPort?: number | undefined;
   readOnlyPort?: number | undefined;
+  /** The file with the applications' passwords. */
+  keepSessions?: string | undefined;
   /** The software of the dataservice's servers, where the host does not show it. */
   engine?: EngineName | undefined;
   monitoringPort?: number | undefined;

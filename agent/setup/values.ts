@@ -122,18 +122,24 @@ function typed({ address, rebuild, replicationUser, passwordFile }: SetupOptions
 }
 
 function connectorTable(
-  { connectorPort, readOnlyPort, engine }: SetupOptions,
+  { connectorPort, readOnlyPort, keepSessions, engine }: SetupOptions,
   before: Table | undefined,
 ): Table | null {
-  if (connectorPort === undefined && readOnlyPort === undefined) return before ?? null;
+  if (connectorPort === undefined && readOnlyPort === undefined && keepSessions === undefined) return before ?? null;
   const port = connectorPort ?? before?.["port"];
-  if (port === undefined)
-    throw new SetupError(["--read-only-port is the second port of a connector: give --connector-port, too"]);
+  if (port === undefined) {
+    const what =
+      readOnlyPort === undefined
+        ? "--keep-sessions is for a connector"
+        : "--read-only-port is the second port of a connector";
+    throw new SetupError([`${what}: give --connector-port, too`]);
+  }
   return {
     host: "127.0.0.1",
     ...before,
     port,
     ...(readOnlyPort !== undefined && { read_only_port: readOnlyPort }),
+    ...(keepSessions !== undefined && { keep_sessions: true, password_file: keepSessions }),
     ...(engine !== undefined && engine !== "postgres" && { protocol: "mysql" }),
   };
 }

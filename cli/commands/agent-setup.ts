@@ -36,6 +36,10 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--rebuild <word>", summary: "setup: what `recover` may do to a diverged server: clone, rewind or refuse" },
   { flags: "--connector-port <port>", summary: "setup: where applications of this host find the primary" },
   { flags: "--read-only-port <port>", summary: "setup: where they find replicas" },
+  {
+    flags: "--keep-sessions <file>",
+    summary: "setup: move idle sessions in a switch, with the passwords in this file",
+  },
   { flags: "--engine <word>", summary: "setup: postgres, mariadb or mysql, where this host does not show it" },
   { flags: "--monitoring-port <port>", summary: "setup: where load balancers and Prometheus ask this host" },
   { flags: "--without-server", summary: "setup: only the connector, though a database server is there" },
@@ -91,9 +95,10 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
   }
   if (call.options["withoutServer"] === true) words["isWithoutServer"] = true;
   if (call.options["firewall"] === true) words["hasFirewall"] = true;
-  const { join, caFile, allow } = call.options;
+  const { join, caFile, allow, keepSessions } = call.options;
   if (join !== undefined) words["join"] = join === true ? "-" : join;
   if (typeof caFile === "string") words["caFile"] = resolve(caFile);
+  if (typeof keepSessions === "string") words["keepSessions"] = resolve(keepSessions);
   if (typeof allow === "string")
     words["allow"] = allow
       .split(/[\s,]+/)

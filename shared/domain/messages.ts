@@ -5,6 +5,7 @@
  * Every time in a reply is a duration that the agent counts from sending the poll. Clock times of different hosts are
  * never compared.
  */
+import type { SessionMoves } from "./kept-sessions.ts";
 import type { Clocks } from "./clocks.ts";
 import type { Policy, State } from "./datasource.ts";
 import type { Errant } from "./errant.ts";
@@ -85,6 +86,8 @@ export interface ConnectorReport {
   active: number;
   /** The same, for each member that served them. */
   targets: { member: MemberName; created: number; active: number }[];
+  /** With `keep_sessions`, from the first switch on; protocol version 3. */
+  sessions?: SessionMoves | undefined;
 }
 
 /** The longest `value` and `detail` of a command's result in a poll, in characters. */
@@ -379,6 +382,10 @@ export type Route =
       validMs: number;
       /** The age of the target's last poll; protocol version 3. */
       heardMsAgo?: number | undefined;
+      /** The target of the switch for which new connections wait; protocol version 3. */
+      switchTo?: MemberName | undefined;
+      /** The epoch of which this one has every commit, because a switch has handed over; protocol version 3. */
+      inherits?: Epoch | undefined;
     }
   /** The replicas that may serve readers. None has data older than `maxLatencyMs`. */
   | { service: "read-only"; epoch: Epoch; targets: Upstream[]; maxLatencyMs: number; validMs: number };

@@ -2,6 +2,7 @@
  * The transcript of an operation, in the words that operators of Tungsten's console know. It is made from typed reasons
  * when it is requested. No decision depends on its prose.
  */
+import { type CutCount, cutText } from "../domain/kept-sessions.ts";
 import type { Durability, Role, State } from "../domain/datasource.ts";
 import type { LogPoint } from "../domain/messages.ts";
 import type { HostName, MemberName } from "../domain/names.ts";
@@ -35,6 +36,7 @@ export type TranscriptEvent =
   | { kind: "connectors-holding"; waitedFor: HostName[] }
   | { kind: "sessions-purging" | "transactions-flushing"; member: MemberName }
   | { kind: "sessions-purged"; member: MemberName; count: number }
+  | { kind: "sessions-moved"; moved: number; parked: number; cut: CutCount[] }
   | { kind: "replicator-awaited" | "replicator-degraded"; member: MemberName }
   | { kind: "primary-opened"; member: MemberName }
   | { kind: "failover-completed"; member: MemberName; deposed: MemberName }
@@ -170,6 +172,10 @@ const WORDS: Words = {
   ],
   "sessions-purged": ({ member, count }, { dataservice: s }) => [
     `PURGED A TOTAL OF ${count} ACTIVE SESSIONS ON MASTER '${member}@${s}'`,
+  ],
+  "sessions-moved": ({ moved, parked, cut }) => [
+    `CONNECTORS MOVED ${moved} SESSIONS${parked > 0 ? `, ${parked} MORE STILL WAIT` : ""}`,
+    ...cut.map((each) => `SESSIONS CUT: ${cutText(each)}`),
   ],
   "transactions-flushing": ({ member }, { dataservice: s }) => [
     `FLUSH TRANSACTIONS ON CURRENT MASTER '${member}@${s}'`,

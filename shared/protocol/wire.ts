@@ -113,6 +113,16 @@ export const zConnectorReport = z.strictObject({
   active: zCount,
   /** The same, for each member that served them. */
   targets: z.array(z.strictObject({ member: zName, created: zCount, active: zCount })).max(100),
+  /** With `keep_sessions`: what has become of the sessions in the latest switch; protocol version 3. */
+  sessions: z
+    .strictObject({
+      epoch: zCount,
+      leaving: zCount,
+      parked: zCount,
+      moved: zCount,
+      cut: z.array(z.strictObject({ reason: z.string().regex(/^[a-z-]{1,64}$/), count: zCount })).max(50),
+    })
+    .optional(),
 });
 
 const zFinding = { code: z.string().max(64), detail: z.string().max(MAX_TROUBLES.detail) };
@@ -329,6 +339,8 @@ export const zRoute = z.discriminatedUnion("service", [
     hold: z.boolean(),
     validMs: zCount,
     heardMsAgo: zCount.optional(),
+    switchTo: zName.optional(),
+    inherits: zCount.optional(),
   }),
   /** The replicas that may serve readers. */
   z.strictObject({

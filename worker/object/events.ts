@@ -1,4 +1,5 @@
 /** Every kind of event in the event log: its topic, whether only developers need it, and its sentence. */
+import { cutText } from "#shared/domain/kept-sessions.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { ineligibleText } from "#shared/core/cluster/failover/candidates.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
@@ -135,6 +136,10 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "connectors-holding": ["primary", () => "Connectors hold new clients.", INTERNAL],
   "sessions-purging": ["primary", (e) => `The sessions on ${e.member} are being terminated.`, INTERNAL],
   "sessions-purged": ["primary", (e) => `${e.count} sessions on ${e.member} were terminated.`, INTERNAL],
+  "sessions-moved": [
+    "primary",
+    (e) => `Connectors moved ${e.moved} sessions${e.cut.map((each) => `; cut ${cutText(each)}`).join("")}.`,
+  ],
   "transactions-flushing": ["primary", (e) => `The last transactions are being flushed (${e.member}).`, INTERNAL],
   "prior-primary-returning": ["primary", (e) => `${e.member} is being restarted as a replica.`, INTERNAL],
   "prior-primary-not-back": ["primary", (e) => `${e.member} did not come back as a replica.`],

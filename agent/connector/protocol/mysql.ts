@@ -2,25 +2,22 @@
  * The protocol of MariaDB and MySQL: the server speaks first. So nothing of a client's can reach a server that has not
  * greeted it, and nothing can be executed twice.
  */
-import type { Socket } from "node:net";
 import { ERROR_PACKET, errorPacket, HEADER_BYTES } from "./mysql-packets.ts";
 import { MysqlReadOnly } from "./mysql-read-only.ts";
 import type { FirstAnswer, WireProtocol } from "./wire-protocol.ts";
-import type { Refusal } from "../refusal.ts";
+import { closeWith, type Refusal } from "../refusal.ts";
 
 /** ER_SERVER_SHUTDOWN: tells drivers that trying again can help. */
 const SERVER_SHUTDOWN = 1_053;
 /** "Communication link failure" */
 const SQL_STATE = "08S01";
-/** How long a client may take to close after the refusal. */
-const CLOSING_MS = 5_000;
 
 export const MYSQL_PROTOCOL: WireProtocol = {
   resendable: () => 0,
   // `KILL QUERY` is a statement like any other.
   isCancel: () => false,
   readFirstAnswer,
-  refuse,
+  refuse: (client, _early, refusal) => closeWith(client, encodeRefusal(refusal)),
   readOnly: (ends) => new MysqlReadOnly(ends),
 };
 
@@ -36,14 +33,4 @@ function readFirstAnswer(bytes: Buffer): FirstAnswer {
 /** An error in the place of the server's greeting. */
 export function encodeRefusal({ message, hint }: Refusal): Buffer {
   return errorPacket(0, { code: SERVER_SHUTDOWN, sqlState: SQL_STATE, text: `${message}. ${hint}` });
-}
-
-function refuse(client: Socket, _early: Buffer, refusal: Refusal): void {
-  const deadline = setTimeout(() => client.destroy(), CLOSING_MS);
-  client.once("close", () => clearTimeout(deadline));
-  // What the client sends is read and dropped. Closing a socket with unread bytes would reset it, and the reset could
-  // overtake the refusal.
-  client.on("data", () => {});
-  client.end(encodeRefusal(refusal));
-  client.resume();
 }

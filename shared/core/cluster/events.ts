@@ -2,6 +2,7 @@
  * Why something changed. Every transition of the coordinator's state machine reports an event, for the event log, the
  * transcripts of operations and tests. Events hold data only; the text is made where people read it.
  */
+import type { CutCount } from "../../domain/kept-sessions.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
 import type { Guarantee, LogPoint, ReleaseCause } from "../../domain/messages.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
@@ -220,6 +221,8 @@ export type LogEvent =
   | { kind: "connectors-holding"; op: number; waitedFor: HostName[] }
   | { kind: "sessions-purging"; op: number; member: MemberName }
   | { kind: "sessions-purged"; op: number; member: MemberName; count: number }
+  /** Of all connectors with `keep_sessions`. `parked` sessions had not arrived when the switch ended. */
+  | { kind: "sessions-moved"; op: number; moved: number; parked: number; cut: CutCount[] }
   | { kind: "transactions-flushing"; op: number; member: MemberName }
   | { kind: "prior-primary-returning"; op: number; member: MemberName }
   | { kind: "prior-primary-not-back"; op: number; member: MemberName }

@@ -109,8 +109,8 @@ export type SwitchStep =
   | { kind: "holding" }
   /** They do. Connections that were let in just before get time for their first words. */
   | { kind: "settling" }
-  /** New sessions on the primary are blocked, and the old ones are ended. */
-  | { kind: "draining" }
+  /** New sessions on the primary are blocked, and the old ones are ended. `usedMs` of `drainMs` were spent on kept sessions. */
+  | { kind: "draining"; usedMs?: number }
   /** No session is left. The target must have all log up to `until`. */
   | { kind: "flushing"; until: Position }
   /** The primary is being stopped, which ends its reign. */
@@ -498,6 +498,8 @@ export interface LiveState {
   rejoins: Record<MemberName, { attempts: number; notBefore: number; isCancelled?: true }>;
   /** How many switches were begun for a host that is stopping its server. */
   switchesBeforeStop: Record<MemberName, number>;
+  /** The epochs between which the latest switch has handed over everything; null if this instance has seen none. */
+  handedOver: { from: Epoch; to: Epoch } | null;
   /** Obstacles that were already reported, so that each is reported once. */
   reported: string[];
 }
@@ -741,6 +743,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
     refused: {},
     rejoins: {},
     switchesBeforeStop: {},
+    handedOver: null,
     reported: [],
   };
 }

@@ -213,6 +213,16 @@ describe("once the dataservice is bootstrapped", () => {
     expect(text).toContain("connector.port: not there becomes 6432");
   });
 
+  test("sessions are kept by a connector, with the passwords in the named file", async () => {
+    const [keepSessions, shown] = ["/etc/interrex/applications", { ...APPLY, apply: false }];
+    expect(await setupMain({ keepSessions }, shown, host)).toBe(1);
+    expect(said()).toContain("--keep-sessions is for a connector: give --connector-port, too");
+    expect(await setupMain({ keepSessions, connectorPort: 6432 }, shown, host)).toBe(0);
+    const text = said();
+    expect(text).toContain("connector.keep_sessions: not there becomes true");
+    expect(text).toContain(`connector.password_file: not there becomes "${keepSessions}"`);
+  });
+
   test("load balancers reach this host where its clients do", async () => {
     expect(await setupMain({ monitoringPort: 8008 }, { ...APPLY, apply: false }, host)).toBe(0);
     const text = said();

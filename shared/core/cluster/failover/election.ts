@@ -181,7 +181,13 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   if (plan?.kind !== "switch") throw new Error("a handover without its plan");
   const verdict = judgeHandover(ctx, plan);
   const isFinal = ineligible(ctx, phase, plan.target) === null && notFinal(ctx, phase, plan.target) === null;
-  if (verdict === "complete" && isFinal) return succeed(ctx, phase, plan.target);
+  if (verdict === "complete" && isFinal) {
+    succeed(ctx, phase, plan.target);
+    // Spec: KEEP-4
+    if (ctx.durable.epoch > phase.epoch)
+      ctx.live = { ...ctx.live, handedOver: { from: phase.epoch, to: ctx.durable.epoch } };
+    return;
+  }
   const waited = ctx.live.at - ctx.live.phaseAt;
   const isLost = !isHeard(ctx, plan.primary);
   const isBehind = verdict === "waiting" || verdict === "complete";

@@ -23,6 +23,7 @@ import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
+import { areSessionsLeaving, areSessionsParked, emitSessionsMoved } from "./moving-sessions.ts";
 import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
 
 /** How long connections that were let in just before the hold have for their first bytes. */
@@ -50,7 +51,7 @@ export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
     case "holding":
       return hold(ctx, plan, waited);
     case "settling":
-      return waited >= SETTLE_MS ? beginDraining(ctx, plan) : undefined;
+      return settle(ctx, plan, waited);
     case "draining":
       return drain(ctx, plan, waited);
     case "flushing":
@@ -91,7 +92,8 @@ export function bestTarget(state: ClusterState, names: readonly MemberName[], pr
 }
 
 /** When a switch must be checked even if no poll arrives, in `at`. */
-export function switchDeadlines({ durable, live }: ClusterState, { step }: SwitchPlan): number[] {
+export function switchDeadlines(state: ClusterState, { step }: SwitchPlan): number[] {
+  const { durable, live } = state;
   const { catchUpMs, drainMs, flushMs, switchMs } = durable.settings;
   const whole = live.planAt + switchMs;
   switch (step.kind) {
@@ -100,7 +102,7 @@ export function switchDeadlines({ durable, live }: ClusterState, { step }: Switc
     case "holding":
       return [whole, live.stepAt + holdLimitMs(durable.settings)];
     case "settling":
-      return [live.stepAt + SETTLE_MS];
+      return [live.stepAt + SETTLE_MS + (areSessionsLeaving(state) ? drainMs : 0)];
     case "draining":
       return [whole, live.stepAt + drainMs + flushMs];
     case "flushing":
@@ -208,9 +210,14 @@ function holdLimitMs({ pollMs, pollTimeoutMs }: ClusterState["durable"]["setting
   return 3 * (pollMs + pollTimeoutMs);
 }
 
-function beginDraining(ctx: StepContext, plan: SwitchPlan): void {
+/** Kept sessions leave when their transactions end. The time for which they are waited for is not given again. Spec: KEEP-2 */
+function settle(ctx: StepContext, plan: SwitchPlan, waited: number): void {
+  const { drainMs } = ctx.durable.settings;
+  if (waited < SETTLE_MS + (areSessionsLeaving(ctx) ? drainMs : 0)) return;
+  const isKeeping = Object.values(ctx.live.hosts).some(({ poll }) => poll.connector?.sessions !== undefined);
+  const usedMs = Math.min(drainMs, Math.floor(waited - SETTLE_MS));
   emit(ctx, { kind: "sessions-purging", op: plan.op, member: plan.primary }, plan.op);
-  setStep(ctx, { ...plan, step: { kind: "draining" } });
+  setStep(ctx, { ...plan, step: { kind: "draining", ...(isKeeping && { usedMs }) } });
 }
 
 /** Spec: SWITCH-3 */
@@ -255,6 +262,8 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     if (waited < RETURN_MS) return;
     emit(ctx, { kind: "prior-primary-not-back", op, member: primary }, op);
   }
+  if (areSessionsParked(ctx) && waited < RETURN_MS) return;
+  emitSessionsMoved(ctx, op);
   emit(ctx, { kind: "switch-completed", op, member: target }, op);
   endPlan(ctx, "");
 }

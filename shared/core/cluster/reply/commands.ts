@@ -138,7 +138,7 @@ function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
       return isOver(resultOf(ctx, primary, { kind: "prepare", op })) ? null : { kind: "prepare" };
     case "draining":
       if (isOver(resultOf(ctx, primary, { kind: "shut", op }))) return null;
-      return { kind: "shut", drainMs: settings.drainMs, heir: target };
+      return { kind: "shut", drainMs: Math.max(0, settings.drainMs - (step.usedMs ?? 0)), heir: target };
     case "undoing":
       return mayBeBlocked(ctx, plan) ? { kind: "reopen" } : null;
     case "holding":

@@ -19,7 +19,8 @@ import { isDeciding, KNOWS_INSTALLATIONS } from "../identity/installation.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
 import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
-import { isHolding } from "../operations/switchover.ts";
+import { inheritanceOf } from "../operations/moving-sessions.ts";
+import { isHolding, isUndoable } from "../operations/switchover.ts";
 import { divergenceOf } from "../errant.ts";
 import { isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
@@ -206,13 +207,24 @@ function routesOf(ctx: StepContext, writers: Route | null, { protocol }: Poll): 
   return [protocol >= KNOWS_AGES ? dated(ctx, writers) : writers, readOnly].filter((route) => route !== null);
 }
 
-/** The first protocol version with `heardMsAgo`. */
+/** The first protocol version with `heardMsAgo`, `switchTo` and `inherits`. */
 const KNOWS_AGES = 3;
 
-/** Adds the age of the poll that a route for writers rests on. Spec: DOOR-7 */
-function dated({ live }: StepContext, route: Route | null): Route | null {
+/** Adds the age of the poll that a route for writers rests on, and what kept sessions need. Spec: DOOR-7, KEEP-2 */
+function dated(ctx: StepContext, route: Route | null): Route | null {
   if (route?.service !== "read-write" || route.target === null) return route;
-  return { ...route, heardMsAgo: Math.ceil(live.at - (live.hosts[route.target.member]?.handledAt ?? 0)) };
+  const {
+    live,
+    durable: { plan },
+  } = ctx;
+  const isLeft =
+    plan?.kind === "switch" && plan.primary === route.target.member && isUndoable(plan.step) && isHolding(plan.step);
+  return {
+    ...route,
+    heardMsAgo: Math.ceil(live.at - (live.hosts[route.target.member]?.handledAt ?? 0)),
+    ...(isLeft && { switchTo: plan.target }),
+    ...inheritanceOf(ctx, route),
+  };
 }
 
 /** Whether a replica that serves readers was not heard yet, and this coordinator is too young to call it silent. */

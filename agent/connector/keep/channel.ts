@@ -1,0 +1,200 @@
+/** A socket on which the connector itself speaks: for a login, and to save or restore a session. */
+import { isIP, type Socket } from "node:net";
+import { connect, type SecureContext } from "node:tls";
+import type { Upstream } from "#shared/domain/messages.ts";
+
+const NOTHING = Buffer.alloc(0);
+/** With so much that nobody has asked for, the socket is not read. */
+const READ_AHEAD_BYTES = 65_536;
+
+/** The words of libpq's `sslmode`. */
+export type TlsMode = "disable" | "prefer" | "require" | "verify-ca" | "verify-full";
+
+export interface ServerTls {
+  mode: TlsMode;
+  context: () => SecureContext;
+}
+
+/** A connection. `stream` is `raw`, or TLS over it. */
+export interface Link {
+  raw: Socket;
+  stream: Socket;
+}
+
+export interface ChannelOptions {
+  link: Link;
+  /** Bytes that were read before. */
+  first: Buffer;
+  /** The server of this session. */
+  target: Upstream;
+  tls: ServerTls;
+  /** Whether the route's proof lets bytes pass at this moment. */
+  mayPass: () => boolean;
+  onData?: () => void;
+  /** No more bytes will come. */
+  onEnd?: () => void;
+}
+
+export class ChannelClosed extends Error {}
+
+export class Channel {
+  readonly #options: ChannelOptions;
+  #link: Link;
+  #chunks: Buffer[];
+  #buffered: number;
+  /** Why nothing is waited for any more; null while it is. */
+  #ended: string | null = null;
+  #wake: (() => void) | null = null;
+
+  /** Takes over reading a paused socket, which must have a listener for errors. */
+  constructor(options: ChannelOptions) {
+    this.#options = options;
+    this.#link = options.link;
+    this.#chunks = [options.first];
+    this.#buffered = options.first.length;
+    if (options.link.stream.readableEnded || options.link.stream.destroyed) this.#ended = "closed";
+    this.#listen();
+  }
+
+  get target(): Upstream {
+    return this.#options.target;
+  }
+
+  get link(): Link {
+    return this.#link;
+  }
+
+  get isEncrypted(): boolean {
+    return this.#link.stream !== this.#link.raw;
+  }
+
+  /** Whether to encrypt the connection to a server that offers it. */
+  get wantsTls(): boolean {
+    return this.#options.tls.mode !== "disable";
+  }
+
+  /** Throws if a server that offers no TLS must not be used. */
+  assertPlainIsAllowed(): void {
+    const { mode } = this.#options.tls;
+    if (this.wantsTls && mode !== "prefer") throw new Error(`the server offers no TLS, and server_tls is ${mode}`);
+  }
+
+  /** The next `bytes` bytes, which stay to be read. The caller limits their number. Throws `ChannelClosed`. */
+  async peek(bytes: number): Promise<Buffer> {
+    while (this.#buffered < bytes) {
+      if (this.#ended === null) this.#link.stream.resume();
+      await this.#news();
+    }
+    return this.#joined().subarray(0, bytes);
+  }
+
+  /** The same, and takes them. They are the caller's to keep or change. */
+  async read(bytes: number): Promise<Buffer> {
+    const read = await this.peek(bytes);
+    this.#chunks = [this.#joined().subarray(bytes)];
+    this.#buffered -= bytes;
+    return read;
+  }
+
+  /** Puts bytes back, to be read first. */
+  unread(bytes: Buffer): void {
+    this.#chunks.unshift(bytes);
+    this.#buffered += bytes.length;
+  }
+
+  /** Waits for a proof, but not for the peer to read. Throws `ChannelClosed`. Spec: DOOR-2 */
+  async write(bytes: Buffer): Promise<void> {
+    while (!this.#options.mayPass()) await this.#news();
+    if (!this.#link.stream.writable) throw new ChannelClosed(this.#ended ?? "closed");
+    this.#link.stream.write(bytes);
+  }
+
+  /** Begins TLS as a client, once the protocol has agreed on it. */
+  async startTls(): Promise<void> {
+    // They would be taken for bytes that came encrypted.
+    if (this.#buffered > 0) throw new Error("the server sent unencrypted bytes after it had agreed to TLS");
+    if (this.#ended !== null) throw new ChannelClosed(this.#ended);
+    const { tls, target } = this.#options;
+    const { raw } = this.#link;
+    this.#stopListening();
+    const stream = connect({
+      socket: raw,
+      host: target.host,
+      ...(isIP(target.host) === 0 && { servername: target.host }),
+      secureContext: tls.context(),
+      rejectUnauthorized: tls.mode.startsWith("verify"),
+      ...(tls.mode !== "verify-full" && { checkServerIdentity: () => undefined }),
+    });
+    const handshake: { isDone: boolean; error: NodeJS.ErrnoException | null } = { isDone: false, error: null };
+    stream.on("error", (error) => (handshake.error ??= error));
+    stream.once("secureConnect", () => {
+      handshake.isDone = true;
+      this.wake();
+    });
+    this.#link = { raw, stream };
+    this.#listen();
+    try {
+      while (!handshake.isDone) await this.#news();
+    } catch (closed) {
+      const { error } = handshake;
+      const isLost = error === null || error.code === "ECONNRESET" || error.code === "EPIPE";
+      throw isLost ? closed : new Error(`TLS with the server failed: ${error.message}`);
+    }
+  }
+
+  /** The proof may have changed. */
+  wake(): void {
+    const wake = this.#wake;
+    this.#wake = null;
+    wake?.();
+  }
+
+  /** Ends every wait, now and later. What has arrived can still be read. */
+  interrupt(why: string): void {
+    this.#ended ??= why;
+    this.wake();
+  }
+
+  /** Leaves the socket paused, and returns the bytes that were not read. */
+  release(): Buffer {
+    this.#stopListening();
+    this.#link.stream.pause();
+    this.interrupt("released");
+    const rest = this.#joined();
+    [this.#chunks, this.#buffered] = [[], 0];
+    return rest;
+  }
+
+  #joined(): Buffer {
+    if (this.#chunks.length > 1) this.#chunks = [Buffer.concat(this.#chunks)];
+    return this.#chunks[0] ?? NOTHING;
+  }
+
+  #news(): Promise<void> {
+    if (this.#ended !== null) return Promise.reject(new ChannelClosed(this.#ended));
+    return new Promise((resolve) => {
+      this.#wake = resolve;
+    });
+  }
+
+  #listen(): void {
+    this.#link.stream.on("data", this.#onData).on("end", this.#onEnd).on("close", this.#onEnd);
+  }
+
+  #stopListening(): void {
+    this.#link.stream.off("data", this.#onData).off("end", this.#onEnd).off("close", this.#onEnd);
+  }
+
+  readonly #onData = (chunk: Buffer): void => {
+    this.#chunks.push(chunk);
+    this.#buffered += chunk.length;
+    if (this.#buffered >= READ_AHEAD_BYTES) this.#link.stream.pause();
+    this.#options.onData?.();
+    this.wake();
+  };
+
+  readonly #onEnd = (): void => {
+    this.interrupt("closed");
+    this.#options.onEnd?.();
+  };
+}

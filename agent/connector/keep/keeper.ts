@@ -1,0 +1,79 @@
+/** What a database's protocol supplies so that sessions can move to another server. Spec: KEEP-1 */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import type { Edit, SessionEnds } from "../protocol/wire-protocol.ts";
+import type { Channel } from "./channel.ts";
+
+/** One for each connector. */
+export interface KeepingProtocol {
+  /** Whether a client that has sent `early` so far logs in through a keeper; null while that cannot be told. */
+  takes: (early: Buffer) => boolean | null;
+  /** For one client. */
+  keeper: (ends: Pick<SessionEnds, "wakeClient">) => Keeper;
+  /** A client's request to cancel a statement, with the key that its session has now. */
+  cancelFor: (request: Buffer) => Buffer;
+}
+
+export interface KeepingOptions {
+  /** The password of an account on this server, from the file; undefined if that has none. */
+  passwordFor: (account: { user: string; database: string }, server: Channel) => string | undefined;
+  /** Names of settings that no catalog lists, and that sessions may have set unseen. */
+  settings: readonly string[];
+}
+
+/**
+ * Follows one session. Its methods with a `Channel` never run beside each other or beside its edits. They may throw: the client is then
+ * cut, unless it is a `ServerUnavailable`.
+ */
+export interface Keeper {
+  /**
+   * Relays the client's own login, which the server judges. Resolves with null if the session can be kept. With a reason all further
+   * bytes pass unread, also those that are left in the channels.
+   */
+  login: (client: Channel, server: Channel) => Promise<CutReason | null>;
+  /** They see each chunk after the login, in order. A chunk's memory is used again afterwards. They never throw. */
+  toServer: Edit;
+  toClient: Edit;
+  /** Whether `toServer` holds bytes back until the server has answered. No more are read until the keeper calls `wakeClient`. */
+  isHolding?: () => boolean;
+  /** No request is open or begun, and no transaction. */
+  readonly isIdle: boolean;
+  /** Asks the idle session for its state. Unless it stays, says goodbye to the server. */
+  save: (server: Channel) => Promise<Saved>;
+  /** Logs in at another server and restores the state. May be tried again. Resolves with what the client must be told. */
+  restore: (server: Channel) => Promise<Buffer>;
+  /** The last bytes for a client that is cut: the error of a server that ends a session. */
+  farewell: (text: string) => Buffer;
+  /** The client is gone. */
+  close: () => void;
+}
+
+export interface Saved {
+  /** Why the session cannot move; it then continues on its server as it was. Null if it is saved. */
+  staysFor: CutReason | null;
+  /** What the server has sent meanwhile that is meant for the client. */
+  toClient: Buffer;
+}
+
+/**
+ * This server does not serve, and another may be tried. A login may throw it only if the client's channel is as the next login must find
+ * it. In `restore`, a closed channel means the same.
+ */
+export class ServerUnavailable extends Error {
+  /** The server is starting or stopping. */
+  readonly isDown: boolean;
+
+  constructor(why: string, isDown = false) {
+    super(why);
+    this.isDown = isDown;
+  }
+}
+
+/** Cuts a session for a reason that the transcript names. Any other error counts as `failed`. */
+export class CannotMove extends Error {
+  readonly reason: CutReason;
+
+  constructor(reason: CutReason, message: string = reason) {
+    super(message);
+    this.reason = reason;
+  }
+}

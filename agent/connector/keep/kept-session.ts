@@ -1,0 +1,121 @@
+/** What one client of a connector with `keep_sessions` has beyond others: its keeper, and how far its move has come. */
+import type { Socket } from "node:net";
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import type { SessionEnds } from "../protocol/wire-protocol.ts";
+import type { Destination } from "../route-rules.ts";
+import { Channel, type Link } from "./channel.ts";
+import type { Keeper } from "./keeper.ts";
+import type { Moves } from "./moves.ts";
+
+/** For the connector's own questions to a server. A client's login has the server's own timeout. */
+const TALK_TIMEOUT_MS = 10_000;
+
+export type Purpose = "login" | "save" | "restore";
+
+export class KeptSession {
+  readonly keeper: Keeper;
+  readonly moves: Moves;
+  /** Why the session can never move; null once it has logged in as one that can. */
+  passesFor: CutReason | null = "not-supported";
+  /** Why it did not move in the present switch. */
+  staysFor: CutReason | null = null;
+  /** The server that it has left, until it is restored on another. */
+  from: Destination | null = null;
+  /** What the client is to be told when bytes pass again. */
+  #owed: Buffer[] = [];
+  #isCut = false;
+
+  constructor(moves: Moves, ends: SessionEnds) {
+    this.moves = moves;
+    this.keeper = moves.protocol.keeper(ends);
+  }
+
+  /** Whether it is still to be asked for its state. */
+  get mayLeave(): boolean {
+    return this.passesFor === null && this.staysFor === null;
+  }
+
+  /** Has the keeper do what `talk` is for. Rejects as the keeper does. */
+  async run({ purpose, client, server }: Talk): Promise<"saved" | "continues"> {
+    if (client) this.passesFor = await this.keeper.login(client, server);
+    else if (purpose === "restore") this.#owed.push(await this.keeper.restore(server));
+    else {
+      const { staysFor, toClient } = await this.keeper.save(server);
+      this.#owed.push(toClient);
+      this.staysFor = staysFor;
+      if (staysFor === null) return "saved";
+    }
+    return "continues";
+  }
+
+  /** Bytes pass again. Returns those that the client gets first. */
+  arrive(): Buffer {
+    if (this.from !== null) this.moves.count("moved");
+    this.from = null;
+    return Buffer.concat(this.#owed.splice(0));
+  }
+
+  countCut(reason: CutReason = this.passesFor ?? this.staysFor ?? "busy"): void {
+    if (!this.#isCut) this.moves.count(reason);
+    this.#isCut = true;
+    this.from = null;
+    this.staysFor = reason;
+  }
+
+  close(): void {
+    this.keeper.close();
+    this.moves.changed();
+  }
+}
+
+export interface TalkOptions {
+  purpose: Purpose;
+  destination: Destination;
+  server: { link: Link; first: Buffer };
+  /** For a login. */
+  client: { socket: Socket; first: Buffer } | null;
+  moves: Moves;
+  mayPass: () => boolean;
+  /** The server has sent something. */
+  onAnswer: () => void;
+}
+
+/** The channels of a keeper for one purpose. */
+export class Talk {
+  readonly purpose: Purpose;
+  readonly server: Channel;
+  readonly client: Channel | null;
+  readonly #timer: NodeJS.Timeout | undefined;
+
+  constructor({ purpose, destination: { target }, server, client, moves: { tls }, mayPass, onAnswer }: TalkOptions) {
+    const common = { target, tls, mayPass };
+    this.purpose = purpose;
+    this.server = new Channel({ ...common, ...server, onData: onAnswer, onEnd: () => this.interrupt("closed") });
+    this.client =
+      client &&
+      new Channel({
+        ...common,
+        link: { raw: client.socket, stream: client.socket },
+        first: client.first,
+        // A client that closes before it has logged in has given up.
+        onEnd: () => client.socket.destroy(),
+      });
+    if (!client) this.#timer = setTimeout(() => this.interrupt(`no answer in ${TALK_TIMEOUT_MS} ms`), TALK_TIMEOUT_MS);
+  }
+
+  wake(): void {
+    this.server.wake();
+    this.client?.wake();
+  }
+
+  interrupt(why: string): void {
+    this.server.interrupt(why);
+    this.client?.interrupt(why);
+  }
+
+  /** Gives the sockets back, with the bytes that were not read; of the client's only if it took part. */
+  end(): { fromServer: Buffer; fromClient: Buffer | null } {
+    clearTimeout(this.#timer);
+    return { fromServer: this.server.release(), fromClient: this.client?.release() ?? null };
+  }
+}

@@ -1,0 +1,75 @@
+/** What the kept sessions of one connector share, and the count of what has become of them. */
+import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
+import type { ConnectorLog } from "../protocol/wire-protocol.ts";
+import { SpacedSignal } from "../spaced-signal.ts";
+import type { ServerTls } from "./channel.ts";
+import type { KeepingProtocol } from "./keeper.ts";
+
+/** All sessions of a pool fail for the same reason at once. */
+const FAILURES_SPACING_MS = 1_000;
+const CHANGES_SPACING_MS = 5;
+
+export interface Keeping {
+  protocol: KeepingProtocol;
+  tls: ServerTls;
+}
+
+export class MoveCounts {
+  moved = 0;
+  readonly #cut = new Map<CutReason, number>();
+
+  get cut(): CutCount[] {
+    return [...this.#cut].map(([reason, count]) => ({ reason, count }));
+  }
+
+  add(outcome: CutReason | "moved"): void {
+    if (outcome === "moved") this.moved += 1;
+    else this.#cut.set(outcome, (this.#cut.get(outcome) ?? 0) + 1);
+  }
+}
+
+export class Moves {
+  readonly protocol: KeepingProtocol;
+  readonly tls: ServerTls;
+  /** Since the connector's start. */
+  readonly totals = new MoveCounts();
+  /** Since the latest switch began. */
+  latest = new MoveCounts();
+  readonly #changes: SpacedSignal;
+  readonly #failures: SpacedSignal;
+  #failure = {};
+
+  /** `onChange`: sessions have left their server, arrived at another, or were cut. */
+  constructor({ protocol, tls }: Keeping, log: ConnectorLog, onChange: () => void) {
+    this.protocol = protocol;
+    this.tls = tls;
+    this.#changes = new SpacedSignal(CHANGES_SPACING_MS, onChange);
+    this.#failures = new SpacedSignal(FAILURES_SPACING_MS, () => log.warn(this.#failure, "a session was not kept"));
+  }
+
+  beginSwitch(): void {
+    this.latest = new MoveCounts();
+  }
+
+  count(outcome: CutReason | "moved"): void {
+    this.totals.add(outcome);
+    this.latest.add(outcome);
+    this.changed();
+  }
+
+  /** The caller may still be changing the session's phase. */
+  changed(): void {
+    queueMicrotask(() => this.#changes.raise());
+  }
+
+  /** Spec: LOG-1 */
+  failed(fields: { step: string; member: string; why: string }): void {
+    this.#failure = fields;
+    this.#failures.raise();
+  }
+
+  close(): void {
+    this.#changes.close();
+    this.#failures.close();
+  }
+}

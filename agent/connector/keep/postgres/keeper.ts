@@ -1,0 +1,139 @@
+/** Keeps sessions of PostgreSQL. */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { readFirstPacket } from "../../first-packet.ts";
+import { encodeRefusal } from "../../refusal.ts";
+import type { Channel } from "../channel.ts";
+import { CannotMove, type Keeper, type KeepingOptions, type KeepingProtocol, type Saved } from "../keeper.ts";
+import { Activity, settingsIn } from "./activity.ts";
+import { logIn, readStartup, relayLogin, sendStartup, type Startup } from "./login.ts";
+import { int32, message, textAt } from "./messages.ts";
+import { askState, functionTexts, Questions, restoreState, type SessionState } from "./state.ts";
+
+const NOTHING = Buffer.alloc(0);
+const ADMIN_SHUTDOWN = "57P01";
+/** The length and the code of a request to cancel. The key follows. */
+const CANCEL_HEAD_BYTES = 8;
+/** One session reads a database's functions for all that leave with it. */
+const FUNCTIONS_FOR_MS = 1_000;
+
+interface Shared extends KeepingOptions {
+  /** A client knows only its first key, here as text. For each of them, the key that its session has now. */
+  keys: Map<string, Buffer>;
+  /** By database: the custom settings that its functions name. */
+  functions: Map<string, Promise<string[]>>;
+}
+
+export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
+  const shared: Shared = { ...options, keys: new Map(), functions: new Map() };
+  return {
+    takes: (early) => {
+      const packet = readFirstPacket(early);
+      return packet.kind === "incomplete" ? null : "length" in packet;
+    },
+    keeper: () => new PostgresKeeper(shared),
+    cancelFor: (request) => {
+      const key = shared.keys.get(request.toString("hex", CANCEL_HEAD_BYTES));
+      if (!key) return request;
+      return Buffer.concat([int32(CANCEL_HEAD_BYTES + key.length), request.subarray(4, CANCEL_HEAD_BYTES), key]);
+    },
+  };
+}
+
+class PostgresKeeper implements Keeper {
+  readonly #shared: Shared;
+  readonly #activity = new Activity();
+  #startup: Startup | null = null;
+  #firstKey: string | null = null;
+  #state: SessionState | null = null;
+
+  constructor(shared: Shared) {
+    this.#shared = shared;
+  }
+
+  async login(client: Channel, server: Channel): Promise<CutReason | null> {
+    const startup = await readStartup(client, server);
+    if (typeof startup === "string") return startup;
+    const hasPassword = this.#passwordFor(startup, server) !== undefined;
+    const reason = startup.isReplication ? "not-supported" : hasPassword ? null : "no-password";
+    await sendStartup({ client, server }, { packet: startup.packet, isKept: reason === null });
+    const welcome = reason ?? (await relayLogin(client, server));
+    if (typeof welcome === "string") return welcome;
+    this.#startup = startup;
+    this.#firstKey = welcome.key?.toString("hex") ?? null;
+    for (const body of welcome.parameters) this.#activity.report(body);
+    return null;
+  }
+
+  readonly toServer = (chunk: Buffer): Buffer => {
+    this.#activity.fromClient(chunk);
+    return chunk;
+  };
+
+  readonly toClient = (chunk: Buffer): Buffer => {
+    this.#activity.fromServer(chunk);
+    return chunk;
+  };
+
+  get isIdle(): boolean {
+    return this.#activity.isIdle;
+  }
+
+  async save(server: Channel): Promise<Saved> {
+    const activity = this.#activity;
+    if (activity.isTooLarge) return { staysFor: "too-large", toClient: NOTHING };
+    const questions = new Questions(server);
+    const names = new Set([...this.#shared.settings, ...activity.names, ...(await this.#namesInFunctions(questions))]);
+    const state = await askState(questions, names);
+    const toClient = Buffer.concat(questions.unasked.map(({ type, body }) => message(type, body)));
+    for (const { type, body } of questions.unasked) if (type === "S") activity.report(body);
+    if (typeof state === "string") return { staysFor: state, toClient };
+    this.#state = state;
+    await server.write(message("X"));
+    return { staysFor: null, toClient };
+  }
+
+  async #namesInFunctions(questions: Questions): Promise<string[]> {
+    const { functions } = this.#shared;
+    const database = this.#startup?.database ?? "";
+    const read = async (): Promise<string[]> =>
+      (await functionTexts(questions)).flatMap((text) => settingsIn(text).names);
+    // The session that was asked may have ended.
+    const known = functions.get(database)?.catch(read);
+    if (known) return known;
+    const names = read();
+    functions.set(database, names);
+    return names.finally(() => setTimeout(() => functions.delete(database), FUNCTIONS_FOR_MS).unref());
+  }
+
+  async restore(server: Channel): Promise<Buffer> {
+    const [startup, state, activity] = [this.#startup, this.#state, this.#activity];
+    if (!startup || !state) throw new Error("no session was saved");
+    const password = this.#passwordFor(startup, server);
+    if (password === undefined) throw new CannotMove("no-password");
+    const { key, parameters } = await logIn(server, startup, password);
+    const questions = new Questions(server);
+    await restoreState(questions, state, activity.unnamed);
+    this.#state = null;
+    // A function that has set one may be gone by the next switch.
+    for (const { name } of state.settings) if (name.includes(".")) activity.names.add(name);
+    if (this.#firstKey !== null && key) this.#shared.keys.set(this.#firstKey, key);
+    const bodies = [...parameters, ...questions.unasked.filter(({ type }) => type === "S").map(({ body }) => body)];
+    const latest = new Map(bodies.map((body) => [textAt(body, 0), body]));
+    const changed = [...latest].filter(([name, body]) => activity.reported.get(name) !== body.toString("latin1"));
+    for (const [, body] of changed) activity.report(body);
+    return Buffer.concat(changed.map(([, body]) => message("S", body)));
+  }
+
+  #passwordFor({ user, database }: Startup, server: Channel): string | undefined {
+    return this.#shared.passwordFor({ user, database }, server);
+  }
+
+  farewell(text: string): Buffer {
+    const hint = "Nothing that got no answer was executed: connecting again is safe.";
+    return encodeRefusal({ message: `terminating connection: ${text}`, hint }, ADMIN_SHUTDOWN);
+  }
+
+  close(): void {
+    if (this.#firstKey !== null) this.#shared.keys.delete(this.#firstKey);
+  }
+}

@@ -1,0 +1,122 @@
+/** Messages of PostgreSQL's protocol after the startup: a type, four bytes of length, and the body. Text is kept as bytes (latin1). */
+import type { Channel } from "../channel.ts";
+import { CannotMove } from "../keeper.ts";
+
+const HEADER_BYTES = 5;
+/** Of a longer message only so much is in memory at a time. */
+export const MAX_PART_BYTES = 1_048_576;
+/** A part begins with the end of the one before, so that no name is missed at the border. */
+const OVERLAP_BYTES = 1_024;
+
+export interface Message {
+  type: string;
+  body: Buffer;
+}
+
+export function message(type: string, ...parts: (Buffer | string)[]): Buffer {
+  const body = parts.map((part) => (typeof part === "string" ? Buffer.from(part, "latin1") : part));
+  const length = body.reduce((sum, part) => sum + part.length, 4);
+  return Buffer.concat([Buffer.from(type, "latin1"), int32(length), ...body]);
+}
+
+export function int32(value: number): Buffer {
+  const bytes = Buffer.alloc(4);
+  bytes.writeUInt32BE(value);
+  return bytes;
+}
+
+export function int16(value: number): Buffer {
+  return int32(value).subarray(2);
+}
+
+/** The text that begins at `at` and ends with a zero byte, or with the body. */
+export function textAt(body: Buffer, at: number): string {
+  const end = body.indexOf(0, at);
+  return body.toString("latin1", at, end < 0 ? body.length : end);
+}
+
+export async function readMessage(channel: Channel, maxBytes: number): Promise<Message> {
+  const header = await channel.peek(HEADER_BYTES);
+  const length = header.readUInt32BE(1);
+  if (length < 4) throw new Error("a message has no valid length");
+  if (length > maxBytes) throw new CannotMove("too-large", `a message is longer than ${maxBytes} bytes`);
+  const whole = await channel.read(1 + length);
+  return { type: whole.toString("latin1", 0, 1), body: whole.subarray(HEADER_BYTES) };
+}
+
+/** The SQLSTATE and the text of an ErrorResponse. */
+export function errorIn(body: Buffer): { sqlState: string; text: string } {
+  const fields = body.toString("utf8").split("\0");
+  const field = (code: string): string => fields.find((each) => each.startsWith(code))?.slice(1) ?? "";
+  return { sqlState: field("C"), text: field("M") };
+}
+
+export interface Watcher {
+  /** A message begins. Returns whether its body is wanted. */
+  begins: (type: string) => boolean;
+  /** A wanted body, or a part of a long one. Its memory is used again afterwards. */
+  body: (type: string, part: Buffer, position: "whole" | "first" | "later") => void;
+}
+
+/** Finds the messages in one direction of a session, without holding a byte back. Spec: KEEP-5 */
+export class MessageScanner {
+  readonly #watcher: Watcher;
+  readonly #header = Buffer.alloc(HEADER_BYTES);
+  #headerBytes = 0;
+  #type = "";
+  /** Of the present body. */
+  #left = 0;
+  /** Null for a body that is not wanted. */
+  #part: Buffer | null = null;
+  #filled = 0;
+  #isFirstPart = true;
+  #isLost = false;
+
+  constructor(watcher: Watcher) {
+    this.#watcher = watcher;
+  }
+
+  /** Whether the bytes so far end with a whole message. Never again after a length that no message can have. */
+  get isAtBorder(): boolean {
+    return this.#headerBytes === 0 && this.#left === 0 && !this.#isLost;
+  }
+
+  scan(chunk: Buffer): void {
+    for (let at = 0; at < chunk.length && !this.#isLost;)
+      at = this.#left > 0 ? this.#continueBody(chunk, at) : this.#readHeader(chunk, at);
+  }
+
+  #readHeader(chunk: Buffer, from: number): number {
+    let at = from;
+    while (this.#headerBytes < HEADER_BYTES && at < chunk.length) this.#header[this.#headerBytes++] = chunk[at++] ?? 0;
+    if (this.#headerBytes < HEADER_BYTES) return at;
+    this.#headerBytes = 0;
+    this.#type = String.fromCodePoint(this.#header[0] ?? 0);
+    const length = this.#header.readInt32BE(1) - 4;
+    this.#isLost = length < 0;
+    if (this.#isLost) return at;
+    const isWanted = this.#watcher.begins(this.#type);
+    if (at + length <= chunk.length && length <= MAX_PART_BYTES) {
+      if (isWanted) this.#watcher.body(this.#type, chunk.subarray(at, at + length), "whole");
+      return at + length;
+    }
+    this.#part = isWanted ? Buffer.allocUnsafe(Math.min(length, MAX_PART_BYTES)) : null;
+    [this.#left, this.#filled, this.#isFirstPart] = [length, 0, true];
+    return at;
+  }
+
+  #continueBody(chunk: Buffer, at: number): number {
+    const part = this.#part;
+    const bytes = Math.min(this.#left, chunk.length - at, part ? part.length - this.#filled : Infinity);
+    this.#left -= bytes;
+    if (!part) return at + bytes;
+    this.#filled += chunk.copy(part, this.#filled, at, at + bytes);
+    if (this.#left > 0 && this.#filled < part.length) return at + bytes;
+    const position = this.#isFirstPart ? (this.#left === 0 ? "whole" : "first") : "later";
+    this.#watcher.body(this.#type, part.subarray(0, this.#filled), position);
+    if (this.#left === 0) this.#part = null;
+    else this.#filled = part.copy(part, 0, part.length - OVERLAP_BYTES);
+    this.#isFirstPart = false;
+    return at + bytes;
+  }
+}

@@ -1,0 +1,95 @@
+/** A client's connection to one server, while bytes pass between them. */
+import type { Socket } from "node:net";
+import { KEEP_ALIVE_SOON_MS, resetServer } from "./attempt.ts";
+import { Flow, type FlowOptions } from "./flow.ts";
+import type { Link } from "./keep/channel.ts";
+
+type Direction = Pick<FlowOptions, "first" | "edit" | "isHolding">;
+
+export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lending" | "onPassed"> {
+  client: Socket;
+  server: Link;
+  toServer: Direction;
+  toClient: Direction;
+  /** The server has ended the session after it had sent data, and the client had not: the server may have failed. */
+  onServerLeft: (how: "closed" | "reset") => void;
+  onServerClosed: () => void;
+}
+
+export class Session {
+  readonly server: Link;
+  readonly #options: SessionOptions;
+  readonly #up: Flow;
+  readonly #down: Flow;
+
+  /** Takes over reading both paused sockets; nothing moves before the first `advance`. */
+  constructor(options: SessionOptions) {
+    const { client, server, toServer, toClient, mayForward, lending = null, onPassed } = options;
+    this.#options = options;
+    this.server = server;
+    const rules = { mayForward, lending, onPassed };
+    this.#up = new Flow({ source: client, destination: server.stream, ...toServer, ...rules });
+    this.#down = new Flow({ source: server.stream, destination: client, ...toClient, ...rules });
+    client.once("end", this.#clientEnded);
+    server.stream.once("end", this.#serverEnded).once("close", this.#serverClosed);
+  }
+
+  get isServerClosed(): boolean {
+    return this.server.stream.closed;
+  }
+
+  /** Whether the client has neither closed nor ended its side. */
+  get isClientThere(): boolean {
+    const { client } = this.#options;
+    return !client.readableEnded && !client.destroyed;
+  }
+
+  /** Whether both sides are open, and nothing is under way between them. */
+  get isQuiet(): boolean {
+    return this.isClientThere && this.server.stream.readable && this.#up.isEmpty && this.#down.isEmpty;
+  }
+
+  advance(): void {
+    this.#up.advance();
+    this.#down.advance();
+  }
+
+  /** Forwards what the client's edit has held back. */
+  wakeClient(): void {
+    this.#up.wake();
+  }
+
+  /** Spec: DOOR-3 */
+  resetServer(): void {
+    resetLink(this.server, this.#up.hasForwarded);
+  }
+
+  /** Leaves both sockets open and paused. For a quiet session that was never lent. */
+  detach(): void {
+    this.#up.stop();
+    this.#down.stop();
+    this.#options.client.off("end", this.#clientEnded);
+    this.server.stream.off("end", this.#serverEnded).off("close", this.#serverClosed);
+  }
+
+  readonly #clientEnded = (): void => void this.server.raw.setKeepAlive(true, KEEP_ALIVE_SOON_MS);
+
+  readonly #serverEnded = (): void => this.#serverLeft("closed");
+
+  readonly #serverClosed = (hadError: boolean): void => {
+    const { readableEnded } = this.server.stream;
+    // What a client still sends to a server that has closed is answered with a reset, which says nothing new.
+    if (hadError && !readableEnded) this.#serverLeft("reset");
+    if (hadError || !readableEnded) this.#options.client.destroy();
+    this.#options.onServerClosed();
+  };
+
+  #serverLeft(how: "closed" | "reset"): void {
+    if (this.isClientThere && this.#down.hasForwarded) this.#options.onServerLeft(how);
+  }
+}
+
+export function resetLink({ raw, stream }: Link, hasForwarded = false): void {
+  resetServer(raw, hasForwarded);
+  if (stream !== raw) stream.destroy();
+}

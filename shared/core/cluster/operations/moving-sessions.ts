@@ -1,0 +1,42 @@
+/** What a switch does for connectors with `keep_sessions`: it waits for their sessions, and reports what has become of them. */
+import type { CutCount, SessionMoves } from "../../../domain/kept-sessions.ts";
+import type { Route } from "../../../domain/messages.ts";
+import type { Epoch } from "../../../domain/reign.ts";
+import { emit, type StepContext } from "../context.ts";
+import { isHeard } from "../datasources.ts";
+import type { ClusterState } from "../state.ts";
+
+/** The reports on the switch that began in `epoch`. A silent connector is not waited for. */
+function movesIn(state: ClusterState, epoch: Epoch | undefined): SessionMoves[] {
+  return Object.entries(state.live.hosts).flatMap(([name, { poll }]) => {
+    const moves = poll.connector?.sessions;
+    return moves && moves.epoch === epoch && isHeard(state, name) ? [moves] : [];
+  });
+}
+
+/** Whether sessions still need the old primary, or the target as a replica, to be saved. Spec: KEEP-2 */
+export function areSessionsLeaving(state: ClusterState): boolean {
+  return movesIn(state, state.durable.epoch).some(({ leaving }) => leaving > 0);
+}
+
+/** Whether saved sessions have not arrived on the successor yet. */
+export function areSessionsParked(state: ClusterState): boolean {
+  return movesIn(state, state.live.handedOver?.from).some(({ parked }) => parked > 0);
+}
+
+/** Emits the sums of all connectors, if any keeps sessions. */
+export function emitSessionsMoved(ctx: StepContext, op: number): void {
+  const reports = movesIn(ctx, ctx.live.handedOver?.from);
+  if (reports.length === 0) return;
+  const counts = new Map<string, number>();
+  for (const { reason, count } of reports.flatMap(({ cut }) => cut))
+    counts.set(reason, (counts.get(reason) ?? 0) + count);
+  const cut: CutCount[] = [...counts].map(([reason, count]) => ({ reason, count }));
+  const sum = (key: "moved" | "parked"): number => reports.reduce((total, each) => total + each[key], 0);
+  emit(ctx, { kind: "sessions-moved", op, moved: sum("moved"), parked: sum("parked"), cut }, op);
+}
+
+/** Tells a connector that this primary has every commit of the epoch that its saved sessions have left. Spec: KEEP-4 */
+export function inheritanceOf({ live: { handedOver } }: ClusterState, route: Route): { inherits?: Epoch } {
+  return handedOver?.to === route.epoch ? { inherits: handedOver.from } : {};
+}

@@ -1,0 +1,98 @@
+/** A switch with a connector that keeps sessions. */
+import { expect, test } from "vitest";
+import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
+import type { Command } from "#shared/domain/messages.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { type Cluster, epochOf, poll, ROUTER } from "../builders.ts";
+import { endOf, listen, reasonsOf, routeOf } from "../listening.ts";
+import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
+import { switchRows } from "../tables/plan-events.ts";
+
+const { drainMs } = DEFAULT_SETTINGS;
+const stepOf = (cluster: Cluster) => cluster.state.durable.plan?.step.kind;
+
+function writersRoute(cluster: Cluster) {
+  say(cluster, ROUTER, { protocol: 3 });
+  return routeOf(cluster, "read-write");
+}
+
+function report(cluster: Cluster, moves: Partial<SessionMoves> & { epoch: number }): void {
+  const sessions = { leaving: 0, parked: 0, moved: 0, cut: [], ...moves };
+  say(cluster, ROUTER, { connector: { pid: 7, state: "on-hold", created: 0, active: 0, targets: [], sessions } });
+}
+
+/** How long sessions may continue after the session block. */
+function drainOf(cluster: Cluster): number {
+  const given: Command[] = [];
+  liveUntil(cluster, () => given.some(({ kind }) => kind === "shut"), {
+    obey: (_, command) => void given.push(command),
+  });
+  return given.flatMap((command) => (command.kind === "shut" ? [command.drainMs] : []))[0] ?? Number.NaN;
+}
+
+// Spec: KEEP-2
+test("the route names the target only while the old primary can be asked", () => {
+  const steps = [
+    "switch-preparing",
+    "switch-holding",
+    "switch-draining",
+    "switch-undoing",
+    "switch-returning",
+  ] as const;
+  const named = steps.map((row) => writersRoute(switchRows[row]()).switchTo);
+  expect(named).toEqual([undefined, "db3", "db3", undefined, undefined]);
+});
+
+test("the session block waits for sessions that leave, and open transactions get their time once", () => {
+  const cluster = switchRows["switch-holding"]();
+  report(cluster, { epoch: epochOf(cluster), leaving: 2 });
+  live(cluster, 2_000);
+  expect(stepOf(cluster)).toBe("settling");
+  report(cluster, { epoch: epochOf(cluster), parked: 2 });
+  expect(Math.abs(drainOf(cluster) - (drainMs - 2_000))).toBeLessThan(300);
+});
+
+test("a connector whose sessions never leave or arrive fails no switch", () => {
+  const cluster = switchRows["switch-holding"]();
+  const told = listen(cluster);
+  report(cluster, { epoch: epochOf(cluster), leaving: 1, parked: 1 });
+  expect(drainOf(cluster)).toBe(0);
+  liveUntil(cluster, () => stepOf(cluster) === "returning");
+  live(cluster, 31_000);
+  expect(endOf(told, "switch")).toBe("succeeded");
+  expect(reasonsOf(told, "sessions-moved")).toMatchObject([{ moved: 0, parked: 1 }]);
+});
+
+test("the report on an earlier switch is neither waited for nor counted", () => {
+  const cluster = switchRows["switch-holding"]();
+  const told = listen(cluster);
+  report(cluster, { epoch: epochOf(cluster) - 1, leaving: 1, moved: 5 });
+  expect(drainOf(cluster)).toBeGreaterThan(drainMs - 300);
+  liveUntil(cluster, () => stepOf(cluster) === undefined);
+  expect(reasonsOf(told, "sessions-moved")).toEqual([]);
+});
+
+// Spec: KEEP-4
+test("only the epoch to which a switch has handed over inherits sessions", () => {
+  const cluster = switchRows["switch-holding"]();
+  const left = epochOf(cluster);
+  liveUntil(cluster, () => stepOf(cluster) === undefined);
+  expect(writersRoute(cluster)).toMatchObject({ epoch: left + 1, inherits: left });
+  killServer(cluster, "db3");
+  liveUntil(cluster, () => epochOf(cluster) > left + 1 && writersRoute(cluster).target !== null);
+  expect(writersRoute(cluster).inherits).toBeUndefined();
+});
+
+test("a coordinator that has restarted does not claim it", () => {
+  const cluster = switchRows["switch-returning"]();
+  restartCoordinator(cluster);
+  live(cluster, 1_000);
+  expect(writersRoute(cluster)).toMatchObject({ target: { member: "db3" } });
+  expect(writersRoute(cluster).inherits).toBeUndefined();
+});
+
+test.each(["switch-holding", "switch-returning"] as const)("an older agent is told neither in %s", (row) => {
+  const { answer } = poll(switchRows[row](), ROUTER, { protocol: 2 });
+  expect(answer).toMatchObject({ reply: { routes: [{ target: {} }, {}] } });
+  expect(JSON.stringify(answer)).not.toMatch(/switchTo|inherits/);
+});
