@@ -126,7 +126,10 @@ function fails(kind: Command["kind"]): Fault {
 }
 
 /** The target receives nothing any more, though its stream seems to stand; yields what ends that. */
-function stall(cluster: Cluster, frozen = { position: position("0/1000000", 1), applied: 0x1000000 }): () => void {
+function stall(
+  cluster: Cluster,
+  frozen: object = { position: position("0/1000000", 1), applied: 0x1000000 },
+): () => void {
   const { stepWith } = cluster;
   if (!stepWith) throw new Error("a stall is seen by whoever listens");
   cluster.stepWith = (state, event) => {
@@ -212,6 +215,20 @@ describe("a switch is undone when", () => {
       poll(cluster, "db3");
       live(cluster, 500);
       expect(leftOf(cluster, told, before)).toEqual(nothingBut("target-lost"));
+    });
+
+    test.each([
+      [1_000, "succeeded"],
+      [2_000, "target-lost"],
+    ])("the target needs %i ms to connect again: %s", (ms, end) => {
+      const cluster = switchRows[from]();
+      const told = listen(cluster);
+      const endGap = stall(cluster, { receiver: { state: "ended", upstream: "db2" } });
+      poll(cluster, "db3");
+      live(cluster, ms);
+      endGap();
+      liveUntil(cluster, () => !standing(cluster).isBusy);
+      expect(endOf(told, "switch")).toBe(end);
     });
 
     test("nothing is heard of the target", () => {
@@ -476,6 +493,21 @@ describe("a switch whose primary has been stopped", () => {
     live(cluster, 2_000, unread);
     expect(cluster.state.durable.phase.kind).toBe("collecting");
     say(cluster, "db2", { server: { position: end, isWhole: true, shutdownLsn: end && end.lsn } });
+    liveUntil(cluster, () => !standing(cluster).isBusy);
+    expect([endOf(told, "switch"), standing(cluster).reigns]).toEqual(["succeeded", "db3"]);
+  });
+
+  test("and whose target's stream has ended too early gives it the rest", () => {
+    const cluster = switchRows["switch-stopping"]();
+    const told = listen(cluster);
+    const { position: had } = serverOf(cluster, "db3");
+    const endStall = stall(cluster, { engine: "mysql", position: had });
+    liveUntil(cluster, () => cluster.state.durable.phase.kind === "collecting");
+    const { position: end, shutdownLsn } = serverOf(cluster, "db2");
+    const tail = end && { timeline: end.timeline, lsn: further(shutdownLsn ?? end.lsn, 0x80) };
+    say(cluster, "db2", { peer: { host: "db2.example", port: 7_432 }, server: { tail } });
+    liveUntil(cluster, () => cluster.state.durable.commands["db3"]?.kind === "fetch-tail");
+    endStall();
     liveUntil(cluster, () => !standing(cluster).isBusy);
     expect([endOf(told, "switch"), standing(cluster).reigns]).toEqual(["succeeded", "db3"]);
   });

@@ -115,7 +115,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     ),
     "target-streams": to("reigning-opened switch-preparing", []),
     "target-has-everything": to("reigning-opened switch-preparing", []),
-    "target-stream-ended": to("reigning-opened switch-undoing", [], "switch-rolled-back"),
+    "target-stream-ended": to("reigning-opened switch-preparing", []),
     "target-stopped": to("reigning-opened switch-undoing", [], "datasource-changed", "switch-rolled-back"),
     "target-silent": to(
       "reigning-opened",
@@ -232,7 +232,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     ),
     "target-streams": to("reigning-opened switch-holding", []),
     "target-has-everything": to("reigning-opened switch-holding", []),
-    "target-stream-ended": to("reigning-opened switch-undoing", [], "switch-rolled-back"),
+    "target-stream-ended": to("reigning-opened switch-holding", []),
     "target-stopped": to("reigning-opened switch-undoing", [], "datasource-changed", "switch-rolled-back"),
     "target-silent": to(
       "reigning-opened",
@@ -356,7 +356,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     ),
     "target-streams": to("reigning-opened switch-settling", []),
     "target-has-everything": to("reigning-opened switch-settling", []),
-    "target-stream-ended": to("reigning-opened switch-undoing", [], "switch-rolled-back"),
+    "target-stream-ended": to("reigning-opened switch-settling", []),
     "target-stopped": to("reigning-opened switch-undoing", [], "datasource-changed", "switch-rolled-back"),
     "target-silent": to(
       "reigning-opened switch-undoing",
@@ -478,7 +478,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     ),
     "target-streams": to("reigning-opened switch-draining", []),
     "target-has-everything": to("reigning-opened switch-draining", []),
-    "target-stream-ended": to("reigning-opened switch-undoing", [], "switch-rolled-back"),
+    "target-stream-ended": to("reigning-opened switch-draining", []),
     "target-stopped": to("reigning-opened switch-undoing", [], "datasource-changed", "switch-rolled-back"),
     "target-silent": to(
       "reigning-opened switch-undoing",
@@ -596,7 +596,7 @@ const switchTable: Record<SwitchRow, Record<SwitchEventKind, Outcome>> = {
     ),
     "target-streams": to("reigning-opened switch-flushing", []),
     "target-has-everything": to("deposing switch-stopping", []),
-    "target-stream-ended": to("reigning-opened switch-undoing", [], "switch-rolled-back"),
+    "target-stream-ended": to("reigning-opened switch-flushing", []),
     "target-stopped": to("reigning-opened switch-undoing", [], "datasource-changed", "switch-rolled-back"),
     "target-silent": to(
       "reigning-opened switch-undoing",

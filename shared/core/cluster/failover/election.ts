@@ -181,13 +181,18 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   if (plan?.kind !== "switch") throw new Error("a handover without its plan");
   const verdict = judgeHandover(ctx, plan);
   const isFinal = ineligible(ctx, phase, plan.target) === null && notFinal(ctx, phase, plan.target) === null;
+  if (isFetching(ctx, phase) && !hasLostFetcher(ctx, phase)) return;
   if (verdict === "complete" && isFinal) {
+    emitTailOutcome(ctx, phase, plan.target);
     succeed(ctx, phase, plan.target);
     // Spec: KEEP-4
     if (ctx.durable.epoch > phase.epoch)
       ctx.live = { ...ctx.live, handedOver: { from: phase.epoch, to: ctx.durable.epoch } };
     return;
   }
+  // A target whose stream has ended too early fetches the rest. PostgreSQL's own shutdown sends all of it.
+  const mayFetch = verdict === "waiting" && isFinal && ctx.live.hosts[plan.target]?.poll.server?.engine !== "postgres";
+  if (mayFetch && beginSalvage(ctx, phase, [plan.target])) return;
   const waited = ctx.live.at - ctx.live.phaseAt;
   const isLost = !isHeard(ctx, plan.primary);
   const isBehind = verdict === "waiting" || verdict === "complete";
@@ -200,7 +205,7 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const code = isLost ? "primary-lost" : found;
   emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
   setStep(ctx, { ...plan, step: { kind: "undoing", code } });
-  setPhase(ctx, { ...phase, cause: "switch-undone" });
+  setPhase(ctx, { ...phase, cause: "switch-undone", salvage: { kind: "none" } });
 }
 
 /** The last primary, if the election waits for its return: after a lost lease or an undone switch, for example. */

@@ -17,7 +17,12 @@ import {
   type Position,
   positionNumber,
 } from "../../../domain/position.ts";
-import type { CommandResult, ConnectorReport, MemberServerReport } from "../../../domain/messages.ts";
+import {
+  type CommandResult,
+  type ConnectorReport,
+  isStandby,
+  type MemberServerReport,
+} from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
@@ -28,6 +33,8 @@ import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts"
 
 /** How long connections that were let in just before the hold have for their first bytes. */
 const SETTLE_MS = 30;
+/** How long the target may be between two streams, as when it changes to its own account. It tries again after a second. */
+const RECONNECT_MS = 1_500;
 /** How long the switch waits for the old primary to stream, before it completes without it. */
 const RETURN_MS = 30_000;
 /**
@@ -163,7 +170,13 @@ function awaitUnblocked(
 function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
   const host = ctx.live.hosts[target];
   if (!isOnline(ctx, target) || isStoppedByHost(ctx, target)) return true;
-  return host !== undefined && (!isHeard(ctx, target) || !streamsFrom(ctx, target, primary));
+  if (host === undefined) return false;
+  if (!isHeard(ctx, target)) return true;
+  const receiver = host.poll.server?.receiver;
+  const isTrying = receiver?.state === "ended" && receiver.upstream === primary;
+  const isReconnecting = isTrying && isStandby(host.poll.server?.report) && host.stalledAt !== null;
+  if (isReconnecting) return ctx.live.at - (host.stalledAt ?? 0) >= RECONNECT_MS;
+  return !streamsFrom(ctx, target, primary);
 }
 
 function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
@@ -180,7 +193,7 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
 function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
   const source = ctx.live.hosts[primary]?.poll.server;
   const server = ctx.live.hosts[target]?.poll.server;
-  if (!source?.position || !server?.position) return false;
+  if (!source?.position || !server?.position || !streamsFrom(ctx, target, primary)) return false;
   const reached = Math.min(positionNumber(server.position), server.applied ?? -Infinity);
   return isNear(source.position, reached);
 }
@@ -241,7 +254,8 @@ function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
 function flush(ctx: StepContext, plan: SwitchPlan, { until, waited }: { until: Position; waited: number }): void {
   const server = ctx.live.hosts[plan.target]?.poll.server;
   const isApplied = (server?.applied ?? -1) >= Number(lsnBytes(until.lsn));
-  if (server?.position && coversPosition(server.position, until) && isApplied) return stop(ctx, plan);
+  const hasAll = server?.position && coversPosition(server.position, until) && isApplied;
+  if (hasAll && streamsFrom(ctx, plan.target, plan.primary)) return stop(ctx, plan);
   if (waited >= ctx.durable.settings.flushMs) rollBack(ctx, plan, "flush-timed-out");
 }
 
