@@ -236,9 +236,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-3",
     what: "a session of a reign that is over waits for a proof that never comes, instead of being cut",
     file: CONNECTION,
-    search:
-      "if (this.#context.isSuperseded(phase.destination)) {\n          this.destroy();\n          return;\n        }\n",
-    replace: "",
+    search: "if (this.#context.isSuperseded(phase.destination)) this.destroy();\n        else phase.session.advance();",
+    replace: "phase.session.advance();",
     ...BY_CONNECTOR,
   },
   {
@@ -246,7 +245,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-3",
     what: "what a session that is cut had sent is still delivered to its old server",
     file: CONNECTION,
-    search: 'if (this.#phase.kind === "session") resetServer(this.#phase.server, this.#phase.up.hasForwarded);',
+    search: "phase.session.resetServer();",
     replace: "",
     ...BY_CONNECTOR,
   },
@@ -264,8 +263,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-1",
     what: "a client's first bytes go to a server without a proof",
     file: CONNECTION,
-    search: "!phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;\n    const resendable",
-    replace: "!phase.attempt.isConnected) return;\n    const resendable",
+    search: "!phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;\n    const kept",
+    replace: "!phase.attempt.isConnected) return;\n    const kept",
     ...BY_CONNECTOR,
   },
   {
@@ -354,8 +353,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-2",
     what: "chunks are queued behind one that the kernel has not taken: they go later, without a look at the proof",
     file: FLOW,
-    search: "if (this.#isFlushing) return;\n    if (this.#waiting",
-    replace: "if (this.#waiting",
+    search: "if (this.#isFlushing || this.#isStopped) return;",
+    replace: "if (this.#isStopped) return;",
     ...BY_FLOW,
   },
   {
@@ -390,8 +389,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "SWITCH-2",
     what: "a connector says that it holds on a route that it has not taken",
     file: CONNECTOR,
-    search: 'if (this.#readWrite.setRoute(route, sentMs) === "changed" && route.hold) {',
-    replace: "this.#readWrite.setRoute(route, sentMs);\n        if (route.hold) {",
+    search: 'if (change === "changed" && route.hold)',
+    replace: "if (route.hold)",
     ...BY_CONNECTOR,
   },
   {

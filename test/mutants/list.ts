@@ -994,8 +994,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "SWITCH-3",
     what: "the primary is stopped before its target has everything",
     file: SWITCH,
-    search: "if (server?.position && coversPosition(server.position, until) && isApplied) return",
-    replace: "if (server?.position) return",
+    search: "hasAll = server?.position && coversPosition(server.position, until) && isApplied;",
+    replace: "hasAll = server?.position;",
   },
   {
     id: "successor-not-asked",
