@@ -125,7 +125,11 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
   }
   writeFileSync(passwordFile, readFileSync(passwordFile, "utf8").replace(":legacy:", ":legacy:outdated"));
 
+  // A client that answers the end of TLS by closing first cannot be told from one that leaves, and is not counted.
+  const { stream } = (cut[1] as Client).connection;
+  stream.pause();
   const transcript = await switchOver();
+  stream.resume();
   const counts = Object.fromEntries(
     [...transcript.matchAll(/CUT: (\d+) \(([a-z-]+)/g)].map(([, n, why]) => [why, Number(n)]),
   );
@@ -139,7 +143,8 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
     busy: 1,
     failed: 2,
   });
-  for (const client of cut) await expect(client.query("select 1")).rejects.toThrow(/not queryable|terminat/i);
+  for (const client of cut)
+    await expect(client.query("select 1")).rejects.toThrow(/not queryable|terminat|ECONNRESET|EPIPE/i);
   expect(await one(plain, "select array_agg(n) from orders")).toEqual([2]);
   const router = cluster.host(ROUTER);
   const metrics = await (await fetch(`http://127.0.0.1:${router.plan.monitoringPort}/metrics`)).text();
