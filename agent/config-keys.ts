@@ -134,7 +134,7 @@ export const zConnector = z
       .describe("how long a client waits for a server before it is refused"),
     keep_sessions: zBoolean
       .default(false)
-      .describe("PostgreSQL: whether idle sessions move to the new primary in a switch, instead of being terminated"),
+      .describe("whether idle sessions move to the new primary in a switch, instead of being terminated"),
     password_file: zText
       .optional()
       .describe("for `keep_sessions`: the applications' passwords, in libpq's format, with mode 600"),

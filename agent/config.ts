@@ -63,11 +63,6 @@ export function readConfig(path: string): AgentConfig {
   }
   const base = dirname(resolve(path));
   const connector = config.connector && placeConnector(speaking(config.connector, server?.engine), base);
-  if (connector?.keep_sessions && connector.protocol !== "postgres") {
-    throw new ConfigError([
-      `${path}: connector.keep_sessions = true: only sessions of PostgreSQL can be kept: remove the line`,
-    ]);
-  }
   const token = readToken(path, base, inline, token_file);
   const state_directory = within(base, config.state_directory);
   return {

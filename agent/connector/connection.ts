@@ -377,6 +377,7 @@ export class Connection {
       server,
       toServer: { first, edit: toServer, isHolding },
       toClient: { first: greeting, edit: toClient },
+      hasLoggedIn: this.#kept?.passesFor === null,
       mayForward: () => covers(destination),
       lending: carrier && { carrier, provedForMs: () => coveredForMs(destination) },
       onPassed: this.#kept?.passesFor === null ? this.#leaveIfIdle : undefined,

@@ -11,6 +11,8 @@ export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lendin
   server: Link;
   toServer: Direction;
   toClient: Direction;
+  /** Whether the server has let the client in before these bytes. */
+  hasLoggedIn: boolean;
   /** The server has ended the session after it had sent data, and the client had not: the server may have failed. */
   onServerLeft: (how: "closed" | "reset") => void;
   onServerClosed: () => void;
@@ -85,7 +87,8 @@ export class Session {
   };
 
   #serverLeft(how: "closed" | "reset"): void {
-    if (this.isClientThere && this.#down.hasForwarded) this.#options.onServerLeft(how);
+    const { hasLoggedIn, onServerLeft } = this.#options;
+    if (this.isClientThere && (hasLoggedIn || this.#down.hasForwarded)) onServerLeft(how);
   }
 }
 

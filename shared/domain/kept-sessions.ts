@@ -5,10 +5,10 @@ import type { Epoch } from "./reign.ts";
 export const CUT_REASONS = {
   "client-tls": "their clients use TLS themselves",
   "no-password": "password_file has no line for them",
-  "not-supported": "their login method or kind of connection cannot be kept",
+  "not-supported": "their login method, kind of connection or prepared statements cannot be kept",
   busy: "their transaction or statement did not end in time",
-  "temporary-objects": "they have temporary objects",
-  locks: "they hold locks of the session",
+  "temporary-objects": "they have, or may have, temporary objects",
+  locks: "they hold, or may hold, locks of the session",
   cursors: "they have open cursors",
   listen: "they listen for notifications",
   "too-large": "their state is beyond the connector's limits",

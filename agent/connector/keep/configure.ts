@@ -6,6 +6,7 @@ import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import type { TlsMode } from "./channel.ts";
 import type { KeepingOptions } from "./keeper.ts";
 import type { Keeping } from "./moves.ts";
+import { mysqlKeeping } from "./mysql/keeper.ts";
 import { postgresKeeping } from "./postgres/keeper.ts";
 
 /** It is read for each login. */
@@ -13,6 +14,7 @@ const MAX_FILE_BYTES = 262_144;
 
 export interface KeepingKeys {
   port: number;
+  protocol?: "postgres" | "mysql" | undefined;
   keep_sessions: boolean;
   password_file?: string | undefined;
   keep_settings?: string | undefined;
@@ -31,7 +33,7 @@ export function keepingOf(keys: KeepingKeys, log: ConnectorLog): Keeping | undef
   let context: SecureContext | undefined;
   const makeContext = () => createSecureContext(caFile === undefined ? {} : { ca: readFileSync(caFile) });
   return {
-    protocol: postgresKeeping(options),
+    protocol: keys.protocol === "mysql" ? mysqlKeeping(options) : postgresKeeping(options),
     tls: { mode: keys.server_tls, context: () => (context ??= makeContext()) },
   };
 }

@@ -1,0 +1,107 @@
+/** Follows the server's answer to one command, to find its end. */
+import { ERROR_PACKET } from "../../protocol/mysql-packets.ts";
+import { COM, type Dialect, EOF, FULL_PAYLOAD, intAt, lengthAt, OK } from "./packets.ts";
+
+export const STATUS = { inTransaction: 0x01, moreResults: 0x08, cursorExists: 0x40, lastRowSent: 0x80 } as const;
+/** All that is read of a packet lies in so many bytes. */
+export const ANSWER_HEAD_BYTES = 32;
+const LOCAL_FILE = 0xfb;
+/** The code of MariaDB's reports of progress, which look like errors. */
+const PROGRESS = 0xff_ff;
+
+type Phase = "result" | "columns" | "rows" | "prepared" | "definitions" | "text" | "login" | "over";
+
+/** `file`: the server asks the client for one. `prepared`: the packet has a new statement's id. */
+export type Part = "column" | "row" | "file" | "prepared" | "other";
+
+const FIRST_PHASE = new Map<number, Phase>([
+  [COM.fieldList, "rows"],
+  [COM.fetch, "rows"],
+  [COM.prepare, "prepared"],
+  [COM.statistics, "text"],
+  [COM.changeUser, "login"],
+]);
+
+export class Answer {
+  /** The server's latest flags; null if it has sent none. */
+  status: number | null = null;
+  /** The code of its error. */
+  error: number | null = null;
+  results = 0;
+  readonly #hasEof: boolean;
+  readonly #wantsCursor: boolean;
+  #phase: Phase;
+  /** Definitions that are still to come. */
+  #left = 0;
+
+  constructor(request: Buffer, { hasEof }: Dialect) {
+    this.#hasEof = hasEof;
+    this.#wantsCursor = request[0] === COM.execute && (intAt(request, 5, 1) & 0x07) !== 0;
+    this.#phase = FIRST_PHASE.get(request[0] ?? 0) ?? "result";
+  }
+
+  get isOver(): boolean {
+    return this.#phase === "over";
+  }
+
+  get hasOpenedCursor(): boolean {
+    return this.#wantsCursor && ((this.status ?? 0) & STATUS.cursorExists) !== 0;
+  }
+
+  /** Takes the beginning of the next payload, whose whole length is `length`. */
+  take(payload: Buffer, length: number): Part {
+    const [kind] = payload;
+    const isEnd = kind === EOF && length < FULL_PAYLOAD;
+    if (kind === ERROR_PACKET) {
+      const code = intAt(payload, 1, 2);
+      if (code !== PROGRESS) [this.error, this.#phase] = [code, "over"];
+      return "other";
+    }
+    switch (this.#phase) {
+      case "result":
+        if (kind === LOCAL_FILE) return "file";
+        if (kind === OK || isEnd) this.#endResult(payload);
+        else [this.#left, this.#phase] = [lengthAt(payload, 0).value, "columns"];
+        return "other";
+      case "columns":
+        return this.#column(payload);
+      case "rows":
+        if (!isEnd) return "row";
+        this.#endResult(payload);
+        return "other";
+      case "prepared":
+        for (const count of [intAt(payload, 5, 2), intAt(payload, 7, 2)])
+          this.#left += count + Number(count > 0 && this.#hasEof);
+        this.#phase = this.#left > 0 ? "definitions" : "over";
+        return "prepared";
+      case "definitions":
+        if (--this.#left === 0) this.#phase = "over";
+        return "other";
+      case "login":
+        if (kind === OK) this.#endResult(payload);
+        return "other";
+      case "text":
+      case "over":
+        this.#phase = "over";
+        return "other";
+    }
+  }
+
+  #column(payload: Buffer): Part {
+    if (this.#left > 0) {
+      if (--this.#left === 0 && !this.#hasEof) this.#phase = "rows";
+      return "column";
+    }
+    this.status = intAt(payload, 3, 2);
+    this.#phase = this.hasOpenedCursor ? "over" : "rows";
+    return "other";
+  }
+
+  #endResult(payload: Buffer): void {
+    // An OK packet has the affected rows and the insert id before its flags.
+    const at = payload[0] === EOF && this.#hasEof ? 3 : lengthAt(payload, lengthAt(payload, 1).end).end;
+    this.status = intAt(payload, at, 2);
+    this.results += 1;
+    this.#phase = (this.status & STATUS.moreResults) === 0 ? "over" : "result";
+  }
+}

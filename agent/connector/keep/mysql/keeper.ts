@@ -1,0 +1,138 @@
+/** Keeps sessions of MariaDB and MySQL. */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { errorPacket, packetOf } from "../../protocol/mysql-packets.ts";
+import type { Channel } from "../channel.ts";
+import { CannotMove, type Keeper, type KeepingOptions, type KeepingProtocol, type Saved } from "../keeper.ts";
+import { Activity } from "./activity.ts";
+import { ConnectionIds, type Seat } from "./connection-ids.ts";
+import { dialectOf, type Greeting, greetingIn, type Hello, helloIn, shownGreeting } from "./handshake.ts";
+import { logIn, MAX_LOGIN_BYTES, readFirst, relayLogin } from "./login.ts";
+import { COM, type Dialect, NOTHING, Wire } from "./packets.ts";
+import { Questions } from "./questions.ts";
+import { askState, prepareAgain, restoreState, type SessionState } from "./state.ts";
+
+/** ER_SERVER_SHUTDOWN: tells drivers that connecting again can help. */
+const SERVER_SHUTDOWN = { code: 1_053, sqlState: "08S01" };
+
+interface Shared extends Pick<KeepingOptions, "passwordFor"> {
+  ids: ConnectionIds;
+}
+
+/** A session that has logged in, and can be kept. */
+interface Followed {
+  greeting: Greeting;
+  hello: Hello;
+  dialect: Dialect;
+  seat: Seat;
+  activity: Activity;
+}
+
+export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor">): KeepingProtocol {
+  const shared: Shared = { passwordFor, ids: new ConnectionIds() };
+  return {
+    // The server speaks first.
+    takes: () => true,
+    keeper: ({ wakeClient }) => new MysqlKeeper(shared, wakeClient),
+    cancelFor: (request) => request,
+  };
+}
+
+class MysqlKeeper implements Keeper {
+  readonly #shared: Shared;
+  readonly #wakeClient: () => void;
+  /** During the login. */
+  #client: Wire | null = null;
+  #session: Followed | null = null;
+  #state: SessionState | null = null;
+  #isClosed = false;
+
+  constructor(shared: Shared, wakeClient: () => void) {
+    this.#shared = shared;
+    this.#wakeClient = wakeClient;
+  }
+
+  async login(clientChannel: Channel, serverChannel: Channel): Promise<CutReason | null> {
+    const [client, server] = [new Wire(clientChannel), new Wire(serverChannel)];
+    const { ids } = this.#shared;
+    this.#client = client;
+    const first = await readFirst(server);
+    const greeting = greetingIn(first);
+    if (!greeting) {
+      server.unread(first);
+      return "not-supported";
+    }
+    const shownId = ids.toShow(greeting.connectionId);
+    await client.write(shownGreeting(greeting, shownId));
+    const answer = await client.read(MAX_LOGIN_BYTES);
+    const hello = helloIn(answer);
+    const password = typeof hello === "string" ? undefined : this.#passwordFor(hello, serverChannel);
+    if (typeof hello === "string" || password === undefined) {
+      client.unread(answer);
+      return typeof hello === "string" ? hello : "no-password";
+    }
+    if (!(await relayLogin(client, server, { greeting, hello, password }))) return "not-supported";
+    const { member } = serverChannel.target;
+    const seat = { shownId, user: hello.user.toString("latin1"), member, id: greeting.connectionId, hasMoved: false };
+    const dialect = dialectOf(greeting, hello);
+    const connectionId = (shown: number): number => ids.resolve(shown, seat);
+    const activity = new Activity({ dialect, connectionId, wakeClient: this.#wakeClient });
+    if (!this.#isClosed) ids.add(seat);
+    this.#session = { greeting, hello, dialect, seat, activity };
+    this.#client = null;
+    return null;
+  }
+
+  readonly toServer = (chunk: Buffer): Buffer => this.#session?.activity.toServer(chunk) ?? chunk;
+
+  readonly toClient = (chunk: Buffer): Buffer => this.#session?.activity.toClient(chunk) ?? chunk;
+
+  readonly isHolding = (): boolean => this.#session?.activity.isHolding ?? false;
+
+  get isIdle(): boolean {
+    return this.#session?.activity.isIdle ?? false;
+  }
+
+  async save(server: Channel): Promise<Saved> {
+    if (!this.#session) throw new Error("no session has logged in");
+    const { activity, dialect } = this.#session;
+    const state =
+      activity.obstacle ?? (await askState(new Questions(new Wire(server), dialect), activity.tablesCreated));
+    if (typeof state === "string") return { staysFor: state, toClient: NOTHING };
+    this.#state = state;
+    await server.write(packetOf(0, Buffer.of(COM.quit)));
+    return { staysFor: null, toClient: NOTHING };
+  }
+
+  async restore(channel: Channel): Promise<Buffer> {
+    const [session, state] = [this.#session, this.#state];
+    if (!session || !state) throw new Error("no session was saved");
+    const { greeting, hello, dialect, seat, activity } = session;
+    const password = this.#passwordFor(hello, channel);
+    if (password === undefined) throw new CannotMove("no-password");
+    const server = new Wire(channel);
+    const { connectionId } = await logIn(server, { greeting, hello, password });
+    const questions = new Questions(server, dialect);
+    await restoreState(questions, state);
+    if (activity.option) await questions.ask("the option for multiple statements", [activity.option]);
+    await prepareAgain(questions, activity.statements.all);
+    this.#state = null;
+    activity.moved();
+    [seat.member, seat.id, seat.hasMoved] = [channel.target.member, connectionId, true];
+    return NOTHING;
+  }
+
+  #passwordFor({ user, database }: Hello, server: Channel): string | undefined {
+    return this.#shared.passwordFor({ user: user.toString(), database }, server);
+  }
+
+  /** After the login a client reads it as the answer to its next command. */
+  farewell(text: string): Buffer {
+    const hint = "Nothing that got no answer was executed: connecting again is safe.";
+    return errorPacket(this.#client?.sequence ?? 1, { ...SERVER_SHUTDOWN, text: `${text}. ${hint}` });
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    if (this.#session) this.#shared.ids.delete(this.#session.seat);
+  }
+}

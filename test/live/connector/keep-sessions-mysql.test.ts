@@ -1,0 +1,171 @@
+/** `keep_sessions` on real dataservices of MariaDB and MySQL, with mysql2 as it is. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { Readable } from "node:stream";
+import { type Connection, createPool, type RowDataPacket } from "mysql2/promise";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { ROUTER } from "../../../harness/cluster.ts";
+import { MARIADB } from "../../../harness/mariadb.ts";
+import { MYSQL } from "../../../harness/mysql.ts";
+import { Stage } from "../../../harness/stage.ts";
+import { until } from "../../../harness/until.ts";
+import { type Keeping, PASSWORD, startKeeping } from "./keeping-mysql.ts";
+
+const WAIT = { deadlineMs: 60_000, everyMs: 20 };
+const SWITCHES = 2;
+
+async function row(client: Connection, sql: string): Promise<unknown[]> {
+  const [rows] = await client.query<RowDataPacket[][]>({ sql, rowsAsArray: true });
+  return rows[0] ?? [];
+}
+
+describe.each([MARIADB, MYSQL])("$title", (database) => {
+  const isMysql = database === MYSQL;
+  let stage: Stage;
+  let keeping: Keeping;
+  const log = (): string => readFileSync(join(keeping.cluster.host(ROUTER).plan.directory, "agent.log"), "utf8");
+  const failures = (): string =>
+    log()
+      .match(/.*was not kept.*/g)
+      ?.join("\n") ?? "";
+
+  beforeAll(async () => {
+    stage = await Stage.open(() => {}, database);
+    keeping = await startKeeping(stage);
+  }, 180_000);
+
+  afterAll(async () => {
+    const left = await stage.end();
+    if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
+  });
+
+  // Spec: KEEP-1, KEEP-2
+  test("a session moves with its database, variables, role, statements and id", async () => {
+    const { connect, switchOver } = keeping;
+    const client = await connect({ supportBigNumbers: true, multipleStatements: true });
+    await client.query("set role clerk");
+    await client.query("use other");
+    await client.query("create table orders (n int primary key auto_increment)");
+    await client.query("insert into orders values (null); lock tables orders write; unlock tables");
+    await client.query("set names utf8mb4 collate utf8mb4_bin, time_zone = '+09:00', sql_mode = 'ANSI_QUOTES'");
+    await client.query("set sql_select_limit = 1, wait_timeout = 777, timestamp = 1000000, autocommit = 0");
+    await client.query(
+      "set @t = 'Müller''s', @l = _latin1 x'e4', @b = x'00ff', @i = -1, @u = ~0, @d = 1.50, @f = 1e0/3",
+    );
+    // The first of the next server's ids is not this statement's.
+    await (await client.prepare("select 1")).close();
+    const statement = await client.prepare("select concat(?, '!') as said");
+    await statement.execute(["before"]);
+    const state = `select database(), current_role(), last_insert_id(), now(), @@collation_connection, @@sql_mode,
+      @@sql_select_limit, @@wait_timeout, @@autocommit, @t, @l, collation(@l), @b, @i, @u, @d, @f`;
+    const [before, port] = [await row(client, state), await row(client, "select @@port")];
+
+    expect(await switchOver()).toContain("CONNECTORS MOVED 1 SESSION");
+    expect(await row(client, "select @@port")).not.toEqual(port);
+    expect(await row(client, state)).toEqual(before);
+    expect((await statement.execute(["after"]))[0]).toEqual([{ said: "after!" }]);
+
+    const long = "x".repeat(17_000_000);
+    expect((await row(client, `select '${long}' as text`))[0] === long).toBe(true);
+    // In so many packets that their numbers begin again.
+    const lines = Array.from({ length: 300 }, (_, n) => Buffer.from(`${n + 2}\n`));
+    await client.query({
+      sql: "load data local infile 'n' into table orders",
+      infileStreamFactory: () => Readable.from(lines),
+    });
+    expect(await row(client, "select count(*) from orders")).toEqual([301]);
+    await client.query("commit");
+
+    const killer = await connect();
+    const sleeping = row(client, "select sleep(600)").catch(() => [1]);
+    await until("the statement", WAIT, async () => {
+      const [count] = await row(
+        killer,
+        "select count(*) from information_schema.processlist where info = 'select sleep(600)'",
+      );
+      return count ? { found: true } : { missing: "not yet" };
+    });
+    await killer.query(`kill query ${client.threadId}`);
+    expect(await sleeping).toEqual([1]);
+    await client.changeUser({ user: "shop", password: PASSWORD, database: "app" });
+    expect(await row(client, "select @t")).toEqual([null]);
+    await Promise.all([client.end(), killer.end()]);
+  });
+
+  // Spec: KEEP-3
+  test("what cannot move is cut and named", async () => {
+    const { connect, switchOver } = keeping;
+    await expect(connect({ password: "wrong", allowPublicKeyRetrieval: true })).rejects.toMatchObject({ errno: 1_045 });
+    const plain = await connect();
+    await plain.query("create table things (n int primary key)");
+    const cut = [
+      await connect({ user: "stranger", allowPublicKeyRetrieval: true }),
+      await connect({ user: "stranger", compress: true }),
+      await connect({ user: "legacy", allowPublicKeyRetrieval: true }),
+      ...(isMysql ? [await connect({ ssl: { rejectUnauthorized: false } })] : []),
+    ];
+    for (const sql of [
+      "create temporary table mine (n int)",
+      "select get_lock('mine', 0)",
+      "lock tables things read",
+      "handler things open",
+      "begin",
+      "set transaction isolation level serializable",
+      "prepare once from 'select 1'",
+    ]) {
+      cut.push(await connect());
+      await cut.at(-1)?.query(sql);
+    }
+
+    const transcript = await switchOver();
+    const counts = [...transcript.matchAll(/CUT: (\d+) \(([a-z-]+)/g)].map(([, n, why]) => [why, Number(n)]);
+    expect(Object.fromEntries(counts)).toEqual({
+      ...(isMysql && { "client-tls": 1 }),
+      "no-password": 1,
+      "not-supported": 2,
+      "temporary-objects": 1,
+      locks: 2,
+      cursors: 1,
+      busy: 2,
+      failed: 1,
+    });
+    for (const client of cut)
+      await expect(client.query("select 1")).rejects.toThrow(/closed|lost|cannot keep|ECONNRESET/i);
+    expect(await row(plain, "select count(*) from things")).toEqual([0]);
+    expect(failures()).toContain("1045");
+    expect(log()).not.toMatch(/Wasser|outdated/);
+    await plain.end();
+  });
+
+  test("a pool sees no error in switches, and no row is lost or doubled", async () => {
+    const pool = createPool({ ...keeping.options, connectionLimit: 4 });
+    await pool.query("create table writes (id int primary key auto_increment, n int)");
+    const state = { isOver: false, count: 0 };
+    const write = async (): Promise<void> => {
+      while (!state.isOver) {
+        const connection = await pool.getConnection();
+        await connection.beginTransaction();
+        await connection.execute("insert into writes (n) values (?)", [++state.count]);
+        await connection.commit();
+        // At a pace that the replicas can follow.
+        await connection.query("do sleep(0.1)");
+        connection.release();
+      }
+    };
+    const written = Promise.all([write(), write(), write(), write()]).then(
+      () => null,
+      (error: unknown) => error,
+    );
+    await until("writes", WAIT, () => (state.count > 8 ? { found: true } : { missing: "not yet" }));
+    try {
+      for (let round = 0; round < SWITCHES; round += 1)
+        expect(await keeping.switchOver()).toContain("CONNECTORS MOVED 4 SESSIONS\n");
+    } finally {
+      state.isOver = true;
+    }
+    expect(await written).toBeNull();
+    const [rows] = await pool.query("select count(*) as count, count(distinct n) as kinds from writes");
+    expect(rows).toEqual([{ count: state.count, kinds: state.count }]);
+    await pool.end();
+  });
+});
