@@ -77,3 +77,6 @@ export class CannotMove extends Error {
     this.reason = reason;
   }
 }
+
+/** What a client is told whose session is cut. */
+export const FAREWELL_HINT = "Nothing that got no answer was executed: connecting again is safe.";

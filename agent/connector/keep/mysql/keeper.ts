@@ -2,7 +2,14 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { errorPacket, packetOf } from "../../protocol/mysql-packets.ts";
 import type { Channel } from "../channel.ts";
-import { CannotMove, type Keeper, type KeepingOptions, type KeepingProtocol, type Saved } from "../keeper.ts";
+import {
+  CannotMove,
+  FAREWELL_HINT,
+  type Keeper,
+  type KeepingOptions,
+  type KeepingProtocol,
+  type Saved,
+} from "../keeper.ts";
 import { Activity } from "./activity.ts";
 import { ConnectionIds, type Seat } from "./connection-ids.ts";
 import { dialectOf, type Greeting, greetingIn, type Hello, helloIn, shownGreeting } from "./handshake.ts";
@@ -127,8 +134,7 @@ class MysqlKeeper implements Keeper {
 
   /** After the login a client reads it as the answer to its next command. */
   farewell(text: string): Buffer {
-    const hint = "Nothing that got no answer was executed: connecting again is safe.";
-    return errorPacket(this.#client?.sequence ?? 1, { ...SERVER_SHUTDOWN, text: `${text}. ${hint}` });
+    return errorPacket(this.#client?.sequence ?? 1, { ...SERVER_SHUTDOWN, text: `${text}. ${FAREWELL_HINT}` });
   }
 
   close(): void {

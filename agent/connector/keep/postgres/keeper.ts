@@ -3,7 +3,14 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { readFirstPacket } from "../../first-packet.ts";
 import { encodeRefusal } from "../../refusal.ts";
 import type { Channel } from "../channel.ts";
-import { CannotMove, type Keeper, type KeepingOptions, type KeepingProtocol, type Saved } from "../keeper.ts";
+import {
+  CannotMove,
+  FAREWELL_HINT,
+  type Keeper,
+  type KeepingOptions,
+  type KeepingProtocol,
+  type Saved,
+} from "../keeper.ts";
 import { Activity, settingsIn } from "./activity.ts";
 import { logIn, readStartup, relayLogin, sendStartup, type Startup } from "./login.ts";
 import { int32, message, textAt } from "./messages.ts";
@@ -129,8 +136,7 @@ class PostgresKeeper implements Keeper {
   }
 
   farewell(text: string): Buffer {
-    const hint = "Nothing that got no answer was executed: connecting again is safe.";
-    return encodeRefusal({ message: `terminating connection: ${text}`, hint }, ADMIN_SHUTDOWN);
+    return encodeRefusal({ message: `terminating connection: ${text}`, hint: FAREWELL_HINT }, ADMIN_SHUTDOWN);
   }
 
   close(): void {
