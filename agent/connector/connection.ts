@@ -420,6 +420,7 @@ export class Connection {
     if (phase.kind !== "session" || !kept?.mayLeave) return;
     const { destination, session } = phase;
     if (!this.#context.isVacated(destination) || !kept.keeper.isIdle || !session.isQuiet) return;
+    if (!kept.moves.saves.take(this.#leaveIfIdle)) return;
     session.detach();
     this.#readEarly();
     const server = { link: session.server, first: NOTHING };

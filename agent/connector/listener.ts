@@ -76,6 +76,8 @@ export class Listener<State, AnyRoute extends Route> {
   readonly #served = new Map<MemberName, Served>();
   /** Clients that waited when the route changed and have not been let in yet, in the order of their arrival. */
   #waiting = new Set<Connection>();
+  /** Those of them that go first: all but saved sessions whose clients have sent nothing. */
+  #urgent = new Set<Connection>();
   #pace: LetInPace;
   #route: State;
   #isEnabled = true;
@@ -223,7 +225,8 @@ export class Listener<State, AnyRoute extends Route> {
   /** All clients that wait for a server wait for their turn from now on. */
   #queueHeld(): void {
     const held = [...this.#connections].filter(({ phase }) => phase === "held");
-    this.#waiting = new Set(held.toSorted((a, b) => Number(a.isDormant) - Number(b.isDormant)));
+    this.#waiting = new Set(held);
+    this.#urgent = new Set(held.filter(({ isDormant }) => !isDormant));
     this.#pace = new LetInPace(this.#options.now());
   }
 
@@ -280,9 +283,10 @@ export class Listener<State, AnyRoute extends Route> {
 
   /** Lets the next few waiting clients dial. A client that cannot dial uses up no turn. */
   #letIn(turns: number): void {
-    let left = turns;
-    for (const connection of this.#waiting) {
-      if (left === 0) return;
+    for (let left = turns; left > 0;) {
+      const [connection] = this.#urgent.size > 0 ? this.#urgent : this.#waiting;
+      if (!connection) return;
+      this.#urgent.delete(connection);
       this.#waiting.delete(connection);
       connection.routeArrived("changed");
       if (connection.phase === "opening") left -= 1;
@@ -316,7 +320,7 @@ export class Listener<State, AnyRoute extends Route> {
       isVacated: ({ target }) => target.member === this.#vacated,
       mayMove: (from, to) => rules.mayMove?.(from, to) ?? true,
       hurry: (connection) => {
-        if (this.#waiting.delete(connection)) connection.routeArrived("changed");
+        if (this.#waiting.has(connection)) this.#urgent.add(connection);
       },
       reachable: () => rules.reachable(this.#route, now()),
       covers: (destination) => rules.covers(this.#route, destination, now()),
@@ -346,6 +350,7 @@ export class Listener<State, AnyRoute extends Route> {
       },
       closed: (connection) => {
         this.#connections.delete(connection);
+        this.#urgent.delete(connection);
         this.#waiting.delete(connection);
       },
     };

@@ -35,12 +35,12 @@ export class KeptSession {
     return this.passesFor === null && this.staysFor === null;
   }
 
-  /** Has the keeper do what `talk` is for. Rejects as the keeper does. */
+  /** Has the keeper do what `talk` is for. A save must have taken its turn. Rejects as the keeper does. */
   async run({ purpose, client, server }: Talk): Promise<"saved" | "continues"> {
     if (client) this.passesFor = await this.keeper.login(client, server);
     else if (purpose === "restore") this.#owed.push(await this.keeper.restore(server));
     else {
-      const { staysFor, toClient } = await this.keeper.save(server);
+      const { staysFor, toClient } = await this.keeper.save(server).finally(() => this.moves.saves.release());
       this.#owed.push(toClient);
       this.staysFor = staysFor;
       if (staysFor === null) return "saved";

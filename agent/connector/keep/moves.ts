@@ -4,10 +4,12 @@ import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import { SpacedSignal } from "../spaced-signal.ts";
 import type { ServerTls } from "./channel.ts";
 import type { KeepingProtocol } from "./keeper.ts";
+import { Turns } from "./turns.ts";
 
 /** All sessions of a pool fail for the same reason at once. */
 const FAILURES_SPACING_MS = 1_000;
 const CHANGES_SPACING_MS = 5;
+const SAVES_AT_A_TIME = 32;
 
 export interface Keeping {
   protocol: KeepingProtocol;
@@ -31,6 +33,7 @@ export class MoveCounts {
 export class Moves {
   readonly protocol: KeepingProtocol;
   readonly tls: ServerTls;
+  readonly saves = new Turns(SAVES_AT_A_TIME);
   /** Since the connector's start. */
   readonly totals = new MoveCounts();
   /** Since the latest switch began. */

@@ -92,6 +92,19 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await Promise.all([client.end(), killer.end()]);
   });
 
+  // Spec: KEEP-1
+  test("only sessions with the same variables share the list of them", async () => {
+    const timeouts = [700, 700, 700, 701];
+    const clients = await Promise.all(timeouts.map(() => keeping.connect()));
+    for (const [n, client] of clients.entries())
+      await client.query(`set wait_timeout = ${timeouts[n]}, last_insert_id = ${n}`);
+    await keeping.switchOver();
+    const rows = (sql: string) => Promise.all(clients.map((client) => row(client, sql)));
+    expect(await rows("select @@wait_timeout, last_insert_id()")).toEqual(timeouts.map((timeout, n) => [timeout, n]));
+    expect(await rows("show session status like 'Com_show_variables'")).toContainEqual(["Com_show_variables", "0"]);
+    await Promise.all(clients.map((client) => client.end()));
+  });
+
   // Spec: KEEP-3
   test("what cannot move is cut and named", async () => {
     const { connect, switchOver } = keeping;

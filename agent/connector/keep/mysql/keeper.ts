@@ -17,12 +17,14 @@ import { logIn, MAX_LOGIN_BYTES, readFirst, relayLogin } from "./login.ts";
 import { COM, type Dialect, NOTHING, Wire } from "./packets.ts";
 import { Questions } from "./questions.ts";
 import { askState, prepareAgain, restoreState, type SessionState } from "./state.ts";
+import { VariableReader } from "./variables.ts";
 
 /** ER_SERVER_SHUTDOWN: tells drivers that connecting again can help. */
 const SERVER_SHUTDOWN = { code: 1_053, sqlState: "08S01" };
 
 interface Shared extends Pick<KeepingOptions, "passwordFor"> {
   ids: ConnectionIds;
+  variables: VariableReader;
 }
 
 /** A session that has logged in, and can be kept. */
@@ -35,7 +37,7 @@ interface Followed {
 }
 
 export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor">): KeepingProtocol {
-  const shared: Shared = { passwordFor, ids: new ConnectionIds() };
+  const shared: Shared = { passwordFor, ids: new ConnectionIds(), variables: new VariableReader() };
   return {
     // The server speaks first.
     takes: () => true,
@@ -103,7 +105,8 @@ class MysqlKeeper implements Keeper {
     if (!this.#session) throw new Error("no session has logged in");
     const { activity, dialect } = this.#session;
     const state =
-      activity.obstacle ?? (await askState(new Questions(new Wire(server), dialect), activity.tablesCreated));
+      activity.obstacle ??
+      (await askState(new Questions(new Wire(server), dialect), this.#shared.variables, activity.tablesCreated));
     if (typeof state === "string") return { staysFor: state, toClient: NOTHING };
     this.#state = state;
     await server.write(packetOf(0, Buffer.of(COM.quit)));
@@ -119,7 +122,7 @@ class MysqlKeeper implements Keeper {
     const server = new Wire(channel);
     const { connectionId } = await logIn(server, { greeting, hello, password });
     const questions = new Questions(server, dialect);
-    await restoreState(questions, state);
+    await restoreState(questions, this.#shared.variables, state);
     if (activity.option) await questions.ask("the option for multiple statements", [activity.option]);
     await prepareAgain(questions, activity.statements.all);
     this.#state = null;

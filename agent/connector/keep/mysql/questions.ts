@@ -29,6 +29,11 @@ export class Questions {
     this.dialect = dialect;
   }
 
+  /** Whose server answers. */
+  get member(): string {
+    return this.#server.channel.target.member;
+  }
+
   /** Sends all at once: commands, or texts in UTF-8. */
   async attempt(requests: (Buffer | string)[]): Promise<Reply[]> {
     const commands = requests.map((request) => (typeof request === "string" ? this.#query(request) : request));

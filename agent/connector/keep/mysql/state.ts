@@ -7,19 +7,14 @@ import { COM } from "./packets.ts";
 import { literal, type Questions, quoted } from "./questions.ts";
 import type { Statement } from "./statements.ts";
 import {
-  askSystemVariables,
   askUserVariables,
+  PLAIN,
   restoreSystemVariables,
   type SystemVariables,
   valuesIn,
+  type VariableReader,
 } from "./variables.ts";
 
-/** Settings that would bend the connector's questions or their answers, with the values that it needs meanwhile. */
-const PLAIN = {
-  character_set_client: "utf8mb4",
-  character_set_results: "utf8mb4",
-  sql_select_limit: "18446744073709551615",
-};
 const BENDING = Object.keys(PLAIN);
 const MAKE_PLAIN = setting(Object.entries(PLAIN));
 const NO_SUCH_TABLE = 1_146;
@@ -42,7 +37,7 @@ export interface SessionState {
   role: string;
   system: SystemVariables;
   userVariables: string[];
-  /** The statement that gives back what was made plain, and a clock that the session has stopped. */
+  /** The statement that gives back what was made plain, the last insert id, and a clock that the session has stopped. */
   last: string;
 }
 
@@ -51,7 +46,11 @@ function setting(values: [string, string | null][]): string {
 }
 
 /** The state of an idle session, or why it stays. Throws if it cannot move and has been changed. */
-export async function askState(questions: Questions, tablesCreated: number): Promise<SessionState | CutReason> {
+export async function askState(
+  questions: Questions,
+  variables: VariableReader,
+  tablesCreated: number,
+): Promise<SessionState | CutReason> {
   // An error has no flags, and its statement may have begun a transaction.
   const [ping] = await questions.ask("a ping", [Buffer.of(COM.ping)]);
   if (!ping || (ping.status & STATUS.inTransaction) !== 0) return "busy";
@@ -66,13 +65,17 @@ export async function askState(questions: Questions, tablesCreated: number): Pro
     await questions.ask("SET", [setting(bent)]);
     return staysFor;
   }
-  const system = await askSystemVariables(questions);
-  for (const name of BENDING) system.session.delete(name);
+  const system = await variables.read(questions);
   const userVariables = await askUserVariables(questions);
   // Only releasing named locks tells whether there are any. A session that has one cannot move anyway.
-  const last = "SELECT DATABASE(), CURRENT_ROLE(), CONVERT(@@timestamp USING ascii), RELEASE_ALL_LOCKS()";
-  const [[database = null, role = null, later, locks] = []] = await questions.rows("RELEASE_ALL_LOCKS()", last);
+  const last =
+    "SELECT DATABASE(), CURRENT_ROLE(), CONVERT(@@timestamp USING ascii), @@last_insert_id, RELEASE_ALL_LOCKS()";
+  const [[database = null, role = null, later, insertId = null, locks] = []] = await questions.rows(
+    "RELEASE_ALL_LOCKS()",
+    last,
+  );
   if (locks !== "0") throw new CannotMove("locks");
+  bent.push(["last_insert_id", insertId]);
   if (later === timestamp) bent.push(["timestamp", timestamp]);
   const roles = role !== null && questions.dialect.isMariadb ? quoted(role) : (role ?? "NONE");
   return { database, role: roles, system, userVariables, last: setting(bent) };
@@ -96,12 +99,16 @@ async function obstacle(questions: Questions, tablesCreated: number): Promise<Cu
 }
 
 /** Gives a new session this state. Nothing of the client's is executed. */
-export async function restoreState(questions: Questions, state: SessionState): Promise<void> {
+export async function restoreState(
+  questions: Questions,
+  variables: VariableReader,
+  state: SessionState,
+): Promise<void> {
   // The role may be what allows the rest.
   await questions.ask("SET ROLE", [MAKE_PLAIN, `SET ROLE ${state.role}`]);
   const use = state.database === null ? [] : [Buffer.concat([Buffer.of(COM.initDb), Buffer.from(state.database)])];
   await questions.ask("the choice of the database, or a user variable", [...use, ...state.userVariables]);
-  await restoreSystemVariables(questions, state.system);
+  await restoreSystemVariables(questions, state.system, await variables.read(questions));
   await questions.ask("SET", [state.last]);
 }
 

@@ -1,5 +1,6 @@
 /** Reads a session's system and user variables, and gives them to another. Spec: KEEP-1 */
 import { CannotMove } from "../keeper.ts";
+import { SharedAnswers } from "../shared-answers.ts";
 import { failureIn, intAt } from "./packets.ts";
 import { literal, type Questions, quoted, type Reply } from "./questions.ts";
 
@@ -7,25 +8,81 @@ const MAX_USER_VARIABLES = 1_000;
 /** MariaDB lists no more of a name. */
 const MAX_NAME_LENGTH = 64;
 
-/** They describe the server, the connection or the last statement. */
+/** Settings that would bend the connector's questions or their answers, with the values that it needs meanwhile. */
+export const PLAIN = {
+  character_set_client: "utf8mb4",
+  character_set_results: "utf8mb4",
+  sql_select_limit: "18446744073709551615",
+};
+/** They describe the server, the connection or the last statement. `last_insert_id` moves apart from the others. */
 const NOT_COPIED =
-  /^(?:timestamp|server_id|pseudo_thread_id|rand_seed\d|identity|(?:warning|error)_count|last_gtid|gtid_seq_no|in_transaction|statement_id|(?:character_set|collation)_database)$/;
+  /^(?:timestamp|server_id|pseudo_thread_id|rand_seed\d|identity|last_insert_id|(?:warning|error)_count|last_gtid|gtid_seq_no|in_transaction|statement_id|(?:character_set|collation)_database)$/;
 /** They decide what a statement means, and so move even where the session has only followed its server's default. */
-const ALWAYS_COPIED =
-  /^(?:autocommit|sql_mode|time_zone|(?:tx|transaction)_(?:isolation|read_only)|(?:character_set|collation)_connection|foreign_key_checks|unique_checks|sql_safe_updates|sql_big_selects|group_concat_max_len|lc_time_names)$/;
+const ALWAYS_COPIED = [
+  "autocommit",
+  "sql_mode",
+  "time_zone",
+  "tx_isolation",
+  "tx_read_only",
+  "transaction_isolation",
+  "transaction_read_only",
+  "character_set_connection",
+  "collation_connection",
+  "foreign_key_checks",
+  "unique_checks",
+  "sql_safe_updates",
+  "sql_big_selects",
+  "group_concat_max_len",
+  "lc_time_names",
+];
 /** The variable is global, or read-only: no session has set it. */
 const NOT_OF_SESSIONS = new Set([1_229, 1_238, 1_621]);
 
+const IS_GLOBAL = 1_238;
+/** About as long as the sessions of a switch take to leave or arrive. */
+const SHARED_FOR_MS = 5_000;
+
 export interface SystemVariables {
-  session: Map<string, string | null>;
+  session: ReadonlyMap<string, string | null>;
   /** Those whose value is not the server's default. */
-  own: Set<string>;
+  own: ReadonlySet<string>;
 }
 
-export async function askSystemVariables(questions: Questions): Promise<SystemVariables> {
+/**
+ * One for each connector. SHOW VARIABLES has some 600 rows, and would be most of a move. So a session is asked for a digest of its
+ * variables, and only the first one with each digest for the list.
+ */
+export class VariableReader {
+  readonly #digestQueries = new SharedAnswers<string>(SHARED_FOR_MS);
+  readonly #lists = new SharedAnswers<SystemVariables>(SHARED_FOR_MS);
+
+  async read(questions: Questions): Promise<SystemVariables> {
+    const { member } = questions;
+    const [reply] = await questions.attempt([await this.#digestQueries.get(member, () => digestQuery(questions))]);
+    const digest = reply?.rows[0]?.[0];
+    // The account may lack the right to read one of them.
+    if (!digest) return listVariables(questions);
+    return this.#lists.get(`${member} ${digest}`, () => listVariables(questions));
+  }
+}
+
+/** No list says on both engines which variables a session has of its own, so each is tried. */
+async function digestQuery(questions: Questions): Promise<string> {
+  const [list] = await questions.ask("SHOW VARIABLES", ["SHOW SESSION VARIABLES"]);
+  const all = [...copiedIn(list).keys()].map((name) => `@@session.${quoted(name)}`);
+  const replies = await questions.attempt(all.map((variable) => `DO ${variable}`));
+  const own = all.filter((_, index) => replies[index]?.error?.code !== IS_GLOBAL);
+  return `SELECT SHA2(CONCAT(_binary ' ', ${own.map((variable) => `QUOTE(${variable})`).join(",")}), 256)`;
+}
+
+async function listVariables(questions: Questions): Promise<SystemVariables> {
   const replies = await questions.ask("SHOW VARIABLES", ["SHOW SESSION VARIABLES", "SHOW GLOBAL VARIABLES"]);
-  const [session, global] = [valuesIn(replies[0]), valuesIn(replies[1])];
+  const [session, global] = [copiedIn(replies[0]), valuesIn(replies[1])];
   return { session, own: new Set([...session.keys()].filter((name) => session.get(name) !== global.get(name))) };
+}
+
+function copiedIn(reply: Reply | undefined): Map<string, string | null> {
+  return new Map([...valuesIn(reply)].filter(([name]) => !NOT_COPIED.test(name) && !(name in PLAIN)));
 }
 
 export function valuesIn(reply: Reply | undefined): Map<string, string | null> {
@@ -33,18 +90,19 @@ export function valuesIn(reply: Reply | undefined): Map<string, string | null> {
 }
 
 /** Copies what differs between the two sessions, unless each only follows its own server's default. */
-export async function restoreSystemVariables(questions: Questions, was: SystemVariables): Promise<void> {
-  const now = await askSystemVariables(questions);
-  const copied = [...was.session].filter(([name, value]) => {
-    if (ALWAYS_COPIED.test(name)) return true;
-    return !NOT_COPIED.test(name) && value !== now.session.get(name) && (was.own.has(name) || now.own.has(name));
-  });
+export async function restoreSystemVariables(
+  questions: Questions,
+  was: SystemVariables,
+  now: SystemVariables,
+): Promise<void> {
+  const differing = [...was.own, ...now.own].filter((name) => was.session.get(name) !== now.session.get(name));
+  const copied = [...new Set([...ALWAYS_COPIED, ...differing])].filter((name) => was.session.has(name)).toSorted();
   // In the order of the alphabet a collation follows its character set, and sql_big_selects max_join_size, as they must.
   const replies = await questions.attempt(
-    copied.map(([name, value]) => `SET @@session.${quoted(name)} = ${literal(value)}`),
+    copied.map((name) => `SET @@session.${quoted(name)} = ${literal(was.session.get(name) ?? null)}`),
   );
   for (const [index, { error }] of replies.entries())
-    if (error && !NOT_OF_SESSIONS.has(error.code)) throw failureIn(error.payload, `SET ${copied[index]?.[0]}`);
+    if (error && !NOT_OF_SESSIONS.has(error.code)) throw failureIn(error.payload, `SET ${copied[index]}`);
 }
 
 /** The statements that set the session's user variables. */

@@ -11,6 +11,7 @@ import {
   type KeepingProtocol,
   type Saved,
 } from "../keeper.ts";
+import { SharedAnswers } from "../shared-answers.ts";
 import { Activity, settingsIn } from "./activity.ts";
 import { logIn, readStartup, relayLogin, sendStartup, type Startup } from "./login.ts";
 import { int32, message, textAt } from "./messages.ts";
@@ -27,11 +28,11 @@ interface Shared extends KeepingOptions {
   /** A client knows only its first key, here as text. For each of them, the key that its session has now. */
   keys: Map<string, Buffer>;
   /** By database: the custom settings that its functions name. */
-  functions: Map<string, Promise<string[]>>;
+  functions: SharedAnswers<string[]>;
 }
 
 export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
-  const shared: Shared = { ...options, keys: new Map(), functions: new Map() };
+  const shared: Shared = { ...options, keys: new Map(), functions: new SharedAnswers(FUNCTIONS_FOR_MS) };
   return {
     takes: (early) => {
       const packet = readFirstPacket(early);
@@ -99,17 +100,10 @@ class PostgresKeeper implements Keeper {
     return { staysFor: null, toClient };
   }
 
-  async #namesInFunctions(questions: Questions): Promise<string[]> {
-    const { functions } = this.#shared;
-    const database = this.#startup?.database ?? "";
-    const read = async (): Promise<string[]> =>
-      (await functionTexts(questions)).flatMap((text) => settingsIn(text).names);
-    // The session that was asked may have ended.
-    const known = functions.get(database)?.catch(read);
-    if (known) return known;
-    const names = read();
-    functions.set(database, names);
-    return names.finally(() => setTimeout(() => functions.delete(database), FUNCTIONS_FOR_MS).unref());
+  #namesInFunctions(questions: Questions): Promise<string[]> {
+    return this.#shared.functions.get(this.#startup?.database ?? "", async () =>
+      (await functionTexts(questions)).flatMap((text) => settingsIn(text).names),
+    );
   }
 
   async restore(server: Channel): Promise<Buffer> {
