@@ -101,10 +101,13 @@ export interface SharedMemory {
   segments: number[];
 }
 
+const MAX_MAPS_READ = 32;
+
 /** The shared memory of the running server of `dataDirectory`; to be listed before that is killed. */
 export function sharedMemoryOf(dataDirectory: string): SharedMemory {
   const files = new Set<string>();
-  for (const pid of serverProcesses(dataDirectory)) {
+  // The maps of a thousand sessions take seconds to read, and name the same files.
+  for (const pid of serverProcesses(dataDirectory).slice(0, MAX_MAPS_READ)) {
     for (const [path] of readOrEmpty(`/proc/${pid}/maps`).matchAll(/\/dev\/shm\/PostgreSQL\.\d+/g)) files.add(path);
   }
   // Line 7 of the lock file: key and identifier of the segment that guards the data directory.

@@ -3,6 +3,21 @@ import { existsSync } from "node:fs";
 import { isOnPath } from "../../harness/binaries.ts";
 import { findConda } from "../../harness/fetch/conda.mjs";
 
+/** The clients of `test/live/applications/`. */
+const DRIVERS = [
+  ["/usr/lib/jvm/default-java/bin/javac", "default-jdk-headless"],
+  ["/usr/share/java/HikariCP.jar", "libhikaricp-java"],
+  ["/usr/share/java/slf4j-simple.jar", "libslf4j-java"],
+  ["/usr/share/java/postgresql.jar", "libpostgresql-jdbc-java"],
+  ["/usr/share/java/mariadb-java-client.jar", "libmariadb-java"],
+  ["/usr/lib/python3/dist-packages/psycopg", "python3-psycopg"],
+  ["/usr/lib/python3/dist-packages/psycopg_pool", "python3-psycopg-pool"],
+  ["/usr/sbin/pgbouncer", "pgbouncer"],
+  ["/usr/bin/sysbench", "sysbench"],
+] as const;
+
+export const hasDrivers = (): boolean => DRIVERS.every(([path]) => existsSync(path));
+
 /** A program or a path, and Debian's package. */
 const TOOLS = [
   ["/usr/sbin/nft", "nftables"],
@@ -12,6 +27,7 @@ const TOOLS = [
   ["/usr/lib/postgresql/15/bin/postgres", "postgresql-15"],
   ["/usr/sbin/mariadbd", "mariadb-server-core"],
   ["/usr/bin/systemd-analyze", "systemd"],
+  ...DRIVERS,
 ] as const;
 
 /** Where Node 24 could not be fetched, an older one runs the tests of real servers, and no others. */
