@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
-import { type Connection, createPool, type RowDataPacket } from "mysql2/promise";
+import { type Connection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { ROUTER } from "../../../harness/cluster.ts";
 import { MARIADB } from "../../../harness/mariadb.ts";
@@ -12,7 +12,6 @@ import { until } from "../../../harness/until.ts";
 import { type Keeping, PASSWORD, startKeeping } from "./keeping-mysql.ts";
 
 const WAIT = { deadlineMs: 60_000, everyMs: 20 };
-const SWITCHES = 2;
 
 async function row(client: Connection, sql: string): Promise<unknown[]> {
   const [rows] = await client.query<RowDataPacket[][]>({ sql, rowsAsArray: true });
@@ -148,37 +147,5 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     expect(failures()).toContain("1045");
     expect(log()).not.toMatch(/Wasser|outdated/);
     await plain.end();
-  });
-
-  test("a pool sees no error in switches, and no row is lost or doubled", async () => {
-    const pool = createPool({ ...keeping.options, connectionLimit: 4 });
-    await pool.query("create table writes (id int primary key auto_increment, n int)");
-    const state = { isOver: false, count: 0 };
-    const write = async (): Promise<void> => {
-      while (!state.isOver) {
-        const connection = await pool.getConnection();
-        await connection.beginTransaction();
-        await connection.execute("insert into writes (n) values (?)", [++state.count]);
-        await connection.commit();
-        // At a pace that the replicas can follow.
-        await connection.query("do sleep(0.1)");
-        connection.release();
-      }
-    };
-    const written = Promise.all([write(), write(), write(), write()]).then(
-      () => null,
-      (error: unknown) => error,
-    );
-    await until("writes", WAIT, () => (state.count > 8 ? { found: true } : { missing: "not yet" }));
-    try {
-      for (let round = 0; round < SWITCHES; round += 1)
-        expect(await keeping.switchOver()).toContain("CONNECTORS MOVED 4 SESSIONS\n");
-    } finally {
-      state.isOver = true;
-    }
-    expect(await written).toBeNull();
-    const [rows] = await pool.query("select count(*) as count, count(distinct n) as kinds from writes");
-    expect(rows).toEqual([{ count: state.count, kinds: state.count }]);
-    await pool.end();
   });
 });

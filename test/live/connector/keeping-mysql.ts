@@ -12,7 +12,6 @@ export const PASSWORD = "Wasser:Brot-täglich";
 
 export interface Keeping {
   cluster: RealCluster;
-  options: ConnectionOptions;
   /** A session through the connector. */
   connect: (options?: ConnectionOptions) => Promise<Connection>;
   /** Resolves with the transcript, once all are ONLINE again. */
@@ -53,7 +52,6 @@ export async function startKeeping(stage: Stage): Promise<Keeping> {
   };
   return {
     cluster,
-    options,
     connect: async (more) => {
       const connection = await createConnection({ ...options, ...more });
       return connection.on("error", () => {});
