@@ -78,6 +78,8 @@ export class Listener<State, AnyRoute extends Route> {
   #waiting = new Set<Connection>();
   /** Those of them that go first: all but saved sessions whose clients have sent nothing. */
   #urgent = new Set<Connection>();
+  /** Clients whose turn has come. If their time ends while they dial, they get that of one dial more. */
+  readonly #admitted = new WeakSet<Connection>();
   #pace: LetInPace;
   #route: State;
   #isEnabled = true;
@@ -232,6 +234,7 @@ export class Listener<State, AnyRoute extends Route> {
 
   /** How much longer a client may wait because others are let in before it; 0 if it waits for a server. Spec: DOOR-5 */
   #turnWaitMs(connection: Connection): number {
+    if (connection.phase === "opening" && this.#admitted.delete(connection)) return this.#options.dialTimeoutMs;
     if (!this.#waiting.has(connection) || this.#destinations().length === 0) return 0;
     return Math.max(0, this.#pace.latestMs + this.#options.holdTimeoutMs - this.#options.now());
   }
@@ -289,7 +292,9 @@ export class Listener<State, AnyRoute extends Route> {
       this.#urgent.delete(connection);
       this.#waiting.delete(connection);
       connection.routeArrived("changed");
-      if (connection.phase === "opening") left -= 1;
+      if (connection.phase !== "opening") continue;
+      this.#admitted.add(connection);
+      left -= 1;
     }
   }
 

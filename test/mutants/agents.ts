@@ -407,7 +407,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-5",
     what: "all who waited are let in at one moment",
     file: LISTENER,
-    search: 'if (connection.phase === "opening") left -= 1;',
+    search: "left -= 1;",
     replace: "",
     ...BY_CONNECTOR,
   },

@@ -73,3 +73,17 @@ test("is not refused while others are let in, and is when nobody is any more", a
   await pass(1);
   expect(refused()).toBe(2);
 });
+
+// Spec: DOOR-5
+test("is not refused between its turn and its connection to the server", async () => {
+  const { server, port: serverPort } = await stage.server();
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  const { connector, port } = await stage.connector({ holdTimeoutMs: 1_000 });
+  const [client] = await crowd(port, 1);
+  vi.advanceTimersByTime(999);
+  connector.setRoute(route(1, serverPort), stage.nowMs);
+  vi.advanceTimersByTime(1);
+  await stage.settled();
+  expect(client?.text).toBe("");
+  await letIn(server, 1);
+});
