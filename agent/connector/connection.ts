@@ -13,6 +13,7 @@
 import type { LookupFunction, Socket } from "node:net";
 import { CUT_REASONS, type CutReason } from "#shared/domain/kept-sessions.ts";
 import type { MemberName } from "#shared/domain/names.ts";
+import { NOTHING } from "./bytes.ts";
 import { Attempt, type AttemptOptions } from "./attempt.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
@@ -99,7 +100,6 @@ type Phase =
 
 type PhaseOf<K extends Phase["kind"]> = Extract<Phase, { kind: K }>;
 
-const NOTHING = Buffer.alloc(0);
 const RETRY_MS = 100;
 /** How long a login may take from the server's first answer on. */
 const LOGIN_MS = 1_000;
@@ -114,7 +114,7 @@ export class Connection {
   readonly #kept: KeptSession | null;
   #holdTimer: NodeJS.Timeout;
   #phase: Phase = { kind: "held", retry: null };
-  #early: Buffer = Buffer.alloc(0);
+  #early: Buffer = NOTHING;
   #isHoldOver = false;
   /** Members that have failed since the last pause: the next dial leaves them out. */
   readonly #tried = new Set<MemberName>();
@@ -581,7 +581,7 @@ export class Connection {
     this.#phase = { kind: "refusing" };
     this.#context.refused();
     this.#context.protocol.refuse(this.#client, this.#early, this.#context.refusal());
-    this.#early = Buffer.alloc(0);
+    this.#early = NOTHING;
   }
 
   #leavePhase(): void {

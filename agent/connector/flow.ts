@@ -7,10 +7,10 @@
  * A flow of small chunks is lent to the carrier, which keeps the same rules.
  */
 import type { Socket } from "node:net";
+import { NOTHING } from "./bytes.ts";
 import type { Carrier, Loan } from "./carrier/carrier.ts";
 import { writeAtOnce, KeptBufferSocket, readChunks } from "./socket-io.ts";
 
-const NOTHING = Buffer.alloc(0);
 /**
  * A flow is lent after so many small chunks in a row. A session that ends with its first statement would gain nothing, and large chunks
  * fill the kernel's buffer, which ends a loan.

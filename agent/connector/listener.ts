@@ -212,11 +212,12 @@ export class Listener<State, AnyRoute extends Route> {
 
   /** How many sessions are still to leave their server, and how many are between two. */
   get moving(): { leaving: number; parked: number } {
-    const all = [...this.#connections];
-    return {
-      leaving: all.filter(({ isLeaving }) => isLeaving).length,
-      parked: all.filter(({ isParked }) => isParked).length,
-    };
+    const moving = { leaving: 0, parked: 0 };
+    for (const { isLeaving, isParked } of this.#connections) {
+      if (isLeaving) moving.leaving += 1;
+      if (isParked) moving.parked += 1;
+    }
+    return moving;
   }
 
   endSessions(): void {

@@ -2,8 +2,8 @@
 import { isIP, type Socket } from "node:net";
 import { connect, type SecureContext } from "node:tls";
 import type { Upstream } from "#shared/domain/messages.ts";
+import { ByteQueue } from "../bytes.ts";
 
-const NOTHING = Buffer.alloc(0);
 /** With so much that nobody has asked for, the socket is not read. */
 const READ_AHEAD_BYTES = 65_536;
 
@@ -40,8 +40,7 @@ export class ChannelClosed extends Error {}
 export class Channel {
   readonly #options: ChannelOptions;
   #link: Link;
-  #chunks: Buffer[];
-  #buffered: number;
+  readonly #unread = new ByteQueue();
   /** Why nothing is waited for any more; null while it is. */
   #ended: string | null = null;
   #wake: (() => void) | null = null;
@@ -50,8 +49,7 @@ export class Channel {
   constructor(options: ChannelOptions) {
     this.#options = options;
     this.#link = options.link;
-    this.#chunks = [options.first];
-    this.#buffered = options.first.length;
+    this.#unread.push(options.first);
     if (options.link.stream.readableEnded || options.link.stream.destroyed) this.#ended = "closed";
     this.#listen();
   }
@@ -81,25 +79,24 @@ export class Channel {
 
   /** The next `bytes` bytes, which stay to be read. The caller limits their number. Throws `ChannelClosed`. */
   async peek(bytes: number): Promise<Buffer> {
-    while (this.#buffered < bytes) {
+    while (this.#unread.length < bytes) {
       if (this.#ended === null) this.#link.stream.resume();
       await this.#news();
     }
-    return this.#joined().subarray(0, bytes);
+    return this.#unread.bytes.subarray(0, bytes);
   }
 
   /** The same, and takes them. They are the caller's to keep or change. */
   async read(bytes: number): Promise<Buffer> {
-    const read = await this.peek(bytes);
-    this.#chunks = [this.#joined().subarray(bytes)];
-    this.#buffered -= bytes;
-    return read;
+    await this.peek(bytes);
+    // The channel may have been released meanwhile.
+    if (this.#unread.length < bytes) throw new ChannelClosed("released");
+    return this.#unread.take(bytes);
   }
 
   /** Puts bytes back, to be read first. */
   unread(bytes: Buffer): void {
-    this.#chunks.unshift(bytes);
-    this.#buffered += bytes.length;
+    this.#unread.push(Buffer.concat([bytes, this.#unread.take()]));
   }
 
   /** Waits for a proof, but not for the peer to read. Throws `ChannelClosed`. Spec: DOOR-2 */
@@ -112,7 +109,7 @@ export class Channel {
   /** Begins TLS as a client, once the protocol has agreed on it. */
   async startTls(): Promise<void> {
     // They would be taken for bytes that came encrypted.
-    if (this.#buffered > 0) throw new Error("the server sent unencrypted bytes after it had agreed to TLS");
+    if (this.#unread.length > 0) throw new Error("the server sent unencrypted bytes after it had agreed to TLS");
     if (this.#ended !== null) throw new ChannelClosed(this.#ended);
     const { tls, target } = this.#options;
     const { raw } = this.#link;
@@ -160,14 +157,7 @@ export class Channel {
     this.#stopListening();
     this.#link.stream.pause();
     this.interrupt("released");
-    const rest = this.#joined();
-    [this.#chunks, this.#buffered] = [[], 0];
-    return rest;
-  }
-
-  #joined(): Buffer {
-    if (this.#chunks.length > 1) this.#chunks = [Buffer.concat(this.#chunks)];
-    return this.#chunks[0] ?? NOTHING;
+    return this.#unread.take();
   }
 
   #news(): Promise<void> {
@@ -186,9 +176,8 @@ export class Channel {
   }
 
   readonly #onData = (chunk: Buffer): void => {
-    this.#chunks.push(chunk);
-    this.#buffered += chunk.length;
-    if (this.#buffered >= READ_AHEAD_BYTES) this.#link.stream.pause();
+    this.#unread.push(chunk);
+    if (this.#unread.length >= READ_AHEAD_BYTES) this.#link.stream.pause();
     this.#options.onData?.();
     this.wake();
   };

@@ -1,9 +1,10 @@
 /** Packets of the protocol of MariaDB and MySQL: three bytes of length, a sequence number, and the payload. */
+import { ByteQueue, NOTHING } from "../bytes.ts";
 
 export const HEADER_BYTES = 4;
 export const ERROR_PACKET = 0xff;
-/** How much of a payload is waited for before its packet is judged. The rest passes as it arrives. */
-const PEEK_BYTES = 1_024;
+/** A payload of this length is continued by the next packet. */
+export const FULL_PAYLOAD = 0xff_ff_ff;
 
 export function packetOf(sequence: number, payload: Buffer): Buffer {
   const header = Buffer.from([0, 0, 0, sequence % 256]);
@@ -17,48 +18,110 @@ export function errorPacket(sequence: number, error: { code: number; sqlState: s
   return packetOf(sequence, Buffer.concat([head, Buffer.from(`#${error.sqlState}${error.text}`, "utf8")]));
 }
 
-export interface Packet {
+export interface Head {
   sequence: number;
-  /** The payload, or its beginning. It may be changed in place. */
+  /** Whether the packet before had the last number and did not end a file: then the number 0 begins no command. */
+  isWrapped: boolean;
+  /** The payload, or its beginning. It may be changed in place. Its memory is used again afterwards. */
   payload: Buffer;
-  isWhole: boolean;
+  /** Of the whole payload. */
+  length: number;
 }
 
-/** `hold` keeps this packet and all behind it, and has it judged again with the next call. */
-export type Verdict = "pass" | "drop" | "hold";
+/** A buffer takes the place of `payload`. `hold` keeps this packet and all behind it, and has it judged again with the next call. */
+export type Verdict = Buffer | "pass" | "drop" | "hold";
 
-/** Finds the packets in one direction of a session. */
-export class PacketSieve {
-  #kept: Buffer = Buffer.alloc(0);
+/** Finds the packets in one direction. Those that continue a full one pass or are dropped with it. Spec: KEEP-5 */
+export class PacketRelay {
+  readonly #headBytes: number;
+  readonly #judge: (head: Head) => Verdict;
+  readonly #kept = new ByteQueue();
   /** What is still to come of a packet that was judged. */
-  #rest = { bytes: 0, isPassed: true };
+  #left = 0;
+  #isDropping = false;
+  #isContinued = false;
+  #isWrapped = false;
   #isHolding = false;
+
+  /** `headBytes`: how much of a payload is waited for. The rest passes as it arrives. */
+  constructor(headBytes: number, judge: (head: Head) => Verdict) {
+    this.#headBytes = headBytes;
+    this.#judge = judge;
+  }
 
   get isHolding(): boolean {
     return this.#isHolding;
   }
 
-  /** Takes the next bytes, and returns those that pass now. */
-  sift(bytes: Buffer, judge: (packet: Packet) => Verdict): Buffer {
-    let kept = Buffer.concat([this.#kept, bytes]);
+  get isAtBorder(): boolean {
+    return this.#kept.length === 0 && this.#left === 0 && !this.#isContinued;
+  }
+
+  /** Takes the next bytes, and returns those that pass now, possibly in the memory of `chunk`. */
+  pass(chunk: Buffer): Buffer {
+    const kept = this.#kept;
+    const hasKept = kept.length > 0;
+    if (hasKept) kept.push(chunk);
     const passed: Buffer[] = [];
-    this.#isHolding = false;
+    const used = this.#scan(hasKept ? kept.bytes : chunk, passed);
+    if (hasKept) kept.take(used);
+    else if (used < chunk.length) kept.push(chunk.subarray(used));
+    return passed.length > 1 ? Buffer.concat(passed) : (passed[0] ?? NOTHING);
+  }
+
+  /** Adds to `passed`, and returns how many bytes are dealt with. */
+  #scan(bytes: Buffer, passed: Buffer[]): number {
+    let from = 0;
+    let at = 0;
     for (;;) {
-      const part = kept.subarray(0, this.#rest.bytes);
-      if (this.#rest.isPassed) passed.push(part);
-      this.#rest.bytes -= part.length;
-      kept = kept.subarray(part.length);
-      if (kept.length < HEADER_BYTES) break;
-      const length = kept.readUIntLE(0, 3);
-      const end = HEADER_BYTES + Math.min(length, PEEK_BYTES);
-      if (kept.length < end) break;
-      const payload = kept.subarray(HEADER_BYTES, end);
-      const verdict = judge({ sequence: kept.readUInt8(3), payload, isWhole: length <= PEEK_BYTES });
-      this.#isHolding = verdict === "hold";
-      if (this.#isHolding) break;
-      this.#rest = { bytes: HEADER_BYTES + length, isPassed: verdict === "pass" };
+      const skipped = Math.min(this.#left, bytes.length - at);
+      this.#left -= skipped;
+      at += skipped;
+      if (this.#isDropping) from = at;
+      const head = this.#headAt(bytes, at);
+      if (!head) break;
+      const verdict = this.#decide(head);
+      if (verdict === "hold") break;
+      const end = at + HEADER_BYTES + head.payload.length;
+      if (verdict !== "pass") {
+        passed.push(bytes.subarray(from, at));
+        from = end;
+      }
+      if (typeof verdict !== "string") {
+        const packet = packetOf(head.sequence, verdict);
+        packet.writeUIntLE(verdict.length + this.#left, 0, 3);
+        passed.push(packet);
+      }
+      at = end;
     }
-    this.#kept = kept;
-    return Buffer.concat(passed);
+    passed.push(at - from === bytes.length ? bytes : bytes.subarray(from, at));
+    return at;
+  }
+
+  /** Null until enough has arrived. */
+  #headAt(bytes: Buffer, at: number): Head | null {
+    const start = at + HEADER_BYTES;
+    if (start > bytes.length) return null;
+    const length = bytes.readUIntLE(at, 3);
+    const end = start + (this.#isContinued ? 0 : Math.min(length, this.#headBytes));
+    if (end > bytes.length) return null;
+    return {
+      sequence: bytes.readUInt8(at + 3),
+      isWrapped: this.#isWrapped,
+      payload: bytes.subarray(start, end),
+      length,
+    };
+  }
+
+  #decide(head: Head): Verdict {
+    const asBefore = this.#isDropping ? "drop" : "pass";
+    const verdict = this.#isContinued ? asBefore : this.#judge(head);
+    this.#isHolding = verdict === "hold";
+    if (this.#isHolding) return verdict;
+    this.#left = head.length - head.payload.length;
+    this.#isDropping = verdict === "drop";
+    this.#isWrapped = head.sequence === 255 && (head.length > 0 || this.#isContinued);
+    this.#isContinued = head.length === FULL_PAYLOAD;
+    return verdict;
   }
 }

@@ -6,7 +6,8 @@
  * greeting offers neither TLS nor compression.
  */
 import { randomBytes } from "node:crypto";
-import { ERROR_PACKET, errorPacket, type Packet, packetOf, PacketSieve, type Verdict } from "./mysql-packets.ts";
+import { NOTHING } from "../bytes.ts";
+import { ERROR_PACKET, errorPacket, type Head, packetOf, PacketRelay, type Verdict } from "./mysql-packets.ts";
 import type { ReadOnlyFilter, SessionEnds } from "./wire-protocol.ts";
 
 const CLIENT_COMPRESS = 1 << 5;
@@ -15,6 +16,8 @@ const CLIENT_ZSTD = 1 << 26;
 const CLIENT_QUERY_ATTRIBUTES = 1 << 27;
 const HIDE_PACKETS = CLIENT_COMPRESS | CLIENT_SSL | CLIENT_ZSTD;
 
+/** How much of a payload is read. */
+const HEAD_BYTES = 1_024;
 const OK_PACKET = 0x00;
 const GREETING = 0x0a;
 const COM_QUIT = 0x01;
@@ -28,8 +31,6 @@ const NO_ATTRIBUTES = "\u0000\u0001";
 const ERROR_HEAD_BYTES = 9;
 /** ER_NOT_SUPPORTED_YET */
 const NOT_SUPPORTED = { code: 1_235, sqlState: "42000" };
-
-const NOTHING = Buffer.alloc(0);
 
 type Phase =
   | "greeting"
@@ -46,16 +47,14 @@ type Phase =
 /** Spec: READ-3 */
 export class MysqlReadOnly implements ReadOnlyFilter {
   readonly #ends: SessionEnds;
-  readonly #fromClient = new PacketSieve();
-  readonly #fromServer = new PacketSieve();
+  readonly #fromClient = new PacketRelay(HEAD_BYTES, (head) => this.#judgeClient(head));
+  readonly #fromServer = new PacketRelay(HEAD_BYTES, (head) => this.#judgeServer(head));
   /** No valid statement. The syntax error that quotes it shows where the earlier answers end, without reading them. */
   readonly #marker = `interrex_read_only_fallback_${randomBytes(8).toString("hex")}`;
   #phase: Phase = "greeting";
   #offered = 0;
   /** The capabilities that both sides have; null until the client has answered the greeting. */
   #agreed: number | null = null;
-  /** Whether the client's next packet continues a file that it sends, although its number is 0 again. */
-  #isWrapping = false;
   /** The connector's own statement, which follows the client's packets that pass. */
   #own: Buffer = NOTHING;
 
@@ -66,28 +65,24 @@ export class MysqlReadOnly implements ReadOnlyFilter {
   readonly isHolding = (): boolean => this.#fromClient.isHolding;
 
   readonly toServer = (bytes: Buffer): Buffer => {
-    const passed = this.#fromClient.sift(bytes, (packet) => {
-      const verdict = this.#judgeClient(packet);
-      if (verdict === "pass") this.#isWrapping = packet.sequence === 255 && packet.payload.length > 0;
-      return verdict;
-    });
+    const passed = this.#fromClient.pass(bytes);
     const own = this.#own;
     this.#own = NOTHING;
     return Buffer.concat([passed, own]);
   };
 
   readonly toClient = (bytes: Buffer): Buffer => {
-    const passed = this.#fromServer.sift(bytes, (packet) => this.#judgeServer(packet));
+    const passed = this.#fromServer.pass(bytes);
     if (this.#fromClient.isHolding) this.#ends.wakeClient();
     return passed;
   };
 
-  #judgeClient(packet: Packet): Verdict {
+  #judgeClient(packet: Head): Verdict {
     const phase = this.#phase;
     if (phase === "refused") return "drop";
     if (phase === "greeting") return "hold";
     if (this.#agreed === null) return this.#judgeLogin(packet);
-    if (packet.sequence !== 0 || this.#isWrapping) return "pass";
+    if (packet.sequence !== 0 || packet.isWrapped) return "pass";
     if (phase !== "writable" && phase !== "read-only") return "hold";
     const [command] = packet.payload;
     if (command === COM_QUIT) return "pass";
@@ -97,18 +92,19 @@ export class MysqlReadOnly implements ReadOnlyFilter {
       return "pass";
     }
     if (phase === "writable") return this.#ask("SET SESSION TRANSACTION READ ONLY", "setting");
-    if (packet.isWhole && (command === COM_QUERY || command === COM_STMT_PREPARE)) keepReadOnly(packet.payload);
+    if (packet.length <= HEAD_BYTES && (command === COM_QUERY || command === COM_STMT_PREPARE))
+      keepReadOnly(packet.payload);
     return "pass";
   }
 
-  #judgeLogin({ sequence, payload }: Packet): Verdict {
+  #judgeLogin({ sequence, payload }: Head): Verdict {
     const wanted = payload.length < 4 ? 0 : payload.readUInt32LE(0);
     if ((wanted & HIDE_PACKETS) !== 0) return this.#refuse(sequence + 1, "the client asks for TLS or compression");
     this.#agreed = wanted & this.#offered;
     return "pass";
   }
 
-  #judgeServer({ sequence, payload }: Packet): Verdict {
+  #judgeServer({ sequence, payload }: Head): Verdict {
     const [kind] = payload;
     switch (this.#phase) {
       case "greeting":

@@ -3,9 +3,10 @@
  * waits until the one before is answered, so each answer has one request.
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { type Head, PacketRelay, type Verdict } from "../../protocol/mysql-packets.ts";
 import { Answer, ANSWER_HEAD_BYTES, STATUS } from "./answer.ts";
 import { withoutProof } from "./handshake.ts";
-import { COM, type Dialect, type Head, intAt, type Judge, PacketRelay } from "./packets.ts";
+import { COM, type Dialect, intAt } from "./packets.ts";
 import { type Preparation, Statements } from "./statements.ts";
 import { type Effects, effectsOf } from "./texts.ts";
 
@@ -13,8 +14,6 @@ import { type Effects, effectsOf } from "./texts.ts";
 const REQUEST_HEAD_BYTES = 1_048_576;
 const MAX_REMEMBERED_TEXT = 1_024;
 const KILL = /^(\s{0,64}kill\s{1,64}(?:(?:query|connection)\s{1,64})?)(\d{1,10})[\s;]{0,64}$/i;
-
-type Verdict = ReturnType<Judge>;
 
 export interface ActivityOptions {
   dialect: Dialect;

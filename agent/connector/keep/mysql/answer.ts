@@ -1,6 +1,6 @@
 /** Follows the server's answer to one command, to find its end. */
-import { ERROR_PACKET } from "../../protocol/mysql-packets.ts";
-import { COM, type Dialect, EOF, FULL_PAYLOAD, intAt, lengthAt, OK } from "./packets.ts";
+import { ERROR_PACKET, FULL_PAYLOAD } from "../../protocol/mysql-packets.ts";
+import { COM, type Dialect, EOF, intAt, lengthAt, OK } from "./packets.ts";
 
 export const STATUS = { inTransaction: 0x01, moreResults: 0x08, cursorExists: 0x40, lastRowSent: 0x80 } as const;
 /** All that is read of a packet lies in so many bytes. */

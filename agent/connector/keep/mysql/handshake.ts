@@ -1,6 +1,7 @@
 /** The server's greeting, the client's answer to it, and the proofs of a password. */
 import { createHash } from "node:crypto";
-import { type Dialect, endOfText, intAt, lengthAt, NOTHING } from "./packets.ts";
+import { NOTHING } from "../../bytes.ts";
+import { type Dialect, endOfText, intAt, lengthAt } from "./packets.ts";
 
 export const NATIVE = "mysql_native_password";
 export const CACHING_SHA2 = "caching_sha2_password";

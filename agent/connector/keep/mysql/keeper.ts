@@ -1,5 +1,6 @@
 /** Keeps sessions of MariaDB and MySQL. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { NOTHING } from "../../bytes.ts";
 import { errorPacket, packetOf } from "../../protocol/mysql-packets.ts";
 import type { Channel } from "../channel.ts";
 import {
@@ -14,7 +15,7 @@ import { Activity } from "./activity.ts";
 import { ConnectionIds, type Seat } from "./connection-ids.ts";
 import { dialectOf, type Greeting, greetingIn, type Hello, helloIn, shownGreeting } from "./handshake.ts";
 import { logIn, MAX_LOGIN_BYTES, readFirst, relayLogin } from "./login.ts";
-import { COM, type Dialect, NOTHING, Wire } from "./packets.ts";
+import { COM, type Dialect, Wire } from "./packets.ts";
 import { Questions } from "./questions.ts";
 import { askState, prepareAgain, restoreState, type SessionState } from "./state.ts";
 import { VariableReader } from "./variables.ts";

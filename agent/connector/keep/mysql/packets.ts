@@ -1,11 +1,8 @@
-/** Packets of MariaDB and MySQL as a keeper reads them: in passing, or one by one on a channel. */
+/** Packets of MariaDB and MySQL as a keeper reads them, one by one on a channel. */
 import { HEADER_BYTES, packetOf } from "../../protocol/mysql-packets.ts";
 import type { Channel } from "../channel.ts";
 import { CannotMove, ServerUnavailable } from "../keeper.ts";
 
-export const NOTHING: Buffer = Buffer.alloc(0);
-/** A payload of this length is continued by the next packet. */
-export const FULL_PAYLOAD = 0xff_ff_ff;
 export const OK = 0x00;
 export const EOF = 0xfe;
 
@@ -92,84 +89,4 @@ export class Wire {
   write(payload: Buffer): Promise<void> {
     return this.channel.write(packetOf(this.sequence++, payload));
   }
-}
-
-export interface Head {
-  sequence: number;
-  /** The payload, or its beginning. It may be changed in place. Its memory is used again afterwards. */
-  payload: Buffer;
-  /** Of the whole payload. */
-  length: number;
-}
-
-/** A buffer takes the place of `payload`. `hold` keeps this packet and all behind it, and has it judged again with the next call. */
-export type Judge = (head: Head) => Buffer | "pass" | "hold";
-
-/** Finds the packets in one direction. Those that continue a full one pass unjudged. Spec: KEEP-5 */
-export class PacketRelay {
-  readonly #headBytes: number;
-  readonly #judge: Judge;
-  #kept: Buffer[] = [];
-  /** How many more bytes the kept ones wait for. */
-  #missing = 0;
-  /** What is still to come of a packet that was judged. */
-  #left = 0;
-  #isContinued = false;
-  #isHolding = false;
-
-  /** `headBytes`: how much of a payload is waited for. The rest passes as it arrives. */
-  constructor(headBytes: number, judge: Judge) {
-    this.#headBytes = headBytes;
-    this.#judge = judge;
-  }
-
-  get isHolding(): boolean {
-    return this.#isHolding;
-  }
-
-  get isAtBorder(): boolean {
-    return this.#kept.length === 0 && this.#left === 0 && !this.#isContinued;
-  }
-
-  /** Takes the next bytes, and returns those that pass now. */
-  pass(chunk: Buffer): Buffer {
-    if (this.#kept.length === 0) return this.#scan(chunk, (rest) => Buffer.from(rest));
-    if (chunk.length > 0) this.#kept.push(Buffer.from(chunk));
-    this.#missing -= chunk.length;
-    return this.#missing > 0 ? NOTHING : this.#scan(joined(this.#kept.splice(0)), (rest) => rest);
-  }
-
-  #scan(bytes: Buffer, keep: (rest: Buffer) => Buffer): Buffer {
-    const passed: Buffer[] = [];
-    let [from, at] = [0, 0];
-    this.#isHolding = false;
-    for (;;) {
-      const skipped = Math.min(this.#left, bytes.length - at);
-      this.#left -= skipped;
-      at += skipped;
-      const length = intAt(bytes, at, 3);
-      const end = at + HEADER_BYTES + (this.#isContinued ? 0 : Math.min(length, this.#headBytes));
-      this.#missing = end - bytes.length;
-      if (this.#missing > 0) break;
-      const head = { sequence: intAt(bytes, at + 3, 1), payload: bytes.subarray(at + HEADER_BYTES, end), length };
-      const verdict = this.#isContinued ? "pass" : this.#judge(head);
-      this.#isHolding = verdict === "hold";
-      if (verdict === "hold") break;
-      this.#left = length - head.payload.length;
-      this.#isContinued = length === FULL_PAYLOAD;
-      if (verdict !== "pass") {
-        const packet = packetOf(head.sequence, verdict);
-        packet.writeUIntLE(verdict.length + this.#left, 0, 3);
-        passed.push(bytes.subarray(from, at), packet);
-        from = end;
-      }
-      at = end;
-    }
-    if (at < bytes.length) this.#kept.push(keep(bytes.subarray(at)));
-    return joined([...passed, bytes.subarray(from, at)]);
-  }
-}
-
-function joined(parts: Buffer[]): Buffer {
-  return parts.length === 1 && parts[0] ? parts[0] : Buffer.concat(parts);
 }

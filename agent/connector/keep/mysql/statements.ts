@@ -1,6 +1,7 @@
 /** A session's binary prepared statements. The client knows them by ids of the connector's, which outlast a move. Spec: KEEP-1 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { COM, type Dialect, FULL_PAYLOAD, type Head, intAt, lengthAt } from "./packets.ts";
+import { FULL_PAYLOAD, type Head } from "../../protocol/mysql-packets.ts";
+import { COM, type Dialect, intAt, lengthAt } from "./packets.ts";
 import type { Effects } from "./texts.ts";
 
 /** The texts and parameter types of all statements of a session together. */

@@ -1,5 +1,6 @@
 /** Keeps sessions of PostgreSQL. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { NOTHING } from "../../bytes.ts";
 import { readFirstPacket } from "../../first-packet.ts";
 import { encodeRefusal } from "../../refusal.ts";
 import type { Channel } from "../channel.ts";
@@ -17,7 +18,6 @@ import { logIn, readStartup, relayLogin, sendStartup, type Startup } from "./log
 import { int32, message, textAt } from "./messages.ts";
 import { askState, functionTexts, Questions, restoreState, type SessionState } from "./state.ts";
 
-const NOTHING = Buffer.alloc(0);
 const ADMIN_SHUTDOWN = "57P01";
 /** The length and the code of a request to cancel. The key follows. */
 const CANCEL_HEAD_BYTES = 8;

@@ -1,0 +1,36 @@
+/** Bytes that wait for more. */
+
+export const NOTHING: Buffer = Buffer.alloc(0);
+
+/**
+ * Collects chunks in linear time, and in at most twice their size, also if each has one byte. What `bytes` has returned is never
+ * overwritten. Spec: KEEP-5
+ */
+export class ByteQueue {
+  /** Begins with the bytes; the rest is room. */
+  #memory = NOTHING;
+  #length = 0;
+
+  get length(): number {
+    return this.#length;
+  }
+
+  get bytes(): Buffer {
+    return this.#memory.subarray(0, this.#length);
+  }
+
+  /** Copies `chunk`. */
+  push(chunk: Buffer): void {
+    const length = this.#length + chunk.length;
+    if (length > this.#memory.length) this.#memory = Buffer.concat([this.bytes], Math.max(length, 2 * this.#length));
+    this.#length += chunk.copy(this.#memory, this.#length);
+  }
+
+  /** Removes the first bytes, and returns them. */
+  take(count: number = this.#length): Buffer {
+    const taken = this.#memory.subarray(0, count);
+    this.#length -= count;
+    this.#memory = this.#length === 0 ? NOTHING : this.#memory.subarray(count);
+    return taken;
+  }
+}
