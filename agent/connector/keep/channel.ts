@@ -3,7 +3,10 @@ import { isIP, type Socket } from "node:net";
 import { connect, type SecureContext } from "node:tls";
 import type { Upstream } from "#shared/domain/messages.ts";
 import { ByteQueue } from "../bytes.ts";
+import { CannotMove } from "./keeper.ts";
 
+/** A shorter message counts as so long: it takes memory too. */
+const MIN_READ_BYTES = 64;
 /** With so much that nobody has asked for, the socket is not read. */
 const READ_AHEAD_BYTES = 65_536;
 
@@ -30,6 +33,8 @@ export interface ChannelOptions {
   tls: ServerTls;
   /** Whether the route's proof lets bytes pass at this moment. */
   mayPass: () => boolean;
+  /** How much may be read in all. That also limits what is kept of it, or queued for a peer that does not read. Spec: KEEP-5 */
+  maxBytes: number;
   onData?: () => void;
   /** No more bytes will come. */
   onEnd?: () => void;
@@ -40,6 +45,7 @@ export class ChannelClosed extends Error {}
 export class Channel {
   readonly #options: ChannelOptions;
   #link: Link;
+  #readBytes = 0;
   readonly #unread = new ByteQueue();
   /** Why nothing is waited for any more; null while it is. */
   #ended: string | null = null;
@@ -88,6 +94,9 @@ export class Channel {
 
   /** The same, and takes them. They are the caller's to keep or change. */
   async read(bytes: number): Promise<Buffer> {
+    const { maxBytes } = this.#options;
+    this.#readBytes += Math.max(bytes, MIN_READ_BYTES);
+    if (this.#readBytes > maxBytes) throw new CannotMove("too-large", `the exchange is longer than ${maxBytes} bytes`);
     await this.peek(bytes);
     // The channel may have been released meanwhile.
     if (this.#unread.length < bytes) throw new ChannelClosed("released");

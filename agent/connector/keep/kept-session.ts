@@ -12,6 +12,8 @@ const TALK_TIMEOUT_MS = 10_000;
 
 export type Purpose = "login" | "save" | "restore";
 
+const MAX_BYTES: Record<Purpose, number> = { login: 262_144, save: 67_108_864, restore: 67_108_864 };
+
 export class KeptSession {
   readonly keeper: Keeper;
   readonly moves: Moves;
@@ -88,7 +90,7 @@ export class Talk {
   readonly #timer: NodeJS.Timeout | undefined;
 
   constructor({ purpose, destination: { target }, server, client, moves: { tls }, mayPass, onAnswer }: TalkOptions) {
-    const common = { target, tls, mayPass };
+    const common = { target, tls, mayPass, maxBytes: MAX_BYTES[purpose] };
     this.purpose = purpose;
     this.server = new Channel({ ...common, ...server, onData: onAnswer, onEnd: () => this.interrupt("closed") });
     this.client =

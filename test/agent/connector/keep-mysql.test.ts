@@ -1,11 +1,10 @@
 /** The follower of a session of MariaDB or MySQL, on streams that are split and damaged. Spec: KEEP-2, KEEP-5 */
 import { expect, test } from "vitest";
 import { Activity } from "../../../agent/connector/keep/mysql/activity.ts";
-import { packetOf } from "../../../agent/connector/protocol/mysql-packets.ts";
+import { FULL_PAYLOAD, PacketRelay } from "../../../agent/connector/protocol/mysql-packets.ts";
 import { fc } from "../../fuzz/property.ts";
+import { damage, damaged, feed, packets, RUNS, sizes, WHOLE } from "./streams.ts";
 
-const packets = (first: number, ...payloads: string[]): Buffer =>
-  Buffer.concat(payloads.map((text, index) => packetOf(first + index, Buffer.from(text, "latin1"))));
 const ok = (status: string): string => `\0\0\0${status}\0\0\0`;
 const eof = (status: string): string => `\xfe\0\0${status}\0`;
 const COLUMN = "\x03def";
@@ -32,46 +31,51 @@ function follow(): Activity {
 }
 
 /** Passes the turns in chunks whose memory is used again, and returns what has come out of each. */
-function play(activity: Activity, turns: Buffer[], size = 1_024): Buffer[] {
+function play(activity: Activity, turns: Buffer[], cuts = WHOLE): Buffer[] {
   return turns.map((bytes, turn) => {
     const passed: Buffer[] = [];
-    for (let at = 0; at < bytes.length; at += size) {
-      const chunk = Buffer.from(bytes.subarray(at, at + size));
-      passed.push(Buffer.from(turn % 2 === 0 ? activity.toServer(chunk) : activity.toClient(chunk)));
-      chunk.fill(0xaa);
-    }
+    feed(bytes, cuts, (chunk) => passed.push(Buffer.from(turn % 2 === 0 ? activity.toServer(chunk) : activity.toClient(chunk))));
     return Buffer.concat(passed);
   });
 }
 
 test("however the streams are split, they pass as they are, and the session is idle between requests only", () => {
   fc.assert(
-    fc.property(fc.integer({ min: 1, max: 40 }), fc.integer({ min: 1, max: TURNS.length }), (size, count) => {
+    fc.property(sizes, fc.integer({ min: 1, max: TURNS.length }), (cuts, count) => {
       const [activity, turns] = [follow(), TURNS.slice(0, count)];
-      expect(play(activity, turns, size)).toEqual(turns);
+      expect(play(activity, turns, cuts)).toEqual(turns);
       expect(activity.isIdle).toBe([2, 4, 6, 10].includes(count));
       expect(activity.obstacle).toBeNull();
     }),
+    RUNS,
   );
 });
 
-test("damaged streams make nothing throw", () => {
-  const damage = fc.array(fc.tuple(fc.nat(TURNS.length - 1), fc.nat(), fc.nat(255)), { maxLength: 8 });
+test("damaged streams throw nothing, and mean the same however they are split", () => {
   fc.assert(
-    fc.property(fc.integer({ min: 1, max: 40 }), damage, (size, changes) => {
-      const turns = TURNS.map((bytes) => Buffer.from(bytes));
-      for (const [turn, at, byte] of changes) turns[turn]?.writeUInt8(byte, at % (turns[turn]?.length ?? 1));
-      expect(() => play(follow(), turns, size)).not.toThrow();
+    fc.property(sizes, damage, (cuts, changes) => {
+      const [whole, split] = [WHOLE, cuts].map((each) => {
+        const activity = follow();
+        const passed = play(activity, damaged(TURNS, changes), each).map((bytes) => bytes.toString("latin1"));
+        return { passed, isIdle: activity.isIdle, obstacle: activity.obstacle };
+      });
+      expect(split).toEqual(whole);
     }),
-    { numRuns: 2_000 },
+    RUNS,
   );
+});
+
+test("the packet that continues a full one is dropped with it, and its number counts", () => {
+  const relay = new PacketRelay(8, ({ isWrapped }) => (isWrapped ? "pass" : "drop"));
+  const passed = relay.pass(packets(254, "x".repeat(FULL_PAYLOAD), "rest", "wrapped", "next"));
+  expect(passed.toString("latin1", 0, 100)).toBe("\x07\0\0\0wrapped");
 });
 
 test("the next server gets its own id of a statement, and the parameter types once", () => {
   const activity = follow();
   play(activity, TURNS.slice(0, 4));
   for (const statement of activity.statements.all) [statement.serverId, statement.serverHasTypes] = [9, false];
-  const [first, , second] = play(activity, [execute("\x01", "\0"), packets(1, ok("\x02")), execute("\x01", "\0")], 3);
+  const [first, , second] = play(activity, [execute("\x01", "\0"), packets(1, ok("\x02")), execute("\x01", "\0")], [3]);
   expect([first, second]).toEqual([execute("\x09", TYPES), execute("\x09", "\0")]);
 });
 

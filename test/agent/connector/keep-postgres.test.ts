@@ -1,11 +1,12 @@
 /** How a session of PostgreSQL is followed, however its streams are split or damaged. FUZZ_RUNS runs longer. */
 import { expect, test } from "vitest";
+import { NOTHING } from "../../../agent/connector/bytes.ts";
 import { Activity, MAX_NAMES, settingsIn } from "../../../agent/connector/keep/postgres/activity.ts";
 import { int16, int32, MAX_PART_BYTES, message } from "../../../agent/connector/keep/postgres/messages.ts";
 import { READ_WRITE } from "../../../agent/connector/route-proof.ts";
 import { fc } from "../../fuzz/property.ts";
+import { damage, damaged, feed, RUNS, sizes, WHOLE } from "./streams.ts";
 
-const RUNS = { numRuns: Number(process.env["FUZZ_RUNS"] ?? 300) };
 const query = (sql: string) => message("Q", `${sql}\0`);
 const parse = (name: string, sql: string) => message("P", `${name}\0${sql}\0`, int16(0));
 const bind = (name: string, value: string) =>
@@ -32,16 +33,6 @@ const EXCHANGES: { up: Buffer[]; down: Buffer[]; name?: string }[] = [
 ];
 
 const exchanges = fc.array(fc.constantFrom(...EXCHANGES), { minLength: 1, maxLength: 12 });
-const sizes = fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1, maxLength: 8 });
-
-/** The connector uses a chunk's memory again. */
-function feed(bytes: Buffer, cuts: number[], take: (chunk: Buffer, isLast: boolean) => void): void {
-  for (let at = 0, turn = 0; at < bytes.length; turn += 1) {
-    const chunk = Buffer.from(bytes.subarray(at, (at += cuts[turn % cuts.length] ?? 1)));
-    take(chunk, at >= bytes.length);
-    chunk.fill(0xff);
-  }
-}
 
 // Spec: KEEP-2
 test("a session is idle after the last byte of its last answer, and never before", () => {
@@ -66,18 +57,13 @@ test("a session is idle after the last byte of its last answer, and never before
 
 // Spec: KEEP-5
 test("damaged streams throw nothing, and mean the same however they are split", () => {
-  const damage = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 6 });
   fc.assert(
     fc.property(exchanges, sizes, damage, (all, cuts, changes) => {
-      const [up, down] = [
+      const [up = NOTHING, down = NOTHING] = damaged([
         Buffer.concat(all.flatMap((each) => each.up)),
         Buffer.concat(all.flatMap((each) => each.down)),
-      ];
-      for (const [at, byte] of changes) {
-        const stream = at % 3 === 0 ? down : up;
-        stream[at % stream.length] = byte;
-      }
-      const [whole, split] = [[2 ** 30], cuts].map((each) => {
+      ], changes);
+      const [whole, split] = [WHOLE, cuts].map((each) => {
         const activity = new Activity();
         feed(up, each, (chunk) => activity.fromClient(chunk));
         feed(down, each, (chunk) => activity.fromServer(chunk));

@@ -4,6 +4,8 @@ import { MessageScanner, textAt } from "./messages.ts";
 /** More names of custom settings, or statements that bind one, and the session does not move. */
 export const MAX_NAMES = 1_000;
 const MAX_NAME_BYTES = 256;
+/** A longer ParameterStatus is not remembered, and so is sent again after a move. */
+const MAX_REPORT_BYTES = 1_024;
 
 const PART = String.raw`"?[\w$\u0080-\u00ff]{1,63}"?`;
 const GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/|--[^\n]{0,200}\n){0,200}`;
@@ -74,7 +76,8 @@ export class Activity {
 
   /** Takes the body of a ParameterStatus. */
   report(body: Buffer): void {
-    if (this.reported.size < MAX_NAMES) this.reported.set(textAt(body, 0), body.toString("latin1"));
+    if (body.length > MAX_REPORT_BYTES) this.reported.delete(textAt(body, 0));
+    else if (this.reported.size < MAX_NAMES) this.reported.set(textAt(body, 0), body.toString("latin1"));
   }
 
   #request(type: string): boolean {
@@ -122,12 +125,13 @@ export class Activity {
   }
 
   #noteName(name: string): void {
-    if (this.names.size < MAX_NAMES) this.names.add(name);
+    // A copy: a part of a string keeps the whole of it in memory.
+    if (this.names.size < MAX_NAMES) this.names.add(Buffer.from(name, "latin1").toString("latin1"));
     else this.isTooLarge ||= !this.names.has(name);
   }
 
   #parse(body: Buffer, parameters: number[], isWhole: boolean): void {
-    const statement = textAt(body, 0).slice(0, MAX_NAME_BYTES);
+    const statement = textAt(body.subarray(0, MAX_NAME_BYTES), 0);
     if (statement === "") this.unnamed = isWhole ? Buffer.from(body) : null;
     if (parameters.length === 0) this.#binding.delete(statement);
     else if (this.#binding.size < MAX_NAMES) this.#binding.set(statement, parameters.slice(0, MAX_NAMES));
