@@ -129,6 +129,9 @@ export const zConnector = z
     read_only_fallback: zBoolean
       .default(false)
       .describe("whether readers go to the primary while no replica serves them; otherwise they wait"),
+    read_only_sticky: zBoolean
+      .default(false)
+      .describe("whether the readers of one client address stay on one replica, as `pg_dump -j` needs"),
     hold_timeout_ms: duration(0, 600_000)
       .default(15_000)
       .describe("how long a client waits for a server before it is refused"),
@@ -176,6 +179,10 @@ export const zConnector = z
   })
   .refine(({ read_only_port, read_only_fallback }) => !read_only_fallback || read_only_port !== undefined, {
     path: ["read_only_fallback"],
+    error: "is about the port for readers, and there is none: add read_only_port",
+  })
+  .refine(({ read_only_port, read_only_sticky }) => !read_only_sticky || read_only_port !== undefined, {
+    path: ["read_only_sticky"],
     error: "is about the port for readers, and there is none: add read_only_port",
   })
   .refine(({ keep_sessions, password_file }) => !keep_sessions || password_file !== undefined, {

@@ -329,6 +329,7 @@ async function startConnector(
     listenPort: options.port,
     readOnlyPort: options.read_only_port,
     readOnlyFallback: options.read_only_fallback,
+    readOnlySticky: options.read_only_sticky,
     holdTimeoutMs: options.hold_timeout_ms,
     acceptProxy: options.accept_proxy,
     sendProxy: options.send_proxy,

@@ -31,6 +31,8 @@ export interface ConnectorOptions {
   readOnlyPort?: number | undefined;
   /** Whether readers are led to the primary when no replica can serve them. */
   readOnlyFallback?: boolean | undefined;
+  /** Whether the readers of one client address go to one replica. */
+  readOnlySticky?: boolean | undefined;
   /** How long a client waits for a server, counted from its accept, and how long a session waits for a new proof. */
   holdTimeoutMs?: number;
   /** How long one TCP connection to a server may take. */
@@ -98,6 +100,7 @@ export class Connector {
             service: "read-only",
             rules: READ_ONLY_OR_PRIMARY,
             listenPort: readOnlyPort,
+            isSticky: options.readOnlySticky,
             refusals: refusalsOf(options.dataservice, nobodyToRead(options), holdTimeoutMs),
           });
   }

@@ -12,10 +12,11 @@ import { Connection, type ConnectionContext, type SendProxy } from "./connection
 import { withKeptBuffer } from "./socket-io.ts";
 import { LetInPace, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
-import { receiveProxyHeader } from "./proxy-protocol.ts";
+import { clientIn, receiveProxyHeader } from "./proxy-protocol.ts";
 import type { Refusal } from "./refusal.ts";
 import { type Destination, coveredForMs, type RouteChange, type RouteRules } from "./route-rules.ts";
 import { SpacedSignal } from "./spaced-signal.ts";
+import { type Choose, Sticky } from "./sticky.ts";
 
 export interface ListenerOptions<State, AnyRoute extends Route> {
   /** Named in the log. */
@@ -34,6 +35,8 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   /** Whether each client comes through a load balancer that names it by the PROXY protocol. */
   acceptProxy: boolean;
   sendProxy: SendProxy;
+  /** Whether the connections of one client address go to one server. */
+  isSticky?: boolean | undefined;
   nextCarrier: ConnectionContext["nextCarrier"];
   moves: ConnectionContext["moves"];
   /** `unavailable` is for a client that waited in vain, `offline` for one that finds the connector offline, `unproxied` for one
@@ -73,6 +76,8 @@ export class Listener<State, AnyRoute extends Route> {
   /** Clients whose PROXY header has not arrived yet, or that came without one. */
   readonly #unproxied = new Set<Socket>();
   readonly #spread = new Spread();
+  readonly #leastLoaded: Choose = (destinations) => this.#spread.take(destinations, this.#options.now());
+  readonly #sticky = new Sticky(this.#leastLoaded);
   readonly #served = new Map<MemberName, Served>();
   /** Clients that waited when the route changed and have not been let in yet, in the order of their arrival. */
   #waiting = new Set<Connection>();
@@ -280,7 +285,7 @@ export class Listener<State, AnyRoute extends Route> {
 
   /** `header`: the PROXY header that names the client, if a load balancer has sent one. */
   #serve(client: Socket, header: Buffer | null): void {
-    const connection = new Connection(client, this.#context, header);
+    const connection = new Connection(client, this.#contextFor(client, header), header);
     this.#connections.add(connection);
     if (!this.#isEnabled) connection.stopWaiting();
   }
@@ -306,6 +311,21 @@ export class Listener<State, AnyRoute extends Route> {
     return destinations.filter(({ target, isFallback }) => isFallback || isOpen(target.member));
   }
 
+  #choosing(choose: Choose): ConnectionContext["nextDestination"] {
+    return (tried, isMoving) => {
+      const untried = this.#destinations().filter(({ target }) => !tried.has(target.member));
+      // A restored session would not be read-only there.
+      return choose(isMoving ? untried.filter(({ isFallback }) => !isFallback) : untried);
+    };
+  }
+
+  #contextFor(client: Socket, header: Buffer | null): ConnectionContext {
+    if (!this.#options.isSticky) return this.#context;
+    const { choose, leave } = this.#sticky.join(header ? clientIn(header) : (client.remoteAddress ?? ""));
+    client.once("close", leave);
+    return { ...this.#context, nextDestination: this.#choosing(choose) };
+  }
+
   #makeContext(): ConnectionContext {
     const { protocol, now, dialTimeoutMs, holdTimeoutMs, lookup, sendProxy, nextCarrier, rules, refusals } =
       this.#options;
@@ -318,11 +338,7 @@ export class Listener<State, AnyRoute extends Route> {
       dialTimeoutMs,
       lookup,
       moves: this.#options.moves,
-      nextDestination: (tried, isMoving) => {
-        const untried = this.#destinations().filter(({ target }) => !tried.has(target.member));
-        // A restored session would not be read-only there.
-        return this.#spread.take(isMoving ? untried.filter(({ isFallback }) => !isFallback) : untried, now());
-      },
+      nextDestination: this.#choosing(this.#leastLoaded),
       isVacated: ({ target }) => target.member === this.#vacated,
       mayMove: (from, to) => rules.mayMove?.(from, to) ?? true,
       hurry: (connection) => {

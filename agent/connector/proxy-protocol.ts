@@ -46,6 +46,11 @@ export function readProxyHeader(bytes: Buffer): ReceivedHeader {
   return { kind: "header", length, namesClient: command === PROXY && isTcp };
 }
 
+/** The client's address in a header that names one, in hexadecimal digits. */
+export function clientIn(header: Buffer): string {
+  return header.toString("hex", FIXED_BYTES, FIXED_BYTES + (header[13] === TCP_OVER_IPV4 ? 4 : 16));
+}
+
 type Ends = Pick<Socket, "remoteAddress" | "remotePort" | "localAddress" | "localPort">;
 
 /** The header for a client whose connection has these ends. */

@@ -34,7 +34,9 @@ function follow(): Activity {
 function play(activity: Activity, turns: Buffer[], cuts = WHOLE): Buffer[] {
   return turns.map((bytes, turn) => {
     const passed: Buffer[] = [];
-    feed(bytes, cuts, (chunk) => passed.push(Buffer.from(turn % 2 === 0 ? activity.toServer(chunk) : activity.toClient(chunk))));
+    feed(bytes, cuts, (chunk) =>
+      passed.push(Buffer.from(turn % 2 === 0 ? activity.toServer(chunk) : activity.toClient(chunk))),
+    );
     return Buffer.concat(passed);
   });
 }

@@ -59,10 +59,10 @@ test("a session is idle after the last byte of its last answer, and never before
 test("damaged streams throw nothing, and mean the same however they are split", () => {
   fc.assert(
     fc.property(exchanges, sizes, damage, (all, cuts, changes) => {
-      const [up = NOTHING, down = NOTHING] = damaged([
-        Buffer.concat(all.flatMap((each) => each.up)),
-        Buffer.concat(all.flatMap((each) => each.down)),
-      ], changes);
+      const [up = NOTHING, down = NOTHING] = damaged(
+        [Buffer.concat(all.flatMap((each) => each.up)), Buffer.concat(all.flatMap((each) => each.down))],
+        changes,
+      );
       const [whole, split] = [WHOLE, cuts].map((each) => {
         const activity = new Activity();
         feed(up, each, (chunk) => activity.fromClient(chunk));

@@ -357,3 +357,14 @@ describe("both ports", () => {
     expect(connector.report().state).toBe("on-hold");
   });
 });
+
+test("a sticky client stays on its replica until that leaves the list, and then on the next", async () => {
+  const [two, three] = [await answering(), await answering()];
+  const { connector, port } = await stage.readOnlyConnector({ readOnlySticky: true });
+  const both = { db2: two.port, db3: three.port };
+  for (const listed of [{ db2: two.port }, both, both, { db3: three.port }, both]) {
+    connector.setRoute(readers(1, listed), 1_000);
+    await reader(port);
+  }
+  expect([two.server.accepted.length, three.server.accepted.length]).toEqual([3, 2]);
+});

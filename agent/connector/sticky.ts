@@ -1,0 +1,38 @@
+/** Keeps the connections of one client address on one replica, for as long as any of them is open. Spec: READ-1 */
+import { randomInt } from "node:crypto";
+import type { MemberName } from "#shared/domain/names.ts";
+import type { Destination } from "./route-rules.ts";
+
+export type Choose = (destinations: Destination[]) => Destination | null;
+
+export class Sticky {
+  readonly #clients = new Map<string, { connections: number; member: MemberName | null }>();
+  readonly #spread: Choose;
+
+  /** `spread` chooses for a client that has no replica, or cannot have its own. */
+  constructor(spread: Choose) {
+    this.#spread = spread;
+  }
+
+  /** For one connection, which calls `leave` when it closes. */
+  join(address: string): { choose: Choose; leave: () => void } {
+    const client = this.#clients.get(address) ?? { connections: 0, member: null };
+    this.#clients.set(address, client);
+    client.connections += 1;
+    return {
+      choose: (all) => {
+        const own = all.find(({ target, isFallback }) => !isFallback && target.member === client.member);
+        if (own || all.length === 0) return own ?? null;
+        // Most connectors have one client. They must not all begin with the same replica.
+        const first = randomInt(all.length);
+        const chosen = this.#spread([...all.slice(first), ...all.slice(0, first)]);
+        if (chosen && !chosen.isFallback) client.member = chosen.target.member;
+        return chosen;
+      },
+      leave: () => {
+        client.connections -= 1;
+        if (client.connections === 0) this.#clients.delete(address);
+      },
+    };
+  }
+}
