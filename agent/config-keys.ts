@@ -1,4 +1,5 @@
 /** The keys of `agent.toml`. From these schemas come their types and defaults, and docs/reference/agent-toml.md. */
+import { isIP } from "node:net";
 import { parse, TomlError } from "smol-toml";
 import * as z from "zod";
 import { ENGINES } from "#shared/domain/engines.ts";
@@ -135,6 +136,9 @@ export const zConnector = z
     hold_timeout_ms: duration(0, 600_000)
       .default(15_000)
       .describe("how long a client waits for a server before it is refused"),
+    socket_activation: zBoolean
+      .default(false)
+      .describe("whether `rex agent setup` has systemd keep the ports open while the agent restarts"),
     keep_sessions: zBoolean
       .default(false)
       .describe("whether idle sessions move to the new primary in a switch, instead of being terminated"),
@@ -184,6 +188,10 @@ export const zConnector = z
   .refine(({ read_only_port, read_only_sticky }) => !read_only_sticky || read_only_port !== undefined, {
     path: ["read_only_sticky"],
     error: "is about the port for readers, and there is none: add read_only_port",
+  })
+  .refine(({ socket_activation, host }) => !socket_activation || isIP(host) !== 0, {
+    path: ["host"],
+    error: "is a name, and socket_activation needs an address: give one such as 127.0.0.1",
   })
   .refine(({ keep_sessions, password_file }) => !keep_sessions || password_file !== undefined, {
     path: ["keep_sessions"],

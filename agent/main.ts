@@ -27,6 +27,7 @@ import { Carrier } from "./connector/carrier/carrier.ts";
 import { chunkClock } from "./connector/chunk-clock.ts";
 import { keepingOf } from "./connector/keep/configure.ts";
 import { Connector } from "./connector/connector.ts";
+import { takePassedSockets } from "./connector/passed-sockets.ts";
 import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
 import { CoordinatorClient } from "./coordinator/client.ts";
@@ -326,6 +327,7 @@ async function startConnector(
   const connector = new Connector({
     dataservice: config.dataservice,
     listenHost: options.host,
+    passedSockets: takePassedSockets(options.host, [options.port, options.read_only_port], waiting.log),
     listenPort: options.port,
     readOnlyPort: options.read_only_port,
     readOnlyFallback: options.read_only_fallback,

@@ -5,7 +5,7 @@
  * reigns, or that a replica is fit to be read from. So a second writer gets no traffic through a connector, even after
  * this process or its whole machine hung. A client that finds no server waits without an error, up to a limit.
  */
-import type { LookupFunction } from "node:net";
+import type { LookupFunction, Socket } from "node:net";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
@@ -25,6 +25,8 @@ export interface ConnectorOptions {
   /** Named in refusals. */
   dataservice: DataserviceName;
   listenHost: string;
+  /** Sockets that listen on `listenHost` already, by their port. */
+  passedSockets?: ReadonlyMap<number, Socket> | undefined;
   /** The port for writers; 0 lets the system choose. */
   listenPort: number;
   /** The port for readers; 0 lets the system choose. Without it there is no listener for readers. */
@@ -83,7 +85,7 @@ export class Connector {
     let sessions = 0;
     const nextCarrier = (): Carrier | null => carriers[sessions++ % carriers.length] ?? null;
     this.#moves = options.keeping ? new Moves(options.keeping, log, () => this.#tellMoved()) : null;
-    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#moves };
+    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#moves, passedSockets: options.passedSockets };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onTrouble, log };
     this.#readWrite = new Listener({
       ...common,

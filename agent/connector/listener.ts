@@ -25,6 +25,8 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   listenHost: string;
   /** 0 lets the system choose. */
   listenPort: number;
+  /** Sockets that listen on `listenHost` already, by their port. */
+  passedSockets?: ReadonlyMap<number, Socket> | undefined;
   /** How long a client waits for a server, counted from its accept, and how long a session waits for a new proof. */
   holdTimeoutMs: number;
   /** How long one TCP connection to a server may take. */
@@ -158,7 +160,9 @@ export class Listener<State, AnyRoute extends Route> {
   async start(): Promise<number> {
     const { listenPort: port, listenHost: host } = this.#options;
     if (!this.#isListening) {
-      this.#server.listen({ port, host, backlog: BACKLOG });
+      const passed = this.#options.passedSockets?.get(port);
+      if (passed) this.#server.listen(passed, BACKLOG);
+      else this.#server.listen({ port, host, backlog: BACKLOG });
       await once(this.#server, "listening");
       this.#isListening = true;
     }

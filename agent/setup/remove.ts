@@ -13,6 +13,7 @@ import { agentFile, caFile, proxyFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import type { Plan } from "./setup.ts";
 import { findServers, serverAt, softwareOf } from "./software.ts";
+import { socketChanges } from "./socket-unit.ts";
 import { giveStartBack } from "./starter.ts";
 import { unitOf } from "../os/processes.ts";
 import * as units from "./units.ts";
@@ -35,6 +36,7 @@ export async function planRemoval(host: Host): Promise<Plan> {
     ...(await stopUnits(host, [units.TAKEOVER_PATH, units.TAKEOVER_UNIT])),
     // From here on the host can reboot at any time, and the server comes back.
     ...(found ? await giveStartBack(host, found.server.starter, before?.wasEnabled ?? true) : []),
+    ...(await socketChanges(host, [])),
     ...(await stopUnits(host, [units.SHUTDOWN_UNIT, units.AGENT_UNIT])),
     ...endAgent(stateDirectory),
     ...endGuardian(stateDirectory),

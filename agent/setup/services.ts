@@ -8,6 +8,7 @@ import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import { unitOf } from "../os/processes.ts";
+import { socketAddresses, socketChanges } from "./socket-unit.ts";
 import * as units from "./units.ts";
 
 export interface Services {
@@ -20,11 +21,13 @@ export async function services(
   { values, found, isChanged }: { values: ConfigValues; found: FoundServer | null; isChanged: boolean },
 ): Promise<Services> {
   const facts = unitFacts(values, found);
+  const addresses = socketAddresses(values);
   const texts = [
-    { name: units.AGENT_UNIT, content: units.agentUnit(host, facts) },
+    { name: units.AGENT_UNIT, content: units.agentUnit(host, facts, addresses.length > 0) },
     ...(found ? [{ name: units.SHUTDOWN_UNIT, content: units.shutdownUnit(host, facts) }] : []),
   ];
   const files = texts.flatMap(({ name, content }) => unitFile(host, name, content));
+  files.push(...(await socketChanges(host, addresses)));
   const isOutdated = isChanged || (host.hasSystemd && files.length > 0) || isOlder(host, facts.stateDirectory);
   await mustBeOwn(host, facts.stateDirectory);
   if (!host.hasSystemd) return { changes: files, tasks: byHand(host, facts.stateDirectory, isOutdated) };

@@ -6,6 +6,7 @@ import type { Software } from "./server.ts";
 
 export { AGENT_UNIT };
 
+export const SOCKET_UNIT = "interrex-agent.socket";
 /** Stops the server in good order when its host shuts down. */
 export const SHUTDOWN_UNIT = "interrex-shutdown.service";
 /** Passes the server's start to the agent when the dataservice is founded. */
@@ -28,7 +29,7 @@ export interface UnitFacts {
   dataDirectory: string | null;
 }
 
-export function agentUnit(host: Host, facts: UnitFacts): string {
+export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): string {
   const { dataservice, host: name } = facts;
   return text([
     ...HEAD,
@@ -36,6 +37,7 @@ export function agentUnit(host: Host, facts: UnitFacts): string {
     `Description=Interrex agent of ${name} in ${dataservice}`,
     "Wants=network-online.target",
     "After=network-online.target",
+    ...(hasSocket ? [`Wants=${SOCKET_UNIT}`, `After=${SOCKET_UNIT}`] : []),
     mountsOf(facts),
     "# Restarted without a limit: without the agent the server stops when the lease ends.",
     "StartLimitIntervalSec=0",
@@ -63,6 +65,20 @@ export function agentUnit(host: Host, facts: UnitFacts): string {
     "",
     "[Install]",
     "WantedBy=multi-user.target",
+  ]);
+}
+
+export function socketUnit(addresses: string[]): string {
+  return text([
+    ...HEAD,
+    "[Unit]",
+    "Description=Ports of the Interrex connector",
+    "# An agent that was stopped stays so, and its clients try another host.",
+    "StopWhenUnneeded=yes",
+    "",
+    "[Socket]",
+    ...addresses.map((address) => `ListenStream=${address}`),
+    "FreeBind=yes",
   ]);
 }
 

@@ -34,7 +34,7 @@ const WAITING = [
 ];
 
 /** Each installs five hosts. Only `npm run test:hosts` runs them. */
-export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible}.test.ts"];
+export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible,socket}.test.ts"];
 
 export const PATTERNS = [...BY_COMMAND, ...SHORT_LIVE, ...LONG_OTHERS, ...WAITING];
 

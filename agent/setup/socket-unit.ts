@@ -1,0 +1,27 @@
+/** Writes or deletes the unit that keeps the connector's ports open while its agent restarts. */
+import { isIPv6 } from "node:net";
+import { join } from "node:path";
+import { type Change, deleteFile, systemctl, unitIs, writeFile } from "./changes.ts";
+import type { ConfigValues } from "./config-text.ts";
+import type { Host } from "./host.ts";
+import { SOCKET_UNIT, socketUnit } from "./units.ts";
+
+/** As systemd writes them; none without `socket_activation`. */
+export function socketAddresses({ tables }: ConfigValues): string[] {
+  const { socket_activation, host = "127.0.0.1", port, read_only_port } = tables["connector"] ?? {};
+  if (socket_activation !== true) return [];
+  return [port, read_only_port].filter(Boolean).map((each) => `${isIPv6(String(host)) ? `[${host}]` : host}:${each}`);
+}
+
+/** The running agent keeps its ports. Its restart starts the unit. */
+export async function socketChanges(host: Host, addresses: string[]): Promise<Change[]> {
+  const path = join(host.units, SOCKET_UNIT);
+  const files =
+    addresses.length === 0
+      ? deleteFile(path)
+      : writeFile({ path, content: socketUnit(addresses), mode: 0o644 }, `write ${path}`);
+  if (files.length === 0 || !host.hasSystemd || (await unitIs(host, "is-active", SOCKET_UNIT)) !== "active")
+    return files;
+  const apply = async (): Promise<void> => void (await systemctl(host, "stop", SOCKET_UNIT));
+  return [{ what: `stop ${SOCKET_UNIT}`, details: [], apply }, ...files];
+}
