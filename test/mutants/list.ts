@@ -1009,7 +1009,7 @@ export const FAULTS: readonly Fault[] = [
     id: "handover-incomplete",
     rule: "SWITCH-4",
     what: "the target is elected without the last that the stopped primary wrote",
-    file: SWITCH,
+    file: "shared/core/cluster/failover/handover.ts",
     search:
       'const isComplete = comparePositions(successor.position, end) === "covers" && successor.receiver.state !== "streaming";',
     replace: 'const isComplete = successor.receiver.state !== "streaming" && end.lsn !== "";',

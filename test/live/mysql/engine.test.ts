@@ -9,7 +9,7 @@ import { MYSQL, mysqlDirectory, mysqlEngineOf } from "../../../harness/mysql.ts"
 import { fixedPorts } from "../../../harness/ports.ts";
 import { demoAccount, demoDirectory, type RealMember, removeDirectory } from "../../../harness/postgres.ts";
 import { until } from "../../../harness/until.ts";
-import { STOP_TIMEOUT_MS } from "../../../shared/core/cluster/operations/switchover.ts";
+import { STOP_TIMEOUT_MS } from "../../../shared/core/cluster/failover/handover.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 const STEP_MS = 30_000;

@@ -33,7 +33,8 @@ import { considerRejoin } from "../operations/rejoin.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
 import { isStalled, stallCause } from "./stalled-commit.ts";
-import { advanceSwitch, STOP_TIMEOUT_MS } from "../operations/switchover.ts";
+import { STOP_TIMEOUT_MS } from "./handover.ts";
+import { advanceSwitch } from "../operations/switchover.ts";
 import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
 import { watchNoPrimary } from "./no-primary.ts";
 import {

@@ -9,20 +9,8 @@
  * only when the target has everything that the stopped server wrote.
  */
 import { emitSavepoint, emit, endPlan, setPhase, setPlan, setState, setStep, type StepContext } from "../context.ts";
-import {
-  comparePositions,
-  coversPosition,
-  isNear,
-  lsnBytes,
-  type Position,
-  positionNumber,
-} from "../../../domain/position.ts";
-import {
-  type CommandResult,
-  type ConnectorReport,
-  isStandby,
-  type MemberServerReport,
-} from "../../../domain/messages.ts";
+import { coversPosition, isNear, lsnBytes, type Position, positionNumber } from "../../../domain/position.ts";
+import { type CommandResult, type ConnectorReport, isStandby } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
@@ -37,11 +25,6 @@ const SETTLE_MS = 30;
 const RECONNECT_MS = 1_500;
 /** How long the switch waits for the old primary to stream, before it completes without it. */
 const RETURN_MS = 30_000;
-/**
- * How long an orderly stop may take beyond the flush. After that the stop is hurried, and the switch undone. Finding out
- * how it has ended may take as long again.
- */
-export const STOP_TIMEOUT_MS = 3_000;
 
 /** Continues a switch as far as the members' reports allow. The reign continues until the stop. Spec: SWITCH-1 */
 export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
@@ -280,33 +263,6 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   emitSessionsMoved(ctx, op);
   emit(ctx, { kind: "switch-completed", op, member: target }, op);
   endPlan(ctx, "");
-}
-
-/**
- * Whether the target has everything that the stopped primary wrote, its last checkpoint included. Only after an orderly
- * stop is it known where that ends: `unread` while the agent still reads that in the log.
- * Spec: SWITCH-4
- */
-export function judgeHandover(
-  state: ClusterState,
-  { primary, target }: SwitchPlan,
-): "complete" | "waiting" | "unread" | SwitchFailure {
-  const stopped = state.live.hosts[primary]?.poll.server;
-  const successor = state.live.hosts[target]?.poll.server;
-  // A new instance of the coordinator has not heard the old primary yet.
-  if (!state.live.hosts[primary]) return "waiting";
-  if (!stopped) return "stop-not-clean";
-  if (stopped.position === null || stopped.shutdownLsn === null)
-    return isStillRead(stopped) ? "unread" : "stop-not-clean";
-  if (!successor?.position) return "waiting";
-  const end: Position = { ...stopped.position, lsn: stopped.shutdownLsn };
-  const isComplete = comparePositions(successor.position, end) === "covers" && successor.receiver.state !== "streaming";
-  return isComplete ? "complete" : "waiting";
-}
-
-/** PostgreSQL's control file says at once how the server has ended. Of the others only the end of the log does. */
-function isStillRead({ engine, report, isWhole }: MemberServerReport): boolean {
-  return engine !== "postgres" && report.state === "stopped" && !isWhole;
 }
 
 /** A member's result for its newest command, if that is of this kind and operation. */

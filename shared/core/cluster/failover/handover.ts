@@ -1,0 +1,38 @@
+/** Whether the target of a switch may take over from the stopped primary. */
+import type { MemberServerReport } from "../../../domain/messages.ts";
+import { comparePositions, type Position } from "../../../domain/position.ts";
+import type { SwitchFailure } from "../events.ts";
+import type { ClusterState, SwitchPlan } from "../state.ts";
+
+/**
+ * How long an orderly stop may take beyond the flush. After that the stop is hurried, and the switch undone. Finding out
+ * how it has ended may take as long again.
+ */
+export const STOP_TIMEOUT_MS = 3_000;
+
+/**
+ * Whether the target has everything that the stopped primary wrote, its last checkpoint included. Only after an orderly
+ * stop is it known where that ends: `unread` while the agent still reads that in the log.
+ * Spec: SWITCH-4
+ */
+export function judgeHandover(
+  state: ClusterState,
+  { primary, target }: SwitchPlan,
+): "complete" | "waiting" | "unread" | SwitchFailure {
+  const stopped = state.live.hosts[primary]?.poll.server;
+  const successor = state.live.hosts[target]?.poll.server;
+  // A new instance of the coordinator has not heard the old primary yet.
+  if (!state.live.hosts[primary]) return "waiting";
+  if (!stopped) return "stop-not-clean";
+  if (stopped.position === null || stopped.shutdownLsn === null)
+    return isStillRead(stopped) ? "unread" : "stop-not-clean";
+  if (!successor?.position) return "waiting";
+  const end: Position = { ...stopped.position, lsn: stopped.shutdownLsn };
+  const isComplete = comparePositions(successor.position, end) === "covers" && successor.receiver.state !== "streaming";
+  return isComplete ? "complete" : "waiting";
+}
+
+/** PostgreSQL's control file says at once how the server has ended. Of the others only the end of the log does. */
+function isStillRead({ engine, report, isWhole }: MemberServerReport): boolean {
+  return engine !== "postgres" && report.state === "stopped" && !isWhole;
+}
