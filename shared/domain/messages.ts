@@ -162,6 +162,8 @@ export interface ServerHealth {
   paddingBytes: number;
   /** Where these bytes end, if records follow them; those between them count as following. Otherwise the position. */
   paddingEnd?: Lsn | undefined;
+  /** How many bytes before the position are the beginning of a record that ends after it; protocol version 3. */
+  partialBytes?: number | undefined;
   /** The latest repairs, oldest first; protocol version 3. */
   repairs?: Repair[] | undefined;
   /** What the server has and the primary of `Reply.diverged` lacks; protocol version 3. */

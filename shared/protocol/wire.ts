@@ -145,6 +145,7 @@ export const zHealth = z.strictObject({
   logStart: zLsn.nullable(),
   paddingBytes: zCount,
   paddingEnd: zLsn.optional(),
+  partialBytes: zCount.optional(),
   repairs: z
     .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))
     .max(MAX_TROUBLES.repairs)

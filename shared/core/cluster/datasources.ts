@@ -2,9 +2,10 @@
  * The states of members that follow from reports and silence, not from commands. No report undoes an operator's
  * decision (Spec: G4).
  */
-import { isStandby } from "../../domain/messages.ts";
+import { isStandby, type MemberServerReport } from "../../domain/messages.ts";
 import { isSetByOperator } from "../../domain/datasource.ts";
 import type { MemberName } from "../../domain/names.ts";
+import { lsnBytes, lsnOf, type Position } from "../../domain/position.ts";
 import { type Epoch, onLineage } from "../../domain/reign.ts";
 import { hasDuplicateAgent } from "./identity/duplicate-agents.ts";
 import { hasLostLog } from "./identity/lost-log.ts";
@@ -251,6 +252,21 @@ function isDivergenceOpen(state: ClusterState, name: MemberName): boolean {
   return isOnLineage(state, name, epoch, { asIfWhole: true });
 }
 
+/**
+ * A promotion forks at the end of the last whole record. So a position on an earlier timeline is compared without the
+ * partial record at its end, which the server discards when it follows.
+ * Spec: CHOOSE-9
+ */
+export function comparablePosition(
+  { durable }: ClusterState,
+  position: Position,
+  { health }: MemberServerReport,
+): Position {
+  if (!health.partialBytes || durable.reigns.every(({ timeline }) => timeline <= position.timeline)) return position;
+  const end = lsnBytes(position.lsn) - BigInt(health.partialBytes);
+  return end < 0n ? position : { ...position, lsn: lsnOf(end) };
+}
+
 /** Whether a member's log belongs to the line that ends in `epoch`, as far as is known. Spec: CHOOSE-2, FENCE-7 */
 export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch, { asIfWhole = false } = {}): boolean {
   const server = state.live.hosts[name]?.poll.server;
@@ -258,7 +274,8 @@ export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch,
   const { reigns } = state.durable;
   const reigned = reigns.find((reign) => reign.epoch === epoch)?.member ?? name;
   const primary = reigned === name ? null : (state.live.hosts[reigned]?.poll.server?.position ?? null);
-  const { position, wroteOutsideReign } = server;
+  const { wroteOutsideReign } = server;
+  const position = comparablePosition(state, server.position, server);
   const isWhole = server.isWhole || asIfWhole;
   const ownEpoch = ownEpochOf(state, name);
   // What it wrote outside a reign may have the same positions as the line. The last primary's log always is the line.

@@ -313,6 +313,7 @@ export class Probe {
             ? (this.#program ??= new ReplacedProgram(this.#dataDirectory)).trouble
             : problemReport("restart-pending", this.#loaded.pending, this.#loaded.pending.split(", ")),
         ]),
+        ...(facts.inRecovery && this.#extent.partialRecord(position)),
         commitWaitMs: this.#commits.after(writtenOf(row) ?? "none"),
       },
     };
@@ -353,7 +354,8 @@ export class Probe {
     const trouble = hasServer && error !== undefined ? refusalTrouble(error, login, this.#dataDirectory) : null;
     const sign = !wasAsked || trouble !== null || isServerRefusal(error) ? "refused" : "silent";
     const commitWaitMs = this.#commits.after(hasServer ? sign : "none");
-    const health = { ...this.#healthOf(found.position, [trouble]), commitWaitMs };
+    const partial = last?.health.partialBytes === undefined ? {} : this.#extent.partialRecord(found.position);
+    const health = { ...this.#healthOf(found.position, [trouble]), ...partial, commitWaitMs };
     const isEmpty = report.state === "stopped" && isWithoutCluster(this.#dataDirectory);
     return { ...found, health, ...(isEmpty && { isEmpty }) };
   }

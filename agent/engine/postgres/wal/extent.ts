@@ -2,9 +2,9 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Padding, ServerHealth } from "#shared/domain/messages.ts";
-import { lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
+import { isPageBorder, lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
 import { LogPages, segmentFile } from "./pages.ts";
-import { walkFrom, walkOn } from "./walk.ts";
+import { partialBytesBefore, walkFrom, walkOn } from "./walk.ts";
 
 /**
  * The header of a segment's first page. A log that ends with a segment may be reported to end behind the next header.
@@ -37,6 +37,7 @@ export class LogExtent {
   /** The number of the oldest segment at the last look. */
   #oldest: number | null = null;
   #padding: (Paddings & { timeline: number; boundary: number }) | null = null;
+  #partial: { timeline: number; lsn: Lsn; bytes: number } | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
@@ -57,11 +58,35 @@ export class LogExtent {
     }
   }
 
+  /** The partial record at the end of a standby's WAL. A stream splits records only at page boundaries. */
+  partialRecord(end: Position | null): Pick<ServerHealth, "partialBytes"> {
+    if (!end || !isPageBorder(end)) return {};
+    const { timeline, lsn } = end;
+    if (this.#partial?.timeline !== timeline || this.#partial.lsn !== lsn || this.#partial.bytes === 0)
+      this.#partial = { timeline, lsn, bytes: this.#partialBytes(end) };
+    return this.#partial.bytes === 0 ? {} : { partialBytes: this.#partial.bytes };
+  }
+
+  #partialBytes({ timeline, lsn }: Position): number {
+    const at = Number(lsnBytes(lsn));
+    let pages: LogPages | null = null;
+    try {
+      pages = LogPages.open(this.#dataDirectory, timeline);
+      return pages && at % pages.pageBytes === 0 ? partialBytesBefore(pages, at) : 0;
+    } catch {
+      // WAL that cannot be read counts as whole records.
+      return 0;
+    } finally {
+      pages?.close();
+    }
+  }
+
   /** To be called when the data directory was replaced. */
   forget(): void {
     this.#segmentBytes = null;
     this.#oldest = null;
     this.#padding = null;
+    this.#partial = null;
   }
 
   /**

@@ -70,6 +70,31 @@ export function walkOn(pages: LogPages, start: WalkedTo, limitBytes: number): Wa
   return { end, previous, isEnd: false };
 }
 
+/**
+ * How many bytes before the page boundary `end` follow the last record that ends there or earlier; 0 if that is unknown.
+ * Only headers are read, so it does not matter whether the rest has arrived since.
+ * Spec: CHOOSE-9
+ */
+export function partialBytesBefore(pages: LogPages, end: number): number {
+  const { pageBytes } = pages;
+  const last = pages.page(end - pageBytes);
+  if (!last) return 0;
+  // The last page can be filled by the rest of a record that is whole.
+  if (last.headerBytes + aligned(last.continuedBytes) === pageBytes) return 0;
+  const first = walkFrom(pages, lsnOf(BigInt(end - 1)))?.end;
+  if (first === undefined) return 0;
+  const address = pageOf(first, pageBytes);
+  const page = pages.page(address);
+  if (!page) return 0;
+  for (let at = first - address; at < pageBytes;) {
+    const length = page.bytes.readUInt32LE(at);
+    if (length < RECORD_HEADER_BYTES) return 0;
+    if (at + length > pageBytes) return end - address - (at === page.headerBytes ? 0 : at);
+    at += aligned(length);
+  }
+  return 0;
+}
+
 /** The end of a walk as an LSN. */
 export function walkedLsn({ end }: WalkedTo): Lsn {
   return lsnOf(BigInt(end));

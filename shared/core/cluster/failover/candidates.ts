@@ -17,7 +17,7 @@ import {
 } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
 import type { Ineligible } from "../events.ts";
-import { isOnLineage, isStoppedByHost } from "../datasources.ts";
+import { comparablePosition, isOnLineage, isStoppedByHost } from "../datasources.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { counterOf, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
@@ -188,7 +188,7 @@ export function candidatesOf(
   return names.flatMap((name): Candidate[] => {
     const server = state.live.hosts[name]?.poll.server;
     if (!server?.position) return [];
-    const { position } = server;
+    const position = comparablePosition(state, server.position, server);
     const priority = state.durable.members[name]?.priority ?? 0;
     const hasFailed = reigns.some(({ epoch, member }) => member === name && unseen.includes(epoch));
     const isLate = isReplayLate(server);

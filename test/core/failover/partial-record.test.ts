@@ -1,0 +1,21 @@
+/** A replica whose WAL continues beyond the new primary's fork. Spec: CHOOSE-9 */
+import { expect, test } from "vitest";
+import { hasDiverged, livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { runningCluster } from "../builders.ts";
+import { further, killServer, live, say, serverOf } from "../living.ts";
+
+test.each([
+  ["only a part of a record", 8_192, false],
+  ["a whole record, and a part of the next", 8_168, true],
+  ["what its agent says nothing about", undefined, true],
+])("with %s", (_, partialBytes, isDiverged) => {
+  const cluster = runningCluster();
+  killServer(cluster, "db1");
+  live(cluster, 5_000);
+  expect(livingPrimary(cluster.state)).toBe("db2");
+  const fork = cluster.state.durable.reigns.at(-1)?.fork ?? null;
+  const position = fork && { ...fork, lsn: further(fork.lsn, 8_192) };
+  say(cluster, "db3", { server: { position, health: { ...serverOf(cluster, "db3").health, partialBytes } } });
+  live(cluster, 1_000);
+  expect(hasDiverged(cluster.state, "db3")).toBe(isDiverged);
+});
