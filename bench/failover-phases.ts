@@ -1,6 +1,6 @@
 /**
  * Where the time of an outage goes, by the coordinator's events and the writes of the application of `failover.ts`.
- * `node bench/failover-phases.ts [--runs N] [--engine postgres|mariadb|mysql] [--sync]`.
+ * `node bench/failover-phases.ts [--runs N] [--engine postgres|mariadb|mysql] [--sync] [--loaded]`. All runs use the same servers.
  */
 import { randomInt } from "node:crypto";
 import { join } from "node:path";
@@ -18,6 +18,8 @@ import { Stage } from "../harness/stage.ts";
 import { processesIn } from "../harness/tempdir.ts";
 import { until } from "../harness/until.ts";
 import { buildAgent } from "./build-agent.ts";
+import { recover } from "./failover/interrex.ts";
+import { Load, startLoadedServers } from "./failover/load.ts";
 import { Writer } from "./failover/writer.ts";
 
 const WARM_UP_MS = { least: 1_200, most: 2_200 };
@@ -40,31 +42,33 @@ const FAULTS: Record<string, (cluster: RealCluster, primary: string) => Promise<
 
 /** How many milliseconds each of `PHASES` took. */
 async function measure(cluster: RealCluster, strike: (typeof FAULTS)[string]): Promise<number[]> {
-  const [primary] = cluster.servers;
-  if (!primary) throw new Error("no servers");
+  const status = await cluster.untilOnline();
+  const primary = cluster.servers.find(({ member }) => member === status.primary);
+  if (!primary) throw new Error("no primary");
+  const load = new Load();
   const [writer, probe] = [new Writer(cluster.servers, cluster.database), new Probe(cluster.servers, cluster.database)];
   try {
-    await cluster.untilOnline();
+    if (values.loaded) await load.start(primary.port);
     await writer.start(primary);
     await probe.start(primary.member);
     await pause(randomInt(WARM_UP_MS.least, WARM_UP_MS.most));
+    const { last: since } = await cluster.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
     const beganMs = await strike(cluster, primary.member);
     const first = await until("a write on the successor", { deadlineMs: 30_000, everyMs: 50 }, () => {
       const found = writer.acks.find(({ server }) => server !== primary.port);
       return found ? { found } : { missing: "none yet" };
     });
-    const last = writer.acks.findLast(({ server }) => server === primary.port);
-    const { events } = await cluster.client.events(DATASERVICE, 0);
+    const { events } = await cluster.client.events(DATASERVICE, since);
+    // In a switch new connections wait from the savepoint on, while some sessions still write.
     const moments = [
-      Math.max(beganMs, performance.timeOrigin + (last?.ackedAtMs ?? 0)),
+      events.findLast(({ kind }) => kind === "savepoint-created")?.wallMs ?? beganMs,
       events.findLast(({ kind }) => kind === "reign-ended")?.wallMs,
       events.findLast(({ kind, data }) => kind === "command-issued" && data["command"] === "promote")?.wallMs,
       performance.timeOrigin + first.ackedAtMs,
     ].map(Number);
     return PHASES.map((_, index) => Number(moments[index + 1]) - Number(moments[index]));
   } finally {
-    await Promise.all([writer.stop(), probe.stop()]);
-    await cluster.end();
+    await Promise.all([writer.stop(), probe.stop(), load.stop()]);
   }
 }
 
@@ -72,24 +76,30 @@ const { values } = parseArgs({
   options: {
     runs: { type: "string", default: "15" },
     engine: { type: "string", default: "postgres" },
+    loaded: { type: "boolean", default: false },
     sync: { type: "boolean", default: false },
   },
 });
 const database = [POSTGRES, MARIADB, MYSQL].find(({ engine }) => engine === values.engine);
 if (!database) throw new Error(`--engine ${values.engine}: use postgres, mariadb or mysql`);
+if (values.loaded && database !== POSTGRES) throw new Error(`--loaded with --engine ${values.engine}: use postgres`);
 const runs = Number(values.runs);
 if (!Number.isSafeInteger(runs) || runs < 1) throw new Error(`--runs ${values.runs}: use a whole number above 0`);
 process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
 buildAgent();
 const stage = await Stage.open(console.error, database);
 try {
+  const cluster = await stage.cluster({
+    create: { durability: values.sync ? "sync" : "async" },
+    ...(values.loaded && { startServers: startLoadedServers }),
+  });
   const found = Object.values(FAULTS).map((strike) => ({ strike, samples: [] as number[][] }));
   for (let run = 1; run <= runs; run += 1) {
     console.error(`run ${run} of ${runs}`);
-    for (const { strike, samples } of found)
-      samples.push(
-        await measure(await stage.cluster({ create: { durability: values.sync ? "sync" : "async" } }), strike),
-      );
+    for (const { strike, samples } of found) {
+      samples.push(await measure(cluster, strike));
+      await recover(cluster);
+    }
   }
   const rows = PHASES.map((phase, index) =>
     [phase].concat(found.map(({ samples }) => `${median(samples.map((each) => Number(each[index]))).toFixed(0)} ms`)),

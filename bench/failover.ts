@@ -1,11 +1,12 @@
 /**
  * Compares failover systems on this machine: how long an application cannot write after its primary's server was killed,
- * its host crashed or froze, and during a switchover. Every system gets new servers of the same PostgreSQL for each run,
- * and the same client, by turns. Those named after MariaDB and MySQL run only when `--only` names them, and keep their servers
- * for one run of each scenario. Prints a line of JSON for each run, and a table at the end.
+ * its host crashed or froze, and during a switchover. Every system gets the same PostgreSQL and the same client, by turns.
+ * The loaded ones (`failover/load.ts`), and those named after MariaDB and MySQL, run only when `--only` names them.
+ * Prints a line of JSON for each run, and a table at the end.
  *
  *     node bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE] [--chart FILE.svg]
  *
+ * `--per-turn N` makes N runs in each turn, on the same servers where the system can recover.
  * `--record` keeps each run in a file, and continues from what is in it.
  * Needs Debian's packages postgresql-15, patroni, etcd-server and postgresql-15-repmgr.
  */
@@ -31,6 +32,7 @@ import { type Bar, chartOf } from "./failover/chart.ts";
 import { startBare } from "./failover/bare.ts";
 import { startBareBinlog } from "./failover/bare-binlog.ts";
 import { startInterrex } from "./failover/interrex.ts";
+import { Load, LOADED_SETTINGS, startLoadedServers } from "./failover/load.ts";
 import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
 import { type Plan, processesOf, type Server, type System, untilReady } from "./failover/system.ts";
@@ -58,7 +60,11 @@ const ON_POSTGRES: Record<string, Start> = {
   bare: (_, plan) => startBare(plan),
 };
 const BINLOG_DATABASES = [MARIADB, MYSQL];
-const SYSTEMS: Record<string, Start> = { ...ON_POSTGRES };
+const SYSTEMS: Record<string, Start> = {
+  ...ON_POSTGRES,
+  "interrex-loaded": (stage) => startInterrex(stage, "async", { startServers: startLoadedServers }),
+  "patroni-fastest-loaded": (_, plan) => startPatroni(plan, "fastest", LOADED_SETTINGS),
+};
 for (const database of BINLOG_DATABASES) {
   SYSTEMS[database.engine] = (stage) => startInterrex(stage, "async");
   SYSTEMS[`${database.engine}-sync`] = (stage) => startInterrex(stage, "sync");
@@ -83,7 +89,7 @@ const POLL_EVERY_MS = 20;
 const FIND_AGAIN_MS = 1_000;
 
 const USAGE = `Usage: node bench/failover.ts [--runs N] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE]
-                              [--chart FILE.svg]
+                              [--chart FILE.svg] [--per-turn N]
 
 Systems:   ${Object.keys(SYSTEMS).join("; ")}
 Scenarios: ${SCENARIOS.join(", ")}
@@ -107,9 +113,9 @@ async function* visit(stage: Stage, name: string, wanted: readonly Scenario[]): 
   const { binDirectory } = databaseOf(name).prepare();
   const system = await SYSTEMS[name]!(stage, { directory, binDirectory, account: await demoAccount() });
   try {
-    for (const scenario of wanted) {
+    for (const [index, scenario] of wanted.entries()) {
       yield await measure(system, name, scenario);
-      if (!system.recover || scenario.startsWith("host-") || scenario === wanted.at(-1)) return;
+      if (!system.recover || scenario.startsWith("host-") || index === wanted.length - 1) return;
       await system.recover();
     }
   } finally {
@@ -122,9 +128,11 @@ async function measure(system: System, name: string, scenario: Scenario): Promis
   const database = databaseOf(name);
   const writer = new Writer(system.servers, database);
   const probe = new Probe(system.servers, database);
+  const load = new Load();
   const isBrief = database !== POSTGRES;
   try {
     const primary = await untilReady(system, database);
+    if (name.endsWith("-loaded")) await load.start(serverOf(system, primary).port);
     await writer.start(serverOf(system, primary));
     await probe.start(primary);
     await pause(randomInt(WARM_UP_MS.least, WARM_UP_MS.most) - (isBrief ? BRIEF_MS : 0));
@@ -155,7 +163,7 @@ async function measure(system: System, name: string, scenario: Scenario): Promis
       secondWriter: dualWrites(byServer(writer.acks)).length + probe.dualWrites().length,
     };
   } finally {
-    await Promise.all([writer.stop(), probe.stop()]);
+    await Promise.all([writer.stop(), probe.stop(), load.stop()]);
   }
 }
 
@@ -256,6 +264,7 @@ function titleOf(system: string): string {
     .replace("interrex", "Interrex")
     .replace("patroni", "Patroni")
     .replace("-no-firewall", ", no lease firewall")
+    .replace("-loaded", ", at work")
     .replace("-sync", ", synchronous")
     .replace("-fastest", ", fastest settings")
     .replace("-bare", " alone")
@@ -277,9 +286,17 @@ function chosen<T extends string>(asked: string | undefined, all: readonly T[]):
   process.exit(2);
 }
 
+function countOption(name: "runs" | "per-turn"): number {
+  const count = Number(values[name]);
+  if (!Number.isSafeInteger(count) || count < 1)
+    throw new Error(`--${name} ${values[name]}: use a whole number above 0`);
+  return count;
+}
+
 const { values } = parseArgs({
   options: {
     runs: { type: "string", default: "10" },
+    "per-turn": { type: "string", default: "1" },
     only: { type: "string" },
     scenario: { type: "string" },
     record: { type: "string" },
@@ -291,8 +308,7 @@ if (values.help) {
   process.stdout.write(USAGE);
   process.exit(0);
 }
-const runs = Number(values.runs);
-if (!Number.isSafeInteger(runs) || runs < 1) throw new Error(`--runs ${values.runs}: use a whole number above 0`);
+const [runs, perTurn] = [countOption("runs"), countOption("per-turn")];
 const systems = chosen(values.only ?? Object.keys(ON_POSTGRES).join(), Object.keys(SYSTEMS));
 const scenarios = chosen(values.scenario, SCENARIOS);
 // All run the version that Debian's packages of Patroni and repmgr are for.
@@ -306,15 +322,18 @@ const figures = values.record ? recorded(values.record) : [];
 const end = (): void => void endStages().then(() => process.exit(1));
 for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, end);
 
-/** The scenarios that a system has not been through so many times. */
+/** Each scenario as often as a system must still go through it, to have so many runs. */
 function dueOf(name: string, times: number): Scenario[] {
   const countOf = (scenario: Scenario): number =>
     figures.filter((each) => each.system === name && each.scenario === scenario).length;
-  return scenarios.filter((each) => (!name.endsWith("bare") || BARE_SCENARIOS.has(each)) && countOf(each) < times);
+  return scenarios
+    .filter((each) => !name.endsWith("bare") || BARE_SCENARIOS.has(each))
+    .flatMap((each) => Array.from({ length: times - countOf(each) }, () => each));
 }
 
 try {
-  for (let run = 1; run <= runs; run += 1) {
+  for (let done = 0; done < runs; done += perTurn) {
+    const run = Math.min(runs, done + perTurn);
     while (systems.some((name) => dueOf(name, run).length > 0)) {
       for (const name of systems.filter((each) => dueOf(each, run).length > 0)) {
         for await (const result of visit(stages.get(databaseOf(name))!, name, dueOf(name, run))) {

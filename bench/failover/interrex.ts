@@ -3,16 +3,21 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Durability } from "#shared/domain/datasource.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { DATASERVICE } from "../../harness/cluster.ts";
-import { POSTGRES } from "../../harness/database.ts";
+import { DATASERVICE, type RealCluster, type StartOptions } from "../../harness/cluster.ts";
 import type { Stage } from "../../harness/stage.ts";
 import { untilSwitched } from "../../harness/scenarios/switch.ts";
 import type { System } from "./system.ts";
 
+export async function recover(cluster: RealCluster): Promise<void> {
+  await cluster.rex(["recover"]);
+  await cluster.untilOnline();
+  await cluster.untilSettled();
+}
+
 export async function startInterrex(
   stage: Stage,
   durability: Durability,
-  hosts: { leaseFirewall?: "off" } = {},
+  hosts: Pick<StartOptions, "leaseFirewall" | "startServers"> = {},
 ): Promise<System> {
   const cluster = await stage.cluster({ create: { durability }, ...hosts });
   // A synchronous failover begins with a suspicion, and a coordinator has none before it has run for a lease. In real use it has.
@@ -24,13 +29,7 @@ export async function startInterrex(
       const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to });
       await untilSwitched(cluster, op);
     },
-    ...(cluster.database !== POSTGRES && {
-      recover: async () => {
-        await cluster.rex(["recover"]);
-        await cluster.untilOnline();
-        await cluster.untilSettled();
-      },
-    }),
+    recover: () => recover(cluster),
     end: async () => void (await cluster.end()),
   };
 }

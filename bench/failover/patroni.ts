@@ -1,6 +1,7 @@
 /** Patroni with one etcd, both from Debian's packages. */
 import { chownSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import { OwnedChild } from "../../harness/child.ts";
 import { fixedPorts } from "../../harness/ports.ts";
 import { MEMBERS } from "../../harness/pristine.ts";
@@ -14,7 +15,11 @@ export const PATRONI_TIMES = {
   fastest: { ttl: 20, loop_wait: 1, retry_timeout: 3, primary_start_timeout: 0 },
 } as const;
 
-export async function startPatroni(plan: Plan, times: keyof typeof PATRONI_TIMES): Promise<System> {
+export async function startPatroni(
+  plan: Plan,
+  times: keyof typeof PATRONI_TIMES,
+  settings: object = {},
+): Promise<System> {
   const { directory, account } = plan;
   const [client = 0, peer = 0, ...others] = await fixedPorts(2 + 2 * MEMBERS.length);
   const etcd = await startEtcd(directory, { client, peer });
@@ -29,6 +34,11 @@ export async function startPatroni(plan: Plan, times: keyof typeof PATRONI_TIMES
         directory: join(directory, from),
         account,
       }),
+    // Patroni does it by itself, and publishes the members' states in its next loop.
+    recover: async () => {
+      await untilReady(system);
+      await pause(PATRONI_TIMES[times].loop_wait * 1_000);
+    },
     end: async () => {
       for (const daemon of daemons) daemon.kill();
       await etcd.end(END_MS);
@@ -39,7 +49,13 @@ export async function startPatroni(plan: Plan, times: keyof typeof PATRONI_TIMES
     mkdirSync(home, { mode: 0o700 });
     if (account) chownSync(home, account.uid, account.gid);
     const restPort = others[MEMBERS.length + index] ?? 0;
-    const config = configOfServer(plan, server, { home, restPort, etcdPort: client, times: PATRONI_TIMES[times] });
+    const config = configOfServer(plan, server, {
+      home,
+      restPort,
+      etcdPort: client,
+      times: PATRONI_TIMES[times],
+      settings,
+    });
     writeFileSync(configOf(server.member), JSON.stringify(config), { mode: 0o644 });
     daemons.push(
       await OwnedChild.start({
@@ -73,7 +89,7 @@ function startEtcd(directory: string, { client, peer }: { client: number; peer: 
 function configOfServer(
   { binDirectory }: Plan,
   { member, port }: Server,
-  at: { home: string; restPort: number; etcdPort: number; times: object },
+  at: { home: string; restPort: number; etcdPort: number; times: object; settings: object },
 ): object {
   const trusted = ["local all all trust", "host all all 127.0.0.1/32 trust", "host replication all 127.0.0.1/32 trust"];
   const rest = `127.0.0.1:${at.restPort}`;
@@ -86,7 +102,10 @@ function configOfServer(
     bootstrap: {
       dcs: {
         ...at.times,
-        postgresql: { use_pg_rewind: true, parameters: { shared_buffers: "16MB", wal_keep_size: "256MB" } },
+        postgresql: {
+          use_pg_rewind: true,
+          parameters: { shared_buffers: "16MB", wal_keep_size: "256MB", ...at.settings },
+        },
       },
       initdb: [{ encoding: "UTF8" }, { locale: "C" }, "data-checksums", "no-sync"],
     },

@@ -24,7 +24,7 @@ export interface System {
   homes: (member: string) => string[];
   /** Moves the primary to another member; resolves when the system says that this is done. */
   switchOver: (from: string, to: string) => Promise<void>;
-  /** Brings a member back after a kill. A system that has this goes through all scenarios on the same servers. */
+  /** Brings a member back after a kill. A system that has this keeps its servers until a host is lost. */
   recover?: () => Promise<void>;
   end: () => Promise<void>;
 }
