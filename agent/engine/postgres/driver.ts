@@ -51,6 +51,7 @@ import { adopt, follow, freeze, leaveSlot, settleAgain } from "./replication/fol
 import { promote } from "./replication/promote.ts";
 import { possibleWriters } from "./server/stopping.ts";
 import { StreamCheck } from "./replication/stream-check.ts";
+import { ShutdownCheckpoint } from "./server/shutdown-checkpoint.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { applySyncSet } from "./replication/sync.ts";
 import { followWithoutSql, freezeWithoutSql, syncWithoutSql } from "./replication/without-sql.ts";
@@ -297,7 +298,9 @@ class PostgresDriver implements Driver {
   async fence(limits: FenceLimits): Promise<EngineOutcome> {
     const { successorPid } = this.#sessionBlock;
     this.#abandon();
-    const outcome = await fenceServer(this.#options.dataDirectory, limits, successorPid);
+    const checkpoint = successorPid === null ? null : new ShutdownCheckpoint(this.#options.dataDirectory);
+    if (checkpoint) this.#probe.shutdownCheckpoint = checkpoint;
+    const outcome = await fenceServer(this.#options.dataDirectory, limits, successorPid, checkpoint);
     if (!outcome.ok) return outcome;
     // If no process was seen and the socket still answers, the server runs in a namespace that the agent cannot see.
     const socket = socketPathOf(this.#options);

@@ -42,6 +42,14 @@ export function readControlFile(dataDirectory: string): ControlFile | null {
   }
 }
 
+const SHUTTING_DOWN = 3;
+
+/** Whether a primary has begun its shutdown checkpoint, and not completed it. Throws if the file cannot be read. */
+export function isInShutdownCheckpoint(dataDirectory: string): boolean {
+  const bytes = readFileSync(join(dataDirectory, "global", "pg_control"));
+  return parseControlFile(bytes) !== null && bytes.readInt32LE(16) === SHUTTING_DOWN;
+}
+
 /** The newest checkpoint or restartpoint: where it is located, when it began, and which transaction came next. */
 export interface Checkpoint {
   lsn: string;

@@ -1,7 +1,7 @@
 /** Observes the server over a persistent connection, one query at a time. */
 import { join } from "node:path";
 import type { Endpoint, ServerHealth, ServerReport, ProblemReport } from "#shared/domain/messages.ts";
-import { lsnBytes, type Position } from "#shared/domain/position.ts";
+import { lsnBytes, lsnOf, type Position } from "#shared/domain/position.ts";
 import { type Observation, problemReport } from "../../engine.ts";
 import { configuredConninfo } from "../files/configuration.ts";
 import type { AcceptWatch } from "../../watches.ts";
@@ -15,7 +15,7 @@ import {
   type Row,
 } from "../connection/connection.ts";
 import { endpointOfConninfo } from "../connection/conninfo.ts";
-import { readControlFile, type ControlFile } from "../files/control-file.ts";
+import { isInShutdownCheckpoint, readControlFile, type ControlFile } from "../files/control-file.ts";
 import { DeadLog } from "../wal/dead-log.ts";
 import { OutOfTime, within } from "../../../os/deadline.ts";
 import {
@@ -38,6 +38,7 @@ import { isArchiveShut, RestoreWatch } from "../archive/restore-command.ts";
 import { diskTroubles } from "../../../os/disks.ts";
 import { ServerCertificate } from "./server-certificate.ts";
 import { endAwaitingSnapshot } from "../server/awaits-snapshot.ts";
+import type { ShutdownCheckpoint } from "../server/shutdown-checkpoint.ts";
 import { isWithoutCluster } from "../server/version.ts";
 import { fullTrouble, pauseTrouble, refusalTrouble, stoppingTrouble, standbyNamesTrouble } from "./troubles.ts";
 import { ReplacedProgram } from "../../replaced-program.ts";
@@ -49,6 +50,8 @@ type Answer = { kind: "answered"; observation: Observation } | { kind: "failed";
 
 export class Probe {
   readonly strangers = new Strangers();
+  /** That of the last switch, until the server answers as a standby. */
+  shutdownCheckpoint: ShutdownCheckpoint | null = null;
   readonly #dataDirectory: string;
   readonly #stateDirectory: string | undefined;
   readonly #timeoutMs: number;
@@ -268,6 +271,7 @@ export class Probe {
     const seen = factsOf(row, identified);
     this.#streamedTimeline = seen.stream?.timeline ?? this.#streamedTimeline;
     const facts = { ...seen, controlTimeline: Math.max(seen.controlTimeline, this.#streamedTimeline) };
+    if (facts.inRecovery) this.shutdownCheckpoint = null;
     this.#hbaFile = textOrNull(row["hba_file"]);
     this.#slot = textOrNull(row["slot"]) ?? "";
     this.#isReplayDelayed = facts.startupWaitsFor === "RecoveryApplyDelay";
@@ -399,7 +403,10 @@ export class Probe {
     const tail = this.#deadLog.end(this.#last?.position ?? null);
     if (!tail) return {};
     const history = new TimelineHistories(this.#dataDirectory).before(tail.timeline);
-    return { systemId, position: { engine: "postgres", systemId, ...tail, history }, isWhole: true, tail };
+    const isOrderly = this.shutdownCheckpoint?.isNeedless === true && isInShutdownCheckpoint(this.#dataDirectory);
+    // A successor must be beyond this, which is inside the last record.
+    const shutdownLsn = isOrderly ? lsnOf(lsnBytes(tail.lsn) - 1n) : null;
+    return { systemId, position: { engine: "postgres", systemId, ...tail, history }, isWhole: true, tail, shutdownLsn };
   }
 
   /** The log of a primary that was shut down cleanly ends with its shutdown checkpoint. */

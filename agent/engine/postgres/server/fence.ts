@@ -8,6 +8,7 @@ import { goAhead } from "../../../os/priority.ts";
 import { isArchiving, possibleWriters, servesNoReplica, isSender } from "./stopping.ts";
 import { CannotSeeProcesses, isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
+import type { ShutdownCheckpoint } from "./shutdown-checkpoint.ts";
 
 const POLL_EVERY_MS = 3;
 const LOOK_AT_ALL_EVERY_MS = 60;
@@ -33,6 +34,7 @@ export async function fenceServer(
   dataDirectory: string,
   limits: FenceLimits,
   successor: number | null = null,
+  checkpoint: ShutdownCheckpoint | null = null,
 ): Promise<EngineOutcome> {
   const deadline = new Deadline(limits.deadlineMs);
   // Before the first scan, because clients are waiting for the end.
@@ -44,7 +46,7 @@ export async function fenceServer(
   do {
     try {
       // A clean shutdown ends with the postmaster. Until then, scans of all processes would only take time from it.
-      if (signalled === "fast") await untilPostmasterEnds(dataDirectory, LOOK_AT_ALL_EVERY_MS);
+      if (signalled === "fast") await untilPostmasterEnds(dataDirectory, checkpoint);
       pids = possibleWriters(dataDirectory);
     } catch (error) {
       if (error instanceof CannotSeeProcesses) return stopUnseen(dataDirectory, error);
@@ -60,6 +62,7 @@ export async function fenceServer(
         streams ??= new LastStreams(successor);
         if (!streams.goOn(pids)) fastMs = 0;
       }
+      if (checkpoint?.isNeedless) fastMs = 0;
       const stage = stageAt(elapsedMs, { ...limits, fastMs });
       signalled = press(dataDirectory, { pids, stage, signalled });
       await pause(POLL_EVERY_MS);
@@ -88,11 +91,11 @@ function hurryOthers(dataDirectory: string): void {
   }
 }
 
-async function untilPostmasterEnds(dataDirectory: string, patienceMs: number): Promise<void> {
+async function untilPostmasterEnds(dataDirectory: string, checkpoint: ShutdownCheckpoint | null): Promise<void> {
   const pid = postmasterSeen(dataDirectory)?.pid ?? null;
   if (pid === null) return;
-  const deadline = new Deadline(patienceMs);
-  while (isAlive(pid) && !deadline.isOver) await pause(POLL_EVERY_MS);
+  const deadline = new Deadline(LOOK_AT_ALL_EVERY_MS);
+  while (isAlive(pid) && !deadline.isOver && !checkpoint?.probe()) await pause(POLL_EVERY_MS);
 }
 
 /** Whether the shutdown checkpoint is written. After it the server only sends the rest of its log. */

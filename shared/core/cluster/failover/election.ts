@@ -191,8 +191,8 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
       ctx.live = { ...ctx.live, handedOver: { from: phase.epoch, to: ctx.durable.epoch } };
     return;
   }
-  // A target whose stream has ended too early fetches the rest. PostgreSQL's own shutdown sends all of it.
-  const mayFetch = verdict === "waiting" && isFinal && ctx.live.hosts[plan.target]?.poll.server?.engine !== "postgres";
+  // A target whose stream has ended too early fetches the rest.
+  const mayFetch = verdict === "waiting" && isFinal;
   if (mayFetch && beginSalvage(ctx, phase, [plan.target])) return;
   const waited = ctx.live.at - ctx.live.phaseAt;
   const isLost = !isHeard(ctx, plan.primary);

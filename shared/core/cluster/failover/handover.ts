@@ -32,7 +32,7 @@ export function judgeHandover(
   return isComplete ? "complete" : "waiting";
 }
 
-/** PostgreSQL's control file says at once how the server has ended. Of the others only the end of the log does. */
-function isStillRead({ engine, report, isWhole }: MemberServerReport): boolean {
-  return engine !== "postgres" && report.state === "stopped" && !isWhole;
+/** Without a shutdown checkpoint, the agent must first read the log to its end. */
+function isStillRead({ report, isWhole }: MemberServerReport): boolean {
+  return report.state === "stopped" && !isWhole;
 }
