@@ -15,7 +15,14 @@ test.each([
   expect(livingPrimary(cluster.state)).toBe("db2");
   const fork = cluster.state.durable.reigns.at(-1)?.fork ?? null;
   const position = fork && { ...fork, lsn: further(fork.lsn, 8_192) };
-  say(cluster, "db3", { server: { position, health: { ...serverOf(cluster, "db3").health, partialBytes } } });
+  say(cluster, "db3", {
+    server: {
+      position,
+      receiver: { state: "ended", upstream: "db1" },
+      health: { ...serverOf(cluster, "db3").health, partialBytes },
+    },
+  });
   live(cluster, 1_000);
   expect(hasDiverged(cluster.state, "db3")).toBe(isDiverged);
+  expect(cluster.state.durable.members["db3"]?.state).toBe(isDiverged ? "failed" : "online");
 });
