@@ -1,5 +1,6 @@
 import type { SettingsChange } from "#shared/protocol/api.ts";
 import { SETTING_KEYS, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
+import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
 import { parseBoolean, type Value } from "#shared/domain/values.ts";
 import { Failure, failure, usageFailure } from "../failure.ts";
 import type { CommandRequest } from "../client.ts";
@@ -16,14 +17,14 @@ const DURABILITIES = ["async", "sync"] as const;
 const LOSSES = ["block", "degrade"] as const;
 const TYPED_NAMES = SETTING_KEYS.map(typedName);
 /** What can be set and is no setting of the dataservice. */
-const OTHERS: ReadonlySet<string> = new Set(["policy", "durability", "force"]);
+const OTHERS: ReadonlySet<string> = new Set(["policy", "durability", "timing", "force"]);
 
-/** Sets the dataservice's policy, durability or a setting, or this session's force. */
+/** Sets the dataservice's policy, durability, timing or a setting, or this session's force. */
 export const SET: CommandSpec = {
   ...ORDINARY,
   name: "set",
-  operands: `{policy {${POLICIES.join("|")}} | durability {async | sync [K] [${LOSSES.join("|")}]} | NAME VALUE ... | force {true|false}}`,
-  summary: "set the dataservice's policy, durability or a setting, or this session's force",
+  operands: `{policy {${POLICIES.join("|")}} | durability {async | sync [K] [${LOSSES.join("|")}]} | timing {${TIMING_NAMES.join("|")}} | NAME VALUE ... | force {true|false}}`,
+  summary: "set the dataservice's policy, durability, timing or a setting, or this session's force",
   details: [
     "automatic    failures are detected, fenced and repaired",
     "manual       failures are detected and fenced; `failover` and `recover` are yours",
@@ -31,6 +32,7 @@ export const SET: CommandSpec = {
     "sync K       K replicas (1) acknowledge every commit; with fewer left commits wait (block) or continue (degrade)",
     "async        no commit waits for a replica: a failover can lose the newest ones",
     "Durability is changed step by step while clients continue; it is promised when the transcript says so, not before.",
+    "timing       how soon a lost host is replaced: fast (a lease of 1.8 s, for a near coordinator), default (5 s), distant (10 s)",
     "NAME VALUE   a setting: `settings` shows which there are, and what each is for. Several are changed together",
     "Values can have units (5s, 2min, 10MB); yes and on mean true; NAME=VALUE works too.",
     "Force overrides guards, as long as this session lasts: `help failover` and `help datasource` tell which.",
@@ -38,10 +40,11 @@ export const SET: CommandSpec = {
   ],
   example: "set policy maintenance",
   next: ([what, value, ...rest]) => {
-    if (what === undefined) return ["policy", "durability", "force", ...TYPED_NAMES];
+    if (what === undefined) return ["policy", "durability", "timing", "force", ...TYPED_NAMES];
     if (what === "durability" && value === "sync" && !rest.some((word) => isOneOf(LOSSES, word))) return LOSSES;
     if (value !== undefined) return [];
     if (what === "policy" || what === "durability") return what === "policy" ? POLICIES : DURABILITIES;
+    if (what === "timing") return TIMING_NAMES;
     const key = keyOf(what);
     return what === "force" || (key && SETTINGS[key].type === "boolean")
       ? TRUTHS
@@ -73,6 +76,7 @@ function parseSetting({ operands }: Call): Setting {
   const word = words.length === 1 ? words[0] : undefined;
   const policy = POLICIES.find((each) => each === word);
   if (what === "policy" && policy) return { what, value: policy };
+  if (what === "timing" && isOneOf(TIMING_NAMES, word)) return { what: "settings", value: TIMINGS[word] };
   const isForced = what === "force" ? parseBoolean(word ?? "") : null;
   if (isForced !== null) return { what: "force", value: isForced };
   const durability = what === "durability" ? parseDurability(words) : null;

@@ -1,5 +1,6 @@
 /** The settings in force, each with its meaning. */
 import { findConflicts, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
+import { timingOf } from "#shared/domain/timing.ts";
 import type { SettingsInForce } from "#shared/protocol/api.ts";
 import { plain } from "./text.ts";
 
@@ -15,7 +16,8 @@ export function renderSettings(settings: SettingsInForce): string {
   const lines = rows.map(({ name, value, meaning }) =>
     `  ${name.padEnd(names)}  ${value.padStart(values)}  ${meaning}`.trimEnd(),
   );
-  return ["`set NAME VALUE` changes these:", ...lines, ""].join("\n");
+  const timing = `The timing is ${timingOf(settings) ?? "your own"}: \`set timing\` chooses a tested one.`;
+  return ["`set NAME VALUE` changes these:", ...lines, timing, ""].join("\n");
 }
 
 /** The settings that contradict others, each with its remedy: a dataservice can be created with them. */

@@ -3,6 +3,7 @@
  * completion, and docs/reference/settings.md. Durations are in milliseconds, sizes in bytes.
  */
 import { amountOf, type EngineName, type LogAmount, unitOf } from "./position.ts";
+import { MIN_LEASE_MS } from "./short-lease.ts";
 import type { ValueOf, ValueType } from "./values.ts";
 
 export type SettingRow = { [T in ValueType]: { type: T; default: ValueOf<T> } }[ValueType] & {
@@ -100,6 +101,12 @@ const ROWS = {
     default: 10_000,
     min: 1_000,
     meaning: "the timeout of a promotion, once what was received is applied",
+  },
+  transactionWaitMs: {
+    type: "duration",
+    default: 30_000,
+    meaning:
+      "in a switch: how long transactions older than a second are waited for, while clients write; 0: they have only drain_ms",
   },
   drainMs: { type: "duration", default: 5_000, meaning: "in a switch: how long open transactions may continue" },
   catchUpMs: {
@@ -226,7 +233,7 @@ export function findConflicts(settings: Settings): SettingProblem[] {
   const { pollMs, pollTimeoutMs, collectMs } = settings;
   const twoPollsMs = 2 * (pollMs + pollTimeoutMs);
   const least: [Extract<keyof Settings, `${string}Ms`>, number, string][] = [
-    ["ttlMs", 3_000, "lease firewalls count whole seconds, and would close the port of a healthy primary"],
+    ["ttlMs", MIN_LEASE_MS, "lease firewalls count whole seconds, and would close the port of a healthy primary"],
     ["silentMs", twoPollsMs, "two polls and their timeouts must fit, or members fail between two polls"],
     [
       "suspicionMs",

@@ -3,9 +3,10 @@ import { describe, expect, test } from "vitest";
 import { step } from "#shared/core/cluster/step.ts";
 import type { SettingsChange } from "#shared/core/cluster/settings.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
-import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
+import { checkSettings, DEFAULT_SETTINGS, expiryWaitMs, findConflicts } from "#shared/domain/settings.ts";
+import { TIMING_NAMES, timingOf, TIMINGS } from "#shared/domain/timing.ts";
 import { ask, nextPoll, pass, poll, runningCluster, type Cluster } from "./builders.ts";
-import { live, liveUntil, restartCoordinator } from "./living.ts";
+import { live, liveUntil, restartCoordinator, say } from "./living.ts";
 
 const SLOW = { ttlMs: 20_000, marginMs: 1_500, pollMs: 6_000, suspicionMs: 7_000, silentMs: 14_000 };
 const USUAL = { ttlMs: 5_000, marginMs: 500, pollMs: 1_000, suspicionMs: 2_000, silentMs: 10_000 };
@@ -108,4 +109,47 @@ test("while an operation is under way only what does not time it can be changed"
   expect(set(cluster, { drainMs: 1_000 })).toMatchObject({ refusal: { code: "operation-under-way" } });
   expect(set(cluster, { budget: 5, drainMs: DEFAULT_SETTINGS.drainMs })).toEqual({ kind: "none" });
   expect(cluster.state.durable.settings).toMatchObject({ budget: 5, drainMs: 5_000 });
+});
+
+function fast(protocol: number): Cluster {
+  const cluster = healthy();
+  say(cluster, "db1", { protocol, hasLeaseDoor: true });
+  set(cluster, TIMINGS.fast);
+  live(cluster, 20_000);
+  return cluster;
+}
+
+// Spec: SETTING-5
+describe("timings", () => {
+  test.each(TIMING_NAMES)("%s contradicts no setting, and is recognised", (name) => {
+    const settings = { ...DEFAULT_SETTINGS, ...TIMINGS[name] };
+    expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
+    expect([timingOf(settings), timingOf({ ...settings, marginMs: 777 })]).toEqual([name, null]);
+  });
+
+  test("a short lease is extended with every poll at rest, whatever interval is set", () => {
+    const cluster = fast(3);
+    set(cluster, { pollMs: 350 });
+    for (let count = 0; count < 3; count += 1) {
+      pass(cluster, 200);
+      expect(replyTo(cluster, "db1")).toMatchObject({ lease: { ttlMs: 1_800, hasLeaseDoor: true }, nextPollMs: 200 });
+      expect(waitMs(cluster)).toBe(2_050);
+    }
+  });
+
+  test("an older agent gets the lease that its firewall needs, and that one is waited for", () => {
+    const cluster = fast(2);
+    pass(cluster, 1_000);
+    expect(replyTo(cluster, "db1").lease).toMatchObject({ ttlMs: 3_000 });
+    expect(waitMs(cluster)).toBe(3_250);
+  });
+
+  test("a switch has the usual lease for its stop, and its target a short one", () => {
+    const cluster = fast(3);
+    ask(cluster, { kind: "switch", to: "db2" });
+    liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "stopping");
+    expect(waitMs(cluster)).toBeGreaterThan(4_500);
+    liveUntil(cluster, () => cluster.state.durable.plan === null);
+    expect(cluster.state.lease).toMatchObject({ member: "db2", ttlMs: 1_800 });
+  });
 });

@@ -15,12 +15,10 @@
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ServerReport } from "../../domain/messages.ts";
+import { MIN_LEASE_MS } from "../../domain/short-lease.ts";
 import { covers, remainingMs } from "./lease.ts";
 import type { FirewallRule, HeldLease, FirewallState, MemberEvent, MemberState } from "./state.ts";
 import { fence, type StepContext } from "./context.ts";
-
-/** The kernel counts the firewall's end in whole seconds, rounded down. Of a shorter lease little would be left. */
-export const MIN_LEASE_MS = 3_000;
 
 /** Whether this member may open its server under `lease`. One that counts on a firewall needs one. Spec: KERNEL-1 */
 export function mayOpenWith({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {

@@ -13,6 +13,7 @@ import { largestElapsedMs, smallestElapsedMs, type Clocks } from "../../domain/c
 import type { PromiseRequest, Route } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
+import { leftWhenDueMs } from "../../domain/short-lease.ts";
 import { covers, remainingMs } from "./lease.ts";
 import type { GivenPromise, HeldLease, MemberEvent, MemberState, PromiseRefusal } from "./state.ts";
 import { setDurable, type StepContext } from "./context.ts";
@@ -45,9 +46,9 @@ export function untilAskingMs(state: MemberState, clocks: Clocks): number | null
   // In MAINTENANCE no time ends the right to write.
   if (policy === "maintenance" || promiseBindsMs === 0 || !durable.electorate.members.includes(durable.host))
     return null;
-  const untilThirdUsed = remainingMs(lease, live.bootId, clocks) - (lease.ttlMs * 2) / 3;
+  const untilDue = remainingMs(lease, live.bootId, clocks) - leftWhenDueMs(lease.ttlMs);
   const untilAgain = live.asked ? lease.ttlMs * MISSED_SHARE - largestElapsedMs(live.asked, clocks) : 0;
-  return Math.max(0, untilAloneMs(state, clocks), untilThirdUsed, untilAgain);
+  return Math.max(0, untilAloneMs(state, clocks), untilDue, untilAgain);
 }
 
 /** Asks the other members for promises when it is time. An electorate of one needs none, and the primary writes on. */

@@ -366,7 +366,7 @@ describe("a member's lease firewall", () => {
     // Spec: KERNEL-5
     ["a lease that counts on none is refused where one is required", { isRequired: true }, { hasLeaseDoor: false }],
     // Spec: KERNEL-1
-    ["a lease shorter than three seconds leaves no firewall", {}, { ttlMs: 2_999 }],
+    ["a lease shorter than 1.8 s leaves no firewall", {}, { ttlMs: 1_799 }],
   ])("%s", (_, firewall, lease) => {
     const member = closedMember(firewall);
     const { events } = promoted(member, firewallLease(SEEN.epoch + 1, lease));

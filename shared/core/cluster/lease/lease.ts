@@ -10,13 +10,29 @@
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { Epoch } from "../../../domain/reign.ts";
-import { expiryWaitMs } from "../../../domain/settings.ts";
+import { DEFAULT_SETTINGS, expiryWaitMs } from "../../../domain/settings.ts";
+import { isShortLease, leftWhenDueMs, MIN_LONG_LEASE_MS } from "../../../domain/short-lease.ts";
 import { isSameStart } from "../identity/duplicate-agents.ts";
 import type { LeaseRecord, LiveHost, LiveState, Witness } from "../state.ts";
 import type { StepContext } from "../context.ts";
 
 /** How many nonces are remembered per host: after a lost reply an agent returns an older one, and can be a witness. */
 const NONCES_KEPT = 8;
+
+/** The first protocol version whose agents keep their firewall under a short lease. */
+const KNOWS_SHORT_LEASES = 3;
+
+/**
+ * How long the next lease for the sender of `poll` runs. A short one would not last for the orderly stop of a switch, and
+ * an older agent would not open behind its firewall with it.
+ * Spec: SETTING-5
+ */
+export function grantedMs({ durable: { settings, plan } }: StepContext, poll: Poll): number {
+  if (!isShortLease(settings.ttlMs)) return settings.ttlMs;
+  const isStopNear = plan?.kind === "switch" && plan.primary === poll.host && plan.step.kind !== "preparing";
+  if (isStopNear) return DEFAULT_SETTINGS.ttlMs;
+  return poll.hasLeaseDoor && poll.protocol < KNOWS_SHORT_LEASES ? MIN_LONG_LEASE_MS : settings.ttlMs;
+}
 
 /** The whole wait for the end of the current lease; null when there is none. */
 export function waitMs(ctx: Pick<StepContext, "durable" | "lease">): number | null {
@@ -89,7 +105,7 @@ function issuedFor(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][n
  */
 export function longestRight(ctx: StepContext, poll: Poll): Pick<LeaseRecord, "ttlMs" | "marginMs"> {
   const { durable, lease, live } = ctx;
-  const { ttlMs, marginMs } = durable.settings;
+  const [ttlMs, { marginMs }] = [grantedMs(ctx, poll), durable.settings];
   if (lease?.epoch !== durable.epoch) return { ttlMs, marginMs };
   const newest = issuedFor(live.hosts[poll.host], poll);
   const leftMs = live.leaseAt + lease.ttlMs - live.at;
@@ -106,16 +122,16 @@ export function restartExpiryWait(ctx: StepContext, lease: LeaseRecord): void {
 }
 
 /**
- * Whether to extend the holder's lease: a third is used, by the coordinator's count or by the holder's. The holder's
- * count shows whether the reply with the last extension was lost.
+ * Whether to extend the holder's lease: a third is used, or less of a short one, by the coordinator's count or by the holder's.
+ * The holder's count shows whether the reply with the last extension was lost.
  * Spec: LEASE-7
  */
 export function isThirdUsed(ctx: StepContext, poll: Poll): boolean {
   if (!ctx.lease) return false;
   // If leases are longer by now, this one must be replaced at once: agents may poll less often.
-  const ttl = Math.max(ctx.lease.ttlMs, ctx.durable.settings.ttlMs);
+  const ttl = Math.max(ctx.lease.ttlMs, grantedMs(ctx, poll));
   const left = Math.min(ctx.live.leaseAt + ttl - ctx.live.at, poll.leaseRemainingMs ?? 0);
-  return left <= (ttl * 2) / 3;
+  return left <= leftWhenDueMs(ttl);
 }
 
 /** The witness record of a host after a poll that returned `poll.nonce`. Spec: LEASE-4 */

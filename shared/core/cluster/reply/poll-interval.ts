@@ -7,6 +7,7 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
+import { isShortLease, SHORT_LEASE_POLL_MS } from "../../../domain/short-lease.ts";
 import { nextDeadlineAt } from "./deadlines.ts";
 import { isDeciding } from "../identity/installation.ts";
 import { expiryAt } from "../lease/lease.ts";
@@ -55,6 +56,7 @@ function sharedPace(hosts: Record<HostName, unknown>, mostPolls: number): number
  */
 function restingPollMs({ durable: { settings }, lease }: ClusterState): number {
   const { pollMs, pollTimeoutMs, ttlMs } = settings;
+  if (isShortLease(Math.min(ttlMs, lease?.ttlMs ?? ttlMs))) return Math.min(pollMs, SHORT_LEASE_POLL_MS);
   if (lease === null || lease.ttlMs >= ttlMs) return pollMs;
   return Math.min(pollMs, Math.floor((lease.ttlMs * 2) / 3) - 2 * pollTimeoutMs - 1);
 }

@@ -12,7 +12,7 @@ import type { HostName, MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { nudgeTargets, writersRouteOf } from "./nudges.ts";
 import { commandsFor, isPromotion } from "./commands.ts";
-import { grant, hasNoExpiry, isThirdUsed, issueNonce, longestRight } from "../lease/lease.ts";
+import { grant, grantedMs, hasNoExpiry, isThirdUsed, issueNonce, longestRight } from "../lease/lease.ts";
 import { paceOf } from "./poll-interval.ts";
 import { isDraining, KNOWS_ORDERS, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";
 import { isDeciding, KNOWS_INSTALLATIONS } from "../identity/installation.ts";
@@ -114,7 +114,7 @@ function grantLease(ctx: StepContext, poll: Poll, promotes: boolean): Lease | nu
   const opening =
     !phase.opened && poll.attempted === phase.epoch && poll.leaseRemainingMs !== null && isThirdUsed(ctx, poll);
   if (!promotes && !extends_ && !opening) return null;
-  const { ttlMs } = ctx.durable.settings;
+  const ttlMs = grantedMs(ctx, poll);
   const position = phase.opened ? poll.server.position : (ctx.lease?.position ?? null);
   const fenceMs = Math.max(poll.fenceMs, ctx.durable.settings.fenceMs);
   const { hasLeaseDoor, place } = poll;
