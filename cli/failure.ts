@@ -129,7 +129,9 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "catch-up-timed-out": "switch again when less is written",
   "target-lost": "see `rex ls` for the target, or name another",
   "primary-lost": "see `rex ls`: its failure is handled as the policy says",
-  "prepare-failed": "`events` and the log of its agent say why no checkpoint was written in time",
+  "prepare-failed": "`events` and the log of its agent say why the primary was not ready to stop in time",
+  "open-transactions":
+    "switch again when they have ended, or let it wait longer (`rex set transaction_wait 10min`); without --no-kill they are terminated",
   "hold-timed-out": "see `rex ls` for connectors that do not answer",
   "drain-failed": "end the sessions that are still open in a transaction, and switch again",
   "flush-timed-out": "the target applies too slowly: switch again when less is written",

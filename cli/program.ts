@@ -92,7 +92,12 @@ function keywordsOf(spec: CommandSpec): (word: string) => string {
 }
 
 function addOptions(command: Command, options: readonly OptionSpec[]): void {
-  for (const { flags, summary } of options) command.option(flags, summary);
+  for (const { flags, summary } of options) {
+    const option = command.createOption(flags, summary);
+    // `--no-kill` is a flag like any other, and not the negation of `--kill`.
+    option.negate = false;
+    command.addOption(option);
+  }
 }
 
 /** An option's name as commander gives it: `after` for `--after <n>`, `tokenFile` for `--token-file <file>`. */

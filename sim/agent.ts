@@ -68,6 +68,7 @@ export class Agent {
       taskFailureP: scenario.taskFailureP,
       reservesTimelines: scenario.reservesTimelines,
       answersUpstream: scenario.answersUpstream,
+      hasLongTransactions: scenario.hasLongTransactions === true,
       deadServerOf: (task) => this.#deadServerOf(task),
     });
   }

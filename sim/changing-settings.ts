@@ -46,6 +46,29 @@ export const CHANGING_SETTINGS = {
     syncPolicy: { k: 1, onLoss: "block" },
     faults: ["operator-settings", "operator-settings", "agent-partition", "server-crash", "operator-recover"],
   },
+  // A switch has a longer lease than `fast` gives, and is often undone.
+  "timings-among-switches": {
+    ...CHANGING,
+    faults: [
+      "operator-timing",
+      "operator-timing",
+      "operator-timing",
+      "operator-switch",
+      "operator-cancel",
+      "last-word",
+      "operator-recover",
+    ],
+    faultEveryMs: 1_200,
+    taskFailureP: 0.1,
+    answersUpstream: false,
+  },
+  "timings-of-a-healthy-dataservice": {
+    ...CHANGING,
+    faults: ["operator-timing"],
+    weather: FAIR_WEATHER,
+    chaosFromMs: 8_000,
+    reignStays: { fromMs: 8_000, rule: "healthy" },
+  },
   // Nothing fails. So no reign may end, whatever the operator sets.
   "settings-of-a-healthy-dataservice": {
     ...CHANGING,

@@ -6,6 +6,7 @@ import { blockResultValue } from "#shared/domain/session-block.ts";
 import type { Task } from "#shared/core/member/state.ts";
 import type { During } from "#shared/core/shell/ports.ts";
 import { copyProgressValue } from "#shared/domain/copy-progress.ts";
+import { reportOf, type Transactions } from "#shared/domain/transactions.ts";
 import type { Random } from "./random.ts";
 import type { Server } from "./server.ts";
 import type { Appointment, World } from "./world.ts";
@@ -27,7 +28,9 @@ const COPIES: ReadonlySet<Task["kind"]> = new Set(["rebuild", "provision", "fetc
 /** Tasks that work while the server's disk hangs. */
 const NEEDS_NO_DISK: ReadonlySet<Task["kind"]> = new Set(["fence", "settle", "start", "ask-upstream"]);
 
-export type Outcome = { ok: true; value?: string } | { ok: false; code: string; detail: string };
+export type Outcome =
+  | { ok: true; value?: string; transactions?: Transactions }
+  | { ok: false; code: string; detail: string };
 
 const LATE: Outcome = { ok: false, code: "timeout", detail: "" };
 
@@ -44,6 +47,7 @@ export interface EnginePorts {
   reservesTimelines: boolean;
   /** Whether servers say truly whether they are writable. */
   answersUpstream: boolean;
+  hasLongTransactions: boolean;
   /** The dead server of a peer, if its agent would now give away its log. */
   deadServerOf: (task: FetchTailTask) => Server | null;
 }
@@ -215,6 +219,7 @@ export class Engine {
       case "settle":
         return { takesMs: random.between(5, 200), outcome: () => this.#settled() };
       case "prepare":
+        if (this.#ports.hasLongTransactions && world.chaos && !fails) return this.#prepareBesideTransactions(task);
         return fixed(random.between(5, world.chaos ? 3_000 : 100));
       case "shut":
         return this.#shut(running, fails, task);
@@ -272,6 +277,17 @@ export class Engine {
     if (process.kind === "running" && !process.inRecovery) return { ok: false, code: "writable", detail: "" };
     if (process.kind === "starting") return { ok: false, code: "not-in-time", detail: "" };
     return { ok: true };
+  }
+
+  #prepareBesideTransactions({ transactions: order }: Extract<Task, { kind: "prepare" }>): Begun {
+    const { random } = this.#ports;
+    const isOpen = random.chance(0.7);
+    const waitMs = order?.kind === "wait" ? order.forMs : 0;
+    const open = { session: 1, user: "app", database: "app", client: "job", ageMs: 5_000, isIdle: false };
+    return {
+      takesMs: random.between(isOpen ? waitMs : 0, waitMs + 1_000) + 5,
+      outcome: () => ({ ok: true, ...reportOf(isOpen ? [open] : []) }),
+    };
   }
 
   #shut(running: RunningTask, fails: boolean, task: Extract<Task, { kind: "shut" }>): Begun {

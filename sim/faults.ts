@@ -1,6 +1,7 @@
 /** The faults that happen to hosts, network, servers and coordinator during the chaos. */
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import type { SettingsChange } from "#shared/core/cluster/settings.ts";
+import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
 import type { SyncPolicy } from "#shared/core/cluster/state.ts";
 import { weatherOf, type FaultKind, type Scenario } from "./scenario.ts";
 import { hasReached } from "#shared/domain/position.ts";
@@ -169,7 +170,11 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
     case "operator-failover":
       return coordinator.command({ kind: "failover", to: random.chance(0.5) ? null : host.name });
     case "operator-switch":
-      return coordinator.command({ kind: "switch", to: random.chance(0.5) ? null : host.name });
+      return coordinator.command({
+        kind: "switch",
+        to: random.chance(0.5) ? null : host.name,
+        ...(ports.scenario.hasLongTransactions && { noKill: random.chance(0.3) }),
+      });
     case "operator-recover":
       if (random.chance(0.5)) return coordinator.command({ kind: "recover" });
       return coordinator.command({ kind: "datasource-recover", member: host.name });
@@ -188,7 +193,9 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
     case "operator-hosts":
       return changeHosts(ports, host);
     case "operator-settings":
-      return coordinator.changeSettings(random.pick(TIMINGS));
+      return coordinator.changeSettings(random.pick(CHANGES));
+    case "operator-timing":
+      return coordinator.changeSettings(TIMINGS[random.chance(0.5) ? "fast" : random.pick(TIMING_NAMES)]);
     case "operator-provision":
       return provision(ports, host);
     case "operator-restart":
@@ -205,7 +212,7 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
 }
 
 /** Slow, ordinary and fast. The last one changes only leases, and the margin for them. */
-const TIMINGS: readonly SettingsChange[] = [
+const CHANGES: readonly SettingsChange[] = [
   { ttlMs: 20_000, marginMs: 1_500, pollMs: 6_000, suspicionMs: 7_000, silentMs: 14_000 },
   { ttlMs: 5_000, marginMs: 500, pollMs: 1_000, suspicionMs: 2_000, silentMs: 10_000 },
   { ttlMs: 3_000, marginMs: 500, pollMs: 500, suspicionMs: 1_500, silentMs: 3_000 },

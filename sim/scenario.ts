@@ -84,7 +84,7 @@ export const UPGRADE_FAULTS = ["operator-upgrade"] as const;
 export const DURABILITY_FAULTS = ["operator-durability"] as const;
 
 /** An operator changes settings by which leases and polls are timed. This has worlds of its own. */
-export const SETTINGS_FAULTS = ["operator-settings"] as const;
+export const SETTINGS_FAULTS = ["operator-settings", "operator-timing"] as const;
 
 /** An operator stops and starts the replication of members. This has a world of its own (`stopped-replicators`). */
 export const REPLICATOR_FAULTS = ["operator-replicator"] as const;
@@ -139,6 +139,8 @@ export interface Scenario {
   hasLateReplies: boolean;
   /** Whether servers say truly whether they are writable. Otherwise they deny it, and leases must be safe alone. */
   answersUpstream: boolean;
+  /** Whether switches meet long transactions, and operators sometimes forbid to terminate them. */
+  hasLongTransactions?: true;
   /** Whether agents can read the end of a dead server's log. */
   readsTails: boolean;
   /** The longest delay of log on its way to a replica. The longer it is, the more only the primary's disk holds. */

@@ -1,4 +1,5 @@
 /** The worlds that can be chosen by name: the seed's own, and some in which one kind of fault is frequent. */
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { CHANGING_DURABILITY } from "./changing-durability.ts";
 import { CHANGING_SETTINGS } from "./changing-settings.ts";
 import { COPIED_COORDINATORS } from "./copied-coordinators.ts";
@@ -192,6 +193,23 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     faults: ["operator-switch", "operator-switch", "operator-recover", "server-partition", "server-crash"],
     faultEveryMs: 2_000,
     taskFailureP: 0.1,
+  },
+  "long-transactions": {
+    ...QUIET,
+    settings: { ...DEFAULT_SETTINGS, transactionWaitMs: 2_000 },
+    faults: [
+      "operator-switch",
+      "operator-switch",
+      "operator-switch",
+      "operator-cancel",
+      "operator-recover",
+      "coordinator-crash",
+      "agent-crash",
+      "server-crash",
+    ],
+    faultEveryMs: 2_000,
+    taskFailureP: 0.1,
+    hasLongTransactions: true,
   },
   // Hosts reboot in good order, and packages restart their servers.
   "stopped-services": {

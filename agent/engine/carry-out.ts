@@ -48,7 +48,7 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
     case "settle":
       return engine.awaitOldProcesses(task.deadlineMs);
     case "prepare":
-      return engine.prepareStop(task.deadlineMs);
+      return engine.prepareStop(task.deadlineMs, task.transactions);
     case "shut":
       return engine.blockSessions(task);
     case "reopen":

@@ -4,6 +4,7 @@
  */
 import type { Endpoint, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
+import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../os/deadline.ts";
 import type { BlockTask, Copying, Engine, EngineHint, EngineOutcome, MayOpen, TailRange } from "./engine.ts";
 
@@ -29,6 +30,13 @@ export interface Tail {
   fetch: (range: TailRange) => Promise<Buffer>;
 }
 
+/** Those of clients, not the agent's own. */
+export interface OpenTransactions {
+  list: () => Promise<Transaction[]>;
+  /** Terminates the session, and does not wait for its end. */
+  terminate: (session: number) => Promise<void>;
+}
+
 type Direct = "endpoint" | "observe" | "fence" | "askUpstream" | "keepLog" | "readTail" | "check" | "close";
 
 export interface Driver extends Pick<Engine, Direct> {
@@ -48,6 +56,7 @@ export interface Driver extends Pick<Engine, Direct> {
   // Beside other tasks.
   sync(task: SyncTask, set: SyncSet): Promise<void>;
   prepareStop(deadline: Deadline): Promise<void>;
+  withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T>;
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome>;
   blockSessions(task: BlockTask): Promise<EngineOutcome>;
   unblockSessions(deadlineMs: number): Promise<void>;

@@ -15,6 +15,7 @@ import {
   type ProblemReport,
 } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
+import type { TransactionOrder, Transactions } from "#shared/domain/transactions.ts";
 import type { OrdersNow } from "./conditions.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 
@@ -38,9 +39,9 @@ export type EngineHint =
 
 export type EngineOutcome =
   /** `value`: a result, for the coordinator; `detail`: for people. */
-  | { ok: true; value?: string; detail?: string }
+  | { ok: true; value?: string; detail?: string; transactions?: Transactions }
   /** `code`: a stable word in lower case, with dashes; `detail`: for people. */
-  | { ok: false; code: string; detail: string };
+  | { ok: false; code: string; detail: string; transactions?: Transactions };
 
 /** What is wrong, and what to do about it. */
 export interface Fault {
@@ -176,8 +177,11 @@ export interface Engine {
    * killed.
    */
   awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome>;
-  /** Writes a checkpoint while clients continue, so that a clean stop soon after is short. */
-  prepareStop(deadlineMs: number): Promise<EngineOutcome>;
+  /**
+   * Writes a checkpoint while clients continue, so that a clean stop soon after is short, and reports long transactions.
+   * With `order` it first waits for these, or terminates them. The next call cancels that.
+   */
+  prepareStop(deadlineMs: number, order?: TransactionOrder): Promise<EngineOutcome>;
   /**
    * Blocks client sessions for a switch: new and idle ones are terminated at once, those in a transaction when it ends
    * or after `drainMs`; replication continues. ok when no client session is left; the value comes from

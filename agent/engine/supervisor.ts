@@ -1,6 +1,7 @@
 /** Implements the `Engine` port for every driver: the order of tasks, their cancellation, hints, and errors as outcomes. */
 import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
+import { reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
 import type { CopyTask, Driver, Supervision, Tail, Task } from "./driver.ts";
 import {
@@ -18,6 +19,7 @@ import {
   type TailRange,
   type Surroundings,
 } from "./engine.ts";
+import { prepareSwitch } from "./prepare-switch.ts";
 import { assertNotCancelled, Refusal } from "./refusal.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
@@ -43,6 +45,7 @@ export class Supervisor implements Engine, Supervision {
   /** The tasks that `cancelCopy` would abort. */
   readonly #copies = new Set<AbortController>();
   #fence = new AbortController();
+  #preparation = new AbortController();
   #lastTask: Promise<unknown> = Promise.resolve();
   /** How many tasks are running or queued, fences and waits for old processes included. */
   #tasks = 0;
@@ -113,8 +116,14 @@ export class Supervisor implements Engine, Supervision {
     return this.#overtake(() => this.#driver.awaitOldProcesses(new Deadline(deadlineMs)));
   }
 
-  prepareStop(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#attempt(() => this.#driver.prepareStop(new Deadline(deadlineMs)));
+  async prepareStop(deadlineMs: number, order?: TransactionOrder): Promise<EngineOutcome> {
+    this.#preparation.abort();
+    this.#preparation = new AbortController();
+    const signal = AbortSignal.any([this.nextFence, this.#preparation.signal]);
+    const task = { deadline: new Deadline(deadlineMs), signal };
+    const terminated: Transaction[] = [];
+    const outcome = await this.#attempt(() => prepareSwitch(this.#driver, task, { order, terminated }));
+    return { ...outcome, ...reportOf(terminated) };
   }
 
   blockSessions(task: BlockTask): Promise<EngineOutcome> {
@@ -176,6 +185,7 @@ export class Supervisor implements Engine, Supervision {
   close(): Promise<void> {
     this.isClosed = true;
     this.cancelCopy();
+    this.#preparation.abort();
     this.#listeners.clear();
     return this.#driver.close();
   }

@@ -12,14 +12,17 @@ export const SWITCH: CommandSpec = {
   summary: "move the primary to a replica, losing nothing",
   details: [
     "Without a target the most caught-up replica takes over. Clients that connect meanwhile wait and see no error.",
+    "Long transactions are named, and waited for while others write on (transaction_wait_ms). Then they are terminated.",
     "What fails before the new primary is chosen for good is undone: the prior primary continues.",
     "The transcript appears as it happens; the operation continues when this console ends.",
   ],
   example: "switch to db2",
+  options: [{ flags: "--no-kill", summary: "give the switch up instead of terminating an open transaction" }],
   next: nextTarget,
   run: async (call, session) => {
     const to = parseTarget(call, SWITCH);
-    await carryOut(session, { words: "switch", command: { command: "switch", ...to } });
+    const noKill = call.options["noKill"] === true;
+    await carryOut(session, { words: "switch", command: { command: "switch", ...to, ...(noKill && { noKill }) } });
   },
 };
 

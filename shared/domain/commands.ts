@@ -5,7 +5,18 @@
 
 export interface CommandRow {
   /** The fields of its request. */
-  takes: readonly ("member" | "to" | "from" | "force" | "policy" | "durability" | "sync" | "drainMs" | "onlyPending")[];
+  takes: readonly (
+    | "member"
+    | "to"
+    | "from"
+    | "force"
+    | "policy"
+    | "durability"
+    | "sync"
+    | "drainMs"
+    | "onlyPending"
+    | "noKill"
+  )[];
   summary: string;
   /** Whether the console asks for confirmation. */
   isExpert?: true;
@@ -14,7 +25,7 @@ export interface CommandRow {
 }
 
 export const OPERATOR_COMMANDS = {
-  switch: { takes: ["to"], summary: "moves the primary to a replica, losing nothing" },
+  switch: { takes: ["to", "noKill"], summary: "moves the primary to a replica, losing nothing" },
   failover: {
     takes: ["to", "force"],
     summary: "promotes a replica in place of a FAILED primary. With force you assert that a silent primary is dead",

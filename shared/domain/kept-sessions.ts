@@ -6,7 +6,7 @@ export const CUT_REASONS = {
   "client-tls": "their clients use TLS themselves",
   "no-password": "password_file has no line for them",
   "not-supported": "their login method, kind of connection or prepared statements cannot be kept",
-  busy: "their transaction or statement did not end in time",
+  busy: "they were not idle, or not saved, within drain_ms",
   "temporary-objects": "they have, or may have, temporary objects",
   locks: "they hold, or may hold, locks of the session",
   cursors: "they have open cursors",

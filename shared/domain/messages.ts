@@ -12,6 +12,7 @@ import type { Errant } from "./errant.ts";
 import type { DataserviceName, HostName, MemberName } from "./names.ts";
 import type { EngineName, Lsn, Position } from "./position.ts";
 import type { Epoch, ProofKind } from "./reign.ts";
+import type { TransactionOrder, Transactions } from "./transactions.ts";
 
 /** Where clients and replicas reach a server. */
 export interface Endpoint {
@@ -75,6 +76,8 @@ export interface CommandResult {
   value: string;
   /** For people; no decision depends on it. */
   detail: string;
+  /** Those that `prepare` has found, or that it or `shut` has terminated; protocol version 3. */
+  transactions?: Transactions | undefined;
 }
 
 /** The connector that an agent runs. */
@@ -320,8 +323,11 @@ export type Command =
    * longer than the lease runs. After that the fence gets harder.
    */
   | ({ kind: "fence"; patienceMs: number } & CommandHead)
-  /** Write a checkpoint while clients continue, so that the stop that follows is short. */
-  | ({ kind: "prepare" } & CommandHead)
+  /**
+   * Write a checkpoint while clients continue, so that the stop that follows is short, and report long transactions.
+   * Only an agent that has reported some is given `transactions`.
+   */
+  | ({ kind: "prepare"; transactions?: TransactionOrder | undefined } & CommandHead)
   /**
    * Block sessions. New and idle ones are terminated at once, those in a transaction when it ends or after `drainMs`.
    * Done when no session is left. The value says how many were ended, and whether the stream of `heir`, the successor,

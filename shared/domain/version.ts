@@ -15,6 +15,7 @@
  *   A poll says that its host stops or starts the server (`HostOrder`), and the reply when it may stop (`mayStop`).
  *   A reply says that a member has diverged (`Divergence`), and its polls name its errant transactions (`Errant`).
  *   A route names the target of a switch and the epoch that it inherits, and a poll the sessions that move (`SessionMoves`).
+ *   A result names open transactions (`Transactions`), and `prepare` says what to do about them (`TransactionOrder`).
  */
 export const PROTOCOL_VERSION = 3;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -289,6 +289,7 @@ const zFields = zDurabilityChange.extend({
     .optional()
     .describe("how long open sessions may continue; null: without a limit"),
   onlyPending: z.boolean().default(false).describe("only servers with settings that wait for a restart"),
+  noKill: z.boolean().optional().describe("the switch fails where it would terminate an open transaction"),
 });
 
 type CommandsOf<Fields> = {

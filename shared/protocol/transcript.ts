@@ -7,6 +7,7 @@ import type { Durability, Role, State } from "../domain/datasource.ts";
 import type { LogPoint } from "../domain/messages.ts";
 import type { HostName, MemberName } from "../domain/names.ts";
 import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
+import { type TransactionFate, transactionLines, type Transactions } from "../domain/transactions.ts";
 
 /** The reasons that a transcript shows. Everything else that an operation noted stays in the event log. */
 export type TranscriptEvent =
@@ -33,6 +34,7 @@ export type TranscriptEvent =
   | { kind: "sync-set-told"; member: MemberName; k: number; members: MemberName[] }
   | { kind: "sync-set-taken"; member: MemberName }
   | { kind: "catching-up"; member: MemberName; upstream: MemberName }
+  | ({ kind: "open-transactions"; member: MemberName } & TransactionFate & Transactions)
   | { kind: "connectors-holding"; waitedFor: HostName[] }
   | { kind: "sessions-purging" | "transactions-flushing"; member: MemberName }
   | { kind: "sessions-purged"; member: MemberName; count: number }
@@ -166,6 +168,10 @@ const WORDS: Words = {
   "catching-up": ({ member, upstream }, { dataservice: s }) => [
     `'${member}@${s}' FIRST CATCHES UP FROM '${upstream}@${s}', WHICH IS MORE ADVANCED`,
   ],
+  "open-transactions": (event, { dataservice: s }) => [
+    transactionsHead(event, `${event.count} OPEN TRANSACTION${event.count === 1 ? "" : "S"} ON '${event.member}@${s}'`),
+    ...transactionLines(event).map((line) => `  ${line}`),
+  ],
   "connectors-holding": ({ waitedFor }) => [`NEW CONNECTIONS DO NOT WAIT YET ON: ${waitedFor.join(", ")}`],
   "sessions-purging": ({ member }, { dataservice: s }) => [
     `PURGE REMAINING ACTIVE SESSIONS ON CURRENT MASTER '${member}@${s}'`,
@@ -251,6 +257,12 @@ const WORDS: Words = {
     `COMMAND ${id} ON '${member}@${s}': ${[spelled(outcome), code, detail].filter((word) => word !== "").join(", ")}`,
   ],
 };
+
+function transactionsHead(event: TransactionFate, which: string): string {
+  if (event.fate === "awaited")
+    return `WAITING UP TO ${event.forMs / 1_000} S FOR ${which}. CLIENTS CONTINUE MEANWHILE`;
+  return event.fate === "terminated" ? `TERMINATED ${which}` : `${which} DID NOT END, AND MUST NOT BE TERMINATED`;
+}
 
 function leftTheLog(
   member: MemberName,

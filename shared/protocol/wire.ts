@@ -17,6 +17,7 @@ import {
   type ReaderQuestion,
   type Reply,
 } from "../domain/messages.ts";
+import { MAX_TRANSACTIONS } from "../domain/transactions.ts";
 import { NAME_PATTERN, NAME_RULE } from "../domain/names.ts";
 import { MAX_FENCE_MS, MAX_PROMISE_MS } from "../domain/settings.ts";
 
@@ -91,6 +92,20 @@ export const zReleaseCause = z.enum([
   "none",
 ]);
 
+const zClientText = z.string().max(MAX_TRANSACTIONS.text);
+const zTransaction = z.strictObject({
+  session: zCount,
+  user: zClientText,
+  database: zClientText,
+  client: zClientText,
+  ageMs: zCount,
+  isIdle: z.boolean(),
+});
+const zTransactionOrder = z.discriminatedUnion("kind", [
+  z.strictObject({ kind: z.literal("wait"), minAgeMs: zCount, forMs: zCount }),
+  z.strictObject({ kind: z.literal("terminate"), minAgeMs: zCount }),
+]);
+
 export const zCommandResult = z.strictObject({
   id: zId,
   op: zCount,
@@ -101,6 +116,7 @@ export const zCommandResult = z.strictObject({
   value: z.string().max(MAX_TOLD.value),
   /** For people; no decision depends on it. */
   detail: z.string().max(MAX_TOLD.detail),
+  transactions: z.strictObject({ count: zCount, oldest: z.array(zTransaction).max(MAX_TRANSACTIONS.named) }).optional(),
 });
 
 /** The connector that this agent runs. */
@@ -284,7 +300,7 @@ export const zCommand = z.discriminatedUnion("kind", [
   /** Make the server unable to write, for certain, and report `released`. */
   z.strictObject({ kind: z.literal("fence"), ...zCommandHead, patienceMs: zCount }),
   /** Write a checkpoint while clients continue. */
-  z.strictObject({ kind: z.literal("prepare"), ...zCommandHead }),
+  z.strictObject({ kind: z.literal("prepare"), ...zCommandHead, transactions: zTransactionOrder.optional() }),
   /** Block sessions, and terminate those of clients. */
   z.strictObject({ kind: z.literal("shut"), ...zCommandHead, drainMs: zCount, heir: zName }),
   /** Lift the session block. */

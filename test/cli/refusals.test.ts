@@ -118,6 +118,7 @@ describe("an operation that failed", () => {
     "prepare-failed": true,
     "hold-timed-out": true,
     "drain-failed": true,
+    "open-transactions": true,
     "flush-timed-out": true,
     "switch-timed-out": true,
     "stop-not-clean": true,

@@ -994,8 +994,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "SWITCH-3",
     what: "the primary is stopped before its target has everything",
     file: SWITCH,
-    search: "hasAll = server?.position && coversPosition(server.position, until) && isApplied;",
-    replace: "hasAll = server?.position;",
+    search: "return !!server?.position && coversPosition(server.position, until) && isApplied;",
+    replace: "return !!server?.position;",
   },
   {
     id: "successor-not-asked",

@@ -153,6 +153,7 @@ describe("a switch that is rolled back", () => {
     "prepare-failed": true,
     "hold-timed-out": true,
     "drain-failed": true,
+    "open-transactions": true,
     "flush-timed-out": true,
     "switch-timed-out": true,
     "stop-not-clean": true,

@@ -1,5 +1,6 @@
 /** Every kind of event in the event log: its topic, whether only developers need it, and its sentence. */
 import { cutText } from "#shared/domain/kept-sessions.ts";
+import { transactionLines } from "#shared/domain/transactions.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { ineligibleText } from "#shared/core/cluster/failover/candidates.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
@@ -133,6 +134,11 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "electorate-empty": ["primary", (e) => `No other member can replace ${e.member}.`],
   "upstream-asked": ["primary", (e) => `${e.member} checked the old primary: ${words(e.answer)}.`, INTERNAL],
+  "open-transactions": [
+    "primary",
+    (e) =>
+      `The switch ${e.fate === "awaited" ? "waits for" : `has ${e.fate}`} open transactions on ${e.member}: ${transactionLines(e).join("; ")}.`,
+  ],
   "connectors-holding": ["primary", () => "Connectors hold new clients.", INTERNAL],
   "sessions-purging": ["primary", (e) => `The sessions on ${e.member} are being terminated.`, INTERNAL],
   "sessions-purged": ["primary", (e) => `${e.count} sessions on ${e.member} were terminated.`, INTERNAL],

@@ -15,7 +15,7 @@ import type {
   TailRange,
   Surroundings,
 } from "../engine.ts";
-import type { CopyTask, Driver, Supervision, SyncTask, Tail, Task } from "../driver.ts";
+import type { CopyTask, Driver, OpenTransactions, Supervision, SyncTask, Tail, Task } from "../driver.ts";
 import { Supervisor } from "../supervisor.ts";
 import { processSeen, serverProcesses } from "../../os/processes.ts";
 import { assertOk, Refusal } from "../refusal.ts";
@@ -48,6 +48,7 @@ import { takeTail } from "./replication/take-tail.ts";
 import { ScheduledEvents, schedulerSetting, stopEvents } from "./server/events.ts";
 import { updateMetadata, readMetadata } from "./server/metadata.ts";
 import { SessionBlock } from "./server/session-block.ts";
+import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
 
 /** The time for each step after a promotion. */
@@ -274,6 +275,11 @@ class BinlogDriver implements Driver {
       if ((await ask(this.#dialect.logStatus(textOf(row?.["version"])))).length === 0)
         throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
     });
+  }
+
+  withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T> {
+    const clients = { replicationUser: this.#options.replicationUser, own: () => this.#own() };
+    return this.#apart((connection) => withTransactions({ connection, ...clients }, deadline, use));
   }
 
   blockSessions(task: BlockTask): Promise<EngineOutcome> {

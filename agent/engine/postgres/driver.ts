@@ -13,7 +13,7 @@ import type {
   TailRange,
   Surroundings,
 } from "../engine.ts";
-import type { CopyTask, Driver, Supervision, SyncTask, Tail, Task } from "../driver.ts";
+import type { CopyTask, Driver, OpenTransactions, Supervision, SyncTask, Tail, Task } from "../driver.ts";
 import { Supervisor } from "../supervisor.ts";
 import { Conditions } from "../conditions.ts";
 import { type Means, POSTGRES_CONDITIONS } from "./conditions.ts";
@@ -53,6 +53,7 @@ import { possibleWriters } from "./server/stopping.ts";
 import { StreamCheck } from "./replication/stream-check.ts";
 import { ShutdownCheckpoint } from "./server/shutdown-checkpoint.ts";
 import { SessionBlock } from "./server/session-block.ts";
+import { openTransactions } from "./server/transactions.ts";
 import { applySyncSet } from "./replication/sync.ts";
 import { followWithoutSql, freezeWithoutSql, syncWithoutSql } from "./replication/without-sql.ts";
 import { takeTail } from "./replication/take-tail.ts";
@@ -132,7 +133,7 @@ class PostgresDriver implements Driver {
     });
     this.#sessionBlock = new SessionBlock({
       connection: new ServerConnection(this.#target("interrex-block")),
-      own: () => [...this.#probe.connections, this.#control, this.#checkpoint, ...this.#shortConnections],
+      own: () => this.#own(),
       postmaster: () => livingPostmaster(dataDirectory)?.pid ?? null,
     });
     this.#streamCheck = new StreamCheck({
@@ -337,6 +338,17 @@ class PostgresDriver implements Driver {
     await this.#sessionBlock.prepare(deadline.remainingMs);
   }
 
+  async withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T> {
+    const connection = new ServerConnection(this.#local("interrex-prepare"));
+    this.#shortConnections.add(connection);
+    try {
+      return await use(openTransactions({ connection, own: () => this.#own() }, deadline));
+    } finally {
+      connection.discard();
+      this.#shortConnections.delete(connection);
+    }
+  }
+
   blockSessions(task: BlockTask): Promise<EngineOutcome> {
     return this.#sessionBlock.begin(task);
   }
@@ -499,6 +511,11 @@ class PostgresDriver implements Driver {
     } finally {
       this.#shortConnections.delete(connection);
     }
+  }
+
+  /** The agent's own sessions, which no switch terminates. */
+  #own(): ServerConnection[] {
+    return [...this.#probe.connections, this.#control, this.#checkpoint, ...this.#shortConnections];
   }
 
   #watchUpstream(upstream: Endpoint | null): void {

@@ -8,6 +8,7 @@ import type { Guarantee, LogPoint, ReleaseCause } from "../../domain/messages.ts
 import type { HostName, MemberName } from "../../domain/names.ts";
 import type { LogAmount, Lsn } from "../../domain/position.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
+import type { TransactionFate, Transactions } from "../../domain/transactions.ts";
 import type { HostChanged } from "./hosts.ts";
 import type { SettingChanged } from "./settings.ts";
 
@@ -67,6 +68,8 @@ export type SwitchFailure =
   | "target-lost"
   | "primary-lost"
   | "prepare-failed"
+  /** It would have had to terminate one, which the operator has forbidden. */
+  | "open-transactions"
   | "hold-timed-out"
   | "drain-failed"
   | "flush-timed-out"
@@ -218,6 +221,7 @@ export type LogEvent =
   | { kind: "operation-locked"; op: number; policy: Policy }
   | { kind: "operation-unlocked"; op: number; policy: Policy }
   | { kind: "savepoint-created"; op: number; operation: "switch" | "failover"; wallMs: number }
+  | ({ kind: "open-transactions"; op: number; member: MemberName } & TransactionFate & Transactions)
   | { kind: "connectors-holding"; op: number; waitedFor: HostName[] }
   | { kind: "sessions-purging"; op: number; member: MemberName }
   | { kind: "sessions-purged"; op: number; member: MemberName; count: number }

@@ -100,11 +100,19 @@ export interface SwitchPlan {
   primary: MemberName;
   target: MemberName;
   step: SwitchStep;
+  /** The switch is undone where it would terminate a transaction. */
+  noKill?: true;
 }
+
+/** Long transactions are waited for, or terminated, or the target applies what they have written. */
+export type PreparingStage =
+  | { kind: "waiting"; forMs: number }
+  | { kind: "terminating" }
+  | { kind: "applying"; until: Position };
 
 export type SwitchStep =
   /** The primary writes a checkpoint and the target catches up, while clients continue. */
-  | { kind: "preparing" }
+  | { kind: "preparing"; stage?: PreparingStage }
   /** Every connector is told to hold new connections. */
   | { kind: "holding" }
   /** They do. Connections that were let in just before get time for their first words. */
@@ -524,7 +532,7 @@ export type ClusterEvent =
 
 export type OperatorRequest =
   | { kind: "failover"; to: MemberName | null }
-  | { kind: "switch"; to: MemberName | null }
+  | { kind: "switch"; to: MemberName | null; noKill?: boolean | undefined }
   | { kind: "recover" }
   /** The operator says that the storage was restored, or ends the wait for members that have not reported. */
   | { kind: "coordinator-restored" }

@@ -68,7 +68,11 @@ export function perform(ctx: StepContext, command: Command, lease: HeldLease | n
     case "start":
       return start(ctx, command);
     case "prepare":
-      return void runOpen(ctx, command, { kind: "prepare", deadlineMs: command.deadlineMs });
+      return void runOpen(ctx, command, {
+        kind: "prepare",
+        ...(command.transactions && { transactions: command.transactions }),
+        deadlineMs: command.deadlineMs,
+      });
     case "shut":
       return shut(ctx, command);
     case "reopen":

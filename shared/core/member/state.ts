@@ -23,6 +23,7 @@ import {
 import type { DataserviceName, HostName, MemberName } from "../../domain/names.ts";
 import type { EngineName, Lsn, Position } from "../../domain/position.ts";
 import type { Epoch } from "../../domain/reign.ts";
+import type { TransactionOrder, Transactions } from "../../domain/transactions.ts";
 
 /**
  * The right to write as its holder counts it, within one boot of the kernel. It counts from sending the poll that
@@ -159,7 +160,8 @@ export type TaskKind =
 
 /** Work for the engine. Its end comes back as a `finished` event with the same id. */
 export type Task =
-  | { id: number; kind: "freeze" | "prepare" | "reopen"; deadlineMs: number }
+  | { id: number; kind: "freeze" | "reopen"; deadlineMs: number }
+  | { id: number; kind: "prepare"; transactions?: TransactionOrder | undefined; deadlineMs: number }
   /** `isAlone`: the server receives no log, whatever it received before. */
   | { id: number; kind: "start"; isAlone: boolean; deadlineMs: number }
   /** With `needsFirewall` the server is touched only when the kernel has applied the rule that was requested last. */
@@ -256,7 +258,9 @@ export type MemberEvent =
       clocks: Clocks;
       taskId: number;
       /** The value is what a task has found out or counted; that of a rebuild is the new data incarnation. */
-      outcome: { ok: true; value?: string; detail?: string } | { ok: false; code: string; detail: string };
+      outcome: ({ ok: true; value?: string; detail?: string } | { ok: false; code: string; detail: string }) & {
+        transactions?: Transactions;
+      };
     }
   /** What a task that copies data has done so far, as the value of its command's result. */
   | { kind: "progressed"; clocks: Clocks; taskId: number; value: string }

@@ -405,8 +405,9 @@ function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished"
   if (running.command) {
     // The new data incarnation is in the head of every poll.
     const value = outcome.ok && !isRebuild(running.kind) ? (outcome.value ?? "") : "";
-    const detail = outcome.detail ?? "";
-    answer(ctx, { ...running.command, outcome: outcome.ok ? "done" : "failed", code, value, detail });
+    const { detail = "", transactions } = outcome;
+    const found = { value, detail, ...(transactions && { transactions }) };
+    answer(ctx, { ...running.command, outcome: outcome.ok ? "done" : "failed", code, ...found });
   }
   if (phase.kind === "closed" && phase.queued) perform(ctx, phase.queued.command, phase.queued.lease);
 }

@@ -27,6 +27,7 @@ export async function startKeeping(stage: Stage): Promise<Keeping> {
   const lines = [`*:*:*:shop:${PASSWORD.replace(":", String.raw`\:`)}`, "*:*:*:legacy:outdated"];
   writeFileSync(passwordFile, `${lines.join("\n")}\n`, { mode: 0o600 });
   const cluster = await stage.cluster({
+    create: { settings: { transactionWaitMs: 0 } },
     connector: { keep_sessions: "true", password_file: JSON.stringify(passwordFile) },
   });
   await cluster.untilOnline();

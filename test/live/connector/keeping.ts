@@ -32,7 +32,7 @@ export async function startKeeping(stage: Stage, drainMs = 12_000): Promise<Keep
   writeFileSync(passwordFile, `# applications\r\n*:*:*:app:${escaped}\r\n*:*:*:legacy:${escaped}\r\n`, { mode: 0o600 });
   const cluster = await stage.cluster({
     isMonitored: true,
-    create: { settings: { drainMs } },
+    create: { settings: { drainMs, transactionWaitMs: 0 } },
     connector: {
       keep_sessions: "true",
       password_file: JSON.stringify(passwordFile),

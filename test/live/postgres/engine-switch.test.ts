@@ -242,6 +242,7 @@ describe("the session block", () => {
     expect(await primary.engine.blockSessions({ drainMs: 300, successor: "nobody", deadlineMs: STEP_MS })).toEqual({
       ok: true,
       value: "2",
+      transactions: expect.objectContaining({ count: 2 }),
     });
     expect(performance.now() - beganMs).toBeGreaterThan(290);
     expect(await sleeping).toBe("cut off");

@@ -91,27 +91,6 @@ describe.each(ENGINES)("$title", (database) => {
       expect(acks.filter(({ n }) => !written.has(n))).toEqual([]);
     });
 
-    // Spec: SWITCH-3
-    it("ends a transaction that stays open beyond the drain, once, and then switches", async () => {
-      const lingering = database.open(story.cluster.connectorPort);
-      try {
-        await lingering.client.connect();
-        await lingering.client.query("begin");
-        await lingering.client.query("insert into story values (301)");
-        const began = performance.now();
-        const { screen, status } = await story.type("switch to db2");
-        expect(status).toBe(0);
-        expect(screen).toMatch(/^PURGED A TOTAL OF [1-9]\d* ACTIVE SESSIONS ON MASTER 'db1@alpha'$/m);
-        expect(performance.now() - began).toBeGreaterThan(4_500);
-        await until("the end of the session", { deadlineMs: 5_000, everyMs: POLL_EVERY_MS }, () =>
-          lingering.isUsable ? { missing: "it is open" } : { found: true },
-        );
-        expect(await story.sql("select n from story where n = 301")).toEqual([]);
-      } finally {
-        lingering.cut("the story is over");
-      }
-    });
-
     // Spec: SWITCH-1
     it("is rolled back when the target hangs: db1 is still the master in the same epoch, and writes continue", async () => {
       const before = await story.cluster.status();

@@ -4,10 +4,12 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { blockResultValue } from "#shared/domain/session-block.ts";
+import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
 import type { BlockTask, EngineOutcome } from "../../engine.ts";
 import { codeOf, isServerRefusal, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { clientSessions, endSession, type Session, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
+import { listTransactions } from "./transactions.ts";
 
 const POLL_EVERY_MS = 3;
 
@@ -18,6 +20,8 @@ interface Block {
   deadline: Deadline;
   isCancelled: () => boolean;
   ended: Set<number>;
+  /** Those that were open when the drain was over. */
+  overdue?: Transaction[];
   /** The sessions of the first look. Any other is new, and ended at once. */
   known: Set<number> | null;
   /** Until it is over, open transactions are not asked for again. */
@@ -57,7 +61,7 @@ export class SessionBlock {
     if (isCancelled()) return CANCELLED;
     if (outcome.ok) [this.#reached, this.#loop] = [block, this.#keepEmpty(block).catch(() => {})];
     else this.#sessions.connection.discard();
-    return outcome;
+    return { ...outcome, ...reportOf((block.overdue ?? []).filter(({ session }) => block.ended.has(session))) };
   }
 
   get isInForce(): boolean {
@@ -111,10 +115,12 @@ export class SessionBlock {
     const asksTransactions = block.transactions.isOver;
     if (asksTransactions) block.transactions = new Deadline(TRANSACTIONS_EVERY_MS);
     const ms = block.deadline.remainingMs;
+    const isDrained = block.drain.isOver;
+    if (isDrained) block.overdue ??= await listTransactions(this.#sessions, ms);
     const found = await clientSessions(this.#sessions, { ms, asksTransactions });
     const known = block.known ?? new Set(found.map(({ id }) => id));
     block.known = known;
-    const isDue = ({ id, isBusy }: Session) => !known.has(id) || (asksTransactions && !isBusy) || block.drain.isOver;
+    const isDue = ({ id, isBusy }: Session) => !known.has(id) || (asksTransactions && !isBusy) || isDrained;
     for (const { id } of found.filter(isDue)) {
       if (block.isCancelled()) break;
       await endSession(this.#sessions, id, block.deadline.remainingMs);

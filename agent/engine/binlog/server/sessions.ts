@@ -33,6 +33,12 @@ const WITH_TRANSACTIONS = `
  */
 export const TRANSACTIONS_EVERY_MS = 110;
 
+/** Whether the row `p` of the process list is a client's. */
+export function isClientSql(replicationUser: string): string {
+  return `p.command NOT IN ${OTHERS} AND p.user NOT IN ('system user', 'event_scheduler', ${quoted(replicationUser)})
+    AND NOT ${isAcknowledgerSql("p.user", replicationUser)} AND p.id <> CONNECTION_ID()`;
+}
+
 /**
  * All client sessions. One that has only just connected is among them, before it has logged in. `asksTransactions`: at
  * most every TRANSACTIONS_EVERY_MS.
@@ -42,9 +48,7 @@ export async function clientSessions(
   { ms, asksTransactions }: { ms: number; asksTransactions: boolean },
 ): Promise<Session[]> {
   const rows = await connection.ask(
-    `${asksTransactions ? WITH_TRANSACTIONS : PLAIN}
-     WHERE p.command NOT IN ${OTHERS} AND p.user NOT IN ('system user', 'event_scheduler', ${quoted(replicationUser)})
-       AND NOT ${isAcknowledgerSql("p.user", replicationUser)} AND p.id <> CONNECTION_ID()`,
+    `${asksTransactions ? WITH_TRANSACTIONS : PLAIN} WHERE ${isClientSql(replicationUser)}`,
     ms,
   );
   const spared = new Set(own());

@@ -7,9 +7,11 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { blockResultValue } from "#shared/domain/session-block.ts";
+import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
 import type { EngineOutcome, BlockTask } from "../../engine.ts";
 import { codeOf, isServerRefusal, type ServerConnection } from "../connection/connection.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
+import { openTransactions } from "./transactions.ts";
 
 const POLL_EVERY_MS = 2;
 /** How long the successor's stream is watched. What it has not confirmed by then, the coordinator waits for. */
@@ -44,6 +46,8 @@ interface Block {
   /** When the block began, by the server's clock. A session that began later may be terminated at any time. */
   sinceSeconds: number;
   ended: Set<number>;
+  /** Those that were open when the drain was over. */
+  overdue?: Transaction[];
 }
 
 type Look =
@@ -87,7 +91,7 @@ export class SessionBlock {
     await this.#lastLook(deadline.remainingMs);
     const postmaster = this.#options.postmaster();
     if (postmaster === null) return STOPPED;
-    const block = { postmaster, drain, deadline, isCancelled, sinceSeconds: 0, ended: new Set<number>() };
+    const block: Block = { postmaster, drain, deadline, isCancelled, sinceSeconds: 0, ended: new Set<number>() };
     const emptying = this.#empty(block, successor);
     this.#loop = emptying;
     const outcome = await emptying;
@@ -96,7 +100,7 @@ export class SessionBlock {
     const broken = () => (isCancelled() ? undefined : this.abandon());
     if (outcome.ok) this.#loop = this.#keepEmpty(block).catch(broken);
     else this.#options.connection.discard();
-    return outcome;
+    return { ...outcome, ...reportOf((block.overdue ?? []).filter(({ session }) => block.ended.has(session))) };
   }
 
   /** Once this settles, no more sessions are terminated. */
@@ -192,7 +196,9 @@ export class SessionBlock {
     const { deadline, drain, ended } = block;
     try {
       block.sinceSeconds ||= Number((await connection.askWithin(CLOCK_SQL, deadline.remainingMs))[0]?.["now"]);
-      const sql = sessionsSql(own(), { sinceSeconds: block.sinceSeconds, isDrained: drain.isOver });
+      const isDrained = drain.isOver;
+      if (isDrained) block.overdue ??= await openTransactions(this.#options, deadline).list();
+      const sql = sessionsSql(own(), { sinceSeconds: block.sinceSeconds, isDrained });
       const sessions = await connection.askWithin(sql, deadline.remainingMs);
       for (const session of sessions) if (session["ended"] === true) ended.add(Number(session["pid"]));
       return { kind: "seen", left: sessions.filter((session) => session["lasts"] === true).length };

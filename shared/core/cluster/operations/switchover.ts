@@ -16,6 +16,7 @@ import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
+import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
 import { areSessionsLeaving, areSessionsParked, emitSessionsMoved } from "./moving-sessions.ts";
 import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
 
@@ -31,7 +32,7 @@ export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
   const { step } = plan;
   const waited = ctx.live.at - ctx.live.stepAt;
   const isBefore = isUndoable(step);
-  if (isBefore && ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs) {
+  if (isBefore && ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs + extraWaitMs(step)) {
     return rollBack(ctx, plan, "switch-timed-out");
   }
   if (isBefore && isTargetLost(ctx, plan)) return rollBack(ctx, plan, "target-lost");
@@ -56,7 +57,7 @@ export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
 }
 
 /** Begins a switch as part of operation `op`, which is under way. */
-export function beginSwitchTo(ctx: StepContext, switching: Pick<SwitchPlan, "op" | "primary" | "target">): void {
+export function beginSwitchTo(ctx: StepContext, switching: Omit<SwitchPlan, "kind" | "step">): void {
   const { op, target: member } = switching;
   const position = ctx.live.hosts[member]?.poll.server?.position;
   if (position) {
@@ -82,19 +83,19 @@ export function bestTarget(state: ClusterState, names: readonly MemberName[], pr
 }
 
 /** When a switch must be checked even if no poll arrives, in `at`. */
-export function switchDeadlines(state: ClusterState, { step }: SwitchPlan): number[] {
+export function switchDeadlines(state: ClusterState, { step, noKill }: SwitchPlan): number[] {
   const { durable, live } = state;
   const { catchUpMs, drainMs, flushMs, switchMs } = durable.settings;
   const whole = live.planAt + switchMs;
   switch (step.kind) {
     case "preparing":
-      return [whole, live.stepAt + catchUpMs];
+      return [whole, live.stepAt + catchUpMs].map((at) => at + extraWaitMs(step));
     case "holding":
       return [whole, live.stepAt + holdLimitMs(durable.settings)];
     case "settling":
       return [live.stepAt + SETTLE_MS + (areSessionsLeaving(state) ? drainMs : 0)];
     case "draining":
-      return [whole, live.stepAt + drainMs + flushMs];
+      return [whole, live.stepAt + drainLimitMs(durable.settings, noKill)];
     case "flushing":
       return [whole, live.stepAt + flushMs];
     case "returning":
@@ -164,12 +165,17 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
 
 function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const result = resultOf(ctx, plan.primary, { kind: "prepare", op: plan.op });
-  if (isOver(result) && result.outcome !== "done") return rollBack(ctx, plan, "prepare-failed");
-  if (isOver(result) && isTargetNear(ctx, plan)) {
+  const verdict = isOver(result) ? takePrepared(ctx, plan, result) : null;
+  if (verdict === "staged") return;
+  if (verdict !== null && verdict !== "ready") return rollBack(ctx, plan, verdict);
+  const stage = stageOf(plan.step);
+  // Counted in transactions, a target is near although it has a long one to apply.
+  const isReady = stage?.kind === "applying" ? hasTargetAll(ctx, plan, stage.until) : verdict === "ready";
+  if (isReady && isTargetNear(ctx, plan)) {
     emitSavepoint(ctx, plan.op, "switch");
     return setStep(ctx, { ...plan, step: { kind: "holding" } });
   }
-  if (waited >= ctx.durable.settings.catchUpMs) rollBack(ctx, plan, "catch-up-timed-out");
+  if (waited >= ctx.durable.settings.catchUpMs + extraWaitMs(plan.step)) rollBack(ctx, plan, "catch-up-timed-out");
 }
 
 /** Only a target that catches up within moments lets clients wait for it. */
@@ -210,6 +216,7 @@ function holdLimitMs({ pollMs, pollTimeoutMs }: ClusterState["durable"]["setting
 function settle(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { drainMs } = ctx.durable.settings;
   if (waited < SETTLE_MS + (areSessionsLeaving(ctx) ? drainMs : 0)) return;
+  if (plan.noKill && areSessionsLeaving(ctx)) return rollBack(ctx, plan, "open-transactions");
   const isKeeping = Object.values(ctx.live.hosts).some(({ poll }) => poll.connector?.sessions !== undefined);
   const usedMs = Math.min(drainMs, Math.floor(waited - SETTLE_MS));
   emit(ctx, { kind: "sessions-purging", op: plan.op, member: plan.primary }, plan.op);
@@ -223,23 +230,36 @@ function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const position = ctx.live.hosts[primary]?.poll.server?.position;
   if (isOver(result) && result.outcome === "done" && position) {
     const { ended, hasSuccessorAll } = parseBlockResult(result.value);
+    nameTransactions(ctx, plan, result, { fate: "terminated" });
     emit(ctx, { kind: "sessions-purged", op, member: primary, count: ended }, op);
     emit(ctx, { kind: "transactions-flushing", op, member: primary }, op);
     // The target's stream has confirmed this to the primary itself, so the target's next poll is not waited for.
     if (hasSuccessorAll && isTargetNear(ctx, plan)) return stop(ctx, plan);
     return setStep(ctx, { ...plan, step: { kind: "flushing", until: position } });
   }
-  const { drainMs, flushMs } = ctx.durable.settings;
-  if ((isOver(result) && result.outcome !== "done") || waited >= drainMs + flushMs) rollBack(ctx, plan, "drain-failed");
+  if (isOver(result) && result.outcome !== "done") {
+    nameTransactions(ctx, plan, result, { fate: "terminated" });
+    return rollBack(ctx, plan, "drain-failed");
+  }
+  if (waited >= drainLimitMs(ctx.durable.settings, plan.noKill))
+    rollBack(ctx, plan, plan.noKill ? "open-transactions" : "drain-failed");
+}
+
+/** Where no transaction is terminated, none needs time to roll back. */
+function drainLimitMs({ drainMs, flushMs }: ClusterState["durable"]["settings"], noKill = false): number {
+  return noKill ? Math.max(drainMs, flushMs) : drainMs + flushMs;
 }
 
 /** Spec: SWITCH-3 */
 function flush(ctx: StepContext, plan: SwitchPlan, { until, waited }: { until: Position; waited: number }): void {
-  const server = ctx.live.hosts[plan.target]?.poll.server;
-  const isApplied = (server?.applied ?? -1) >= Number(lsnBytes(until.lsn));
-  const hasAll = server?.position && coversPosition(server.position, until) && isApplied;
-  if (hasAll && streamsFrom(ctx, plan.target, plan.primary)) return stop(ctx, plan);
+  if (hasTargetAll(ctx, plan, until) && streamsFrom(ctx, plan.target, plan.primary)) return stop(ctx, plan);
   if (waited >= ctx.durable.settings.flushMs) rollBack(ctx, plan, "flush-timed-out");
+}
+
+function hasTargetAll(ctx: StepContext, { target }: SwitchPlan, until: Position): boolean {
+  const server = ctx.live.hosts[target]?.poll.server;
+  const isApplied = (server?.applied ?? -1) >= Number(lsnBytes(until.lsn));
+  return !!server?.position && coversPosition(server.position, until) && isApplied;
 }
 
 /** Stops the primary. From here on, undoing the switch means to open it in a new epoch. */

@@ -15,6 +15,7 @@ import {
 } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
+import type { TransactionOrder } from "../../../domain/transactions.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import { candidatesOf, catchUpFrom, eligibleMembers, freezeMode, ineligible } from "../failover/candidates.ts";
 import { STOP_TIMEOUT_MS } from "../failover/handover.ts";
@@ -25,6 +26,7 @@ import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
 import { isOldAgent } from "../operations/copies.ts";
+import { stageOf, transactionOrder } from "../operations/long-transactions.ts";
 import { isOver, resultOf, blockForMs } from "../operations/switchover.ts";
 import { mayBeBlocked } from "../operations/undo-switch.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
@@ -58,7 +60,8 @@ const DEADLINES_MS = {
 const NEWER: ReadonlySet<Goal["kind"]> = new Set(["provision", "restart", "cancel"]);
 
 type Goal =
-  | { kind: "adopt" | "prepare" | "reopen" | "start" | "restart" | "cancel" }
+  | { kind: "adopt" | "reopen" | "start" | "restart" | "cancel" }
+  | { kind: "prepare"; transactions?: TransactionOrder }
   | { kind: "provision"; upstream: Upstream }
   | { kind: "fence"; patienceMs: number }
   | { kind: "shut"; drainMs: number; heir: MemberName }
@@ -136,9 +139,12 @@ function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
   const { settings } = ctx.durable;
   switch (step.kind) {
     case "preparing":
-      return isOver(resultOf(ctx, primary, { kind: "prepare", op })) ? null : { kind: "prepare" };
+      if (stageOf(step)?.kind === "applying" || isOver(resultOf(ctx, primary, { kind: "prepare", op }))) return null;
+      return { kind: "prepare", ...transactionOrder(step, settings) };
     case "draining":
       if (isOver(resultOf(ctx, primary, { kind: "shut", op }))) return null;
+      // A drain that outlasts the block terminates no transaction, with agents of every version.
+      if (plan.noKill) return { kind: "shut", drainMs: 2 * blockForMs(settings), heir: target };
       return { kind: "shut", drainMs: Math.max(0, settings.drainMs - (step.usedMs ?? 0)), heir: target };
     case "undoing":
       return mayBeBlocked(ctx, plan) ? { kind: "reopen" } : null;
@@ -514,7 +520,7 @@ function deadlineOf(ctx: StepContext, goal: Goal): number {
     case "promote":
       return settings.promoteMs;
     case "prepare":
-      return settings.catchUpMs;
+      return settings.catchUpMs + (goal.transactions?.kind === "wait" ? goal.transactions.forMs : 0);
     case "shut":
       return blockForMs(settings);
     case "ask-upstream":

@@ -78,7 +78,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
     case "failover":
       return failover(ctx, request.to, { force, tell });
     case "switch":
-      return beginSwitch(ctx, request.to, tell);
+      return beginSwitch(ctx, request, tell);
     case "recover":
       return recoverAll(ctx, tell);
     case "coordinator-restored":
@@ -234,7 +234,11 @@ function tellPreview(
   emit(ctx, { kind: "candidate-chosen", op, member: likely.member, lsn, timeline }, op);
 }
 
-function beginSwitch(ctx: StepContext, to: MemberName | null, tell: () => void): Answer {
+function beginSwitch(
+  ctx: StepContext,
+  { to, noKill }: Extract<OperatorRequest, { kind: "switch" }>,
+  tell: () => void,
+): Answer {
   const { dataservice, members, policy } = ctx.durable;
   const primary = livingPrimary(ctx);
   if (primary === null) return noPrimary(ctx);
@@ -254,7 +258,7 @@ function beginSwitch(ctx: StepContext, to: MemberName | null, tell: () => void):
   beginOperation(ctx, op, "switch", true);
   emit(ctx, { kind: "operation-locked", op, policy }, op);
   emitPositions(ctx, op, fit);
-  beginSwitchTo(ctx, { op, primary, target: choice.winner.member });
+  beginSwitchTo(ctx, { op, primary, target: choice.winner.member, ...(noKill && { noKill }) });
   return { kind: "accepted", op };
 }
 

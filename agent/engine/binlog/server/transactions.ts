@@ -1,0 +1,49 @@
+/** The open transactions of a server's clients, and their running statements. */
+import { setTimeout as pause } from "node:timers/promises";
+import type { Transaction } from "#shared/domain/transactions.ts";
+import type { Deadline } from "../../../os/deadline.ts";
+import type { OpenTransactions } from "../../driver.ts";
+import { textOf } from "../connection/connection.ts";
+import { endSession, isClientSql, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
+
+/** InnoDB gives the host's local time, whatever the session's time zone is. */
+const LIST_SQL = `
+  SELECT p.id AS id, p.user AS user, COALESCE(p.db, '') AS db, p.host AS host, p.command = 'Sleep' AS idle,
+    GREATEST(p.time, COALESCE(TIMESTAMPDIFF(SECOND, t.trx_started, CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')), 0)) AS age
+  FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id
+  WHERE (p.command IN ('Query', 'Execute', 'Killed') OR t.trx_id IS NOT NULL)`;
+
+/** At most every TRANSACTIONS_EVERY_MS. The server counts whole seconds, so an age is the least that it can be. */
+export async function listTransactions(sessions: Sessions, ms: number): Promise<Transaction[]> {
+  const rows = await sessions.connection.ask(`${LIST_SQL} AND ${isClientSql(sessions.replicationUser)}`, ms);
+  const spared = new Set(sessions.own());
+  const all = rows.map((row) => ({
+    session: Number(row["id"]),
+    user: textOf(row["user"]),
+    database: textOf(row["db"]),
+    client: textOf(row["host"]),
+    ageMs: Math.max(0, Number(row["age"]) - 1) * 1_000,
+    isIdle: Number(row["idle"]) === 1,
+  }));
+  return all.filter(({ session }) => !spared.has(session));
+}
+
+/** Each list, and the session block after the last one, finds InnoDB's copy renewed. */
+export async function withTransactions<T>(
+  sessions: Sessions,
+  deadline: Deadline,
+  use: (open: OpenTransactions) => Promise<T>,
+): Promise<T> {
+  let renewed = Promise.resolve();
+  const result = await use({
+    list: async () => {
+      await renewed;
+      const found = await listTransactions(sessions, deadline.remainingMs);
+      renewed = pause(TRANSACTIONS_EVERY_MS);
+      return found;
+    },
+    terminate: (session) => endSession(sessions, session, deadline.remainingMs),
+  });
+  await renewed;
+  return result;
+}

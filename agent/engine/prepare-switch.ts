@@ -1,0 +1,65 @@
+/** What a primary does before a switch holds any client: it deals with long transactions, and prepares its stop. */
+import { setTimeout as pause } from "node:timers/promises";
+import { LONG_TRANSACTION_MS, reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
+import { Deadline } from "../os/deadline.ts";
+import type { Driver, OpenTransactions, Task } from "./driver.ts";
+import type { EngineOutcome } from "./engine.ts";
+import { assertNotCancelled, Refusal } from "./refusal.ts";
+
+const POLL_EVERY_MS = 100;
+
+/** `terminated` is filled as sessions are terminated, so that they can be named after a failure too. Spec: SWITCH-10 */
+export async function prepareSwitch(
+  driver: Driver,
+  task: Task,
+  { order, terminated }: { order: TransactionOrder | undefined; terminated: Transaction[] },
+): Promise<EngineOutcome> {
+  const { deadline } = task;
+  if (order?.kind === "wait") {
+    const left = await driver.withTransactions(deadline, (open) => awaitLong(open, task, order.forMs));
+    const old = olderThan(order.minAgeMs, left);
+    if (old.length > 0) return { ok: true, ...reportOf(old) };
+  }
+  if (order?.kind === "terminate") {
+    await driver.withTransactions(deadline, async (open) => {
+      for (const transaction of olderThan(order.minAgeMs, await open.list())) {
+        assertNotCancelled(task);
+        await open.terminate(transaction.session);
+        terminated.push(transaction);
+      }
+      await awaitRollbacks(open, task, new Set(terminated.map(({ session }) => session)));
+    });
+  }
+  assertNotCancelled(task);
+  await driver.prepareStop(deadline);
+  if (order) return { ok: true };
+  const all = await driver.withTransactions(deadline, (open) => open.list());
+  return { ok: true, ...reportOf(olderThan(LONG_TRANSACTION_MS, all)) };
+}
+
+/** Returns those that are left after `forMs`. */
+async function awaitLong(open: OpenTransactions, task: Task, forMs: number): Promise<Transaction[]> {
+  const wait = new Deadline(forMs);
+  for (;;) {
+    assertNotCancelled(task);
+    const long = olderThan(LONG_TRANSACTION_MS, await open.list());
+    if (long.length === 0 || wait.isOver) return long;
+    await pause(POLL_EVERY_MS);
+  }
+}
+
+/** InnoDB takes as long to roll a transaction back as to write it. */
+async function awaitRollbacks(open: OpenTransactions, task: Task, sessions: Set<number>): Promise<void> {
+  // The coordinator is to hear the names before its own timeout.
+  const wait = new Deadline(task.deadline.remainingMs * 0.8);
+  while ((await open.list()).some(({ session }) => sessions.has(session))) {
+    if (wait.isOver)
+      throw new Refusal("sessions-left", "a terminated transaction is still rolling back: switch again after that");
+    await pause(POLL_EVERY_MS);
+    assertNotCancelled(task);
+  }
+}
+
+function olderThan(ms: number, transactions: Transaction[]): Transaction[] {
+  return transactions.filter(({ ageMs }) => ageMs >= ms);
+}

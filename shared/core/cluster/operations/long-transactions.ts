@@ -1,0 +1,81 @@
+/**
+ * What a switch does about long transactions while it prepares, and nobody is held yet. If the first `prepare` reports
+ * some, the step continues in stages:
+ *
+ *   waiting -> terminating -> applying
+ *       `------------------------^
+ *
+ * Spec: SWITCH-10
+ */
+import type { CommandResult } from "../../../domain/messages.ts";
+import type { Settings } from "../../../domain/settings.ts";
+import { LONG_TRANSACTION_MS, type TransactionFate, type TransactionOrder } from "../../../domain/transactions.ts";
+import { emit, setStep, type StepContext } from "../context.ts";
+import { isStoppedByHost } from "../datasources.ts";
+import type { PreparingStage, SwitchPlan, SwitchStep } from "../state.ts";
+
+/** A host that stops its server waits 90 s for the whole switch. */
+const MAX_WAIT_AT_STOP_MS = 30_000;
+
+export function stageOf(step: SwitchStep): PreparingStage | undefined {
+  return step.kind === "preparing" ? step.stage : undefined;
+}
+
+/** What is added to the timeouts of the step and of the switch. */
+export function extraWaitMs(step: SwitchStep): number {
+  const stage = stageOf(step);
+  return stage?.kind === "waiting" ? stage.forMs : 0;
+}
+
+/** What the step's `prepare` orders besides. A transaction that has begun late in the wait is left to the drain. */
+export function transactionOrder(step: SwitchStep, settings: Settings): { transactions?: TransactionOrder } {
+  const { transactionWaitMs, drainMs } = settings;
+  const minAgeMs = Math.max(LONG_TRANSACTION_MS, Math.min(transactionWaitMs, drainMs));
+  const stage = stageOf(step)?.kind;
+  if (stage === "waiting") return { transactions: { kind: "wait", forMs: extraWaitMs(step), minAgeMs } };
+  return stage === "terminating" ? { transactions: { kind: "terminate", minAgeMs } } : {};
+}
+
+/** Takes the result of a `prepare` that has ended. `staged`: another stage has begun. */
+export function takePrepared(
+  ctx: StepContext,
+  plan: SwitchPlan,
+  result: CommandResult,
+): "ready" | "staged" | "prepare-failed" | "open-transactions" {
+  const stage = stageOf(plan.step)?.kind;
+  const name = (fate: TransactionFate): void => nameTransactions(ctx, plan, result, fate);
+  if (stage === "terminating") name({ fate: "terminated" });
+  if (result.outcome !== "done") return "prepare-failed";
+  if (stage === undefined) {
+    if (!result.transactions || ctx.durable.settings.transactionWaitMs === 0) return "ready";
+    const maxMs = isStoppedByHost(ctx, plan.primary) ? MAX_WAIT_AT_STOP_MS : Infinity;
+    const forMs = Math.min(ctx.durable.settings.transactionWaitMs, maxMs);
+    name({ fate: "awaited", forMs });
+    return beginStage(ctx, plan, { kind: "waiting", forMs });
+  }
+  if (stage === "waiting" && result.transactions) {
+    if (!plan.noKill) return beginStage(ctx, plan, { kind: "terminating" });
+    name({ fate: "spared" });
+    return "open-transactions";
+  }
+  const until = ctx.live.hosts[plan.primary]?.poll.server?.position;
+  return until ? beginStage(ctx, plan, { kind: "applying", until }) : "prepare-failed";
+}
+
+export function nameTransactions(
+  ctx: StepContext,
+  { op, primary: member }: SwitchPlan,
+  { transactions }: CommandResult,
+  fate: TransactionFate,
+): void {
+  if (transactions) emit(ctx, { kind: "open-transactions", op, member, ...fate, ...transactions }, op);
+}
+
+/** The last command is forgotten, so that its result is not taken for the next one's. The time of the switch begins again. */
+function beginStage(ctx: StepContext, plan: SwitchPlan, stage: PreparingStage): "staged" {
+  const { [plan.primary]: _, ...commands } = ctx.durable.commands;
+  ctx.durable = { ...ctx.durable, commands };
+  ctx.live = { ...ctx.live, planAt: ctx.live.at };
+  setStep(ctx, { ...plan, step: { kind: "preparing", stage } });
+  return "staged";
+}

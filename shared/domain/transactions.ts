@@ -1,0 +1,59 @@
+/** The open transactions that a switch waits for, or terminates. Their statements are left out: those may hold secrets. */
+
+/** A transaction of this age is a long one. */
+export const LONG_TRANSACTION_MS = 1_000;
+
+/** How many a poll names, and the longest text of each, in characters. */
+export const MAX_TRANSACTIONS = { named: 10, text: 80 } as const;
+
+export interface Transaction {
+  /** The server's number for its session: a pid, or a connection id. */
+  session: number;
+  user: string;
+  database: string;
+  /** PostgreSQL's `application_name`, or else the client's address. */
+  client: string;
+  ageMs: number;
+  /** Whether the session waits for its client. */
+  isIdle: boolean;
+}
+
+export interface Transactions {
+  count: number;
+  oldest: Transaction[];
+}
+
+/**
+ * What a primary's agent does about long transactions before it prepares its stop. It reports those older than `minAgeMs`:
+ * the ones that have outlasted the wait, or that it has terminated.
+ */
+export type TransactionOrder = { minAgeMs: number } & ({ kind: "wait"; forMs: number } | { kind: "terminate" });
+
+/** What a switch has done about some. `spared`: it is refused because of them. */
+export type TransactionFate = { fate: "awaited"; forMs: number } | { fate: "terminated" | "spared" };
+
+/** The part of a command's result that reports `all`, within the limits of a poll. */
+export function reportOf(all: readonly Transaction[]): { transactions?: Transactions } {
+  if (all.length === 0) return {};
+  const oldest = all.toSorted((a, b) => b.ageMs - a.ageMs).slice(0, MAX_TRANSACTIONS.named);
+  return { transactions: { count: all.length, oldest: oldest.map(withinLimits) } };
+}
+
+function withinLimits({ session, user, database, client, ageMs, isIdle }: Transaction): Transaction {
+  return { session, user: cut(user), database: cut(database), client: cut(client), ageMs: Math.floor(ageMs), isIdle };
+}
+
+function cut(text: string): string {
+  return text.slice(0, MAX_TRANSACTIONS.text);
+}
+
+/** One line for each that is named, and one for the rest. Clients choose the names, so control characters are replaced. */
+export function transactionLines({ count, oldest }: Transactions): string[] {
+  const named = oldest.map(({ session, user, database, client, ageMs, isIdle }) =>
+    `session ${session} (user=${user}, database=${database}, client=${client}), open for ${Math.floor(ageMs / 1_000)} s, ${isIdle ? "idle" : "active"}`.replaceAll(
+      /\p{C}/gu,
+      "?",
+    ),
+  );
+  return count > named.length ? [...named, `and ${count - named.length} more`] : named;
+}

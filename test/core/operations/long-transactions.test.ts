@@ -1,0 +1,122 @@
+/** A switch that meets long transactions. Spec: SWITCH-10 */
+import { expect, test } from "vitest";
+import type { Command } from "#shared/domain/messages.ts";
+import { reportOf, transactionLines } from "#shared/domain/transactions.ts";
+import { zCommandResult } from "#shared/protocol/wire.ts";
+import { ask, epochOf, poll, ROUTER, runningCluster } from "../builders.ts";
+import { endOf, listen, reasonsOf, routeOf } from "../listening.ts";
+import { further, live, liveUntil, restartCoordinator, say, serverOf } from "../living.ts";
+
+const JOB = { session: 41, user: "app", database: "shop", client: "migrate", ageMs: 7_500, isIdle: false };
+const EMPTY = { code: "", value: "", detail: "" };
+
+/** The primary accepts `prepare` and `shut`; the test says how each ends. */
+function switching({ noKill = false, transactionWaitMs = 30_000 } = {}) {
+  const cluster = runningCluster();
+  const { durable } = cluster.state;
+  cluster.state = { ...cluster.state, durable: { ...durable, settings: { ...durable.settings, transactionWaitMs } } };
+  live(cluster, 2_000);
+  const told = listen(cluster);
+  const given: Command[] = [];
+  const obey = (_: string, command: Command) => {
+    if (command.kind !== "prepare" && command.kind !== "shut") return undefined;
+    given.push(command);
+    return { results: [{ id: command.id, op: command.op, outcome: "accepted" as const, ...EMPTY }] };
+  };
+  const wait = (ms: number) => live(cluster, ms, { obey });
+  const report = (open: (typeof JOB)[], outcome: "done" | "failed" = "done") => {
+    const { id = "", op = 0 } = given.at(-1) ?? {};
+    say(cluster, "db1", { results: [{ id, op, outcome, ...EMPTY, ...reportOf(open) }] });
+  };
+  const answer = (...result: Parameters<typeof report>) => {
+    report(...result);
+    wait(500);
+    return given.at(-1);
+  };
+  const end = () => {
+    liveUntil(cluster, () => cluster.state.durable.plan === null);
+    return { end: endOf(told, "switch"), fates: reasonsOf(told, "open-transactions").map(({ fate }) => fate) };
+  };
+  ask(cluster, { kind: "switch", to: "db2", noKill });
+  wait(200);
+  return { cluster, given, wait, report, answer, end, isHeld: () => routeOf(cluster, "read-write").hold };
+}
+
+test("they are waited for beyond the other timeouts, then terminated, and only then is anybody held", () => {
+  const { wait, answer, end, isHeld } = switching({ transactionWaitMs: 100_000 });
+  expect(answer([JOB])).toMatchObject({ transactions: { kind: "wait", forMs: 100_000 }, deadlineMs: 130_000 });
+  wait(100_000);
+  expect(answer([JOB])).toMatchObject({ transactions: { kind: "terminate", minAgeMs: 5_000 } });
+  wait(20_000);
+  expect(isHeld()).toBe(false);
+  expect(answer([JOB])).toMatchObject({ kind: "shut", drainMs: 5_000 });
+  answer([]);
+  expect(end()).toEqual({ end: "succeeded", fates: ["awaited", "terminated"] });
+});
+
+test("nobody is held until the target has applied what they have committed, however near it is", () => {
+  const { cluster, answer, report, wait, isHeld } = switching();
+  answer([JOB]);
+  report([]);
+  const { position } = serverOf(cluster, "db1");
+  poll(cluster, "db1", { server: { position: position && { ...position, lsn: further(position.lsn, 1) } } });
+  poll(cluster, "db2");
+  expect(isHeld()).toBe(false);
+  wait(200);
+  expect(isHeld()).toBe(true);
+});
+
+test("with noKill the switch is refused after the wait, also by a restarted coordinator", () => {
+  const { cluster, given, wait, answer, end } = switching({ noKill: true });
+  answer([JOB]);
+  restartCoordinator(cluster);
+  wait(1_000);
+  answer([JOB]);
+  expect(end()).toEqual({ end: "open-transactions", fates: ["awaited", "spared"] });
+  expect(given).toMatchObject([{ kind: "prepare" }, { transactions: { kind: "wait" } }]);
+});
+
+test("with noKill the drain outlasts the session block", () => {
+  const { answer, end } = switching({ noKill: true });
+  expect(answer([])).toMatchObject({ kind: "shut", drainMs: 30_000, deadlineMs: 15_000 });
+  expect(end().end).toBe("open-transactions");
+});
+
+test("with noKill a kept session that stays busy ends the switch before any session is blocked", () => {
+  const { cluster, given, wait, answer, end } = switching({ noKill: true });
+  const sessions = { epoch: epochOf(cluster), leaving: 1, parked: 0, moved: 0, cut: [] };
+  say(cluster, ROUTER, { connector: { pid: 7, state: "online", created: 0, active: 0, targets: [], sessions } });
+  answer([]);
+  wait(6_000);
+  expect([end().end, given.length]).toEqual(["open-transactions", 1]);
+});
+
+test("without a wait they are left to the drain, which names what it terminates", () => {
+  const { answer, end } = switching({ transactionWaitMs: 0 });
+  expect(answer([JOB])).toMatchObject({ kind: "shut" });
+  answer([JOB]);
+  expect(end()).toEqual({ end: "succeeded", fates: ["terminated"] });
+});
+
+test("so is one that does not roll back in time", () => {
+  const { answer, end } = switching();
+  answer([JOB]);
+  answer([JOB]);
+  answer([JOB], "failed");
+  expect(end()).toEqual({ end: "prepare-failed", fates: ["awaited", "terminated"] });
+});
+
+test("a host that stops its server does not wait for longer than it can", () => {
+  const { cluster, answer } = switching({ transactionWaitMs: 600_000 });
+  say(cluster, "db1", { hostOrder: "stop" });
+  expect(answer([JOB])).toMatchObject({ transactions: { forMs: 30_000 } });
+});
+
+test("any number of them, with any names, fit into a poll and into one line each", () => {
+  const client = `a\n\u001B[2J${"x".repeat(500)}`;
+  const all = Array.from({ length: 500 }, (_, session) => ({ ...JOB, session, client, ageMs: session + 0.5 }));
+  const { transactions } = zCommandResult.parse({ id: "1", op: 1, outcome: "done", ...EMPTY, ...reportOf(all) });
+  const lines = transactions ? transactionLines(transactions) : [];
+  expect(lines[0]).toMatch(/^session 499 \(user=app, database=shop, client=a\?\?\[2Jx{74}\), open for 0 s, active$/);
+  expect(lines.slice(10)).toEqual(["and 490 more"]);
+});
