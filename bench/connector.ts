@@ -10,14 +10,15 @@ import { median } from "../harness/figures.ts";
 import { runToEnd } from "../harness/rex.ts";
 import { Stage } from "../harness/stage.ts";
 import { buildAgent } from "./build-agent.ts";
+import { type Runner, startSelects } from "./connector/selects.ts";
 import { openWays, WAYS, type Way, type WayName } from "./connector/ways.ts";
 
-/** What one turn found. Times are in microseconds; a field that the load does not have is left out. */
+/** What one turn found. Times are in microseconds; a field that the load does not have is NaN. */
 interface Sample {
   /** Transactions, connections or megabytes a second. */
   perSecond: number;
   /** From a client's question to its answer. */
-  answerUs?: number;
+  answerUs: number;
   /** Processor time of the proxy for each transaction, connection or megabyte. */
   processorUs: number;
 }
@@ -27,8 +28,17 @@ interface Load {
   unit: string;
   units: string;
   title: string;
-  run: (port: number) => Promise<Omit<Sample, "processorUs">>;
+  /** How many wait for an answer at a time, where that gives the latency. */
+  clients?: number;
+  start: (port: number, directory: string) => Promise<Runner> | Runner;
 }
+
+/** HAProxy passes bytes on unread, as a connector does. pgbouncer follows the protocol, as `keep_sessions` does. */
+const RIVALS: readonly (readonly [WayName, WayName])[] = [
+  ["connector", "HAProxy"],
+  ["no threads", "HAProxy"],
+  ["keep_sessions", "pgbouncer"],
+];
 
 const STREAM_ROWS = 10_000;
 const STREAM_ROW_BYTES = 60_000;
@@ -37,8 +47,8 @@ const selects = (clients: number): Load => ({
   unit: "transaction",
   units: "transactions",
   title: clients === 1 ? "1 client" : `${clients} clients`,
-  // The time that all clients need to connect is part of it.
-  run: (port) => pgbench(port, ["-c", String(clients), "-T", clients > 8 ? "2" : "1"]),
+  clients,
+  start: (port, directory) => startSelects(["-c", String(clients), ...serverAt(port), "postgres"], directory),
 });
 
 const LOADS: Readonly<Record<string, Load>> = {
@@ -49,18 +59,24 @@ const LOADS: Readonly<Record<string, Load>> = {
     unit: "connection",
     units: "connections",
     title: "8 clients, each transaction on a new connection",
-    run: async (port) => ({ perSecond: (await pgbench(port, ["-c", "8", "-T", "1", "-C"])).perSecond }),
+    start: (port) => repeating(() => reconnect(port)),
   },
-  bytes: { unit: "MB", units: "MB", title: `one COPY of ${(STREAM_ROWS * STREAM_ROW_BYTES) / 1e6} MB`, run: copyOut },
+  bytes: {
+    unit: "MB",
+    units: "MB",
+    title: `one COPY of ${(STREAM_ROWS * STREAM_ROW_BYTES) / 1e6} MB`,
+    start: (port) => repeating(() => copyOut(port)),
+  },
 };
 
 const HELP = `Usage: node scripts/run.mjs bench/connector.ts [OPTIONS]
 
-How fast do applications reach their primary: straight, through Interrex's connector, through HAProxy (mode tcp), and
-through pgbouncer (pool_mode = session)? \`pgbench -S\` and one COPY run on each way by turns, on a dataservice of their own.
-Its connector runs in an agent, which has priority over other processes.
+How fast do applications reach their primary: straight, through a connector (default, no threads, keep_sessions), through
+HAProxy (mode tcp), and through pgbouncer (pool_mode = session)?
+\`pgbench -S\` and one COPY run on each way by turns, on a dataservice of their own.
+Each connector runs in an agent, which has priority over other processes.
 
-  --runs N       measure everything so many times, and print the medians (default 10)
+  --runs N       measure everything so many times, and print the medians (default 20)
   --only LIST    of ${Object.keys(LOADS).join(",")}: the numbers are clients
   --help         this text
 
@@ -70,18 +86,22 @@ Its connector runs in an agent, which has priority over other processes.
 Needs Debian's packages postgresql-15, haproxy and pgbouncer.
 `;
 
-async function pgbench(port: number, words: string[]): Promise<{ perSecond: number; answerUs: number }> {
-  const told = await runClient("pgbench", ["-S", "-n", ...words, ...serverAt(port), "postgres"]);
-  const figure = (pattern: RegExp): number => Number(pattern.exec(told)?.[1]);
-  return { perSecond: figure(/^tps = ([\d.]+)/m), answerUs: figure(/^latency average = ([\d.]+) ms/m) * 1_000 };
+function repeating(run: () => Promise<number>): Runner {
+  const rates: number[] = [];
+  return { turn: async () => void rates.push(await run()), end: () => Promise.resolve(rates) };
 }
 
-async function copyOut(port: number): Promise<{ perSecond: number }> {
+async function reconnect(port: number): Promise<number> {
+  const told = await runClient("pgbench", ["-S", "-n", "-c", "8", "-T", "1", "-C", ...serverAt(port), "postgres"]);
+  return Number(/^tps = ([\d.]+)/m.exec(told)?.[1]);
+}
+
+async function copyOut(port: number): Promise<number> {
   const rows = `select repeat('x', ${STREAM_ROW_BYTES}) from generate_series(1, ${STREAM_ROWS})`;
   const copy = `copy (${rows}) to stdout (format binary)`;
   const beganMs = performance.now();
   await runClient("psql", ["-X", "-o", "/dev/null", "-c", copy, ...serverAt(port), "postgres"]);
-  return { perSecond: (STREAM_ROWS * STREAM_ROW_BYTES) / 1_000 / (performance.now() - beganMs) };
+  return (STREAM_ROWS * STREAM_ROW_BYTES) / 1_000 / (performance.now() - beganMs);
 }
 
 function serverAt(port: number): string[] {
@@ -95,17 +115,35 @@ async function runClient(program: string, words: string[]): Promise<string> {
   return stdout;
 }
 
-async function measure(load: Load, { port, pid }: Way): Promise<Sample> {
-  const beganUs = pid === null ? 0 : processorUs(pid);
-  const beganMs = performance.now();
-  const found = await load.run(port);
-  const usedUs = pid === null ? 0 : processorUs(pid) - beganUs;
-  const passedS = (performance.now() - beganMs) / 1_000;
-  return { ...found, processorUs: usedUs / (found.perSecond * passedS) };
+async function measure(
+  load: Load,
+  ways: Way[],
+  { runs, directory }: { runs: number; directory: string },
+): Promise<Samples> {
+  const all: (Way & { runner: Runner; usPerSecond: number[] })[] = [];
+  for (const way of ways) all.push({ ...way, runner: await load.start(way.port, directory), usPerSecond: [] });
+  for (let run = 0; run < runs; run += 1) {
+    // No way always has its turn after the same other.
+    for (const { pid, runner, usPerSecond } of run % 2 === 0 ? all : all.toReversed()) {
+      const [beganUs, beganMs] = [processorUs(pid), performance.now()];
+      await runner.turn();
+      usPerSecond.push((1_000 * (processorUs(pid) - beganUs)) / (performance.now() - beganMs));
+    }
+  }
+  const samples = noSamples();
+  for (const { name, runner, usPerSecond } of all) {
+    samples[name] = (await runner.end()).map((perSecond, run) => ({
+      perSecond,
+      answerUs: (1e6 * (load.clients ?? Number.NaN)) / perSecond,
+      processorUs: (usPerSecond[run] ?? 0) / perSecond,
+    }));
+  }
+  return samples;
 }
 
 /** The processor time that all threads of a process have used so far. */
-function processorUs(pid: number): number {
+function processorUs(pid: number | null): number {
+  if (pid === null) return 0;
   const threads = readdirSync(`/proc/${pid}/task`).map((thread) =>
     Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "ascii").split(" ")[0]),
   );
@@ -115,11 +153,18 @@ function processorUs(pid: number): number {
 /** The samples of one load on each way, in the order of the runs. */
 type Samples = Record<WayName, Sample[]>;
 
-const noSamples = (): Samples => ({ straight: [], Interrex: [], HAProxy: [], pgbouncer: [] });
+const noSamples = (): Samples => ({
+  straight: [],
+  connector: [],
+  "no threads": [],
+  HAProxy: [],
+  keep_sessions: [],
+  pgbouncer: [],
+});
 
 function rowsOf({ unit, units, title }: Load, samples: Samples): string[] {
   const medians = (of: (sample: Sample) => number) => WAYS.map((way) => median(samples[way].map(of)));
-  const answers = medians(({ answerUs }) => answerUs ?? Number.NaN);
+  const answers = medians(({ answerUs }) => answerUs);
   const addedMs = answers.map((us) => (us - (answers[0] ?? 0)) / 1_000);
   return [
     rowOf(
@@ -133,16 +178,17 @@ function rowsOf({ unit, units, title }: Load, samples: Samples): string[] {
 }
 
 function rowOf(title: string, figures: readonly number[], digits: number): string {
-  const [, interrex = Number.NaN, haproxy = Number.NaN] = figures;
+  const of = (way: WayName): number => figures[WAYS.indexOf(way)] ?? Number.NaN;
+  const ratios = RIVALS.map(([own, rival]) => `${((of(own) / of(rival)) * 100).toFixed(0)} %`);
   const cells = figures.map((figure) => (Number.isNaN(figure) ? "" : figure.toFixed(digits)));
-  return `| ${[title, ...cells, `${((interrex / haproxy) * 100).toFixed(0)} %`].join(" | ")} |`;
+  return `| ${[title, ...cells, ...ratios].join(" | ")} |`;
 }
 
 function optionsOf(args: string[]): { runs: number; loads: Load[] } | null {
   const { values } = parseArgs({
     args,
     options: {
-      runs: { type: "string", default: "10" },
+      runs: { type: "string", default: "20" },
       only: { type: "string", default: Object.keys(LOADS).join(",") },
       help: { type: "boolean", default: false },
     },
@@ -166,16 +212,9 @@ async function compare({ runs, loads }: { runs: number; loads: Load[] }): Promis
   try {
     const ways = await openWays(stage);
     await runClient("pgbench", ["-i", "-q", ...serverAt(ways[0]?.port ?? 0), "postgres"]);
-    const found = loads.map((load) => ({ load, samples: noSamples() }));
-    for (let run = 0; run < runs; run += 1) {
-      // No way always has its turn after the same other.
-      const turns = run % 2 === 0 ? ways : ways.toReversed();
-      for (const { load, samples } of found) {
-        for (const way of turns) samples[way.name].push(await measure(load, way));
-      }
-    }
-    const head = ["", ...WAYS, "Interrex / HAProxy"];
-    const rows = found.flatMap(({ load, samples }) => rowsOf(load, samples));
+    const rows: string[] = [];
+    for (const load of loads) rows.push(...rowsOf(load, await measure(load, ways, { runs, directory: stage.tempdir })));
+    const head = ["", ...WAYS, ...RIVALS.map((pair) => pair.join(" / "))];
     console.log([`| ${head.join(" | ")} |`, `|${"---|".repeat(head.length)}`, ...rows].join("\n"));
   } finally {
     await stage.end();

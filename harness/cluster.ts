@@ -41,6 +41,8 @@ export interface CreateOptions {
   durability?: "async" | "sync";
   sync?: { k: number; onLoss: "block" | "degrade" };
   settings?: Partial<Settings>;
+  /** Only the agent of `ROUTER` is started. */
+  routers?: string[];
 }
 
 export interface StartOptions {
