@@ -132,8 +132,8 @@ async function measure(system: System, name: string, scenario: Scenario): Promis
   const isBrief = database !== POSTGRES;
   try {
     const primary = await untilReady(system, database);
-    if (name.endsWith("-loaded")) await load.start(serverOf(system, primary).port);
     await writer.start(serverOf(system, primary));
+    if (name.endsWith("-loaded")) await load.start(serverOf(system, primary).port);
     await probe.start(primary);
     await pause(randomInt(WARM_UP_MS.least, WARM_UP_MS.most) - (isBrief ? BRIEF_MS : 0));
     const beganMs = await strike(scenario, system, primary);

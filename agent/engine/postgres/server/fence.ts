@@ -65,7 +65,8 @@ export async function fenceServer(
       if (checkpoint?.isNeedless) fastMs = 0;
       const stage = stageAt(elapsedMs, { ...limits, fastMs });
       signalled = press(dataDirectory, { pids, stage, signalled });
-      await pause(POLL_EVERY_MS);
+      // The exit of many processes needs the processor time that a scan of them takes.
+      await pause(Math.min(LOOK_AT_ALL_EVERY_MS, Math.max(POLL_EVERY_MS, pids.length / 4)));
     }
   } while (!deadline.isOver);
   return { ok: false, code: "processes-left", detail: `still there after ${limits.deadlineMs} ms: ${pids.join(", ")}` };

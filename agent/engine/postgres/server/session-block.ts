@@ -25,6 +25,11 @@ const NEW_SESSION_MS = 100;
 const YOUNG_S = 0.5;
 const MIN_GRACE_S = 0.1;
 const IDLE_S = 0.1;
+/**
+ * Hundreds of backends take a second to exit. So each look terminates only this many, those that have been idle longest.
+ * Busy clients write on meanwhile, and no session is judged by a state that it has long left.
+ */
+const MAX_AT_A_LOOK = 32;
 
 export interface SessionBlockOptions {
   /** Used for the session block alone. */
@@ -198,7 +203,7 @@ export class SessionBlock {
       block.sinceSeconds ||= Number((await connection.askWithin(CLOCK_SQL, deadline.remainingMs))[0]?.["now"]);
       const isDrained = drain.isOver;
       if (isDrained) block.overdue ??= await openTransactions(this.#options, deadline).list();
-      const sql = sessionsSql(own(), { sinceSeconds: block.sinceSeconds, isDrained });
+      const sql = sessionsSql(own(), { sinceSeconds: block.sinceSeconds, isDrained, ended });
       const sessions = await connection.askWithin(sql, deadline.remainingMs);
       for (const session of sessions) if (session["ended"] === true) ended.add(Number(session["pid"]));
       return { kind: "seen", left: sessions.filter((session) => session["lasts"] === true).length };
@@ -232,20 +237,24 @@ function successorSql(successor: string): string {
  * the agent opens a connection of its own, that may be any session that has just come through the Unix socket, so these
  * are spared. The streams of replicas are no client backends.
  */
-function sessionsSql(own: ServerConnection[], at: { sinceSeconds: number; isDrained: boolean }): string {
+function sessionsSql(
+  own: ServerConnection[],
+  at: { sinceSeconds: number; isDrained: boolean; ended: Set<number> },
+): string {
   const pids = own.flatMap(({ backendPid }) => backendPid ?? []);
   const isOneOpening = own.some(({ isOpening }) => isOpening);
   const { sinceSeconds: since } = at;
   return `
     SELECT pid, has_grace OR NOT is_new OR age_ms > ${NEW_SESSION_MS} AS lasts,
-      CASE WHEN ${at.isDrained} OR NOT has_grace AND (is_new OR state IS NULL OR state IN ('idle', 'starting'))
+      CASE WHEN ${at.isDrained} OR NOT has_grace AND (is_new OR is_idle AND turn <= ${MAX_AT_A_LOOK})
         THEN pg_terminate_backend(pid) END AS ended
-    FROM (SELECT pid, state, client_port, began > ${since.toFixed(6)} AS is_new, (now - began) * 1000 AS age_ms,
+    FROM (SELECT pid, is_idle, client_port, began > ${since.toFixed(6)} AS is_new, (now - began) * 1000 AS age_ms,
+        row_number() OVER (ORDER BY pid = ANY ('{${[...at.ended].join(",")}}'::int[]), NOT is_idle, changed) AS turn,
         began BETWEEN ${(since - YOUNG_S).toFixed(6)} AND ${since.toFixed(6)}
           AND now < ${since.toFixed(6)} + greatest(${since.toFixed(6)} - began, ${MIN_GRACE_S})
           AND now - coalesce(changed, now) < ${IDLE_S} AS has_grace
       FROM (SELECT *, extract(epoch FROM backend_start) AS began, extract(epoch FROM state_change) AS changed,
-          extract(epoch FROM clock_timestamp()) AS now
+          extract(epoch FROM clock_timestamp()) AS now, coalesce(state, 'idle') IN ('idle', 'starting') AS is_idle
         FROM pg_stat_activity) activity
       WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pid <> ALL ('{${pids.join(",")}}'::int[])) inside
     WHERE NOT (${isOneOpening} AND is_new AND client_port = -1 AND age_ms <= ${NEW_SESSION_MS})`;

@@ -44,7 +44,7 @@ function isWriter(pid: number): boolean {
 }
 
 /** After one that is shorter, the last checkpoint takes a moment. */
-const SHORT_MS = 1_000;
+const SHORT_MS = 200;
 /** The stop of a server in a switch may take no longer (SWITCH-5). */
 const LONGEST_MS = 3_000;
 const CLEARLY_SHORTER = 0.8;

@@ -21,7 +21,7 @@ async function prepare(tookMs: readonly number[]): Promise<number | string> {
 
 test.each([
   ["is short", [50], 1],
-  ["becomes shorter", [12_000, 4_000, 600], 3],
+  ["becomes shorter", [12_000, 4_000, 600, 150], 4],
   ["becomes shorter slowly", [6_000, 4_000, 2_700, 2_600], 4],
   ["stays at a length that a stop may have", [2_000, 1_900], 2],
   ["takes too long each time", [8_000, 7_000], "checkpoint-too-long"],
