@@ -29,6 +29,9 @@ import { resetLink, Session } from "./session.ts";
 /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
 export type SendProxy = boolean | number;
 
+/** How much longer a saved session waits for a server while its client asks for nothing: others may still have to be saved. */
+const DORMANT_MS = 60_000;
+
 /** What a connection asks of the listener that accepted it, and reports to it. */
 export interface ConnectionContext {
   protocol: WireProtocol;
@@ -465,8 +468,7 @@ export class Connection {
       kept.from = destination;
       this.#phase = { kind: "held", retry: null };
       this.#context.sessionEnded(destination.target.member);
-      this.#isHoldOver = false;
-      this.#holdTimer = setTimeout(this.#holdOver, this.#context.holdTimeoutMs);
+      this.#holdParked();
       return this.#dial();
     }
     if (talk.purpose !== "save") this.#opened(destination, dialledMs);
@@ -474,6 +476,13 @@ export class Connection {
     this.#pass(destination, { server, fromServer, own: kept.arrive(), edits });
     // The route or the socket has changed while the keeper finished.
     if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
+  }
+
+  /** The hold time counts from when the client waits for an answer. */
+  #holdParked(): void {
+    clearTimeout(this.#holdTimer);
+    this.#isHoldOver = false;
+    this.#holdTimer = setTimeout(this.#holdOver, this.#context.holdTimeoutMs + (this.isDormant ? DORMANT_MS : 0));
   }
 
   #talkFailed({ destination, talk, kept, dialledMs }: PhaseOf<"talking">, error: unknown): void {
@@ -529,7 +538,9 @@ export class Connection {
   }
 
   readonly #earlyBytes = (chunk: Buffer): void => {
+    const wasDormant = this.isDormant;
     this.#early = Buffer.concat([this.#early, chunk]);
+    if (wasDormant && this.#phase.kind === "held") this.#holdParked();
     if (this.#early.length >= EARLY_BYTES) this.#client.pause();
     if (this.isParked) this.#context.hurry(this);
     this.#feed();

@@ -20,8 +20,8 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     rule: "PROVISION-2",
     what: "a copy that grows is given up when the time limit of one step is over",
     file: RECOVERY,
-    search: "if (copyMark > ctx.live.copyMark) ctx.live",
-    replace: "if (copyMark < 0) ctx.live",
+    search: "if (progressMark > ctx.live.progressMark) ctx.live",
+    replace: "if (progressMark < 0) ctx.live",
     tests,
   },
   {

@@ -138,13 +138,13 @@ export function tellOperation(ctx: StepContext, kind: OperationRecord["kind"]): 
 /** Spec: SWITCH-8 */
 export function setPlan(ctx: StepContext, plan: Plan): void {
   ctx.durable = { ...ctx.durable, plan };
-  ctx.live = { ...ctx.live, planAt: ctx.live.at, stepAt: ctx.live.at, copyMark: 0 };
+  ctx.live = { ...ctx.live, planAt: ctx.live.at, stepAt: ctx.live.at, progressMark: 0 };
 }
 
 /** Begins the plan's next step, and its time. */
 export function setStep(ctx: StepContext, plan: Plan): void {
   ctx.durable = { ...ctx.durable, plan };
-  ctx.live = { ...ctx.live, stepAt: ctx.live.at, stepNonce: ctx.live.nonceCounter, copyMark: 0 };
+  ctx.live = { ...ctx.live, stepAt: ctx.live.at, stepNonce: ctx.live.nonceCounter, progressMark: 0 };
 }
 
 /**

@@ -480,8 +480,8 @@ export interface LiveState {
   /** When this instance first saw the present plan, and its present step. */
   planAt: number;
   stepAt: number;
-  /** Grows with each report of progress of the copy under way. While it does, its step is in time. */
-  copyMark: number;
+  /** Grows with the progress of the copy under way, or of the sessions that a switch saves. While it does, its step is in time. */
+  progressMark: number;
   nonceCounter: number;
   /** The newest nonce when the last reign ended. What was observed after a later nonce was observed after that end. */
   endNonce: number;
@@ -736,7 +736,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
     phaseAt: 0,
     planAt: 0,
     stepAt: 0,
-    copyMark: 0,
+    progressMark: 0,
     // Counted from the wall clock: restored storage has had this generation, and its nonces, before.
     nonceCounter: Math.floor(wallMs),
     endNonce: Math.floor(wallMs),

@@ -52,6 +52,21 @@ test("the session block waits for sessions that leave, and open transactions get
   expect(Math.abs(drainOf(cluster) - (drainMs - 2_000))).toBeLessThan(300);
 });
 
+test.each([
+  ["a crowd that is being saved is waited for, up to half of the switch's time", 100, 34],
+  ["transactions that end one by one get no more time", 1, 6],
+])("%s", (_, perSecond, expectedSeconds) => {
+  const cluster = switchRows["switch-holding"]();
+  const told = listen(cluster);
+  let seconds = 0;
+  while (reasonsOf(told, "sessions-purging").length === 0 && seconds < 60) {
+    report(cluster, { epoch: epochOf(cluster), leaving: 1, parked: seconds * perSecond });
+    live(cluster, 1_000);
+    seconds += 1;
+  }
+  expect(Math.abs(seconds - expectedSeconds)).toBeLessThanOrEqual(1);
+});
+
 test("a connector whose sessions never leave or arrive fails no switch", () => {
   const cluster = switchRows["switch-holding"]();
   const told = listen(cluster);

@@ -1,6 +1,7 @@
 /** Common drivers and pools, all at once, through switches and a failover. The environment can ask for more switches and sessions. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { DATASERVICE } from "../../../harness/cluster.ts";
 import { POSTGRES } from "../../../harness/database.ts";
 import { median } from "../../../harness/figures.ts";
 import { MARIADB } from "../../../harness/mariadb.ts";
@@ -13,8 +14,6 @@ import { openMysqlShop, openPostgresShop, type Shop } from "./shops.ts";
 
 const SWITCHES = countIn("INTERREX_SWITCHES", 3);
 const SESSIONS = countIn("INTERREX_SESSIONS", 50);
-/** As the manual advises for small hosts. */
-const DRAIN_MS = Math.max(DEFAULT_SETTINGS.drainMs, 10 * SESSIONS);
 
 function countIn(variable: string, otherwise: number): number {
   const text = process.env[variable] ?? String(otherwise);
@@ -66,7 +65,8 @@ describe.skipIf(!hasDrivers()).each([POSTGRES, MARIADB, MYSQL])("$title", (datab
 
   // Spec: KEEP-1, KEEP-2
   test("no application gets an error in a switch", { timeout: (SWITCHES + 2) * WAIT.deadlineMs }, async () => {
-    expect(await shop.cluster.rex(["set", "drain_ms", String(DRAIN_MS), "--yes"])).toMatchObject({ status: 0 });
+    const { drainMs, transactionWaitMs } = DEFAULT_SETTINGS;
+    await shop.cluster.client.changeSettings(DATASERVICE, { drainMs, transactionWaitMs });
     const all = [...shop.examples, ...shop.fragile];
     await progressOf(all);
     const pauses: number[][] = [];

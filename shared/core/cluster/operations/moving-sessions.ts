@@ -19,6 +19,18 @@ export function areSessionsLeaving(state: ClusterState): boolean {
   return movesIn(state, state.durable.epoch).some(({ leaving }) => leaving > 0);
 }
 
+/** Fewer than these may be transactions that end one by one, and those have only `drainMs`. */
+const MIN_PROGRESS = 32;
+
+/** Begins the step's time again while connectors work through a crowd: its last sessions have not had their turn. Spec: KEEP-2 */
+export function noteSavedSessions(ctx: StepContext): void {
+  const saved = movesIn(ctx, ctx.durable.epoch).reduce((sum, { parked, moved }) => sum + parked + moved, 0);
+  if (saved < ctx.live.progressMark + MIN_PROGRESS || !areSessionsLeaving(ctx)) return;
+  // Sessions that are left when half of the switch's time is over are cut, so that no connector can fail it.
+  if (ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs / 2) return;
+  ctx.live = { ...ctx.live, progressMark: saved, stepAt: ctx.live.at };
+}
+
 /** Whether saved sessions have not arrived on the successor yet. */
 export function areSessionsParked(state: ClusterState): boolean {
   return movesIn(state, state.live.handedOver?.from).some(({ parked }) => parked > 0);

@@ -70,8 +70,8 @@ export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
 function noteCopied(ctx: StepContext, { member: name }: RecoverPlan): void {
   const { copiedBytes = 0, forMs = 0 } = copyInto(ctx, name)?.progress ?? {};
   // Agents report only when there is progress. A copy that is being prepared has some, and does not grow.
-  const copyMark = copiedBytes + forMs;
-  if (copyMark > ctx.live.copyMark) ctx.live = { ...ctx.live, copyMark, stepAt: ctx.live.at };
+  const progressMark = copiedBytes + forMs;
+  if (progressMark > ctx.live.progressMark) ctx.live = { ...ctx.live, progressMark, stepAt: ctx.live.at };
 }
 
 /** When a recovery must be checked even if no poll arrives, in `at`. */

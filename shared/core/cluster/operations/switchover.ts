@@ -17,7 +17,7 @@ import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary,
 import type { SwitchFailure } from "../events.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
-import { areSessionsLeaving, areSessionsParked, emitSessionsMoved } from "./moving-sessions.ts";
+import { areSessionsLeaving, areSessionsParked, emitSessionsMoved, noteSavedSessions } from "./moving-sessions.ts";
 import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
 
 /** How long connections that were let in just before the hold have for their first bytes. */
@@ -30,6 +30,7 @@ const RETURN_MS = 30_000;
 /** Continues a switch as far as the members' reports allow. The reign continues until the stop. Spec: SWITCH-1 */
 export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
   const { step } = plan;
+  if (step.kind === "settling") noteSavedSessions(ctx);
   const waited = ctx.live.at - ctx.live.stepAt;
   const isBefore = isUndoable(step);
   if (isBefore && ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs + extraWaitMs(step)) {
