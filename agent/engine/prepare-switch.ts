@@ -8,7 +8,7 @@ import { assertNotCancelled, Refusal } from "./refusal.ts";
 
 const POLL_EVERY_MS = 100;
 
-/** `terminated` is filled as sessions are terminated, so that they can be named after a failure too. Spec: SWITCH-10 */
+/** The order `terminate` fills `terminated`, also where it fails, and `await-rollback` reads it. Spec: SWITCH-10 */
 export async function prepareSwitch(
   driver: Driver,
   task: Task,
@@ -27,8 +27,12 @@ export async function prepareSwitch(
         await open.terminate(transaction.session);
         terminated.push(transaction);
       }
-      await awaitRollbacks(open, task, new Set(terminated.map(({ session }) => session)));
     });
+    return { ok: true };
+  }
+  if (order?.kind === "await-rollback") {
+    const sessions = new Set(terminated.map(({ session }) => session));
+    await driver.withTransactions(deadline, (open) => awaitRollbacks(open, task, sessions, order.forMs));
   }
   assertNotCancelled(task);
   await driver.prepareStop(deadline);
@@ -48,10 +52,8 @@ async function awaitLong(open: OpenTransactions, task: Task, forMs: number): Pro
   }
 }
 
-/** InnoDB takes as long to roll a transaction back as to write it. */
-async function awaitRollbacks(open: OpenTransactions, task: Task, sessions: Set<number>): Promise<void> {
-  // The coordinator is to hear the names before its own timeout.
-  const wait = new Deadline(task.deadline.remainingMs * 0.8);
+async function awaitRollbacks(open: OpenTransactions, task: Task, sessions: Set<number>, forMs: number): Promise<void> {
+  const wait = new Deadline(forMs);
   while ((await open.list()).some(({ session }) => sessions.has(session))) {
     if (wait.isOver)
       throw new Refusal("sessions-left", "a terminated transaction is still rolling back: switch again after that");

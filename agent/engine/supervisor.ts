@@ -46,6 +46,8 @@ export class Supervisor implements Engine, Supervision {
   readonly #copies = new Set<AbortController>();
   #fence = new AbortController();
   #preparation = new AbortController();
+  /** The transactions that a switch has terminated last. */
+  #terminated: Transaction[] = [];
   #lastTask: Promise<unknown> = Promise.resolve();
   /** How many tasks are running or queued, fences and waits for old processes included. */
   #tasks = 0;
@@ -121,9 +123,10 @@ export class Supervisor implements Engine, Supervision {
     this.#preparation = new AbortController();
     const signal = AbortSignal.any([this.nextFence, this.#preparation.signal]);
     const task = { deadline: new Deadline(deadlineMs), signal };
-    const terminated: Transaction[] = [];
+    if (order?.kind === "terminate") this.#terminated = [];
+    const terminated = this.#terminated;
     const outcome = await this.#attempt(() => prepareSwitch(this.#driver, task, { order, terminated }));
-    return { ...outcome, ...reportOf(terminated) };
+    return order?.kind === "terminate" ? { ...outcome, ...reportOf(terminated) } : outcome;
   }
 
   blockSessions(task: BlockTask): Promise<EngineOutcome> {

@@ -27,10 +27,17 @@ export interface Transactions {
  * What a primary's agent does about long transactions before it prepares its stop. It reports those older than `minAgeMs`:
  * the ones that have outlasted the wait, or that it has terminated.
  */
-export type TransactionOrder = { minAgeMs: number } & ({ kind: "wait"; forMs: number } | { kind: "terminate" });
+export type TransactionOrder =
+  | { kind: "wait"; forMs: number; minAgeMs: number }
+  | { kind: "terminate"; minAgeMs: number }
+  /** Of those that it has terminated last. */
+  | { kind: "await-rollback"; forMs: number };
 
 /** What a switch has done about some. `spared`: it is refused because of them. */
-export type TransactionFate = { fate: "awaited"; forMs: number } | { fate: "terminated" | "spared" };
+export type TransactionFate =
+  | { fate: "awaited"; forMs: number }
+  | { fate: "terminated"; rollbackMs?: number }
+  | { fate: "spared" };
 
 /** The part of a command's result that reports `all`, within the limits of a poll. */
 export function reportOf(all: readonly Transaction[]): { transactions?: Transactions } {

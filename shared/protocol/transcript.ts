@@ -171,6 +171,7 @@ const WORDS: Words = {
   "open-transactions": (event, { dataservice: s }) => [
     transactionsHead(event, `${event.count} OPEN TRANSACTION${event.count === 1 ? "" : "S"} ON '${event.member}@${s}'`),
     ...transactionLines(event).map((line) => `  ${line}`),
+    ...("rollbackMs" in event ? [`WAITING UP TO ${event.rollbackMs / 1_000} S FOR THE ROLLBACK`] : []),
   ],
   "connectors-holding": ({ waitedFor }) => [`NEW CONNECTIONS DO NOT WAIT YET ON: ${waitedFor.join(", ")}`],
   "sessions-purging": ({ member }, { dataservice: s }) => [

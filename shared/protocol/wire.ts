@@ -104,6 +104,7 @@ const zTransaction = z.strictObject({
 const zTransactionOrder = z.discriminatedUnion("kind", [
   z.strictObject({ kind: z.literal("wait"), minAgeMs: zCount, forMs: zCount }),
   z.strictObject({ kind: z.literal("terminate"), minAgeMs: zCount }),
+  z.strictObject({ kind: z.literal("await-rollback"), forMs: zCount }),
 ]);
 
 export const zCommandResult = z.strictObject({

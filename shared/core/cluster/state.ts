@@ -106,7 +106,7 @@ export interface SwitchPlan {
 
 /** Long transactions are waited for, or terminated, or the target applies what they have written. */
 export type PreparingStage =
-  | { kind: "waiting"; forMs: number }
+  | { kind: "waiting" | "rolling-back"; forMs: number }
   | { kind: "terminating" }
   | { kind: "applying"; until: Position };
 

@@ -47,9 +47,10 @@ test("they are waited for beyond the other timeouts, then terminated, and only t
   expect(answer([JOB])).toMatchObject({ transactions: { kind: "wait", forMs: 100_000 }, deadlineMs: 130_000 });
   wait(100_000);
   expect(answer([JOB])).toMatchObject({ transactions: { kind: "terminate", minAgeMs: 5_000 } });
-  wait(20_000);
+  expect(answer([JOB])).toMatchObject({ transactions: { kind: "await-rollback" }, deadlineMs: 630_000 });
+  wait(70_000);
   expect(isHeld()).toBe(false);
-  expect(answer([JOB])).toMatchObject({ kind: "shut", drainMs: 5_000 });
+  expect(answer([])).toMatchObject({ kind: "shut", drainMs: 5_000 });
   answer([]);
   expect(end()).toEqual({ end: "succeeded", fates: ["awaited", "terminated"] });
 });
@@ -98,7 +99,7 @@ test("without a wait they are left to the drain, which names what it terminates"
   expect(end()).toEqual({ end: "succeeded", fates: ["terminated"] });
 });
 
-test("so is one that does not roll back in time", () => {
+test("what was terminated before a failure is named", () => {
   const { answer, end } = switching();
   answer([JOB]);
   answer([JOB]);

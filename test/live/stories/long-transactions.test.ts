@@ -72,7 +72,9 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     const job = await beginJob(1);
     await story.type("set transaction_wait 200ms");
     const { screen } = await story.type("switch");
-    expect(screen).toMatch(new RegExp(`TERMINATED 1 OPEN TRANSACTION ON '\\w+@alpha'${job.named}Savepoint`));
+    expect(screen).toMatch(
+      new RegExp(`TERMINATED 1 OPEN TRANSACTION ON '\\w+@alpha'${job.named}WAITING .* ROLLBACK\nSavepoint`),
+    );
     expect(screen).toContain("WAS SUCCESSFUL");
     await expect(job.client.query("commit")).rejects.toThrow(/./);
     expect(Number(await job.count())).toBe(0);

@@ -2,8 +2,8 @@
  * What a switch does about long transactions while it prepares, and nobody is held yet. If the first `prepare` reports
  * some, the step continues in stages:
  *
- *   waiting -> terminating -> applying
- *       `------------------------^
+ *   waiting -> terminating -> rolling-back -> applying
+ *       `----------------------------------------^
  *
  * Spec: SWITCH-10
  */
@@ -16,6 +16,8 @@ import type { PreparingStage, SwitchPlan, SwitchStep } from "../state.ts";
 
 /** A host that stops its server waits 90 s for the whole switch. */
 const MAX_WAIT_AT_STOP_MS = 30_000;
+/** InnoDB can take ten times as long to roll a transaction back as to write it. */
+const ROLLBACK_TIMEOUT_MS = 600_000;
 
 export function stageOf(step: SwitchStep): PreparingStage | undefined {
   return step.kind === "preparing" ? step.stage : undefined;
@@ -24,7 +26,7 @@ export function stageOf(step: SwitchStep): PreparingStage | undefined {
 /** What is added to the timeouts of the step and of the switch. */
 export function extraWaitMs(step: SwitchStep): number {
   const stage = stageOf(step);
-  return stage?.kind === "waiting" ? stage.forMs : 0;
+  return stage && "forMs" in stage ? stage.forMs : 0;
 }
 
 /** What the step's `prepare` orders besides. A transaction that has begun late in the wait is left to the drain. */
@@ -33,6 +35,7 @@ export function transactionOrder(step: SwitchStep, settings: Settings): { transa
   const minAgeMs = Math.max(LONG_TRANSACTION_MS, Math.min(transactionWaitMs, drainMs));
   const stage = stageOf(step)?.kind;
   if (stage === "waiting") return { transactions: { kind: "wait", forMs: extraWaitMs(step), minAgeMs } };
+  if (stage === "rolling-back") return { transactions: { kind: "await-rollback", forMs: extraWaitMs(step) } };
   return stage === "terminating" ? { transactions: { kind: "terminate", minAgeMs } } : {};
 }
 
@@ -44,8 +47,14 @@ export function takePrepared(
 ): "ready" | "staged" | "prepare-failed" | "open-transactions" {
   const stage = stageOf(plan.step)?.kind;
   const name = (fate: TransactionFate): void => nameTransactions(ctx, plan, result, fate);
-  if (stage === "terminating") name({ fate: "terminated" });
-  if (result.outcome !== "done") return "prepare-failed";
+  if (result.outcome !== "done") {
+    name({ fate: "terminated" });
+    return "prepare-failed";
+  }
+  if (stage === "terminating") {
+    name({ fate: "terminated", rollbackMs: ROLLBACK_TIMEOUT_MS });
+    return beginStage(ctx, plan, { kind: "rolling-back", forMs: ROLLBACK_TIMEOUT_MS });
+  }
   if (stage === undefined) {
     if (!result.transactions || ctx.durable.settings.transactionWaitMs === 0) return "ready";
     const maxMs = isStoppedByHost(ctx, plan.primary) ? MAX_WAIT_AT_STOP_MS : Infinity;

@@ -520,7 +520,7 @@ function deadlineOf(ctx: StepContext, goal: Goal): number {
     case "promote":
       return settings.promoteMs;
     case "prepare":
-      return settings.catchUpMs + (goal.transactions?.kind === "wait" ? goal.transactions.forMs : 0);
+      return settings.catchUpMs + (goal.transactions && "forMs" in goal.transactions ? goal.transactions.forMs : 0);
     case "shut":
       return blockForMs(settings);
     case "ask-upstream":
