@@ -123,6 +123,10 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
     cut.push(await connect());
     await cut.at(-1)?.query(sql);
   }
+  const tenant = await connect();
+  await tenant.query({ name: "hidden", text: "select n from orders" });
+  await tenant.query("set search_path = pg_catalog");
+  cut.push(tenant);
   writeFileSync(passwordFile, readFileSync(passwordFile, "utf8").replace(":legacy:", ":legacy:outdated"));
 
   // A client that answers the end of TLS by closing first cannot be told from one that leaves, and is not counted.
@@ -142,6 +146,7 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
     listen: 1,
     busy: 1,
     failed: 2,
+    "not-supported": 1,
   });
   for (const client of cut)
     await expect(client.query("select 1")).rejects.toThrow(/not queryable|terminat|ECONNRESET|EPIPE/i);

@@ -149,19 +149,25 @@ export async function askState(questions: Questions, names: Iterable<string>): P
   const settings = of("set", "custom", "user", "role")
     .map(([, name = "", value = ""]) => ({ name, value }))
     .toSorted((a, b) => Number(b.name === "client_encoding") - Number(a.name === "client_encoding"));
-  return { settings, statements: await stillValid(questions, statements) };
+  const valid = await stillValid(questions, statements);
+  return valid === null ? "not-supported" : { settings, statements: valid };
 }
 
+/** A schema, table, function or type is not found, or not permitted. */
+const NOT_VISIBLE = new Set(["3F000", "42P01", "42883", "42704", "42501"]);
+
 /**
- * A statement whose table was dropped, or whose result has other columns by now, fails when it is used. It is left out, and so goes on
- * failing: prepared again, it could send the client rows of a form that this does not expect.
+ * A statement whose table has other columns by now fails when it is used. It is left out, and so goes on
+ * failing: prepared again, it could send the client rows of a form that this does not expect. Null if one names what
+ * is not visible: that may work again under another `search_path` or role, and cannot be prepared under this one.
  */
-async function stillValid(questions: Questions, statements: Statement[]): Promise<Statement[]> {
+async function stillValid(questions: Questions, statements: Statement[]): Promise<Statement[] | null> {
   if (statements.length === 0) return [];
   const answers = await questions.ask(...statements.map(({ name }) => [message("D", `S${name}\0`)]));
+  if (answers.some(({ error }) => error && NOT_VISIBLE.has(errorIn(error).sqlState))) return null;
   return statements.filter((_, index) => {
     const error = answers[index]?.error;
-    if (error && !/^(?:0A|42|3F)/.test(errorIn(error).sqlState)) throw failureIn(error);
+    if (error && !/^(?:0A|42)/.test(errorIn(error).sqlState)) throw failureIn(error);
     return !error;
   });
 }
