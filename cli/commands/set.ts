@@ -95,7 +95,15 @@ function settingOf(name: string, text: string): [keyof Settings, Value] {
   // `ttl 5s` is clear. `ttl 5` is not.
   const key = keyOf(name) ?? (/\d ?[a-z]+$/i.test(text) ? (keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`)) : null);
   if (key !== null) return [key, parseValue(SETTINGS[key].type, text, typedName(key))];
-  const meant = nearest(name.toLowerCase(), TYPED_NAMES) ?? nearest(`${name.toLowerCase()}_ms`, TYPED_NAMES);
+  const duration = keyOf(`${name}_ms`);
+  if (duration !== null)
+    throw failure(
+      "usage",
+      `${name} is '${text}', without a unit`,
+      `add ms, s or min; or did you mean '${typedName(duration)}'?`,
+    );
+  const meant =
+    nearest(name.toLowerCase(), [...TYPED_NAMES, ...OTHERS]) ?? nearest(`${name.toLowerCase()}_ms`, TYPED_NAMES);
   const suggestion = meant === null ? "" : `did you mean '${meant}'? `;
   throw failure("usage", `there is no setting '${name}'`, `${suggestion}\`settings\` shows them all`);
 }

@@ -556,6 +556,11 @@ describe("settings", () => {
     expect(api.requests).toEqual(['PATCH /v1/dataservices/alpha/settings {"autoRejoin":true}']);
   });
 
+  it("sets a timing in one change, and names it", async () => {
+    expect((await run(["set", "timing", "FAST"])).out).toContain("ttl_ms is now 1800\n");
+    expect((await run(["settings"])).out).toContain("The timing is fast");
+  });
+
   it("changes a number, and refuses what is none before anybody is asked", async () => {
     expect((await run(["set", "stall_ms", "20000"])).out).toBe("stall_ms is now 20000\n");
     expect(JSON.parse((await run(["set", "budget", "9", "--json"])).out)).toMatchObject({ budget: 9, stallMs: 20_000 });
@@ -563,7 +568,8 @@ describe("settings", () => {
     expect((await run(["set", "budget", "many"])).err).toContain("budget is 'many'");
     expect((await run(["set", "auto_rejoin", "maybe"])).err).toContain("give true or false");
     expect((await run(["set", "no_such_setting", "1"])).err).toContain("there is no setting 'no_such_setting'");
-    expect((await run(["set", "ttl", "5000"])).err).toContain("did you mean 'ttl_ms'?");
+    expect((await run(["set", "ttl", "5000"])).err).toMatch(/without a unit.*did you mean 'ttl_ms'\?/s);
+    expect((await run(["set", "timming", "fast"])).err).toContain("did you mean 'timing'?");
     expect((await run(["set", "budget", "1", "stall_ms"])).err).toContain("usage: set");
     expect(api.requests).toEqual([]);
   });
