@@ -32,7 +32,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     const { rows } = await client.query(`select ${isPostgres ? "pg_backend_pid" : "connection_id"}() as id`);
     await client.query("begin");
     await client.query(
-      `insert into job select ${turn * ROWS} + a.n * 1000 + b.n from story a, story b where a.n < ${ROWS / 1_000}`,
+      `insert into job select ${turn * ROWS} + a.n * 1000 + b.n from story a, story b where a.n < ${ROWS / 1_000} order by 1`,
     );
     await pause(LONG_MS);
     const count = async () => (await story.sql(`select count(*) as n from job where n >= ${turn * ROWS}`))[0]?.["n"];
