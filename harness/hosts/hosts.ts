@@ -1,4 +1,4 @@
-/** The five hosts of the installation pages, with a real systemd. They reach each other, and nothing else. */
+/** The hosts of the installation pages, with a real systemd. They reach each other, and nothing else. */
 import { execFileSync } from "node:child_process";
 import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -6,7 +6,7 @@ import { isInstalled } from "../fetch/cache.mjs";
 import { hostImage } from "./image.ts";
 import { ip, Machine, type Site } from "./machine.ts";
 
-const NAMES = ["mon1", "db1", "db2", "db3", "app1"] as const;
+const NAMES = ["mon1", "db1", "db2", "db3", "app1", "mon2"] as const;
 export type HostName = (typeof NAMES)[number];
 
 /** Why this machine cannot have such hosts; null if it can. */
@@ -29,24 +29,24 @@ export class Hosts {
   /** Every host sees this directory as /share. */
   readonly share: string;
   readonly at: Record<HostName, Machine>;
-  readonly #site: Site;
+  /** Those that are powered on together. */
+  readonly all: Machine[];
+  readonly site: Site;
 
-  constructor() {
+  /** `hasStandby`: with mon2. `hasDisks`: each host has a file system of its own, which can fail. */
+  constructor({ hasStandby = false, hasDisks = false } = {}) {
     const image = hostImage();
     // An overlay needs a disk.
     const directory = mkdtempSync("/var/tmp/interrex-hosts-");
-    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups() };
+    this.site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups(), hasDisks };
     this.share = join(directory, "share");
     mkdirSync(this.share);
     chmodSync(this.share, 0o755);
-    const machines = NAMES.map((name, index) => [name, new Machine(this.#site, name, `10.77.0.${10 + index}`)]);
+    const machines = NAMES.map((name, index) => [name, new Machine(this.site, name, `10.77.0.${10 + index}`)]);
     this.at = Object.fromEntries(machines) as Record<HostName, Machine>;
-    ip("netns", "add", this.#site.name);
-    ip("-n", this.#site.name, "link", "add", "br0", "up", "type", "bridge");
-  }
-
-  get all(): Machine[] {
-    return Object.values(this.at);
+    this.all = Object.values(this.at).filter(({ name }) => hasStandby || name !== "mon2");
+    ip("netns", "add", this.site.name);
+    ip("-n", this.site.name, "link", "add", "br0", "up", "type", "bridge");
   }
 
   async powerOn(): Promise<void> {
@@ -55,8 +55,8 @@ export class Hosts {
 
   /** Leaves nothing behind but the image. */
   async remove(): Promise<void> {
-    await Promise.all(this.all.map((machine) => machine.powerOff()));
-    ip("netns", "del", this.#site.name);
-    rmSync(this.#site.directory, { recursive: true, force: true });
+    await Promise.all(Object.values(this.at).map((machine) => machine.remove()));
+    ip("netns", "del", this.site.name);
+    rmSync(this.site.directory, { recursive: true, force: true });
   }
 }

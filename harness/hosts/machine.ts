@@ -14,6 +14,7 @@ import {
 } from "node:fs";
 import { dirname, join } from "node:path";
 import { until } from "../until.ts";
+import { Disk } from "./disk.ts";
 import { ENVIRONMENT } from "./image.ts";
 
 /** The exit status by which systemd-nspawn asks for the next boot. */
@@ -29,6 +30,7 @@ export interface Site {
   image: string;
   /** Where cgroup2 is mounted. */
   cgroups: string;
+  hasDisks: boolean;
 }
 
 export interface Ran {
@@ -41,6 +43,7 @@ export interface Ran {
 const BOOT = `set -e
 echo $$ > "$GROUP/cgroup.procs"
 [ "$CGROUPS" = /sys/fs/cgroup ] || mount --bind "$CGROUPS" /sys/fs/cgroup
+[ ! -e "$DISK.img" ] || mount -o loop,noatime "$DISK.img" "$DISK"
 mount -t overlay overlay -o "lowerdir=$IMAGE,upperdir=$DISK/upper,workdir=$DISK/work" "$DISK/root"
 mkdir -p /run/systemd/nspawn
 mount -t tmpfs tmpfs /run/systemd/nspawn
@@ -56,19 +59,21 @@ export class Machine {
   readonly address: string;
   /** Its network namespace, which each boot makes anew. */
   readonly namespace: string;
+  readonly disk: Disk | null;
   readonly #site: Site;
-  readonly #disk: string;
+  readonly #directory: string;
   readonly #group: string;
   #life: Promise<void> | null = null;
   #isCut = false;
+  #isRemoved = false;
   #boots = 0;
 
   constructor(site: Site, name: string, address: string) {
     [this.#site, this.name, this.address] = [site, name, address];
     this.namespace = `${site.name}-${name}`;
-    this.#disk = join(site.directory, name);
+    this.#directory = join(site.directory, name);
     this.#group = join(site.cgroups, this.namespace);
-    for (const part of ["work", "root"]) mkdirSync(join(this.#disk, part), { recursive: true });
+    for (const part of ["work", "root"]) mkdirSync(join(this.#directory, part), { recursive: true });
     const files = {
       hostname: `${name}\n`,
       hosts: `127.0.0.1 localhost\n127.0.1.1 ${name}\n::1 localhost\n`,
@@ -76,26 +81,41 @@ export class Machine {
       "network/interfaces.d/eth0": `auto eth0\niface eth0 inet static\n  address ${address}/24\n`,
     };
     for (const [file, text] of Object.entries(files)) {
-      const path = join(this.#disk, "upper/etc", file);
+      const path = join(this.#directory, "upper/etc", file);
       mkdirSync(dirname(path), { recursive: true, mode: 0o755 });
       writeFileSync(path, text);
     }
+    this.disk = site.hasDisks ? new Disk(this.#directory) : null;
   }
 
   async powerOn(): Promise<void> {
+    if (this.#isRemoved) throw new Error(`${this.name} was removed`);
     this.#isCut = false;
     this.#life ??= this.#live().finally(() => (this.#life = null));
     await this.#untilBooted();
   }
 
-  /** Pulls the cable, so that no packet says goodbye, and kills everything. Unlike in life, the page cache survives. */
+  /** Pulls the cable, so that no packet says goodbye, and kills everything. The page cache is lost only with a `disk`. */
   async powerOff(): Promise<void> {
     const life = this.#life;
     if (life === null) return;
     this.#isCut = true;
     this.#unplug();
-    writeFileSync(join(this.#group, existsSync(join(this.#group, "payload")) ? "payload" : "", "cgroup.kill"), "1");
+    this.disk?.losePower();
+    const group = [join(this.#group, "payload"), this.#group].find((path) => existsSync(path));
+    if (group !== undefined) writeFileSync(join(group, "cgroup.kill"), "1");
     await life;
+  }
+
+  /** Powers it off for good. */
+  async remove(): Promise<void> {
+    this.#isRemoved = true;
+    await this.powerOff();
+  }
+
+  /** Stops all its processes, or lets them continue. Its kernel keeps answering. */
+  setFrozen(isFrozen: boolean): void {
+    writeFileSync(join(this.#group, "payload/cgroup.freeze"), isFrozen ? "1" : "0");
   }
 
   /** No command may run meanwhile: one that the host's last signals stop would keep it from ending. */
@@ -106,7 +126,7 @@ export class Machine {
     await until(`the shutdown of ${this.name}`, { deadlineMs: 180_000, everyMs: 50 }, () =>
       this.#boots > before
         ? { found: true }
-        : { missing: readFileSync(join(this.#disk, "console.log"), "utf8").slice(-2_000) },
+        : { missing: readFileSync(join(this.#directory, "console.log"), "utf8").slice(-2_000) },
     );
     await this.#untilBooted();
   }
@@ -141,7 +161,7 @@ export class Machine {
 
   async #live(): Promise<void> {
     const { name: bridge, image, cgroups, directory } = this.#site;
-    const env = { ...ENVIRONMENT, GROUP: this.#group, CGROUPS: cgroups, IMAGE: image, DISK: this.#disk };
+    const env = { ...ENVIRONMENT, GROUP: this.#group, CGROUPS: cgroups, IMAGE: image, DISK: this.#directory };
     const nspawn = { SYSTEMD_NSPAWN_UNIFIED_HIERARCHY: "1", SYSTEMD_NSPAWN_LOCK: "0" };
     const mac = `02:77:00:00:00:${this.address.split(".").at(-1)}`;
     const words = [
@@ -173,18 +193,20 @@ export class Machine {
         this.namespace,
       );
       ip("-n", bridge, "link", "set", this.name, "master", "br0", "up");
-      const log = openSync(join(this.#disk, "console.log"), "a");
+      const log = openSync(join(this.#directory, "console.log"), "a");
       const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...words], {
         env: { ...env, ...nspawn },
         stdio: ["ignore", log, log],
       });
       closeSync(log);
+      this.disk?.mountedBy(child);
       [status] = (await once(child, "exit")) as unknown[];
       this.#unplug();
       ip("netns", "del", this.namespace);
       await until(`the end of ${this.name}`, { deadlineMs: 60_000, everyMs: 20 }, () =>
         removeGroup(this.#group) ? { found: true } : { missing: "processes are left" },
       );
+      await this.disk?.untilUnmounted();
     }
   }
 

@@ -1,7 +1,7 @@
 import { cpSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { ROOT } from "./page.ts";
+import { ROOT } from "../../harness/hosts/page.ts";
 import { onHosts } from "./story.ts";
 
 onHosts("the example for Ansible", "postgres", (get) => {

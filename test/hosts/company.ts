@@ -1,75 +1,27 @@
 /** Five hosts on which Interrex is installed by its manual, with an application that counts its acknowledged rows. */
-import { execFile, spawn, type ChildProcess } from "node:child_process";
+import { spawn, type ChildProcess } from "node:child_process";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { promisify } from "node:util";
-import type { Status } from "#shared/protocol/api.ts";
 import { Hosts, type HostName } from "../../harness/hosts/hosts.ts";
+import { Installation } from "../../harness/hosts/installation.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { until } from "../../harness/until.ts";
-import { blocksOf, ROOT } from "./page.ts";
+import { ROOT } from "../../harness/hosts/page.ts";
 
 export type Engine = "postgres" | "mariadb";
 const LOOK = { deadlineMs: 120_000, everyMs: 300 };
 const PORTS = { postgres: "6432", mariadb: "3306" };
 
-export class Company {
-  readonly hosts = new Hosts();
-  readonly at = this.hosts.at;
+export class Company extends Installation {
   readonly engine: Engine;
-  /** What was typed from the manual, by host. */
-  readonly typed: Partial<Record<HostName, string[]>> = {};
   /** Whether all members have been ONLINE. */
   isInstalled = false;
-  /** What `rex create --join` has printed. */
-  lines = "";
   #writer: ChildProcess | null = null;
   readonly #rows: { id: number; atMs: number }[] = [];
 
   constructor(engine: Engine) {
+    super(new Hosts());
     this.engine = engine;
-  }
-
-  /** The packages lie in root's home on every host. */
-  async powerOn(): Promise<void> {
-    const words = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", this.hosts.share];
-    // The Node that runs the tests may need libraries of its own.
-    words.push("--node", process.env["npm_node_execpath"] ?? process.execPath);
-    await promisify(execFile)("npm", words, { cwd: ROOT, timeout: 300_000 });
-    await this.hosts.powerOn();
-    for (const host of this.hosts.all) {
-      // An operator answers apt's question.
-      await host.type(`echo 'APT::Get::Assume-Yes "true";' > /etc/apt/apt.conf.d/yes`);
-      await host.type(`ln -s /share/interrex${host.name === "mon1" ? "*" : "_*"}.deb .`);
-    }
-  }
-
-  /** Types a section of a page: each block on all its hosts at once. Setup gets the host's join line, as if pasted. */
-  async follow(page: string, heading: string, { oneByOne = false, between = async () => {} } = {}): Promise<string> {
-    let output = "";
-    for (const [index, { hosts, commands }] of blocksOf(page, heading).entries()) {
-      if (index > 0) await between();
-      const typeAll = async (host: HostName) => {
-        for (const command of commands) {
-          const line = this.lines.split("\n").find((each) => each.trim().startsWith(`${host} `)) ?? "";
-          const said = await this.at[host].type(command, line);
-          (this.typed[host] ??= []).push(command);
-          if (command.startsWith("rex create")) this.lines = said;
-          output += said;
-        }
-      };
-      if (oneByOne) for (const host of hosts) await typeAll(host);
-      else await Promise.all(hosts.map(typeAll));
-    }
-    return output;
-  }
-
-  rex(words: string): Promise<string> {
-    return this.at.mon1.type(`rex ${words}`);
-  }
-
-  async status(): Promise<Status> {
-    return JSON.parse(await this.rex("--json ls")) as Status;
   }
 
   /** Waits until all members are ONLINE and nothing is under way. */

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest"
 import { whyNoHosts } from "../../harness/hosts/hosts.ts";
 import { PATIENT } from "../live/support/patience.ts";
 import { Company, type Engine } from "./company.ts";
-import { ROOT } from "./page.ts";
+import { ROOT } from "../../harness/hosts/page.ts";
 
 const ENGINES = {
   postgres: { page: "install/postgresql.md", service: "postgresql", package: "postgresql-17", program: "postgres" },

@@ -1,7 +1,7 @@
 /** The commands of a page of the manual. A block that begins with "```sh on=db1,db2" is typed on these hosts. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import type { HostName } from "../../harness/hosts/hosts.ts";
+import type { HostName } from "./hosts.ts";
 
 export const ROOT = join(import.meta.dirname, "..", "..");
 
