@@ -47,6 +47,7 @@ function choice<const T extends string>(...choices: T[]) {
 }
 
 const zBoolean = typed("boolean", z.boolean("must be true or false"));
+const AT_LEAST_ONE = "must be a whole number of at least 1";
 const zPort = typed("count", z.int().min(1, "must be a port, 1 to 65535").max(65_535, "must be a port, 1 to 65535"));
 /** 0 lets the system choose. */
 const zOpenPort = typed("count", z.int().min(0).max(65_535));
@@ -102,7 +103,7 @@ export const zServer = z.strictObject({
   rebuild: choice("refuse", "rewind", "clone")
     .default("refuse")
     .describe(
-      "what `recover` may do if this server cannot follow the primary: `refuse`, `rewind` (PostgreSQL only) or `clone`",
+      "what `recover` and `auto_rebuild` may do if this server cannot follow the primary: `refuse`, `rewind` (PostgreSQL only) or `clone`",
     ),
   clone_command: zText
     .optional()
@@ -114,6 +115,9 @@ export const zServer = z.strictObject({
     .describe(
       "where a rebuild saves the WAL or binary log that it gives up; by default `diverged` in the state directory",
     ),
+  keep_rebuilds: typed("count", z.int(AT_LEAST_ONE).min(1, AT_LEAST_ONE))
+    .default(2)
+    .describe("for how many automatic rebuilds the old data directory and the saved log are kept"),
   probe_timeout_ms: duration(50, 60_000).default(500).describe("how long the agent waits for an answer of its server"),
   kernel_door: choice("auto", "off", "require")
     .default("auto")

@@ -32,7 +32,7 @@ import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
 import { CoordinatorClient } from "./coordinator/client.ts";
 import type { Engine } from "./engine/engine.ts";
-import { makeCopySource, makeEngine } from "./engine/registry.ts";
+import { makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
 import { formatOptions, LogStream, stderrOut, logEvent } from "./process/log.ts";
@@ -253,6 +253,7 @@ async function serve(parts: {
   shell = startShell(
     {
       engine,
+      rebuilds: config.server ? rebuildsOf(config.server, log) : undefined,
       firewall,
       get peers() {
         return peers.channel;

@@ -9,7 +9,7 @@ import { AgentShell } from "#shared/core/shell/shell.ts";
 import { readClocks } from "./os/clocks.ts";
 import type { PollOutcome } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
-import { carryOut, type Means } from "./engine/carry-out.ts";
+import { carryOut, type Means, type Rebuilds } from "./engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "./engine/engine.ts";
 import { ordersOf } from "./engine/conditions.ts";
 import type { PeerPort } from "./peer/port.ts";
@@ -23,6 +23,7 @@ const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this h
 /** What this host gives the shell. `engine` is null on a host that has only a connector. */
 export interface HostPorts {
   engine: Engine | null;
+  rebuilds?: Rebuilds | undefined;
   /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
   /** The orders of the server's service unit; null on a host without a server. */
@@ -79,6 +80,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
           mayOpen: () => new Promise(mayOpen),
           mayReplace: () => new Promise(mayReplace),
           mayRepair: diverged?.mayRepair === true,
+          rebuilds: ports.rebuilds,
           onProgress,
         })
           .finally(() => (starts -= count))
@@ -90,6 +92,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         connector: connectorReport(),
         peer: ports.peers?.endpoint ?? null,
         hostOrder: service?.order,
+        rebuild: ports.rebuilds?.method,
       }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),
       letsClientsThrough: () => routes.letsClientsThrough,

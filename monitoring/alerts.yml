@@ -27,6 +27,13 @@ groups:
           summary: "Commits hang in {{ $labels.dataservice }} ({{ $labels.code }})"
           description: Clients are connected, and their commits get no answer. `ls` says what they wait for.
 
+      - alert: InterrexWritesLost
+        expr: interrex_problem{code="writes-lost"} == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.dataservice }} has lost writes of {{ $labels.member }}"
+          description: An automatic rebuild has saved them on its host. Read them, then type `datasource MEMBER acknowledge`.
+
       - alert: InterrexDiskFull
         expr: interrex_problem{code="disk-full"} == 1
         for: 1m
@@ -95,7 +102,7 @@ groups:
       - alert: InterrexProblem
         # A member that is out has an alert of its own, InterrexMemberOut.
         expr: |
-          interrex_problem{code!~"commits-wait|commit-stalled|own-standby-names|disk-full"} == 1
+          interrex_problem{code!~"commits-wait|commit-stalled|own-standby-names|disk-full|writes-lost"} == 1
             unless on (dataservice, member) interrex_member_state{state=~"failed|shunned"} == 1
         for: 15m
         labels: { severity: warning }

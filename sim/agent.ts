@@ -12,6 +12,7 @@ import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { Host } from "./host.ts";
+import { losesSilently } from "./unattended.ts";
 import { KernelTools } from "./kernel-tools.ts";
 import type { Machines } from "./machines.ts";
 import type { Network } from "./network.ts";
@@ -69,6 +70,10 @@ export class Agent {
       reservesTimelines: scenario.reservesTimelines,
       answersUpstream: scenario.answersUpstream,
       hasLongTransactions: scenario.hasLongTransactions === true,
+      onReplace: (source) => {
+        if (scenario.isUnattended && losesSilently(ports.coordinator.stored.durable, host.server, source))
+          ports.checkers.fail("G5", `${host.name} gives up acknowledged writes, and no problem says so`);
+      },
       deadServerOf: (task) => this.#deadServerOf(task),
     });
   }
@@ -195,6 +200,7 @@ export class Agent {
         connector: null,
         peer: { host: `${name}.example`, port: 7_432 },
         hostOrder: this.#host.service?.order,
+        rebuild: "clone",
       }),
       poll: (poll, isAlone, then) => {
         if (!this.#diesHere()) this.#poll({ ...poll, seq: poll.seq + this.#seqBefore }, isAlone, then);

@@ -81,13 +81,13 @@ export class Coordinator {
   }
 
   #created(isRestored: boolean): DurableState {
-    const { members, settings, durability, syncPolicy, autoRejoin } = this.#ports.scenario;
+    const { members, settings, durability, syncPolicy, autoRejoin, isUnattended } = this.#ports.scenario;
     const durable = bootstrapState({
       dataservice: "alpha",
       members,
       primary: members[0]?.name ?? "",
       routers: [],
-      settings: { ...settings, autoRejoin },
+      settings: { ...settings, autoRejoin, autoRebuild: isUnattended === true },
       durability,
       syncPolicy: { ...syncPolicy, k: Math.min(syncPolicy.k, members.length - 1) },
       wallMs: this.clock.read(),

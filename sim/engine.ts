@@ -48,6 +48,8 @@ export interface EnginePorts {
   /** Whether servers say truly whether they are writable. */
   answersUpstream: boolean;
   hasLongTransactions: boolean;
+  /** Called before the server becomes a copy of `source`. */
+  onReplace: (source: Server) => void;
   /** The dead server of a peer, if its agent would now give away its log. */
   deadServerOf: (task: FetchTailTask) => Server | null;
 }
@@ -323,11 +325,11 @@ export class Engine {
     return { takesMs, outcome: () => (bytes === null || fails ? failure : { ok: true, value: String(bytes) }) };
   }
 
-  #rebuild(running: RunningTask, fails: boolean, { upstream }: Extract<Task, { kind: "rebuild" }>): Begun {
+  #rebuild(running: RunningTask, fails: boolean, { upstream, automatic }: Extract<Task, { kind: "rebuild" }>): Begun {
     const { random, server } = this.#ports;
     const source = server.serverAt(upstream);
     const takesMs = random.between(50, 3_000);
-    const isRefused = random.chance(0.2);
+    const isRefused = random.chance(0.2) && !automatic;
     let isDone = false;
     this.#later(running, takesMs - 1, () => {
       if (isRefused || fails || !source || source.answerTo(server.name) !== "writable") return;
@@ -343,8 +345,10 @@ export class Engine {
   #replace({ during }: RunningTask, source: Server): boolean {
     let isPermitted = false;
     during.mayReplace((may) => (isPermitted = may.ok));
-    if (isPermitted) this.#ports.server.becomeCopyOf(source);
-    return isPermitted;
+    if (!isPermitted) return false;
+    this.#ports.onReplace(source);
+    this.#ports.server.becomeCopyOf(source);
+    return true;
   }
 
   /** Replicas can be copied, too. A crash meanwhile leaves the old server in its place. */

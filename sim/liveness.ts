@@ -137,6 +137,7 @@ function mustRejoin(durable: DurableState, host: Host, primary: Host): boolean {
   const { lost = null, isForked = false, isStray = false } = durable.identities[name] ?? {};
   if (!durable.settings.autoRejoin || lost !== null || isForked || isStray || !isOfThisLine(durable, host))
     return false;
+  if (durable.members[name]?.isKeptOut) return false;
   const { isDamaged, wroteOutsideReign } = disk.written;
   const isSucceeded = durable.members[name]?.reason.kind === "failed-over-to" && !isDamaged && !wroteOutsideReign;
   return isSucceeded && server.isPrefixOf(primary.server) && server.log.end >= primary.server.log.start;
@@ -153,6 +154,7 @@ function whyNotStreaming(
     return { why: `shunned: ${record.reason.kind}`, isAccepted: !mustRejoin(durable, host, primary) };
   if (isSetByOperator(record.reason)) return { why: "operators-word", isAccepted: true };
   if (host.disk.written.isDamaged) return { why: `damaged and ${record.state}`, isAccepted: true };
+  if (record.state === "online" && host.server.stream?.upstream === primary.server) return null;
   if (!isOfThisLine(durable, host)) return { why: `off-lineage and ${record.state}`, isAccepted: true };
   // The member is from a past that the coordinator has lost. Its log may be intact, but that cannot be known.
   if (durable.identities[host.name]?.isStray) return { why: `stray and ${record.state}`, isAccepted: true };

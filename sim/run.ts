@@ -14,6 +14,7 @@ import { seededRandom } from "./random.ts";
 import { scenarioOf, type Scenario } from "./scenario.ts";
 import { FIRST_BRANCH } from "./log.ts";
 import { Server, type Write } from "./server.ts";
+import { restWithoutOperator } from "./unattended.ts";
 import { World } from "./world.ts";
 
 /** How long the world may take to come to rest after the last fault. */
@@ -155,7 +156,7 @@ function calm({ world, network, coordinator, hosts, copies, scenario }: Stage): 
   coordinator.endZombies();
   coordinator.start();
   // An operator ends MANUAL or MAINTENANCE.
-  coordinator.command({ kind: "set-policy", policy: "automatic" });
+  if (!scenario.isUnattended) coordinator.command({ kind: "set-policy", policy: "automatic" });
   for (const host of hosts) {
     host.server.setHung(false);
     host.server.setDiskStuck(false);
@@ -240,32 +241,39 @@ function takeOver({ coordinator }: Stage, isLate: boolean): void {
     coordinator.command({ kind: "set-policy", policy: "automatic" });
 }
 
+/** What an operator does after the last fault. */
+function operate(stage: Stage, isLate: boolean): void {
+  const { coordinator } = stage;
+  readmitForgetful(stage);
+  settleDuplicates(stage);
+  startReplicators(stage);
+  takeOver(stage, isLate);
+  if (isLate) endReignOfCopy(stage);
+  if (isLate) nameFirstPrimary(stage);
+  if (isLate) recoverCancelled(stage);
+  // A member whose agent is refused never reports. After a while an operator continues without it.
+  if (coordinator.stored.durable.restoration?.kind === "reporting" && isLate) {
+    coordinator.command({ kind: "coordinator-restored" }, true);
+  }
+  // An operator checks what a restored coordinator has found, and sets the policy again.
+  if (coordinator.stored.durable.restoration?.kind === "unconfirmed") {
+    coordinator.command({ kind: "set-policy", policy: "automatic" });
+  }
+}
+
 /** Waits until the dataservice is at rest. If it never is, it breaks L1. */
 function heal(stage: Stage): Rest {
   const { world, checkers, coordinator, hosts } = stage;
+  const { isUnattended } = stage.scenario;
   const endMs = world.nowMs + HEALING_MS;
   let restingSinceMs: number | null = null;
   let rest: Rest = { kind: "unsettled", why: "not looked at yet" };
   while (world.nowMs < endMs && checkers.violation === null) {
     world.runUntil(world.nowMs + POLL_EVERY_MS, () => checkers.violation !== null);
-    readmitForgetful(stage);
-    settleDuplicates(stage);
-    startReplicators(stage);
     // An operator first waits whether it heals by itself.
     const isLate = world.nowMs > endMs - HEALING_MS / 2;
-    takeOver(stage, isLate);
-    if (isLate) endReignOfCopy(stage);
-    if (isLate) nameFirstPrimary(stage);
-    if (isLate) recoverCancelled(stage);
-    // A member whose agent is refused never reports. After a while an operator continues without it.
-    if (coordinator.stored.durable.restoration?.kind === "reporting" && isLate) {
-      coordinator.command({ kind: "coordinator-restored" }, true);
-    }
-    // An operator checks what a restored coordinator has found, and sets the policy again.
-    if (coordinator.stored.durable.restoration?.kind === "unconfirmed") {
-      coordinator.command({ kind: "set-policy", policy: "automatic" });
-    }
-    rest = restOf(coordinator.stored.durable, hosts);
+    if (!isUnattended) operate(stage, isLate);
+    rest = (isUnattended ? restWithoutOperator : restOf)(coordinator.stored.durable, hosts);
     if (rest.kind === "unsettled") restingSinceMs = null;
     else restingSinceMs ??= world.nowMs;
     if (restingSinceMs !== null && world.nowMs - restingSinceMs >= RESTING_MS) return rest;

@@ -152,6 +152,8 @@ export interface Scenario {
   clocks: "any" | "agree" | "opposed";
   /** Whether failed members that are intact are recovered without an operator. */
   autoRejoin: boolean;
+  /** `autoRebuild` is set, every host allows clones, and no operator helps after the last fault. */
+  isUnattended?: true;
   /** Whether every machine has a lease firewall, which closes with the lease whatever happens to the processes. */
   hasLeaseFirewall: boolean;
   /** Whether a promotion reserves the timeline numbers that earlier epochs may have used. */

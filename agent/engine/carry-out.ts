@@ -1,13 +1,20 @@
 /** Has the engine carry out the tasks of the member's state machine. */
 import { randomUUID } from "node:crypto";
 import type { Task } from "#shared/core/member/state.ts";
+import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { copyProgressValue, type CopyProgress } from "#shared/domain/copy-progress.ts";
-import type { Upstream } from "#shared/domain/messages.ts";
-import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, TailRange } from "./engine.ts";
+import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, Saving, TailRange } from "./engine.ts";
+import type { Retention } from "./retention.ts";
 
 type FetchTailTask = Extract<Task, { kind: "fetch-tail" }>;
 /** Fetches a piece of the log that the task names from the peer that has it. */
 export type FetchTail = (task: FetchTailTask, range: TailRange) => Promise<Buffer>;
+
+/** What the host's configuration says about rebuilds. */
+export interface Rebuilds {
+  method: RebuildMethod;
+  retention: Retention;
+}
 
 /** What a task needs besides the engine. */
 export interface Means {
@@ -17,17 +24,13 @@ export interface Means {
   mayOpen: MayOpen;
   mayReplace: Copying["mayReplace"];
   mayRepair?: boolean;
+  rebuilds?: Rebuilds | undefined;
   onProgress: (value: string) => void;
 }
 
 /** Has `engine` carry out `task`. A rebuild that succeeded returns the id of the new data incarnation. */
 export async function carryOut(engine: Engine, task: Task, means: Means): Promise<EngineOutcome> {
-  const { fetchTail, fetchCopy, mayOpen, mayReplace } = means;
-  const copyingFrom = ({ member }: Upstream): Copying => ({
-    mayReplace,
-    onProgress: (progress: CopyProgress) => means.onProgress(copyProgressValue(progress)),
-    ...(fetchCopy && { fetchCopy: (request) => fetchCopy(member, request) }),
-  });
+  const { fetchTail, mayOpen } = means;
   switch (task.kind) {
     case "adopt": {
       const may = await mayOpen();
@@ -59,20 +62,40 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
       return engine.sync(task.set, task.deadlineMs);
     case "fetch-tail":
       return engine.takeTail(task.until, (range) => fetchTail(task, range), task.deadlineMs);
-    case "rebuild": {
-      const copying = { ...copyingFrom(task.upstream), ...(means.mayRepair === true && { mayRepair: true }) };
-      const outcome = await engine.rebuild(task.upstream, task.fork, task.deadlineMs, copying);
-      return outcome.ok ? { ...outcome, value: randomUUID() } : outcome;
-    }
-    case "provision": {
-      const outcome = await engine.provision(task.upstream, task.deadlineMs, copyingFrom(task.upstream));
-      return outcome.ok ? { ...outcome, value: randomUUID() } : outcome;
-    }
+    case "rebuild":
+    case "provision":
+      return replaceData(engine, task, means);
     case "restart": {
       const alone = task.isAlone ? await engine.freeze(task.deadlineMs) : null;
       return alone === null || alone.ok ? engine.restart(task.deadlineMs) : alone;
     }
   }
+}
+
+/** Spec: REBUILD-1 */
+async function replaceData(
+  engine: Engine,
+  task: Extract<Task, { kind: "rebuild" | "provision" }>,
+  means: Means,
+): Promise<EngineOutcome> {
+  const { fetchCopy, mayReplace, mayRepair, rebuilds } = means;
+  const { upstream, deadlineMs, automatic } = task;
+  const replace = async (saving?: Saving): Promise<EngineOutcome> => {
+    const copying: Copying = {
+      mayReplace,
+      onProgress: (progress: CopyProgress) => means.onProgress(copyProgressValue(progress)),
+      ...(fetchCopy && { fetchCopy: (request) => fetchCopy(upstream.member, request) }),
+      ...(saving && { saving }),
+    };
+    const outcome = await (task.kind === "provision"
+      ? engine.provision(upstream, deadlineMs, copying)
+      : engine.rebuild(upstream, task.fork, deadlineMs, { ...copying, ...(mayRepair === true && { mayRepair }) }));
+    return outcome.ok ? { ...outcome, value: randomUUID() } : outcome;
+  };
+  if (!automatic) return replace();
+  if (rebuilds?.method === "clone" || (rebuilds?.method === "rewind" && task.kind === "rebuild"))
+    return rebuilds.retention.during(automatic, replace);
+  return { ok: false, code: "rebuild-not-allowed", detail: 'this host allows no copy: set server.rebuild to "clone"' };
 }
 
 /**

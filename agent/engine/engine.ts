@@ -99,6 +99,14 @@ export type MayOpen = () => Promise<EngineOutcome>;
 /** For an engine without an agent that could refuse. */
 export const always: MayOpen = async () => ({ ok: true });
 
+/** What an automatic rebuild tells the retention. */
+export interface Saving {
+  /** Called before anything is saved at `path`. */
+  enter: (path: string) => Promise<void>;
+  /** Throws a Refusal `clone-failed` unless a second copy fits beside the data directory. */
+  makeRoom: (data: string) => Promise<void>;
+}
+
 /** What a copy of another server reports, and what it asks. */
 export interface Copying {
   onProgress: (progress: CopyProgress) => void;
@@ -106,6 +114,8 @@ export interface Copying {
   mayReplace: () => Promise<EngineOutcome>;
   /** Whether a rebuild may keep the data of a server whose errant transactions changed none. That server is left running. */
   mayRepair?: boolean;
+  /** Absent if an operator has asked for the copy. */
+  saving?: Saving;
   /** Has the agent of the server that is copied send the copy. Rejects, with a sentence for people, unless it arrives whole. */
   fetchCopy?: (request: CopyRequest) => Promise<void>;
 }

@@ -11,6 +11,9 @@ import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
 import { CannotSeeProcesses, serverProcesses } from "../os/processes.ts";
 import { postgresEngine } from "./postgres/driver.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
+import { partsOfOld } from "./postgres/rebuild/parts.ts";
+import type { Rebuilds } from "./carry-out.ts";
+import { Retention } from "./retention.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 
 type Factory = (server: ServerConfig, host: string, log: Logger) => Promise<Engine>;
@@ -30,6 +33,17 @@ export const makeEngine: Factory = (server, host, log) => FACTORIES[server.engin
 export async function makeCopySource(server: ServerConfig, host: string, log: Logger): Promise<CopySource | null> {
   if (server.engine !== "mariadb") return null;
   return (await binlogEngines()).mariadbCopySource(binlogOptionsOf(server, host, log));
+}
+
+export function rebuildsOf(server: ServerConfig, log: Logger): Rebuilds {
+  const {
+    rebuild: method,
+    data_directory: dataDirectory,
+    keep_directory: keepDirectory,
+    keep_rebuilds: count,
+  } = server;
+  const partsOf = (old: string) => (server.engine === "postgres" ? partsOfOld(old, dataDirectory) : []);
+  return { method, retention: new Retention({ dataDirectory, keepDirectory, count, partsOf, log }) };
 }
 
 /** Throws as `optionsOf` does. */

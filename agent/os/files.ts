@@ -13,7 +13,8 @@ import {
   fchownSync,
   readFileSync,
 } from "node:fs";
-import { dirname } from "node:path";
+import { lstat, readdir } from "node:fs/promises";
+import { dirname, join } from "node:path";
 
 interface Replacement {
   /** Holds the content until it replaces `path`; in the same directory. */
@@ -104,4 +105,15 @@ export function handToOwner(fd: number, directory: string): void {
   if (process.getuid?.() !== 0) return;
   const { uid, gid } = statSync(directory);
   fchownSync(fd, uid, gid);
+}
+
+/** A file that vanishes meanwhile counts nothing, like one whose path below `directory` matches `except`. */
+export async function sizeOf(directory: string, except?: RegExp): Promise<number> {
+  const names = await readdir(directory, { recursive: true }).catch(() => []);
+  let bytes = 0;
+  for (const name of names.filter((each) => !except?.test(each))) {
+    const found = await lstat(join(directory, name)).catch(() => null);
+    if (found?.isFile()) bytes += found.size;
+  }
+  return bytes;
 }

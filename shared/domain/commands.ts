@@ -88,6 +88,12 @@ export const OPERATOR_COMMANDS = {
     isExpert: true,
     listedAs: "datasource-recover",
   },
+  "datasource-acknowledge": {
+    takes: ["member"],
+    summary:
+      "says that you know of the writes that it lost in automatic rebuilds. Their saved copies may be deleted from then on",
+    listedAs: "datasource-recover",
+  },
   "replicator-offline": {
     takes: ["member", "force"],
     summary:

@@ -5,6 +5,7 @@
  * Every time in a reply is a duration that the agent counts from sending the poll. Clock times of different hosts are
  * never compared.
  */
+import type { AutomaticRebuild, RebuildMethod } from "./auto-rebuild.ts";
 import type { SessionMoves } from "./kept-sessions.ts";
 import type { Clocks } from "./clocks.ts";
 import type { Policy, State } from "./datasource.ts";
@@ -295,6 +296,8 @@ export interface Poll {
   installation?: (SignedInstallation & { electorate: MemberName[] }) | undefined;
   /** `stop` stands until the next start or boot, `start` until the server runs. Protocol version 3. */
   hostOrder?: HostOrder | undefined;
+  /** What its host allows, and whether its data directory holds anything. Protocol version 3. */
+  rebuild?: { method: RebuildMethod; hasData: boolean } | undefined;
 }
 
 /** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */
@@ -342,7 +345,7 @@ export type Command =
    * Discard what this server's log holds beyond `fork`, and rebuild the data directory from `upstream`, by the method
    * that the agent's configuration allows. The discarded log is first copied aside. Leaves the server stopped.
    */
-  | ({ kind: "rebuild"; upstream: Upstream; fork: LogPoint } & CommandHead)
+  | ({ kind: "rebuild"; upstream: Upstream; fork: LogPoint; automatic?: AutomaticRebuild | undefined } & CommandHead)
   /**
    * Fetch the log that the dead server of `from` holds beyond this server's, up to `until`, from its agent. The dead
    * server's epoch is that of the command. Done when the log is replayed; the value is its number of bytes.
@@ -354,7 +357,7 @@ export type Command =
    * Rebuild the data directory as a copy of `upstream`, whatever it holds. What it held is kept beside it. Leaves the
    * server stopped. Until it is done, the value is that of `copyProgressValue` (`shared/domain/copy-progress.ts`).
    */
-  | ({ kind: "provision"; upstream: Upstream } & CommandHead)
+  | ({ kind: "provision"; upstream: Upstream; automatic?: AutomaticRebuild | undefined } & CommandHead)
   /** Stop a read-only server in good order, and start it again. */
   | ({ kind: "restart" } & CommandHead)
   /** End the copy that a `provision` or `rebuild` is making. Done when no copy is being made any more. */

@@ -33,6 +33,8 @@ export interface Reign {
   timeline: number;
   /** Whether the member was ever seen writable in this epoch. */
   opened: boolean;
+  /** Set if it is known to have begun with every commit that was acknowledged before. */
+  isLossless?: true;
   /** Display only. */
   mintedWallMs: number;
 }

@@ -24,6 +24,12 @@ const ROWS = {
     anyTime: true,
     meaning: "whether failed members are recovered by themselves in AUTOMATIC",
   },
+  autoRebuild: {
+    type: "boolean",
+    default: false,
+    anyTime: true,
+    meaning: "as auto_rejoin, and members that cannot follow are rebuilt where their hosts allow it",
+  },
   ttlMs: {
     type: "duration",
     default: 5_000,

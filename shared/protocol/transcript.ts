@@ -50,6 +50,7 @@ export type TranscriptEvent =
   | { kind: "service-recovered"; count: number }
   | { kind: "recovery-found" | "recovery-started" | "recovery-verifying" | "recovery-verified"; member: MemberName }
   | ({ kind: "recovery-rebuilding"; member: MemberName; fork: LogPoint; end: Lsn } & LogAmount)
+  | { kind: "loss-acknowledged"; member: MemberName }
   | { kind: "recovery-rebuilt"; member: MemberName; how: string }
   | { kind: "recovery-using"; member: MemberName; primary: MemberName }
   | {
@@ -239,6 +240,7 @@ const WORDS: Words = {
     ...(own === null ? [] : [`${leftTheLog(member, own, s)}. ITS OLD DATA DIRECTORY KEEPS THEM`]),
     `PROVISIONING '${member}@${s}' FROM '${source}@${s}'`,
   ],
+  "loss-acknowledged": ({ member }, { dataservice: s }) => [`THE LOST WRITES OF '${member}@${s}' ARE ACKNOWLEDGED`],
   "server-restarting": ({ member }, { dataservice: s }) => [`RESTARTING THE DATA SERVER OF '${member}@${s}'`],
   "restart-left-out": ({ member, state }, { dataservice: s }) => [
     `'${member}@${s}' IS ${state.toUpperCase()}, AND IS NOT RESTARTED`,

@@ -273,9 +273,12 @@ export const zPoll = z.strictObject({
   installation: zInstallation.extend({ electorate: z.array(zName).max(100) }).optional(),
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
+  rebuild: z.strictObject({ method: z.enum(["refuse", "rewind", "clone"]), hasData: z.boolean() }).optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
+
+const zAutomatic = z.strictObject({ incarnation: z.string(), held: z.array(z.string()) }).optional();
 
 const zCommandHead = { id: zId, op: zCount, epoch: zCount, deadlineMs: zCount };
 
@@ -314,6 +317,7 @@ export const zCommand = z.discriminatedUnion("kind", [
     ...zCommandHead,
     upstream: zUpstream,
     fork: zLogPoint,
+    automatic: zAutomatic,
   }),
   /** Fetch the end of a dead primary's log from its agent. */
   z.strictObject({
@@ -325,7 +329,7 @@ export const zCommand = z.discriminatedUnion("kind", [
   /** Start a stopped server, read-only. */
   z.strictObject({ kind: z.literal("start"), ...zCommandHead }),
   /** Rebuild the data directory as a copy of `upstream`; protocol version 2, as the two below. */
-  z.strictObject({ kind: z.literal("provision"), ...zCommandHead, upstream: zUpstream }),
+  z.strictObject({ kind: z.literal("provision"), ...zCommandHead, upstream: zUpstream, automatic: zAutomatic }),
   /** Stop a read-only server in good order, and start it again. */
   z.strictObject({ kind: z.literal("restart"), ...zCommandHead }),
   /** End the copy under way. */

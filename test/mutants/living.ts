@@ -104,7 +104,7 @@ export const LIVING_FAULTS: readonly Fault[] = [
     rule: "STATE-4",
     what: "members are recovered without an operator where nobody has allowed that",
     file: REJOIN,
-    search: 'if (!autoRejoin || policy !== "automatic"',
+    search: 'if (!(autoRejoin || autoRebuild) || policy !== "automatic"',
     replace: 'if (policy !== "automatic"',
     tests: ["test/core/failover/former-primary.test.ts"],
   },

@@ -7,6 +7,7 @@ import type { Store } from "./store.ts";
 const ERRORS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "failover-aborted",
   "possible-loss",
+  "writes-lost",
   "commits-unprotected",
   "durability-broken",
   "unexpectedly-writable",

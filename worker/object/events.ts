@@ -188,6 +188,12 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     "members",
     (e) => `${e.member} is being rebuilt. ${amount(e)} that only it has are saved first.`,
   ],
+  "writes-lost": [
+    "members",
+    (e) =>
+      `${e.member} has ${e.amount ? amount(e.amount) : "writes"} that the primary lacks, and that clients may have seen committed.`,
+  ],
+  "loss-acknowledged": ["members", (e) => `The lost writes of ${e.member} were acknowledged.`],
   "recovery-rebuilt": ["members", (e) => `${e.member} was rebuilt by ${e.how}.`],
   "recovery-using": ["members", (e) => `${e.member} is to follow ${e.primary}.`, INTERNAL],
   "role-changed": ["members", (e) => `${e.member} changed from ${e.from} to ${e.to}.`, INTERNAL],

@@ -73,6 +73,10 @@ const NOTES: Notes = {
     role === "replica" && to === "failed" && !isSetByOperator(reason)
       ? `${member}, a replica of ${s}, has failed: ${WHY[reason.kind]}.`
       : null,
+  "recovery-rebuilding": ({ member }, s) => `${member} of ${s} is being rebuilt. What only it has is saved first.`,
+  "provision-started": ({ member, source }, s) => `${member} of ${s} is being rebuilt as a copy of ${source}.`,
+  "writes-lost": ({ member }, s) =>
+    `${s} lacks writes of ${member} that clients may have seen committed. They stay saved on its host at least until you type \`datasource ${member} acknowledge\`.`,
   "recovery-completed": ({ member }, s) => `${member} is back in ${s}.`,
   "switch-completed": ({ member }, s) => `The primary of ${s} was moved to ${member}.`,
   "possible-loss": ({ member, bytes, unit = "bytes" }, s) =>

@@ -13,7 +13,8 @@ import { logsNothing, readDefaults } from "../binlog/server/defaults.ts";
 import { backupProgram, NO_PASSWORD } from "./copy-source.ts";
 import { MARIADBD } from "./start.ts";
 import { removeTableLinks } from "../binlog/rebuild/outside.ts";
-import { sizeOf, watchGrowth, FAILED, type Copier, type Rebuilding } from "../binlog/rebuild/rebuild.ts";
+import { sizeOf } from "../../os/files.ts";
+import { watchGrowth, FAILED, type Copier, type Rebuilding } from "../binlog/rebuild/rebuild.ts";
 
 const ANSWER_MS = 5_000;
 const REPORT_EVERY_MS = 1_000;

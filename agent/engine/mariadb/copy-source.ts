@@ -11,7 +11,8 @@ import { ServerConnection, type ConnectionTarget } from "../binlog/connection/co
 import { literalPasswordOf, optionsOf, passwordOf } from "../binlog/connection/option-file.ts";
 import { tlsIn } from "../binlog/connection/tls.ts";
 import { type BinlogOptions, socketPathOf } from "../binlog/options.ts";
-import { FAILED, sizeOf } from "../binlog/rebuild/rebuild.ts";
+import { sizeOf } from "../../os/files.ts";
+import { FAILED } from "../binlog/rebuild/rebuild.ts";
 import { warning, well } from "../check-result.ts";
 import type { CopySource, EngineCheck } from "../engine.ts";
 import { Refusal } from "../refusal.ts";

@@ -91,15 +91,20 @@ export function setHost(ctx: StepContext, host: HostName, patch: Partial<LiveHos
 
 /** Sets a member's state, and reports that if anything has changed. */
 export function setState(ctx: StepContext, name: MemberName, state: State, reason: StateReason): void {
-  const before = member(ctx, name);
+  const { isKeptOut: _, ...before } = member(ctx, name);
   if (before.state === state && stateReasonsEqual(before.reason, reason)) return;
-  setMember(ctx, name, { state, reason, sinceWallMs: ctx.live.wallMs });
+  const record = { ...before, state, reason, sinceWallMs: ctx.live.wallMs };
+  ctx.durable = { ...ctx.durable, members: { ...ctx.durable.members, [name]: record } };
   emit(ctx, { kind: "datasource-changed", member: name, role: before.role, from: before.state, to: state, reason });
 }
 
 export function nextOp(ctx: StepContext): number {
   ctx.durable = { ...ctx.durable, op: ctx.durable.op + 1 };
   return ctx.durable.op;
+}
+
+export function isRecoveringAutomatically({ durable: { plan, operation } }: Pick<ClusterState, "durable">): boolean {
+  return plan?.kind === "recover" && operation?.requestedBy === "automatic";
 }
 
 export function beginOperation(ctx: StepContext, op: number, kind: OperationRecord["kind"], byOperator: boolean): void {

@@ -246,6 +246,9 @@ export type LogEvent =
   | { kind: "recovery-verifying"; op: number; member: MemberName }
   | { kind: "recovery-verified"; op: number; member: MemberName }
   | ({ kind: "recovery-rebuilding"; op: number; member: MemberName; fork: LogPoint; end: Lsn } & LogAmount)
+  /** An automatic rebuild is about to give up writes that clients may have seen committed. */
+  | { kind: "writes-lost"; member: MemberName; amount: LogAmount | null }
+  | { kind: "loss-acknowledged"; op: number; member: MemberName }
   | { kind: "recovery-rebuilt"; op: number; member: MemberName; how: string }
   /** The member's data directory is rebuilt, as a copy of `source`. `own`: what its log holds that the primary lacks. */
   | {

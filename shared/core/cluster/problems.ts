@@ -15,6 +15,7 @@ import {
 import {
   stateProblem,
   type FailedRecovery,
+  lostWritesProblem,
   recoveryProblem,
   refusedProblems,
   unseenProblem,
@@ -50,6 +51,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     ),
     ...refused,
     ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
+    ...Object.values(state.durable.members).map(lostWritesProblem),
     ...connectorProblems(state),
   ].filter((problem) => problem !== null);
 }

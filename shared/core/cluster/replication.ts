@@ -134,7 +134,7 @@ function primaryServer({ durable: { phase }, live }: ClusterState): MemberServer
 }
 
 /** Whether the primary is heard, and accepts writes. A replica that receives nothing then has a problem of its own. */
-function isPrimaryServing(state: ClusterState): boolean {
+export function isPrimaryServing(state: ClusterState): boolean {
   const report = primaryServer(state)?.report;
   return report?.state === "running" && report.writable && isPrimaryHeard(state);
 }

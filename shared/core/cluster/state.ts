@@ -5,6 +5,7 @@
  * because it is the only thing that is written at rest. `live` is what this coordinator instance has seen and heard. A
  * new instance begins without it, and waits accordingly.
  */
+import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
 import type { Command, ConnectorOrder, Endpoint, LogPoint, Peer, Poll, Reply, SyncSet } from "../../domain/messages.ts";
@@ -147,11 +148,11 @@ export type RecoverStep =
   /** Its server must run read-only and report how far its log reaches. If it is stopped, it is started. */
   | { kind: "verifying"; isRebuilt: boolean }
   /** Its log cannot follow the primary's: the data directory is rebuilt. */
-  | { kind: "rebuilding"; fork: LogPoint }
+  | { kind: "rebuilding"; fork: LogPoint; automatic?: AutomaticRebuild }
   /** It follows, and must apply what the primary had at the start. `until` is null in plans of an earlier version. */
   | { kind: "following"; until: Position | null; isRebuilt: boolean }
   /** Its data directory is rebuilt, as a copy of `source`. */
-  | { kind: "provisioning"; source: MemberName }
+  | { kind: "provisioning"; source: MemberName; automatic?: AutomaticRebuild }
   /** Its server is stopped in good order, and started again. */
   | { kind: "restarting" }
   /** An operator has cancelled the copy that the member is making. */
@@ -264,6 +265,10 @@ export interface MemberRecord {
   drain: { untilWallMs: number | null } | null;
   /** An operator has stopped its replication, or has started it and its agent has not obeyed yet. Spec: REPLICATOR-1 */
   replicator?: "offline" | "starting" | undefined;
+  /** An operator has failed it as the primary, which its present reason no longer says. Ends with that reason. */
+  isKeptOut?: true;
+  /** What automatic rebuilds have taken out of it, until an operator acknowledges that. Spec: REBUILD-4 */
+  lostWrites?: { incarnation: string; amount: LogAmount | null; wallMs: number }[];
   role: Role;
   state: State;
   reason: StateReason;
@@ -502,8 +507,8 @@ export interface LiveState {
   silentBeforeQuiet: readonly HostName[];
   /** Agents that are refused, as long as they continue polling. Only `datasource M upgraded` decides by that. */
   refused: Record<HostName, RefusedAgent>;
-  /** Recoveries that began without an operator: how many in a row, and when the next may begin. */
-  rejoins: Record<MemberName, { attempts: number; notBefore: number; isCancelled?: true }>;
+  /** Recoveries that began without an operator: how many in a row in `epoch`, and when the next may begin. */
+  rejoins: Record<MemberName, { attempts: number; epoch: Epoch; notBefore: number; isCancelled?: true }>;
   /** How many switches were begun for a host that is stopping its server. */
   switchesBeforeStop: Record<MemberName, number>;
   /** The epochs between which the latest switch has handed over everything; null if this instance has seen none. */

@@ -253,10 +253,13 @@ function fetchTail(ctx: StepContext, command: CommandOf<"fetch-tail">): void {
 /** Spec: RECOVER-2, PROVISION-1 */
 function rebuild(ctx: StepContext, command: CommandOf<"rebuild"> | CommandOf<"provision">): void {
   if (!becomeClosed(ctx, command)) return;
-  const { upstream, deadlineMs } = command;
+  const { upstream, deadlineMs, automatic } = command;
+  // Its disk may only not be mounted.
+  if (automatic && ctx.live.view.isEmpty === true) return refuse(ctx, command, "damaged");
+  const copy = { upstream, deadlineMs, ...(automatic && { automatic }) };
   ctx.live = { ...ctx.live, wasDamaged: ctx.durable.isDamaged };
-  if (command.kind === "provision") return runClosed(ctx, command, { kind: "provision", upstream, deadlineMs });
-  runClosed(ctx, command, { kind: "rebuild", upstream, fork: command.fork, deadlineMs });
+  if (command.kind === "provision") return runClosed(ctx, command, { kind: "provision", ...copy });
+  runClosed(ctx, command, { kind: "rebuild", fork: command.fork, ...copy });
 }
 
 /** Spec: FOUND-1 */

@@ -1,4 +1,5 @@
 /** What a host reports in one poll. */
+import type { RebuildMethod } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import {
   type ConnectorReport,
@@ -24,6 +25,7 @@ interface Sending {
   /** The address of this agent's peer channel. */
   peer: Endpoint | null;
   hostOrder?: HostOrder | undefined;
+  rebuild?: RebuildMethod | undefined;
 }
 
 /** The poll of a host that has only a connector: the same head, no server. */
@@ -62,6 +64,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
       health: healthOf(state),
     },
     results: live.results,
+    ...(sending.rebuild && { rebuild: { method: sending.rebuild, hasData: live.view.isEmpty !== true } }),
     ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
   };
 }

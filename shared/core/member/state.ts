@@ -2,6 +2,7 @@
  * The state of a member's state machine. `durable` is on the host's disk before anything that depends on it happens.
  * `live` belongs to this process. The phase says what the server may be doing.
  */
+import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Policy } from "../../domain/datasource.ts";
 import {
@@ -173,8 +174,15 @@ export type Task =
   | { id: number; kind: "shut"; drainMs: number; successor: MemberName; deadlineMs: number }
   | { id: number; kind: "ask-upstream"; upstream: Upstream; deadlineMs: number }
   | { id: number; kind: "fetch-tail"; from: Peer; epoch: Epoch; until: LogPoint; deadlineMs: number }
-  | { id: number; kind: "rebuild"; upstream: Upstream; fork: LogPoint; deadlineMs: number }
-  | { id: number; kind: "provision"; upstream: Upstream; deadlineMs: number }
+  | {
+      id: number;
+      kind: "rebuild";
+      upstream: Upstream;
+      fork: LogPoint;
+      automatic?: AutomaticRebuild;
+      deadlineMs: number;
+    }
+  | { id: number; kind: "provision"; upstream: Upstream; automatic?: AutomaticRebuild; deadlineMs: number }
   | { id: number; kind: "restart"; isAlone: boolean; deadlineMs: number }
   /** Makes every part of the running server use this set. It runs beside any other task. */
   | { id: number; kind: "sync"; set: SyncSet; deadlineMs: number }

@@ -1,4 +1,5 @@
 /** What the agent's shell needs of its host: real in `agent/shell.ts`, simulated in `sim/agent.ts`. */
+import type { RebuildMethod } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Poll, PromiseRequest, Reply } from "../../domain/messages.ts";
 import type {
@@ -53,7 +54,7 @@ export interface ShellPorts {
   setFirewall: (rule: FirewallRule, then: (outcome: Outcome) => void) => void;
 
   /** What a poll reports besides the member's state. */
-  aboutHost: () => Pick<Poll, "connector" | "peer" | "hostOrder">;
+  aboutHost: () => Pick<Poll, "connector" | "peer" | "hostOrder"> & { rebuild?: RebuildMethod | undefined };
   /** Sends a poll, with `isAlone` also through peers. The first reply counts; null means that none came in time. */
   poll: (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void) => void;
   /** Whether connectors let clients through under a proof, which only a reply can renew. */

@@ -1,5 +1,6 @@
 /** Why a member is not ONLINE, or its agent is refused. The codes of states are also the `cause` of `ls --json`. */
-import { rex, rowsWith, say } from "./declare.ts";
+import { MAX_HELD, type RebuildObstacle } from "../auto-rebuild.ts";
+import { listed, type Remedy, rex, rowsWith, say } from "./declare.ts";
 import { leaseExpired, recover } from "./primary.ts";
 
 const MEMBER = {
@@ -17,22 +18,60 @@ const MEMBER = {
   log: "WAL",
   rebuildSetting: 'rebuild = "rewind" or "clone"',
 };
-/** `isRepairable`: its errant transactions changed no data. */
-export type MemberFacts = typeof MEMBER & { isRepairable?: boolean };
+export type MemberFacts = typeof MEMBER & {
+  /** Its errant transactions changed no data. */
+  isRepairable?: boolean;
+  /** Set if `auto_rebuild` applies to it. */
+  autoRebuild?: RebuildObstacle | "due";
+  /** What is left of the pause before its next automatic recovery. */
+  nextAttemptMs?: number;
+};
 const state = rowsWith<MemberFacts>(MEMBER);
 
+const OBSTACLES: Readonly<Record<RebuildObstacle, string>> = {
+  "old-agent": "its agent is of an earlier version",
+  "not-allowed": "rebuilds are disabled on its host",
+  "needs-clone": 'only a copy helps, and its host does not have rebuild = "clone"',
+  "no-data": "its data directory is empty, as if its disk were not mounted",
+  unacknowledged: `its last ${MAX_HELD} losses of writes are not acknowledged`,
+  "primary-unwell": "the primary is not seen to accept writes",
+  "another-copy": "another member is being rebuilt",
+  "last-copy": "pg_rewind would overwrite the only intact copy besides the primary's",
+};
+
+export function obstacleText(obstacle: RebuildObstacle): string {
+  return `it is not rebuilt automatically while ${OBSTACLES[obstacle]}`;
+}
+
+function nextAttempt({ nextAttemptMs }: MemberFacts): string {
+  return nextAttemptMs === undefined ? "" : `, with the next attempt in ${Math.ceil(nextAttemptMs / 1_000)} s`;
+}
+
+/** What `auto_rebuild` does about a member, and else what to type. */
+function unlessAutomatic(facts: MemberFacts, command: Remedy, manual: Remedy): Remedy {
+  const { autoRebuild } = facts;
+  if (autoRebuild === undefined) return manual;
+  if (autoRebuild === "due") return say`It is rebuilt automatically${nextAttempt(facts)}; ${command} does it at once.`;
+  return say`It is not rebuilt automatically while ${OBSTACLES[autoRebuild]}. ${manual}`;
+}
+
 /** How a member that needs no new data comes back. */
-function recovery({ member, recovery: how }: MemberFacts) {
+function recovery(facts: MemberFacts) {
+  const { member, recovery: how } = facts;
   const command = recover(member);
   return {
     impossible: "",
     "needs-agent": say`Start its agent, then type ${command}.`,
-    automatic: say`It is brought back by itself; ${command} does it at once.`,
+    automatic: say`It is brought back by itself${nextAttempt(facts)}; ${command} does it at once.`,
     manual: say`Type ${command} to have it back.`,
   }[how];
 }
 
-function rebuild({ member, rebuildSetting, isRepairable }: MemberFacts) {
+function rebuild(facts: MemberFacts) {
+  return unlessAutomatic(facts, recover(facts.member), manualRebuild(facts));
+}
+
+function manualRebuild({ member, rebuildSetting, isRepairable }: MemberFacts) {
   if (isRepairable === true) return say`Type ${recover(member)}.`;
   return say`Type ${recover(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
 }
@@ -103,8 +142,11 @@ export const STATES = {
   }),
   "needs-provision": state({
     detail: ({ member }) => `${member} has no usable data: its data directory is empty, or a rebuild of it has failed.`,
-    remedy: ({ member }) =>
-      say`Type ${rex(`datasource ${member} provision`)}, which copies another member. Its agent's log says why the last attempt failed.`,
+    remedy: (facts) => {
+      const command = rex(`datasource ${facts.member} provision`);
+      const manual = say`Type ${command}, which copies another member. Its agent's log says why the last attempt failed.`;
+      return unlessAutomatic(facts, command, manual);
+    },
     note: "If the disk of an existing member is not mounted, mount it instead.",
   }),
   "identity-forked": state({
@@ -233,6 +275,13 @@ export const MEMBER_PROBLEMS = {
       return cause === "rebuild-failed" ? "The log of its agent says why." : "";
     },
     note: "The member stays out.",
+  }),
+  "writes-lost": rowsWith({ member: "db1", losses: ["568 bytes at 2026-03-14T02:10:07Z"] as readonly string[] })({
+    detail: ({ member, losses }) =>
+      `${member} had writes that the primary lacks, and clients may have seen them committed. An automatic rebuild found ${listed(losses)}.`,
+    remedy: ({ member }) =>
+      say`They are saved on its host: automatic-rebuilds.json in its keep_directory says where. Take what you need, then type ${rex(`datasource ${member} acknowledge`)}.`,
+    note: "It lasts until you acknowledge it, and until then the saved data is not deleted.",
   }),
   "connector-offline": rowsWith({ host: "app1" })({
     detail: ({ host }) => `An operator has taken the connector of ${host} offline: it lets no new client in.`,

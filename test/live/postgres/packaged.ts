@@ -87,6 +87,7 @@ export class PackagedServer {
         member_slots: "on",
         foreign_slots: "keep",
         rebuild: "refuse",
+        keep_rebuilds: 2,
         keep_directory: join(this.directory, "kept"),
         probe_timeout_ms: PROBE_TIMEOUT_MS,
         kernel_door: "off",

@@ -37,6 +37,7 @@ export async function repair(control: Rebuilding, comparing: Comparing, found: F
       return null;
     }
     const kept = join(keepDirectory, momentNow());
+    await control.saving?.enter(kept);
     makeDirectory(kept);
     await keepFiles(found.files, kept);
     await assertOk(control.mayReplace());

@@ -3,13 +3,13 @@
  * another name.
  */
 import { chownSync, mkdirSync, readdirSync, statSync } from "node:fs";
-import { rename, rm, lstat, readdir } from "node:fs/promises";
+import { rename, rm } from "node:fs/promises";
 import { basename, dirname, join, relative } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import { errantText } from "#shared/domain/errant.ts";
 import { lockData } from "../../../state/lock.ts";
-import { syncDirectory } from "../../../os/files.ts";
+import { sizeOf, syncDirectory } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { Copying, EngineOutcome } from "../../engine.ts";
@@ -92,6 +92,8 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
       throw new Refusal(FAILED, "the server accepts writes: fence it first");
     await removeForsaken(data);
+    await control.saving?.makeRoom(data);
+    for (const path of [places.old, join(allowed.keepDirectory, moment)]) await control.saving?.enter(path);
     makeLike(fresh, data);
     const { directory, complete } = await copier.copy({ ...control, allowed }, fresh);
     places.copy = directory;
@@ -225,15 +227,4 @@ export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress
     isOver = true;
     clearTimeout(timer);
   };
-}
-
-/** A file that vanishes meanwhile counts nothing, like one whose path below `directory` matches `except`. */
-export async function sizeOf(directory: string, except?: RegExp): Promise<number> {
-  const names = await readdir(directory, { recursive: true }).catch(() => []);
-  let bytes = 0;
-  for (const name of names.filter((each) => !except?.test(each))) {
-    const found = await lstat(join(directory, name)).catch(() => null);
-    if (found?.isFile()) bytes += found.size;
-  }
-  return bytes;
 }

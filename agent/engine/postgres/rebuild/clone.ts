@@ -104,6 +104,8 @@ export async function clone(control: Clone): Promise<string> {
   const directories = directoriesOf(data, new Date().toISOString().replaceAll(/[-:.]/g, ""), control.oldAs);
   try {
     await removeForsaken(data);
+    await control.saving?.makeRoom(data);
+    await control.saving?.enter(directories.old);
     await mkdir(directories.fresh, { mode: 0o700 });
     likeDirectory(directories.fresh, data);
     makeDirectories(directories.parts, data);

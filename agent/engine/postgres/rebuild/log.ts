@@ -22,13 +22,14 @@ import {
   type Segment,
   type SegmentHead,
 } from "../wal/segments.ts";
+import type { Copying } from "../../engine.ts";
 import { Refusal } from "../../refusal.ts";
 
 const LISTING_TIMEOUT_MS = 60_000;
 /** Some hundred bytes each: enough to see what was lost, and too little to fill the disk. */
 const LISTED_RECORDS = 100_000;
 
-export interface LogToKeep {
+export interface LogToKeep extends Pick<Copying, "saving"> {
   dataDirectory: string;
   binDirectory: string;
   /** The parent directory of all kept logs, created when it is missing. */
@@ -59,6 +60,7 @@ export async function keepLog(wanted: LogToKeep): Promise<string> {
   try {
     const chosen = await choose(wanted);
     await mkdir(keepDirectory, { recursive: true, mode: 0o700 });
+    await wanted.saving?.enter(directory);
     await makePrivate(directory);
     await copyAll(wanted, chosen, directory);
     await listRecords(wanted, chosen, directory);
@@ -174,7 +176,7 @@ const TOO_OLD = `The server had written nothing that the primary lacks: its log 
 what came next. So there may be no segments here.`;
 
 function readme(
-  { fork, end, isTooOld, dataDirectory }: LogToKeep,
+  { fork, end, isTooOld, dataDirectory, saving }: LogToKeep,
   { segments, systemId, segmentBytes }: Chosen,
 ): string {
   const last = segments.at(-1);
@@ -199,6 +201,6 @@ To read it, with the pg_waldump of the server's own major version:
 
 The files records-of-timeline-*.txt, if there are any, hold the output of that command, up to ${LISTED_RECORDS} records. An error
 in their last line is normal: there the log ends. The server's configuration files are in configuration/.
-Delete this directory when nobody needs it any more: Interrex never does.
+${saving ? "Later automatic rebuilds delete this directory (server.keep_rebuilds): rename it to keep it." : "Delete this directory when nobody needs it any more: Interrex never does."}
 `;
 }

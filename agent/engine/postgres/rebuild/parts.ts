@@ -23,14 +23,31 @@ const MOMENT = /\.\d{8}T\d{9}Z$/;
 
 /** `moment` distinguishes the copies of one server. Throws the system's error for a link that leads nowhere. */
 export function partsOutside(dataDirectory: string, moment: string): Part[] {
+  return linksIn(dataDirectory).map((link) => {
+    const now = realpathSync(join(dataDirectory, link));
+    return { link, now, next: directoryBeside(now, moment) };
+  });
+}
+
+function linksIn(dataDirectory: string): string[] {
   const directory = join(dataDirectory, TABLESPACES);
   const tablespaces = existsSync(directory) ? readdirSync(directory).map((oid) => join(TABLESPACES, oid)) : [];
-  return [LOG, ...tablespaces]
-    .filter((link) => lstatSync(join(dataDirectory, link), { throwIfNoEntry: false })?.isSymbolicLink() === true)
-    .map((link) => {
-      const now = realpathSync(join(dataDirectory, link));
-      return { link, now, next: directoryBeside(now, moment) };
-    });
+  return [LOG, ...tablespaces].filter(
+    (link) => lstatSync(join(dataDirectory, link), { throwIfNoEntry: false })?.isSymbolicLink() === true,
+  );
+}
+
+/**
+ * The parts that can be deleted with an old data directory: those that a clone has made, and the server does not use. A directory that an
+ * operator has made may hold more than this cluster.
+ */
+export function partsOfOld(old: string, dataDirectory: string): string[] {
+  const used = linksIn(dataDirectory).map((link) => `${realpathSync(join(dataDirectory, link))}/`);
+  return linksIn(old)
+    .filter((link) => existsSync(join(old, link)))
+    .map((link) => realpathSync(join(old, link)))
+    .filter((path) => statSync(path).uid === statSync(dataDirectory).uid)
+    .filter((path) => MOMENT.test(path) && !used.some((each) => each.startsWith(`${path}/`)));
 }
 
 /** A directory on the same disk: beside the directory, or within it if the directory is a mount point. */

@@ -25,7 +25,7 @@ import { standsStill } from "../replication.ts";
 import { silentSince } from "../silence.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
-import { emit, nextOp, setPhase, type StepContext } from "../context.ts";
+import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../context.ts";
 import { reportShortage } from "./shortage.ts";
 
 type Reigning = PhaseOf<"reigning">;
@@ -217,8 +217,10 @@ export function suspect(ctx: StepContext, phase: Reigning): void {
     emit(ctx, { kind: "suspicion-over", op, epoch: phase.epoch, member: phase.primary });
     return setPhase(ctx, { ...phase, op, isSuspected: false });
   }
-  const mayAct = durable.policy === "automatic" && durable.plan === null && durable.operation === null;
+  const mayAct = durable.policy === "automatic" && (durable.operation === null || isRecoveringAutomatically(ctx));
   if (!isSilent || !mayAct || hasNoExpiry(ctx) || !canRevoke(ctx, phase)) return;
+  // Spec: REBUILD-3
+  endPlan(ctx, "no-active-primary");
   const op = nextOp(ctx);
   emit(ctx, { kind: "primary-suspected", op, epoch: phase.epoch, member: phase.primary });
   setPhase(ctx, { ...phase, op, isSuspected: true });

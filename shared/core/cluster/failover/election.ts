@@ -335,6 +335,7 @@ function succeed(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberN
     op: phase.op,
     how: "promote",
     proof: phase.proof,
+    isLossless: phase.cause === "switch" || (isProtected(ctx) && !goesOnUnread(phase) && phase.proof !== "asserted"),
   });
 }
 

@@ -4,7 +4,7 @@
  * primary has everything that it holds.
  */
 import { isStandby } from "../../../domain/messages.ts";
-import type { StateReason } from "../../../domain/datasource.ts";
+import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
 import { hasDiverged, isHeard } from "../datasources.ts";
@@ -21,7 +21,12 @@ const MERELY_GONE: ReadonlySet<StateReason["kind"]> = new Set([
 
 /** `successor` was just seen open. Spec: STATE-4 */
 export function retire(ctx: StepContext, name: MemberName, successor: MemberName): void {
-  if (!mayReturnByItself(ctx, name)) return setState(ctx, name, "shunned", { kind: "failed-over-to", to: successor });
+  if (!mayReturnByItself(ctx, name)) {
+    const isKeptOut = isSetByOperator(member(ctx, name).reason);
+    setState(ctx, name, "shunned", { kind: "failed-over-to", to: successor });
+    if (isKeptOut) setMember(ctx, name, { isKeptOut });
+    return;
+  }
   setMember(ctx, name, { role: "replica" });
   setState(ctx, name, "offline", { kind: "none" });
 }

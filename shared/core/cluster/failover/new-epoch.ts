@@ -11,6 +11,7 @@ interface NewEpoch {
   op: number;
   how: "adopt" | "promote";
   proof: ProofKind;
+  isLossless?: boolean;
 }
 
 /** The highest timeline that any member has reported, even one that a server got when it was promoted by hand. */
@@ -34,6 +35,7 @@ export function startEpoch(ctx: StepContext, next: NewEpoch): void {
     fork: how === "adopt" ? null : withoutOwn(position),
     timeline,
     opened: false,
+    ...(next.isLossless === true && { isLossless: true as const }),
     mintedWallMs: ctx.live.wallMs,
   };
   ctx.durable = { ...ctx.durable, epoch, reigns: [...ctx.durable.reigns, reignEntry] };

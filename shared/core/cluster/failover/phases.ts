@@ -29,7 +29,7 @@ import { startEpoch } from "./new-epoch.ts";
 import { awaitPromises, promisedUntil } from "../lease/promises.ts";
 import type { FailoverCause } from "../events.ts";
 import { advanceRecovery } from "../operations/recovery.ts";
-import { considerRejoin } from "../operations/rejoin.ts";
+import { considerRejoin, yieldToOthers } from "../operations/rejoin.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
 import { isStalled, stallCause } from "./stalled-commit.ts";
@@ -77,7 +77,7 @@ function advancePlan(ctx: StepContext): void {
   const { plan } = ctx.durable;
   if (!plan) return considerRejoin(ctx);
   if (plan.kind === "switch") advanceSwitch(ctx, plan);
-  else advanceRecovery(ctx, plan);
+  else if (!yieldToOthers(ctx, plan)) advanceRecovery(ctx, plan);
 }
 
 function advanceOnce(ctx: StepContext): void {

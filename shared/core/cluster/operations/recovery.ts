@@ -19,12 +19,17 @@ import { type CommandResult, type LogPoint, type MemberServerReport, isStandby }
 import { amountOf, commonPoint, logBeyond, lsnBytes, lsnOf, type Position } from "../../../domain/position.ts";
 import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasDiverged, isHeard, isReplicating, livingPrimary } from "../datasources.ts";
+import { START_REFUSED } from "../../../domain/engines.ts";
+import { obstacleText } from "../../../domain/problems/members.ts";
+import { hasDiverged, isHeard, isReplicating, isStoppedByHost, livingPrimary } from "../datasources.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
+import { hasLostLog } from "../identity/lost-log.ts";
 import { errantOf } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
 import { hasApplied, idleMs, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
+import { automaticRebuildOf, isAutoRebuilding, rebuildNeeded, rebuildObstacle } from "./auto-rebuild.ts";
+import { noteLostWrites } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, copyInto } from "./copies.ts";
 import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
 import { emit, endPlan, member, setMember, setState, setStep, type StepContext } from "../context.ts";
@@ -34,6 +39,9 @@ const TIMEOUT_MS = 30_000;
 
 /** A started server must be running within this time. */
 const STARTED_MS = 2_000;
+
+/** A server that has not started in so many automatic recoveries in a row is replaced by a copy. */
+const MAX_STARTS = 3;
 
 /** Also says whether the member was rebuilt, because that is done once per recovery. */
 type Following = Extract<RecoverStep, { kind: "following" }>;
@@ -113,6 +121,7 @@ function verify(
   }
   // An earlier operation has begun it. Another one would begin from nothing.
   if (copyInto(ctx, name)) return;
+  if (isStoppedByHost(ctx, name)) return fail(ctx, plan, STOPPED_BY_HOST);
   const started = resultOf(ctx, name, { kind: "start", op });
   // A server that was started and has stopped again is not started once more.
   const hasStoppedAgain = server.report.state === "stopped" && waited >= STARTED_MS;
@@ -121,6 +130,8 @@ function verify(
   // A starting server may have much log to replay.
   const isReplaying = state === "starting" && !isStartStuck(ctx, name, started);
   if (state !== "running" && !isReplaying && isGivenUp) {
+    const isHopeless = (ctx.live.rejoins[name]?.attempts ?? 0) >= MAX_STARTS && started.code !== START_REFUSED;
+    if (isHopeless && state === "stopped" && !isRebuilt && copyInstead(ctx, plan)) return;
     return fail(ctx, plan, { code: "server-does-not-start", detail: `${started.code} ${started.detail}`.trim() });
   }
   if (state === "unresponsive" && waited >= TIMEOUT_MS) {
@@ -136,7 +147,8 @@ function verify(
   if (!isDiverged && !mustBeRebuilt(ctx, name)) return beginFollowing(ctx, plan, { primary, isRebuilt });
   // A restart gives up no data.
   if (plan.restart) return fail(ctx, plan, CANNOT_FOLLOW);
-  if (isDiverged && ctx.durable.operation?.requestedBy === "automatic") return fail(ctx, plan, NEEDS_OPERATOR);
+  if (isDiverged && ctx.durable.operation?.requestedBy === "automatic" && !isAutoRebuilding(ctx))
+    return fail(ctx, plan, NEEDS_OPERATOR);
   if (isRebuilt) return fail(ctx, plan, isDiverged ? NOT_REBUILT : LOG_REMOVED);
   beginRebuild(ctx, plan, primary);
 }
@@ -152,7 +164,7 @@ const FORKED = {
   detail: "two agents report as this member: shut one of them down, then recover it with --force",
 } as const;
 const NOT_REBUILT = { code: "rebuild-failed", detail: "its log still differs from the primary's" } as const;
-/** An automatic recovery gives up no writes: only an operator may decide that. */
+/** Without `autoRebuild` an automatic recovery gives up no writes: only an operator may decide that. */
 const NEEDS_OPERATOR = {
   code: "rebuild-refused",
   detail:
@@ -163,6 +175,7 @@ const LOG_REMOVED = {
   detail:
     "the primary has removed the log that it needs, again since its rebuild: raise wal_keep_size on the primary, then recover it again",
 } as const;
+const STOPPED_BY_HOST = { code: "server-does-not-start", detail: "its host has stopped its service" } as const;
 const SILENT = { code: "manager-stopped", detail: "its agent is silent" } as const;
 const CANNOT_FOLLOW = {
   code: "does-not-stream",
@@ -177,6 +190,10 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   const own = server?.position;
   const reigning = endOf(ctx, primary);
   const fork = own && reigning && forkOf(server, own, reigning);
+  const isAutomatic = isAutoRebuilding(ctx);
+  const obstacle = isAutomatic ? rebuildObstacle(ctx, name, rebuildNeeded(ctx, name) ?? "clone") : null;
+  if (obstacle !== null) return fail(ctx, plan, { code: "rebuild-refused", detail: obstacleText(obstacle) });
+  if ((!fork || server.isDamaged) && copyInstead(ctx, plan)) return;
   if (!own || !fork) {
     const detail =
       "its log has nothing in common with the primary's: replace its data directory by a copy of the primary (pg_basebackup)";
@@ -184,11 +201,40 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   }
   // What somebody wrote on a replica is not part of its position.
   const amount = amountOf(own, errantOf(ctx, name)?.count ?? logBeyond(own, fork));
+  if (isAutomatic) noteLostWrites(ctx, name, amount);
   emit(ctx, { kind: "recovery-rebuilding", op, member: name, fork, end: own.lsn, ...amount }, op);
   setStep(ctx, {
     ...plan,
-    step: { kind: "rebuilding", fork: own.engine === "postgres" ? withinLog(fork, own) : fork },
+    step: {
+      kind: "rebuilding",
+      fork: own.engine === "postgres" ? withinLog(fork, own) : fork,
+      ...(isAutomatic && { automatic: automaticRebuildOf(ctx, name) }),
+    },
   });
+}
+
+/**
+ * Continues an automatic recovery with a copy of the primary, where an operator would type `provision`. The old data directory is kept
+ * whole, so its log need not be readable. False if that is not allowed.
+ * Spec: REBUILD-1
+ */
+function copyInstead(ctx: StepContext, plan: RecoverPlan): boolean {
+  const { op, member: name } = plan;
+  const source = livingPrimary(ctx);
+  if (source === null || !isAutoRebuilding(ctx) || rebuildObstacle(ctx, name, "clone") !== null) return false;
+  const own = ownLog(ctx, name, source);
+  noteLostWrites(ctx, name, own && { bytes: own.bytes, ...(own.unit && { unit: own.unit }) });
+  emit(ctx, { kind: "provision-started", op, member: name, source, own }, op);
+  setStep(ctx, { ...plan, step: { kind: "provisioning", source, automatic: automaticRebuildOf(ctx, name) } });
+  return true;
+}
+
+/** What a diverged member's log holds that the primary lacks. Its old data directory keeps that. Spec: G5 */
+export function ownLog(ctx: StepContext, name: MemberName, primary: MemberName) {
+  const own = ctx.live.hosts[name]?.poll.server?.position;
+  const reigning = ctx.live.hosts[primary]?.poll.server?.position;
+  const fork = own && reigning && hasDiverged(ctx, name) ? commonPoint(own, reigning) : null;
+  return own && fork ? { fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) } : null;
 }
 
 /**
@@ -280,6 +326,7 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }
+  if (result.code === "log-not-kept" && copyInstead(ctx, plan)) return;
   const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
   const isTooOld = !isDamaged && !hasDiverged(ctx, name);
   const needsClone = isTooOld && ONLY_A_CLONE.has(result.code);
@@ -337,7 +384,15 @@ function follow(
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: step.isRebuilt } });
   }
   if (Math.min(waited, idleMs(ctx, name) ?? waited) < TIMEOUT_MS) return;
+  if (!step.isRebuilt && isBeyondStreaming(ctx, name) && copyInstead(ctx, plan)) return;
   fail(ctx, plan, isHeard(ctx, name) ? whyNotFollowing(ctx, name, primary) : SILENT);
+}
+
+/** Whether the cause of a member's standstill is in its own data, and not in the network, a login or its disk. */
+function isBeyondStreaming(ctx: StepContext, name: MemberName): boolean {
+  const codes = (ctx.live.hosts[name]?.poll.server?.health.troubles ?? []).map(({ code }) => code);
+  if (!isHeard(ctx, name) || codes.includes("disk-full")) return false;
+  return hasLostLog(ctx, name) || codes.includes("replay-failed");
 }
 
 /** Whether no stream can bring a member back. A slow archive gets time to deliver the missing log. */

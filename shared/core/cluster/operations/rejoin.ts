@@ -1,21 +1,29 @@
 /**
  * Recoveries without an operator, if the dataservice allows them (`autoRejoin`). A failed member that is whole comes
- * back as a replica. One that holds writes which the primary lacks stays out until an operator decides.
+ * back as a replica. One that holds writes which the primary lacks stays out until an operator decides, unless
+ * `autoRebuild` is set.
  */
-import type { StateReason } from "../../../domain/datasource.ts";
+import type { RebuildObstacle } from "../../../domain/auto-rebuild.ts";
+import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasDiverged, isHeard } from "../datasources.ts";
+import { hasDiverged, isHeard, isOnline, isStoppedByHost } from "../datasources.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
+import { isCancelPending, rebuildNeeded, rebuildObstacle } from "./auto-rebuild.ts";
+import { copyInto } from "./copies.ts";
 import { beginMember } from "./recovery.ts";
-import type { MemberRecord, RecoverPlan } from "../state.ts";
-import { type StepContext, beginOperation, endPlan, nextOp, setPlan } from "../context.ts";
+import type { ClusterState, MemberRecord, RecoverPlan } from "../state.ts";
+import { type StepContext, beginOperation, endPlan, isRecoveringAutomatically, nextOp, setPlan } from "../context.ts";
 
 /** The pause after an automatic recovery. It doubles each time, up to the last. */
 const FIRST_PAUSE_MS = 10_000;
 const LAST_PAUSE_MS = 3_600_000;
-/** A member that needed no recovery for this long begins with the first pause again. */
-const FORGET_MS = 600_000;
+/** The longest pause while too few replicas are ONLINE for synchronous commits. */
+const URGENT_PAUSE_MS = 60_000;
+/** A member that has been ONLINE for this long begins with the first pause again. */
+const FORGET_MS = 60_000;
+/** How long an automatic recovery may keep other members waiting. */
+const TURN_MS = 60_000;
 
 const MAY_REJOIN: ReadonlySet<StateReason["kind"]> = new Set([
   "failed-over-to",
@@ -29,19 +37,17 @@ const MAY_REJOIN: ReadonlySet<StateReason["kind"]> = new Set([
 
 /** Starts the recovery of one member if nothing else is under way. Spec: STATE-4 */
 export function considerRejoin(ctx: StepContext): void {
-  endPostponements(ctx);
-  const { policy, phase, operation, members } = ctx.durable;
-  const { autoRejoin } = ctx.durable.settings;
-  if (!autoRejoin || policy !== "automatic" || operation !== null) return;
+  forgetAttempts(ctx);
+  const { policy, phase, operation } = ctx.durable;
+  const { autoRejoin, autoRebuild } = ctx.durable.settings;
+  if (!(autoRejoin || autoRebuild) || policy !== "automatic" || operation !== null) return;
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected) return;
-  const next = Object.values(members).find((record) => record.name !== phase.primary && mayRejoin(ctx, record));
+  const due = membersDue(ctx);
+  // One that needs no copy is back sooner.
+  const next = due.find((record) => rebuildNeeded(ctx, record.name) === null) ?? due[0];
   if (!next) return;
   const { name } = next;
-  const last = ctx.live.rejoins[name];
-  const isAgain = last !== undefined && ctx.live.at < last.notBefore + FORGET_MS;
-  const attempts = (isAgain ? last.attempts : 0) + 1;
-  const notBefore = ctx.live.at + Math.min(LAST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** (attempts - 1));
-  ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: { attempts, notBefore } } };
+  beginPause(ctx, name, (ctx.live.rejoins[name]?.attempts ?? 0) + 1);
   const op = nextOp(ctx);
   beginOperation(ctx, op, "datasource-recover", false);
   const step = { kind: "verifying", isRebuilt: false } as const;
@@ -59,37 +65,101 @@ export function considerRejoin(ctx: StepContext): void {
   beginMember(ctx, plan);
 }
 
+/** Spec: REBUILD-6 */
+function beginPause(ctx: StepContext, name: MemberName, attempts: number): void {
+  const { epoch, durability, syncPolicy, members } = ctx.durable;
+  const replicas = Object.keys(members).filter((each) => isOnline(ctx, each)).length - 1;
+  const longestMs = durability === "sync" && replicas < syncPolicy.k ? URGENT_PAUSE_MS : LAST_PAUSE_MS;
+  const notBefore = ctx.live.at + Math.min(longestMs, FIRST_PAUSE_MS * 2 ** (attempts - 1));
+  ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: { attempts, epoch, notBefore } } };
+}
+
+/**
+ * Moves the pause of an automatic recovery along, so that it counts from the end. Ends the recovery, and returns true, if it keeps a
+ * member waiting that cannot return without one. A copy continues.
+ * Spec: REBUILD-6
+ */
+export function yieldToOthers(ctx: StepContext, { member: name, step }: RecoverPlan): boolean {
+  if (!isRecoveringAutomatically(ctx) || step.kind === "cancelling") return false;
+  beginPause(ctx, name, ctx.live.rejoins[name]?.attempts ?? 1);
+  if (ctx.live.at - ctx.live.planAt < TURN_MS || !ctx.durable.settings.autoRebuild) return false;
+  // Until the agent has accepted it, nothing would keep a second copy from beginning.
+  if ("automatic" in step && copyInto(ctx, name) === null) return false;
+  const isWaiting = membersDue(ctx).some(
+    (other) => other.state === "shunned" || rebuildNeeded(ctx, other.name) !== null,
+  );
+  if (isWaiting) endPlan(ctx, "not-in-time");
+  return isWaiting;
+}
+
 /**
  * An operator has cancelled a member's recovery. None begins by itself for as long as after many that have failed, unless
  * the member has been ONLINE since.
  */
 export function postponeRejoin(ctx: StepContext, name: MemberName): void {
   const attempts = ctx.live.rejoins[name]?.attempts ?? 0;
-  const postponed = { attempts, notBefore: ctx.live.at + LAST_PAUSE_MS, isCancelled: true as const };
+  const postponed = {
+    attempts,
+    epoch: ctx.durable.epoch,
+    notBefore: ctx.live.at + LAST_PAUSE_MS,
+    isCancelled: true as const,
+  };
   ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: postponed } };
 }
 
-function endPostponements(ctx: StepContext): void {
-  for (const [name, { attempts, isCancelled }] of Object.entries(ctx.live.rejoins)) {
-    if (isCancelled !== true || ctx.durable.members[name]?.state !== "online") continue;
-    ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: { attempts, notBefore: ctx.live.at } } };
+/** What failed with one primary may succeed with the next. */
+function forgetAttempts(ctx: StepContext): void {
+  for (const [name, { epoch, isCancelled }] of Object.entries(ctx.live.rejoins)) {
+    const isBack = isOnline(ctx, name);
+    const hasStayed = isBack && ctx.live.wallMs - (ctx.durable.members[name]?.sinceWallMs ?? 0) >= FORGET_MS;
+    if (!(isCancelled === true ? isBack : hasStayed || epoch !== ctx.durable.epoch)) continue;
+    const { [name]: _, ...rejoins } = ctx.live.rejoins;
+    ctx.live = { ...ctx.live, rejoins };
   }
 }
 
 /** Ends an automatic recovery in favour of an operator's command. It is started again later. A copy continues. */
 export function giveWay(ctx: StepContext): void {
-  const { plan, operation } = ctx.durable;
-  if (plan?.kind === "recover" && operation?.requestedBy === "automatic") endPlan(ctx, "operator-went-first");
+  if (isRecoveringAutomatically(ctx)) endPlan(ctx, "operator-went-first");
 }
 
-function mayRejoin(ctx: StepContext, { name, state, reason, replicator }: MemberRecord): boolean {
-  if (replicator !== undefined) return false;
-  if ((state !== "failed" && state !== "shunned") || !MAY_REJOIN.has(reason.kind)) return false;
+/** Whether an operator has decided that a member stays out. Spec: REBUILD-1 */
+export function isKeptOut(record: MemberRecord): boolean {
+  return isSetByOperator(record.reason) || record.isKeptOut === true || record.replicator !== undefined;
+}
+
+/** What is left of the pause before a member's next automatic recovery. */
+export function pauseLeftMs({ live }: ClusterState, name: MemberName): number {
+  return Math.max(0, (live.rejoins[name]?.notBefore ?? 0) - live.at);
+}
+
+/** With `autoRebuild`: why a member's recovery would end without the rebuild that it needs. */
+export function knownObstacle(state: ClusterState, name: MemberName): RebuildObstacle | null {
+  const needed = isUnread(state, name) ? null : rebuildNeeded(state, name);
+  return needed && rebuildObstacle(state, name, needed);
+}
+
+function membersDue(ctx: StepContext): MemberRecord[] {
+  const { members, phase } = ctx.durable;
+  if (phase.kind !== "reigning") return [];
+  return Object.values(members).filter((record) => record.name !== phase.primary && mayRejoin(ctx, record));
+}
+
+function mayRejoin(ctx: StepContext, record: MemberRecord): boolean {
+  const { name, state, reason } = record;
+  if (state === "online" || isKeptOut(record) || pauseLeftMs(ctx, name) > 0) return false;
   const server = ctx.live.hosts[name]?.poll.server;
-  if (!server || server.isDamaged || !isHeard(ctx, name) || hasDuplicateAgent(ctx, name)) return false;
-  if (ctx.live.at < (ctx.live.rejoins[name]?.notBefore ?? 0)) return false;
-  // Some stopped servers must run before it is known what their log holds. The recovery finds that out first.
-  const isUnread = server.report.state === "stopped" && !server.isWhole && server.shutdownLsn === null;
+  if (!server || !isHeard(ctx, name) || hasDuplicateAgent(ctx, name) || isStoppedByHost(ctx, name)) return false;
+  if (state === "offline" && !server.isDamaged) return false;
+  if (ctx.durable.settings.autoRebuild)
+    return copyInto(ctx, name) === null && !isCancelPending(ctx, name) && knownObstacle(ctx, name) === null;
+  if (server.isDamaged || !MAY_REJOIN.has(reason.kind)) return false;
   const canFollow = server.position !== null && !hasDiverged(ctx, name);
-  return (isUnread || canFollow) && !hasLostLog(ctx, name);
+  return (isUnread(ctx, name) || canFollow) && !hasLostLog(ctx, name);
+}
+
+/** Some stopped servers must run before it is known what their log holds. The recovery finds that out first. */
+function isUnread({ live }: ClusterState, name: MemberName): boolean {
+  const server = live.hosts[name]?.poll.server;
+  return server?.report.state === "stopped" && !server.isWhole && server.shutdownLsn === null && !server.isDamaged;
 }

@@ -1,6 +1,5 @@
 /** Detects why a member is not ONLINE, why its recovery has failed, and which agents are refused. */
 import { copyLeftMs, copyText } from "../../../domain/copy-progress.ts";
-import { isSetByOperator } from "../../../domain/datasource.ts";
 import { ENGINES } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
@@ -13,6 +12,7 @@ import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { installing } from "../identity/other-engine.ts";
 import { refusedNow } from "../identity/refused-polls.ts";
 import { copyInto, isOldAgent } from "../operations/copies.ts";
+import { isKeptOut, knownObstacle, pauseLeftMs } from "../operations/rejoin.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 
 /** After so many failed starts, the operator is told that the server does not stay up. */
@@ -39,11 +39,16 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
   const { name: member, reason } = record;
   const primary = livingPrimary(state);
   const { log, rebuildSetting } = factsOfEngine(state, member);
+  const recovery = recoveryOf(state, record);
+  const nextAttemptMs = Math.ceil(pauseLeftMs(state, member));
   return {
     member,
     primary,
     successor: reason.kind === "failed-over-to" ? reason.to : null,
-    recovery: recoveryOf(state, record),
+    recovery,
+    ...(recovery === "automatic" && nextAttemptMs > 0 && { nextAttemptMs }),
+    ...(recovery === "automatic" &&
+      state.durable.settings.autoRebuild && { autoRebuild: knownObstacle(state, member) ?? "due" }),
     server: serverOf(state, record),
     agent: isHeard(state, member) ? "reporting" : hasReported(state, member) ? "silent" : "new",
     isReplicating: primary !== null && streamsFrom(state, member, primary),
@@ -59,8 +64,8 @@ function recoveryOf(state: ClusterState, record: MemberRecord): MemberFacts["rec
   if (livingPrimary(state) === null || hasDuplicateAgent(state, record.name)) return "impossible";
   if (!isHeard(state, record.name)) return "needs-agent";
   // What an operator has excluded, or a recovery has left OFFLINE, does not come back by itself.
-  const isAutomatic = settings.autoRejoin && policy === "automatic" && !isSetByOperator(record.reason);
-  return isAutomatic && record.state !== "offline" && record.replicator === undefined ? "automatic" : "manual";
+  const isAutomatic = (settings.autoRejoin || settings.autoRebuild) && policy === "automatic" && !isKeptOut(record);
+  return isAutomatic && record.state !== "offline" ? "automatic" : "manual";
 }
 
 function serverOf({ durable, live }: ClusterState, { name, role }: MemberRecord): MemberFacts["server"] {
@@ -114,6 +119,16 @@ export function recoveryProblem(
   const { code: cause, detail: said, agentCode = null } = last;
   const { rebuildSetting } = factsOfEngine(state, member);
   return problemOf(MEMBER_PROBLEMS, "recovery-failed", { member, cause, agentCode, said, rebuildSetting });
+}
+
+/** Spec: REBUILD-4 */
+export function lostWritesProblem({ name: member, lostWrites }: MemberRecord): Problem | null {
+  if (!lostWrites) return null;
+  const losses = lostWrites.map(({ amount, wallMs }) => {
+    const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`;
+    return `${amount ? `${amount.bytes} ${amount.unit ?? "bytes"}` : "an unknown amount"} at ${time}`;
+  });
+  return problemOf(MEMBER_PROBLEMS, "writes-lost", { member, losses });
 }
 
 export function refusedProblems(state: ClusterState): Problem[] {

@@ -2,6 +2,7 @@
  * The command that each member should get. With every poll its goal is derived again from the phase and the member's
  * report. The command keeps its id until the member has answered, so that the member recognises a repetition.
  */
+import type { AutomaticRebuild } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import {
   type Command,
@@ -25,6 +26,7 @@ import { isKnownToBeOut } from "../lease/electorate.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import type { AbortCode } from "../events.ts";
 import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
+import { mustCancelCopy } from "../operations/auto-rebuild.ts";
 import { isOldAgent } from "../operations/copies.ts";
 import { stageOf, transactionOrder } from "../operations/long-transactions.ts";
 import { isOver, resultOf, blockForMs } from "../operations/switchover.ts";
@@ -62,11 +64,11 @@ const NEWER: ReadonlySet<Goal["kind"]> = new Set(["provision", "restart", "cance
 type Goal =
   | { kind: "adopt" | "reopen" | "start" | "restart" | "cancel" }
   | { kind: "prepare"; transactions?: TransactionOrder }
-  | { kind: "provision"; upstream: Upstream }
+  | { kind: "provision"; upstream: Upstream; automatic?: AutomaticRebuild }
   | { kind: "fence"; patienceMs: number }
   | { kind: "shut"; drainMs: number; heir: MemberName }
   | { kind: "ask-upstream"; upstream: Upstream }
-  | { kind: "rebuild"; upstream: Upstream; fork: LogPoint }
+  | { kind: "rebuild"; upstream: Upstream; fork: LogPoint; automatic?: AutomaticRebuild }
   | { kind: "fetch-tail"; from: Peer; until: LogPoint }
   | { kind: "promote"; proof: ProofKind; timeline: number }
   | { kind: "freeze"; proof: ProofKind }
@@ -100,6 +102,7 @@ function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport):
   const { phase } = ctx.durable;
   const planned = plannedGoal(ctx, name, server);
   if (planned !== "none") return planned;
+  if (mustCancelCopy(ctx, name)) return fenceIfWritable(ctx, name, server) ?? { kind: "cancel" };
   switch (phase.kind) {
     case "founding":
       return null;
@@ -161,6 +164,7 @@ function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, ser
   const fence = fenceIfWritable(ctx, name, server);
   if (fence) return fence;
   const upstream = livingUpstream(ctx);
+  const automatic = "automatic" in plan.step && { automatic: plan.step.automatic };
   switch (plan.step.kind) {
     case "verifying": {
       const isStarted = isOver(resultOf(ctx, name, { kind: "start", op: plan.op }));
@@ -168,14 +172,14 @@ function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, ser
     }
     case "rebuilding": {
       const isAnswered = isOver(resultOf(ctx, name, { kind: "rebuild", op: plan.op }));
-      return upstream && !isAnswered ? { kind: "rebuild", upstream, fork: plan.step.fork } : null;
+      return upstream && !isAnswered ? { kind: "rebuild", upstream, fork: plan.step.fork, ...automatic } : null;
     }
     case "following":
       return upstream && !followsAlready(ctx, name, { server, upstream }) ? { kind: "follow", upstream } : null;
     case "provisioning": {
       const source = upstreamAt(ctx, plan.step.source);
       const isTold = isOver(resultOf(ctx, name, { kind: "provision", op: plan.op }));
-      return source && !isTold ? { kind: "provision", upstream: source } : null;
+      return source && !isTold ? { kind: "provision", upstream: source, ...automatic } : null;
     }
     case "restarting":
       return isOver(resultOf(ctx, name, { kind: "restart", op: plan.op })) ? null : { kind: "restart" };

@@ -52,8 +52,8 @@ const NEEDS_SERVER: ReadonlySet<OperatorRequest["kind"]> = new Set([
 export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, force }: Asking): Answer {
   const named = "member" in request ? request.member : "to" in request ? request.to : null;
   if (named !== null && !Object.hasOwn(ctx.durable.members, named)) return unknownMember(ctx, named);
-  // These two are accepted at any time, also during an operation.
-  const isAlways = request.kind === "set-policy" || request.kind === "coordinator-restored";
+  // These are accepted at any time, also during an operation.
+  const isAlways = ["set-policy", "coordinator-restored", "datasource-acknowledge"].includes(request.kind);
   const asked = { kind: "operator-command", command: request.kind, member: named, by, force } as const;
   const tell = () => emit(ctx, asked);
   if (request.kind === "coordinator-takeover") return takeOver(ctx, { random: request.random, force, tell });
@@ -95,6 +95,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
     case "datasource-recover":
     case "datasource-restart":
     case "datasource-upgraded":
+    case "datasource-acknowledge":
       return datasource(ctx, request, { force, tell });
     case "datasource-provision":
       return provision(ctx, request, { force, tell });

@@ -7,6 +7,7 @@ import { excludeMember } from "../failover/old-primary.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { letBackIn, recoverOne, reopen } from "./recovery-commands.ts";
 import { restartOne } from "./restart-commands.ts";
+import { acknowledgeLostWrites } from "../operations/lost-writes.ts";
 import { acceptUpgraded } from "./upgraded-command.ts";
 import type { DatasourceRequest, MemberRecord, OperationRecord, PhaseOf } from "../state.ts";
 import { assertOver } from "../failover/no-primary.ts";
@@ -33,6 +34,8 @@ export function datasource(
       return recoverOne(ctx, record, how);
     case "datasource-restart":
       return restartOne(ctx, record, how.tell);
+    case "datasource-acknowledge":
+      return acknowledgeLostWrites(ctx, name, how.tell);
     case "datasource-upgraded":
       return acceptUpgraded(ctx, record, how.tell);
   }

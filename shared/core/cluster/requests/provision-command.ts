@@ -1,12 +1,12 @@
 /** The operator's command to rebuild a member's data directory. */
 import type { MemberName } from "../../../domain/names.ts";
-import { amountOf, commonPoint, logBeyond } from "../../../domain/position.ts";
 import { factsOfEngine } from "../engines.ts";
 import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
-import { hasDiverged, isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
+import { isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
 import { refuseFewer } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
 import { copyInto, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
+import { ownLog } from "../operations/recovery.ts";
 import { dataAgeMs } from "../replication.ts";
 import type { ClusterState, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
@@ -94,12 +94,4 @@ function leastBusy(ctx: StepContext, name: MemberName, primary: MemberName): Mem
 function sessionsOf({ live }: Pick<ClusterState, "live">, name: MemberName): number {
   const targets = Object.values(live.hosts).flatMap(({ poll }) => poll.connector?.targets ?? []);
   return targets.reduce((sum, target) => sum + (target.member === name ? target.active : 0), 0);
-}
-
-/** What a diverged member's log holds that the primary lacks. Its old data directory keeps that. Spec: G5 */
-function ownLog(ctx: StepContext, name: MemberName, primary: MemberName) {
-  const own = ctx.live.hosts[name]?.poll.server?.position;
-  const reigning = ctx.live.hosts[primary]?.poll.server?.position;
-  const fork = own && reigning && hasDiverged(ctx, name) ? commonPoint(own, reigning) : null;
-  return own && fork ? { fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) } : null;
 }

@@ -1,0 +1,118 @@
+/**
+ * Deletes what automatic rebuilds have saved, except for the newest. Only paths that such a rebuild has entered in a list are deleted, so
+ * what an operator's rebuild or an earlier version has saved stays. So does what an operator has renamed.
+ * Spec: REBUILD-5
+ */
+import { existsSync, realpathSync } from "node:fs";
+import { rm, statfs } from "node:fs/promises";
+import { dirname, join, resolve } from "node:path";
+import type { Logger } from "pino";
+import * as z from "zod";
+import type { AutomaticRebuild } from "#shared/domain/auto-rebuild.ts";
+import { makeDirectory, readIfThere, sizeOf, writeDurably } from "../os/files.ts";
+import type { EngineOutcome, Saving } from "./engine.ts";
+import { Refusal } from "./refusal.ts";
+
+const LIST = "automatic-rebuilds.json";
+/** Oldest first. All attempts to rebuild one incarnation count as one rebuild. */
+const zList = z.array(z.object({ incarnation: z.string(), path: z.string().regex(/^\/.*\d{8}T\d{9}Z[^/]*$/) }));
+type Entry = z.infer<typeof zList>[number];
+
+/** WAL, binary logs and relay logs, of which a copy brings little. */
+const LOGS = /^pg_wal\/|\.\d{6}$/;
+/** A copy leaves this share of its disk free, or these bytes if they are fewer. */
+const RESERVE = { share: 0.05, bytes: 2 ** 30 };
+
+export interface RetentionOptions {
+  dataDirectory: string;
+  keepDirectory: string;
+  /** For how many rebuilds the saved data stays; at least 1. */
+  count: number;
+  /** The directories elsewhere that belong to an old data directory alone. */
+  partsOf: (old: string) => string[];
+  log: Logger;
+}
+
+export class Retention {
+  readonly #options: RetentionOptions;
+  /** The deletion after the last rebuild. The member does not wait for it. Never rejects. */
+  pruning: Promise<void> = Promise.resolve();
+
+  constructor(options: RetentionOptions) {
+    this.#options = options;
+  }
+
+  async during(order: AutomaticRebuild, rebuild: (saving: Saving) => Promise<EngineOutcome>): Promise<EngineOutcome> {
+    const outcome = await rebuild({
+      enter: (path) => this.#enter(order, path),
+      makeRoom: (data) => this.#makeRoom(order, data),
+    });
+    if (outcome.ok) this.pruning = this.pruning.then(() => this.#prune(order, this.#options.count, []));
+    return outcome;
+  }
+
+  async #enter(order: AutomaticRebuild, path: string): Promise<void> {
+    const { keepDirectory } = this.#options;
+    const { incarnation } = order;
+    makeDirectory(keepDirectory);
+    await this.#lackingBytes(order, keepDirectory, 0);
+    const entries = this.#read().filter((entry) => entry.incarnation === incarnation || existsSync(entry.path));
+    writeDurably(join(keepDirectory, LIST), JSON.stringify([...entries, { incarnation, path }], null, 2));
+  }
+
+  async #makeRoom(order: AutomaticRebuild, data: string): Promise<void> {
+    const lacking = await this.#lackingBytes(order, dirname(data), await sizeOf(data, LOGS));
+    if (lacking <= 0) return;
+    throw new Refusal(
+      "clone-failed",
+      `a second copy of the data would fill the disk of ${dirname(data)}: free ${Math.ceil(lacking / 1e6)} MB there`,
+    );
+  }
+
+  /** If `bytes` do not fit into `directory`, all but the newest saved data is deleted first. */
+  async #lackingBytes(order: AutomaticRebuild, directory: string, bytes: number): Promise<number> {
+    const lacking = async () => {
+      const { bavail, blocks, bsize } = await statfs(directory);
+      return bytes + Math.min(RESERVE.share * blocks * bsize, RESERVE.bytes) - bavail * bsize;
+    };
+    await this.pruning;
+    if ((await lacking()) > 0) await this.#prune(order, 1, [order.incarnation]);
+    return lacking();
+  }
+
+  async #prune({ held }: AutomaticRebuild, count: number, unfinished: readonly string[]): Promise<void> {
+    const { log, partsOf } = this.#options;
+    const entries = this.#read().filter(
+      ({ incarnation, path }) => !unfinished.includes(incarnation) && existsSync(path),
+    );
+    const newest = [...new Set(entries.map(({ incarnation }) => incarnation))].slice(-count);
+    for (const { incarnation, path } of entries) {
+      if (newest.includes(incarnation) || held.includes(incarnation)) continue;
+      try {
+        if (!this.#isInItsPlace(path)) continue;
+        for (const each of [...partsOf(path), path]) await rm(each, { recursive: true, force: true });
+        log.info({ path }, "deleted what an earlier automatic rebuild had saved");
+      } catch (error) {
+        log.warn({ path, error: String(error) }, "could not delete what an earlier automatic rebuild had saved");
+      }
+    }
+  }
+
+  /** The agent may be root, and the list writable for the server's account. */
+  #isInItsPlace(path: string): boolean {
+    const { dataDirectory, keepDirectory } = this.#options;
+    const former = path.replace(/\.(?:diverged|replaced)-\d{8}T\d{9}Z$/, "");
+    if (former === path) return dirname(path) === resolve(keepDirectory);
+    return former === dataDirectory || former === realpathSync(dataDirectory);
+  }
+
+  #read(): Entry[] {
+    const path = join(this.#options.keepDirectory, LIST);
+    try {
+      return zList.parse(JSON.parse(readIfThere(path) ?? "[]"));
+    } catch (error) {
+      this.#options.log.warn({ path, error: String(error) }, "the list is unreadable: what it named is never deleted");
+      return [];
+    }
+  }
+}

@@ -1,0 +1,76 @@
+/** Whether a member may be rebuilt without an operator (`autoRebuild`), and when such a rebuild is cancelled. */
+import { type AutomaticRebuild, MAX_HELD, type RebuildObstacle } from "../../../domain/auto-rebuild.ts";
+import { isSetByOperator } from "../../../domain/datasource.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { hasDiverged, isHeard, livingPrimary } from "../datasources.ts";
+import { isPrimaryServing, lacksRemovedLog } from "../replication.ts";
+import type { ClusterState } from "../state.ts";
+import { copyInto } from "./copies.ts";
+
+/** Whether the recovery under way has no operator, and may rebuild. */
+export function isAutoRebuilding({ durable: { operation, settings } }: ClusterState): boolean {
+  return settings.autoRebuild && operation?.requestedBy === "automatic";
+}
+
+/** The least that a member is known to need; null if it may be able to follow as it is. */
+export function rebuildNeeded(state: ClusterState, name: MemberName): "rewind" | "clone" | null {
+  if (state.live.hosts[name]?.poll.server?.isDamaged === true) return "clone";
+  if (hasDiverged(state, name)) return "rewind";
+  return lacksRemovedLog(state, name) ? "clone" : null;
+}
+
+/** Spec: REBUILD-1, REBUILD-2 */
+export function rebuildObstacle(
+  state: ClusterState,
+  name: MemberName,
+  needed: "rewind" | "clone",
+): RebuildObstacle | null {
+  const { members, identities } = state.durable;
+  const host = state.live.hosts[name]?.poll.rebuild;
+  if (!host) return "old-agent";
+  if (host.method === "refuse") return "not-allowed";
+  if (!host.hasData) return "no-data";
+  if (needed === "clone" && host.method !== "clone") return "needs-clone";
+  const earlier = members[name]?.lostWrites?.filter(({ incarnation }) => incarnation !== identities[name]?.incarnation);
+  if ((earlier?.length ?? 0) >= MAX_HELD) return "unacknowledged";
+  if (!isPrimaryServing(state)) return "primary-unwell";
+  const primary = livingPrimary(state);
+  const others = Object.keys(members).filter((other) => other !== name && other !== primary && isHeard(state, other));
+  if (others.some((other) => copyInto(state, other) !== null)) return "another-copy";
+  // A clone leaves the old data as it is until the copy is whole. pg_rewind overwrites it.
+  return host.method === "rewind" && !others.some((other) => isIntact(state, other)) ? "last-copy" : null;
+}
+
+function isIntact({ live }: ClusterState, name: MemberName): boolean {
+  const server = live.hosts[name]?.poll.server;
+  return !!server?.position && !server.isDamaged;
+}
+
+/** Spec: REBUILD-5 */
+export function automaticRebuildOf({ durable }: ClusterState, name: MemberName): AutomaticRebuild {
+  const held = (durable.members[name]?.lostWrites ?? []).map(({ incarnation }) => incarnation);
+  return { incarnation: durable.identities[name]?.incarnation ?? "", held };
+}
+
+/**
+ * Whether a member is to be told to end an automatic copy. A member that copies cannot be elected or read for a quorum, and a copy from a
+ * host without power hangs.
+ * Spec: REBUILD-3
+ */
+export function mustCancelCopy(state: ClusterState, name: MemberName): boolean {
+  const { commands, members, settings, epoch } = state.durable;
+  const command = commands[name];
+  if (command?.kind === "cancel") return isCancelPending(state, name);
+  if (!command || !("automatic" in command) || copyInto(state, name) === null) return false;
+  const isSourceGone = livingPrimary(state) === null || command.epoch !== epoch;
+  const record = members[name];
+  return isSourceGone || !settings.autoRebuild || (record !== undefined && isSetByOperator(record.reason));
+}
+
+/** An agent answers `cancel` when its copy has ended. */
+export function isCancelPending({ durable, live }: ClusterState, name: MemberName): boolean {
+  const command = durable.commands[name];
+  const poll = live.hosts[name]?.poll;
+  if (command?.kind !== "cancel" || poll?.server?.isDamaged !== true) return false;
+  return !poll.results.some(({ id }) => id === command.id);
+}
