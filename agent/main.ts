@@ -30,7 +30,7 @@ import { Connector } from "./connector/connector.ts";
 import { takePassedSockets } from "./connector/passed-sockets.ts";
 import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
-import { CoordinatorClient } from "./coordinator/client.ts";
+import { CoordinatorClients } from "./coordinator/coordinators.ts";
 import type { Engine } from "./engine/engine.ts";
 import { makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
@@ -209,7 +209,7 @@ async function serve(parts: {
   const { config, checks, log, file, onKeepFailure, engine, firewall, first } = parts;
   const names = nameService(log);
   const { lookup } = names;
-  const client = new CoordinatorClient({ ...config, timeoutMs: config.poll_timeout_ms, lookup });
+  const client = new CoordinatorClients(config, lookup, log);
   let shell: AgentShell | null = null;
   const pollSoon = () => shell?.pollSoon();
   const ending = new AbortController();
@@ -218,6 +218,7 @@ async function serve(parts: {
   const connector = await startConnector(config, waiting, { pollSoon, lookup });
   const peers = await openPeerChannel(config, waiting, {
     lookup,
+    coordinator: () => destinationOf(client.addresses.current.url, config.proxy),
     onNudge: () => shell?.pollForPeer(),
     handlers: {
       onPromise: async (request) => {
@@ -264,6 +265,7 @@ async function serve(parts: {
         tidy?.(state.live.view.report.state);
       },
       poll: (poll, isAlone) => client.poll(poll, isAlone || client.isDetoured ? peers.channel?.detours() : []),
+      coordinatorsId: () => client.addresses.id,
       keep: (durable, fsync) => file.write(durable, fsync),
       connectorReport,
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
@@ -385,18 +387,17 @@ async function tailOf(engine: Engine, state: MemberState, wanted: TailRequest): 
 async function openPeerChannel(
   config: AgentConfig,
   { mayWait, ending, log }: Waiting,
-  heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup">,
+  heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup" | "coordinator">,
 ): Promise<{ channel: PeerChannel | null }> {
   const host = config.peer?.host ?? config.server?.host ?? "127.0.0.1";
   const port = config.peer?.port ?? 0;
   const onFailure = (peer: string, error: Error) => log.debug({ peer, error: error.message }, "peer not reached");
-  const coordinator = destinationOf(config.coordinator, config.proxy);
   const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
   const copySource = config.server ? await makeCopySource(config.server, config.host, log) : null;
   const peers: { channel: PeerChannel | null } = { channel: null };
   await openPort({
     open: async () => {
-      const options = { self: config.host, host, port, onFailure, coordinator, book, ...heard };
+      const options = { self: config.host, host, port, onFailure, book, ...heard };
       peers.channel = await PeerChannel.open({
         ...options,
         copySource,

@@ -30,6 +30,8 @@ export interface HostPorts {
   service?: Pick<ServiceLink, "order" | "hear"> | null;
   /** `isAlone`: the coordinator has not answered for a while, so the poll also goes through peers. */
   poll: (poll: Poll, isAlone: boolean) => Promise<PollOutcome>;
+  /** Of the coordinators' addresses that are stored. */
+  coordinatorsId?: () => number | undefined;
   /** The agents on other hosts; null while there is no peer channel. */
   readonly peers: PeerPort | null;
   /** Reports the member's state to the guardian, after it was stored and before anything depends on it. */
@@ -93,6 +95,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         peer: ports.peers?.endpoint ?? null,
         hostOrder: service?.order,
         rebuild: ports.rebuilds?.method,
+        coordinatorsId: ports.coordinatorsId?.(),
       }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),
       letsClientsThrough: () => routes.letsClientsThrough,

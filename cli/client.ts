@@ -54,12 +54,13 @@ import { zReadiness, type Readiness } from "#shared/protocol/readiness.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import { ProxyError } from "#shared/net/dial.ts";
-import { addressOf, fetchBy, wayTo, type Way } from "#shared/net/way.ts";
+import { addressOf, wayTo, type Way } from "#shared/net/way.ts";
 import { Failure, failure, REMEDIES } from "./failure.ts";
+import { fetchDeciding } from "./reach.ts";
 import type { Settings } from "./settings.ts";
 
 /** The settings that a request needs. */
-type Access = Pick<Settings, "url" | "token" | "ca" | "requestTimeoutMs">;
+export type Access = Pick<Settings, "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs">;
 
 /** The body of a creation; fields with defaults may be left out. */
 export type CreateRequest = z.input<typeof zCreate>;
@@ -113,8 +114,7 @@ const EVENTS_PAGE = 1_000;
 
 /** `signal` aborts every request that is still under way. */
 export function createClient(settings: Access, signal: AbortSignal): Client {
-  const ask = async (request: Request) =>
-    parseJson(await send(settings, signal, request), addressOf(wayOf(settings).url));
+  const ask = (request: Request) => askJson(settings, signal, request);
   const get = (path: string) => ask({ method: "GET", path });
   const post = (path: string, body: unknown) => ask({ method: "POST", path, body });
   const remove = async (path: string) => void (await send(settings, signal, { method: "DELETE", path }));
@@ -194,7 +194,7 @@ async function allPages<T>(ask: (cursor: string) => Promise<[T[], number | null 
 }
 
 interface Request {
-  method: "GET" | "POST" | "PATCH" | "DELETE";
+  method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   body?: unknown;
 }
@@ -209,13 +209,17 @@ export function wayOf({ url, ca }: Pick<Access, "url" | "ca">): Way {
   );
 }
 
+export async function askJson(settings: Access, signal: AbortSignal, request: Request): Promise<unknown> {
+  return parseJson(await send(settings, signal, request), addressOf(wayOf(settings).url));
+}
+
 /** Sends one request and returns the text of a successful answer. Throws a Failure for everything else. */
 async function send(settings: Access, signal: AbortSignal, request: Request): Promise<string> {
   const way = wayOf(settings);
   const { url } = way;
   const deadline = AbortSignal.timeout(settings.requestTimeoutMs);
   try {
-    const response = await fetchBy(way, request.path, {
+    const response = await fetchDeciding(settings, way, request.path, {
       method: request.method,
       headers: headersFor(settings.token, request),
       body: request.body === undefined ? null : JSON.stringify(request.body),
@@ -374,7 +378,7 @@ function jsonOrNull(text: string): unknown {
  * Returns the value if it has the documented shape. Unknown fields are accepted, so that operators can use this console
  * with a newer coordinator.
  */
-function checked<S extends z.ZodType>(schema: S, value: unknown): z.output<S> {
+export function checked<S extends z.ZodType>(schema: S, value: unknown): z.output<S> {
   const result = schema.safeParse(value);
   if (result.success) return result.data;
   const offence = result.error.issues.find(({ code }) => code !== "unrecognized_keys");

@@ -1,9 +1,9 @@
 /** The event log as the console follows it. */
 import { setTimeout as delay } from "node:timers/promises";
-import { fetchBy } from "#shared/net/way.ts";
 import type { EventLog } from "#shared/protocol/follow-events.ts";
 import { headersFor, refusal, silence, wayOf } from "./client.ts";
 import { Failure } from "./failure.ts";
+import { fetchDeciding } from "./reach.ts";
 import { clientOf, serviceOf, type Session } from "./session.ts";
 import { streamText } from "./stream-text.ts";
 
@@ -35,7 +35,11 @@ async function open({ settings, signal }: Session, path: string, late: AbortSign
   let response: Response;
   try {
     const headers = { ...headersFor(access.token, request), accept: "text/event-stream, application/problem+json" };
-    response = await fetchBy(way, path, { headers, redirect: "error", signal: AbortSignal.any([signal, late]) });
+    response = await fetchDeciding(access, way, path, {
+      headers,
+      redirect: "error",
+      signal: AbortSignal.any([signal, late]),
+    });
   } catch (error) {
     throw silence(error, {
       settings: access,

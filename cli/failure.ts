@@ -16,6 +16,7 @@ export type LocalCode =
   | "not-in-time"
   | "interrupted"
   | "not-carried"
+  | "invalid-backup"
   | "not-installed";
 
 export interface FailureParts {
@@ -88,6 +89,10 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "coordinator-taking-over":
     "give every member's agent this coordinator's address; `rex ls` names those that are missing",
   "coordinator-superseded": "give --url the address of the other coordinator; to keep this one instead: `rex takeover`",
+  "coordinator-standby":
+    "if that does not answer, this one takes over within seconds; `rex ls` shows what it waits for",
+  "wrong-secret":
+    "give it the backup's secret first. On a new host: `rex coordinator setup --from FILE --apply`. On Cloudflare: `jq -r .secret FILE | npx wrangler secret put SECRET`, which voids the tokens of other dataservices there",
   "too-many-tokens": "revoke one first: `rex token ls`, `rex token revoke ID`",
   "too-many-webhooks": "delete one first: `rex webhook ls`, `rex webhook delete ID`",
   "wrong-state": "`rex ls` shows the state of everything",

@@ -28,6 +28,10 @@ export interface Flags {
 
 export interface Settings {
   url: URL | null;
+  /** The addresses that were given after the first. They are used while that does not answer. */
+  otherUrls?: URL[];
+  /** Requests are for the coordinator at `url` itself, also if it is a standby. */
+  isPinned?: true;
   token: string | null;
   /** The certificates of the CAs that are trusted in place of the public ones, as PEM. */
   ca?: string | undefined;
@@ -50,12 +54,12 @@ const DEFAULT_WAIT_S = 120;
 /** Resolves the settings; throws a Failure that names the field, its value and the remedy. */
 export function resolveSettings(flags: Flags, environment: Environment, hostsFile = HOSTS_FILE): Settings {
   const warnings: string[] = [];
-  const url = parseUrl(flags.url ?? nonEmpty(environment["REX_URL"]));
+  const typed = parseUrls(flags.url ?? nonEmpty(environment["REX_URL"]));
   const own = join(homedir(), ".config", "rex.toml");
   const file =
     flags.config !== undefined || existsSync(own)
       ? readConfig(flags.config ?? own, warnings)
-      : readHostsConfig(hostsFile, url, warnings);
+      : readHostsConfig(hostsFile, typed, warnings);
   const given = (
     flags.token ??
     fromFile(flags.tokenFile, warnings) ??
@@ -71,8 +75,10 @@ export function resolveSettings(flags: Flags, environment: Environment, hostsFil
       TOKEN_REMEDY,
     );
   }
+  const [url = null, ...otherUrls] = typed.length > 0 ? typed : parseUrls(file.url);
   return {
-    url: url ?? parseUrl(file.url),
+    url,
+    ...(otherUrls.length > 0 && { otherUrls }),
     ca: readCa(flags.caFile ?? nonEmpty(environment["REX_CA_FILE"]) ?? file.ca_file),
     token: token ?? null,
     service: parseService(
@@ -123,11 +129,11 @@ interface ConfigFile {
 
 const CONFIG_KEYS = ["url", "token", "token_file", "service", "ca_file"] as const satisfies (keyof ConfigFile)[];
 
-/** The host's file is about one coordinator. Its token goes to no other. */
-function readHostsConfig(path: string, url: URL | null, warnings: string[]): ConfigFile {
+/** The host's file is about one coordinator and its standby. Its token goes to no other. */
+function readHostsConfig(path: string, typed: URL[], warnings: string[]): ConfigFile {
   const file = existsSync(path) ? readConfig(path, warnings) : {};
-  const its = parseUrl(file.url);
-  return url === null || its === null || addressOf(its) === addressOf(url) ? file : {};
+  const its = parseUrls(file.url).map(addressOf);
+  return its.length === 0 || typed.every((url) => its.includes(addressOf(url))) ? file : {};
 }
 
 function readCa(path: string | undefined): string | undefined {
@@ -196,8 +202,16 @@ function readText(path: string): string {
   }
 }
 
-function parseUrl(text: string | undefined): URL | null {
-  if (text === undefined) return null;
+function parseUrls(text: string | undefined): URL[] {
+  return (
+    text
+      ?.trim()
+      .split(/[\s,]+(?=https?:\/\/)/i)
+      .map(parseUrl) ?? []
+  );
+}
+
+function parseUrl(text: string): URL {
   const url = URL.canParse(text) ? new URL(text) : null;
   if (!url || !["http:", "https:"].includes(url.protocol)) {
     throw failure(

@@ -23,6 +23,7 @@ export class RealCoordinator {
   readonly adminToken: string;
   readonly #directory: string;
   readonly #port: number;
+  #options: string[] = [];
   #child: OwnedChild | null = null;
 
   private constructor(directory: string, port: number, adminToken = randomBytes(24).toString("base64url")) {
@@ -46,6 +47,15 @@ export class RealCoordinator {
     cpSync(join(this.#directory, "data"), join(directory, "data"), { recursive: true });
     const [port = 0] = await fixedPorts(1);
     return new RealCoordinator(directory, port, this.adminToken);
+  }
+
+  /** Another coordinator with the secrets of this one's `backup`: an empty one, or its standby. It is not started. */
+  async beside(directory: string, as: "--from" | "--standby", backup: string): Promise<RealCoordinator> {
+    mkdirSync(directory, { recursive: true, mode: 0o700 });
+    const [port = 0] = await fixedPorts(1);
+    const other = new RealCoordinator(directory, port, this.adminToken);
+    other.#options = [as, backup];
+    return other;
   }
 
   /** How long a start takes on this machine now, in ms: the median of several starts of another coordinator. */
@@ -78,7 +88,7 @@ export class RealCoordinator {
     const child = await OwnedChild.start({
       name: "the coordinator",
       command: process.execPath,
-      args: [REX, "coordinator", "--data", join(directory, "data"), "--port", String(this.#port)],
+      args: [REX, "coordinator", "--data", join(directory, "data"), "--port", String(this.#port), ...this.#options],
       cwd: directory,
       env: { ...process.env, REX_ADMIN_TOKEN: this.adminToken },
       logFile: join(directory, "coordinator.log"),
@@ -113,7 +123,7 @@ export function clientFor(url: string, token: string, signal: AbortSignal): Clie
   return createClient(settings, signal);
 }
 
-async function isHealthy(url: string): Promise<boolean> {
+export async function isHealthy(url: string): Promise<boolean> {
   try {
     const response = await fetch(`${url}/healthz`, { signal: AbortSignal.timeout(HEALTH_MS) });
     await response.body?.cancel();

@@ -201,6 +201,7 @@ export class Agent {
         peer: { host: `${name}.example`, port: 7_432 },
         hostOrder: this.#host.service?.order,
         rebuild: "clone",
+        coordinatorsId: this.#ports.coordinator.pair?.idAt(name),
       }),
       poll: (poll, isAlone, then) => {
         if (!this.#diesHere()) this.#poll({ ...poll, seq: poll.seq + this.#seqBefore }, isAlone, then);
@@ -318,11 +319,19 @@ export class Agent {
     const cancel = this.#after(scenario.settings.pollTimeoutMs, () => settle(null));
     this.#seq = poll.seq;
     checkers.polled(this.#host, poll);
-    network.send(name, "coordinator", () =>
-      coordinator.rivals
-        .polledBy(name, coordinator)
-        .receive(poll, (reply) => network.send("coordinator", name, () => this.act(() => hear(reply)))),
-    );
+    const polled = coordinator.pair?.polledBy(name, poll) ?? [coordinator];
+    const refusing = new Set<Coordinator>();
+    for (const each of polled) {
+      const answer = (reply: Reply | null): void => {
+        if (reply && !isOver) coordinator.pair?.replied(name, each, reply);
+        if (reply || refusing.add(each).size === polled.length) hear(reply);
+      };
+      network.send(name, each.node, () =>
+        coordinator.rivals
+          .polledBy(name, each)
+          .receive(poll, (reply) => network.send(each.node, name, () => this.act(() => answer(reply)))),
+      );
+    }
     if (scenario.hasTunnel && isAlone) this.#tunnel(poll, hear);
   }
 
@@ -345,12 +354,13 @@ export class Agent {
     const { name } = this.#host;
     for (const carrier of hosts.filter((host) => host !== this.#host)) {
       const peer = carrier.name;
+      const current = coordinator.pair?.currentOf(peer) ?? coordinator;
       network.send(name, peer, () =>
         carrier.agent?.act(() =>
-          network.send(peer, "coordinator", () =>
-            coordinator.rivals.polledBy(peer, coordinator).receive(poll, (reply) => {
+          network.send(peer, current.node, () =>
+            coordinator.rivals.polledBy(peer, current).receive(poll, (reply) => {
               if (reply === null) return;
-              network.send("coordinator", peer, () =>
+              network.send(current.node, peer, () =>
                 carrier.agent?.act(() => network.send(peer, name, () => this.act(() => hear(reply)))),
               );
             }),

@@ -17,8 +17,10 @@ import {
 } from "#shared/core/cluster/state.ts";
 import { Clock, type ClusterRequest, CoordinatorShell, mustWrite, type Stored } from "#shared/core/cluster/shell.ts";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import { copyOf, mayCopy } from "#shared/core/cluster/identity/standby.ts";
 import type { SettingsChange } from "#shared/core/cluster/settings.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
+import type { Pair, Standing } from "#shared/domain/standby.ts";
 import { voucherOfText, voucherText } from "#shared/domain/voucher.ts";
 import type { Checkers } from "./checkers.ts";
 import { WallClock } from "./clock.ts";
@@ -26,6 +28,7 @@ import type { Machines } from "./machines.ts";
 import type { Random } from "./random.ts";
 import { Rivals } from "./copied-coordinators.ts";
 import type { Scenario } from "./scenario.ts";
+import type { CoordinatorPair } from "./standby.ts";
 import type { Appointment, World } from "./world.ts";
 
 /** How likely a poll reaches the replaced incarnation, if there is one. */
@@ -36,6 +39,7 @@ const COPY_EVERY = 7;
 const COPIES = 6;
 
 const FIRST_PLACE = "first";
+const STANDBY = "standby";
 
 interface Incarnation {
   shell: CoordinatorShell;
@@ -69,6 +73,8 @@ export class Coordinator {
   #isScrapped = false;
   /** Copies of this coordinator that run beside it, and which hosts poll them. */
   readonly rivals = new Rivals();
+  /** At the first coordinator, if it has a standby. */
+  pair: CoordinatorPair | null = null;
 
   /** With `found` it is a copy, which starts on that storage. */
   constructor(ports: CoordinatorPorts, found?: { stored: Coordinator["stored"]; place: string }) {
@@ -145,6 +151,30 @@ export class Coordinator {
     this.rivals.takeAllFrom(this, rival, this.#ports.scenario.members);
     this.#place = copy.place;
     this.restore(stored);
+  }
+
+  /** Its name on the network. Copies stand behind the same lines as their original. */
+  get node(): string {
+    return this.#place === STANDBY ? STANDBY : "coordinator";
+  }
+
+  makeStandby(): Coordinator {
+    const ports = { ...this.#ports, name: STANDBY, random: this.#ports.random.fork(STANDBY) };
+    const stored = { ...this.stored, durable: copyOf(this.stored.durable, STANDBY) };
+    const standby = new Coordinator(ports, { stored, place: STANDBY });
+    this.rivals.add(standby);
+    return standby;
+  }
+
+  hearOfOther(pair: Pair, other: Standing | null): void {
+    if (this.#current) this.#step(this.#current, { kind: "paired", pair, other });
+  }
+
+  takeCopy({ durable: source, lease }: Stored): void {
+    if (!this.#current || !mayCopy(this.stored.durable, source)) return;
+    const copy = { durable: copyOf(source, this.#place), lease };
+    this.stored = { ...this.stored, ...copy };
+    this.#current.shell.continueOn(copy);
   }
 
   /** It never runs again. */

@@ -89,7 +89,7 @@ const MOVES: FaultKind[] = [
   "operator-takeover",
 ];
 
-const QUIET: Partial<Scenario> = {
+export const QUIET: Partial<Scenario> = {
   weather: FAIR_WEATHER,
   chaosFromMs: 6_000,
   chaosUntilMs: 50_000,

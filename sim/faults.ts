@@ -153,6 +153,10 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return copyCoordinator(ports);
     case "coordinator-cloned":
       return cloneCoordinator(ports);
+    case "deciding-coordinator-lost":
+      return ports.coordinator.pair?.lose();
+    case "coordinators-partition":
+      return ports.coordinator.pair?.partition();
     case "host-repointed":
       return repoint(ports, host);
     case "operator-takeover":

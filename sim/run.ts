@@ -15,6 +15,7 @@ import { scenarioOf, type Scenario } from "./scenario.ts";
 import { FIRST_BRANCH } from "./log.ts";
 import { Server, type Write } from "./server.ts";
 import { restWithoutOperator } from "./unattended.ts";
+import { CoordinatorPair } from "./standby.ts";
 import { World } from "./world.ts";
 
 /** How long the world may take to come to rest after the last fault. */
@@ -87,6 +88,11 @@ function setStage(scenario: Scenario, machines: Machines): Stage {
     scenario,
     name: "coordinator",
   });
+  if (scenario.hasStandby)
+    coordinator.pair = new CoordinatorPair(
+      { world, network, checkers, scenario, random: random.fork("pair") },
+      coordinator,
+    );
   const hosts: Host[] = [];
   const copies: Host[] = [];
   let branch = FIRST_BRANCH;
@@ -152,7 +158,7 @@ function calm({ world, network, coordinator, hosts, copies, scenario }: Stage): 
   world.note("world", "calm");
   for (const image of copies) image.scrap();
   network.healAll();
-  coordinator.rivals.scrapAll();
+  if (!coordinator.pair) coordinator.rivals.scrapAll();
   coordinator.endZombies();
   coordinator.start();
   // An operator ends MANUAL or MAINTENANCE.
@@ -170,6 +176,7 @@ function calm({ world, network, coordinator, hosts, copies, scenario }: Stage): 
     // Before the bootstrap only the owner starts a server.
     if (!host.isManaged && host.server.life === null) host.server.start(100);
   }
+  coordinator.pair?.settle();
 }
 
 function startReplicators({ coordinator }: Stage): void {

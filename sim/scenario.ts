@@ -60,12 +60,14 @@ export const REPLICA_WRITE_FAULTS = ["written-on-replica"] as const;
 /** Copied machines have worlds of their own, because the coordinator cannot detect all that they do. */
 export const COPY_FAULTS = ["agent-cloned"] as const;
 
-/** Copies of the coordinator, and hosts that are given another's address (`copied-coordinators.ts`). */
+/** Copies of the coordinator, and hosts that are given another's address (`copied-coordinators.ts`, `standby.ts`). */
 export const RIVAL_FAULTS = [
   "coordinator-copied",
   "coordinator-cloned",
   "host-repointed",
   "operator-takeover",
+  "deciding-coordinator-lost",
+  "coordinators-partition",
 ] as const;
 
 /** Older copies of data directories have worlds of their own, because log that all have lost cannot be recovered. */
@@ -130,6 +132,8 @@ export interface Scenario {
   isUntimely: boolean;
   /** Whether a primary that gets no answer from the coordinator also polls through its peers. */
   hasTunnel: boolean;
+  /** Whether the coordinator has a standby. */
+  hasStandby?: boolean;
   /**
    * From this moment on nothing happens that may end or start a reign. With `G7` only the coordinator and the
    * connections to it fail; with `healthy` nothing happens that would end a server. Null if anything may happen.

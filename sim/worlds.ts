@@ -3,6 +3,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { CHANGING_DURABILITY } from "./changing-durability.ts";
 import { CHANGING_SETTINGS } from "./changing-settings.ts";
 import { COPIED_COORDINATORS } from "./copied-coordinators.ts";
+import { STANDBY_WORLDS } from "./standby.ts";
 import { COPIED_MACHINES } from "./copied-machines.ts";
 import { LIVING_SERVERS } from "./living-servers.ts";
 import { FAIR_WEATHER } from "./network.ts";
@@ -144,6 +145,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   copies: COPIED_MACHINES,
   // The coordinator is copied, and members are split between the copies.
   ...COPIED_COORDINATORS,
+  ...STANDBY_WORLDS,
   // Data directories are replaced by older copies, and the lost log is needed elsewhere.
   "older-copies": {
     ...QUIET,

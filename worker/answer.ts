@@ -2,12 +2,15 @@
  * What a method of a Durable Object returns: a value or a refusal. A refusal is an expected outcome, not an error, so
  * it is returned as data. The HTTP API turns it into problem details.
  */
+import type { Address } from "#shared/domain/standby.ts";
 import type { ErrorCode } from "#shared/protocol/errors.ts";
 
 export interface Refused {
   ok: false;
   code: ErrorCode;
   detail: string;
+  /** The coordinator to ask instead. */
+  coordinator?: Address;
 }
 
 export type Answer<T> = { ok: true; value: T } | Refused;

@@ -8,6 +8,7 @@
 import { OpenAPIHono } from "@hono/zod-openapi";
 import { bodyLimit } from "hono/body-limit";
 import { methodNotAllowed } from "hono/method-not-allowed";
+import { MAX_COPY_BYTES } from "#shared/protocol/copies.ts";
 import { authenticated } from "./http/authenticate.ts";
 import { docsPage, serveStatusPage } from "./http/pages.ts";
 import type { App, Env } from "./http/env.ts";
@@ -15,6 +16,7 @@ import { refuseInput, shortened } from "./http/invalid-input.ts";
 import { shallowBody } from "./http/nesting.ts";
 import { problemOf, problemResponse, Refusal } from "./http/problems.ts";
 import { serveCommands } from "./http/routes/commands.ts";
+import { serveCopies } from "./http/routes/copies.ts";
 import { serveDataservices } from "./http/routes/dataservices.ts";
 import { serveEventStream, serveHistory } from "./http/routes/history.ts";
 import { serveHealth, serveMetrics } from "./http/routes/metrics.ts";
@@ -55,12 +57,13 @@ app.use(
 app.use("/v1/*", authenticated);
 app.use(
   "/v1/*",
-  bodyLimit({
-    maxSize: BODY_LIMIT_BYTES,
-    onError: () => {
-      throw new Refusal("payload-too-large", `the body is larger than ${BODY_LIMIT_BYTES} bytes: send less`);
-    },
-  }),
+  (c, next) => {
+    const maxSize = c.req.path.startsWith("/v1/copies/") ? MAX_COPY_BYTES : BODY_LIMIT_BYTES;
+    const onError = (): never => {
+      throw new Refusal("payload-too-large", `the body is larger than ${maxSize} bytes: send less`);
+    };
+    return bodyLimit({ maxSize, onError })(c, next);
+  },
   shallowBody,
 );
 
@@ -75,6 +78,7 @@ serveEventStream(app);
 serveHosts(app);
 serveTokens(app);
 serveWebhooks(app);
+serveCopies(app);
 serveHealth(app);
 serveMetrics(app);
 

@@ -2,11 +2,13 @@
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { fetchBy, urlOf, wayTo, type Way } from "#shared/net/way.ts";
+import { fetchBy, mayFollow, urlOf, wayTo, type Way } from "#shared/net/way.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
+import { zAddress } from "#shared/protocol/wire.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { checkEnd, failing, warning, well } from "../engine/check-result.ts";
 import type { AgentConfig } from "../config.ts";
+import { Addresses, configuredFor } from "../coordinator/addresses.ts";
 import { causeOf, detailOf, UNREACHABLE } from "../coordinator/failures.ts";
 import { checkClock } from "./clock.ts";
 
@@ -41,8 +43,30 @@ interface Answer {
   clocks: { theirsMs: number; oursMs: number };
 }
 
-/** Never rejects. */
+/** Asks the coordinator that the agent polls, and whether this host reaches its standby. Never rejects. */
 export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAnswer> {
+  const { current, pair } = new Addresses(config);
+  const others = pair.filter(({ url }) => url !== current.url).map((address) => configuredFor(config, address));
+  const [{ checks, view }, standby] = await Promise.all([
+    askAt(configuredFor(config, current), true),
+    Promise.all(others.map(checkStandby)),
+  ]);
+  return { checks: [...checks, ...standby], view };
+}
+
+/** A standby that one member does not reach never takes over. */
+async function checkStandby(config: AgentConfig): Promise<EngineCheck> {
+  const [name, url] = ["standby coordinator", config.coordinator];
+  const remedy = "start it, and let this host reach its port";
+  try {
+    const { status } = await ask(wayTo(url, config), "healthz");
+    return status === 200 ? well(name, `${url} answers`) : failing(name, `${url} answers ${status}`, remedy);
+  } catch (error) {
+    return failing(name, `${url}: ${reasonOf(error).found}`, remedy);
+  }
+}
+
+async function askAt(config: AgentConfig, mayBeReferred: boolean): Promise<CoordinatorAnswer> {
   const way = wayTo(config.coordinator, config);
   const healthUrl = urlOf(way, "healthz");
   const hostPath = `v1/dataservices/${config.dataservice}/hosts/${config.host}`;
@@ -62,6 +86,9 @@ export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAn
       view: null,
     };
   }
+  const other = zAddress.safeParse((host.value.body as { coordinator?: unknown } | null)?.coordinator).data;
+  if (other && mayBeReferred && mayFollow(config.coordinator, other.url))
+    return askAt(configuredFor(config, other), false);
   const view = host.value.status === 200 ? (zHostView.safeParse(host.value.body).data ?? null) : null;
   const { theirsMs, oursMs } = host.value.clocks;
   const clock = { theirsMs: view?.wallMs ?? theirsMs, oursMs };
@@ -70,7 +97,7 @@ export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAn
 
 async function ask(way: Way, path: string, headers: Record<string, string> = {}): Promise<Answer> {
   const sentMs = Date.now();
-  // The token is sent to the configured address only.
+  // The token is sent to a coordinator only.
   const response = await fetchBy(way, path, {
     headers: { ...headers, "user-agent": USER_AGENT.agent },
     redirect: "manual",

@@ -3,14 +3,16 @@ import { createInterface } from "node:readline";
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { fetchBy, wayTo } from "#shared/net/way.ts";
+import { Addresses, configuredFor } from "../coordinator/addresses.ts";
 import type { CheckOrder } from "./on-request.ts";
 import { checkResults } from "./results.ts";
 
 async function report(order: CheckOrder): Promise<void> {
-  const { coordinator, dataservice, host, token } = order.config;
+  const config = configuredFor(order.config, new Addresses(order.config).current);
+  const { coordinator, dataservice, host, token } = config;
   const results = await checkResults(order);
-  const way = wayTo(coordinator, order.config);
-  // The token is sent to the configured address only.
+  const way = wayTo(coordinator, config);
+  // The token is sent to the coordinator only.
   const response = await fetchBy(way, `v1/dataservices/${dataservice}/hosts/${host}/check`, {
     method: "PUT",
     headers: { authorization: `Bearer ${token}`, "user-agent": USER_AGENT.agent, "content-type": "application/json" },

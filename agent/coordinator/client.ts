@@ -9,10 +9,11 @@ import { request as httpsRequest } from "node:https";
 import type { LookupFunction } from "node:net";
 import { urlToHttpOptions } from "node:url";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
+import type { Address } from "#shared/domain/standby.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
 import { agentFor, secure, urlOf, wayTo, type Way, type WayOptions } from "#shared/net/way.ts";
 import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
-import { zReply } from "#shared/protocol/wire.ts";
+import { zAddress, zReply } from "#shared/protocol/wire.ts";
 import { Deadline } from "../os/deadline.ts";
 import { giveUpAfter, settleAtTheEnd } from "../peer/asking.ts";
 import type { Detour } from "../peer/channel.ts";
@@ -21,7 +22,7 @@ import { BadAnswer, causeOf, detailOf, type UnreachableCause } from "./failures.
 export type PollOutcome =
   | { kind: "reply"; reply: Reply }
   /** The coordinator answered with a problem. It is logged, and does not affect the lease. */
-  | { kind: "problem"; status: number; code: string; detail: string }
+  | { kind: "problem"; status: number; code: string; detail: string; coordinator?: Address }
   | { kind: "unreachable"; cause: UnreachableCause; detail: string };
 
 /** An answer as it arrived, not checked yet. */
@@ -73,20 +74,12 @@ export class CoordinatorClient {
    */
   async poll(poll: Poll, detours: readonly Detour[] = []): Promise<PollOutcome> {
     const asked = { poll, text: JSON.stringify(poll) };
-    const direct = this.#pollOn(asked, null);
-    const ways = [direct, ...detours.map((detour) => this.#pollOn(asked, detour))];
-    const replies = ways.map(async (way) => {
-      const outcome = await way;
-      if (outcome.kind !== "reply") throw new Error(outcome.kind);
-      return { outcome, isDirect: way === direct };
-    });
-    try {
-      const { outcome, isDirect } = await Promise.any(replies);
-      this.#isDetoured = !isDirect;
-      return outcome;
-    } catch {
-      return direct;
-    }
+    const { outcome, index } = await firstReply(
+      this.#pollOn(asked, null),
+      detours.map((detour) => this.#pollOn(asked, detour)),
+    );
+    if (outcome.kind === "reply") this.#isDetoured = index > 0;
+    return outcome;
   }
 
   /** Whether the last reply came by a detour. The next poll then takes the detours at once. */
@@ -158,6 +151,19 @@ export class CoordinatorClient {
   }
 }
 
+/** The first reply, and the place of its way among all; without one the outcome of the `usual` way, whose place is 0. */
+export function firstReply(
+  usual: Promise<PollOutcome>,
+  others: readonly Promise<PollOutcome>[],
+): Promise<{ outcome: PollOutcome; index: number }> {
+  const replies = [usual, ...others].map(async (way, index) => {
+    const outcome = await way;
+    if (outcome.kind !== "reply") throw new Error(outcome.kind);
+    return { outcome, index };
+  });
+  return Promise.any(replies).catch(async () => ({ outcome: await usual, index: 0 }));
+}
+
 function answerOf({ statusCode = 0, headers }: IncomingMessage, body: string): Answer {
   const signature = headers[REPLY_SIGNATURE_HEADER];
   return {
@@ -196,9 +202,16 @@ function isSignedWith(token: string, signed: string, signature: string | undefin
 
 /** The coordinator refuses with a `code` of its own. Any other answer has only a status. Spec: POLL-5 */
 function refusalOf({ status, body, location }: Answer): PollOutcome {
-  const { code, detail } = (parseJson(body) ?? {}) as { code?: unknown; detail?: unknown };
+  const { code, detail, coordinator: named } = (parseJson(body) ?? {}) as Record<string, unknown>;
   if (typeof code === "string") {
-    return { kind: "problem", status, code, detail: typeof detail === "string" ? detail : "" };
+    const coordinator = named === undefined ? undefined : zAddress.safeParse(named).data;
+    return {
+      kind: "problem",
+      status,
+      code,
+      detail: typeof detail === "string" ? detail : "",
+      ...(coordinator && { coordinator }),
+    };
   }
   if (location !== undefined) {
     return { kind: "unreachable", cause: "redirected", detail: `HTTP ${status} to ${location}` };

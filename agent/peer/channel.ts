@@ -46,7 +46,7 @@ export interface PeerChannelOptions {
   /** The peers to which a connection is kept open before it is needed; by default none. */
   staysConnectedTo?: "all" | "primary";
   /** This agent's coordinator, to which it carries the polls of peers; without it, it carries none. */
-  coordinator?: Destination;
+  coordinator?: () => Destination;
   /** Stores what was learnt for the next start; without it a start knows no peers. */
   book?: AddressBookPort;
   /** Resolves the name of a peer or of the coordinator; the system's resolver by default. */

@@ -1,6 +1,6 @@
 /**
- * Carries a peer's poll to the coordinator. The coordinator's address comes from this agent's own configuration, never
- * from the request. The bytes are passed on unchanged, in both directions, for as long as one poll may take.
+ * Carries a peer's poll to the coordinator. That is the one which this agent polls itself, never one
+ * that the request names. The bytes are passed on unchanged, in both directions, for as long as one poll may take.
  */
 import type { LookupFunction, Socket } from "node:net";
 import { dial, type Destination } from "#shared/net/dial.ts";
@@ -21,11 +21,11 @@ export function destinationOf(coordinator: string, configured?: string): Destina
 }
 
 export class Carrier {
-  readonly #destination: Destination;
+  readonly #destination: () => Destination;
   readonly #lookup: LookupFunction | undefined;
   readonly #carried = new Set<Socket>();
 
-  constructor(destination: Destination, lookup?: LookupFunction) {
+  constructor(destination: () => Destination, lookup?: LookupFunction) {
     this.#destination = destination;
     this.#lookup = lookup;
   }
@@ -59,7 +59,7 @@ export class Carrier {
       socket.on("data", count);
       asker.pipe(socket).pipe(asker);
     };
-    dial(this.#destination, { signal: ended.signal, lookup: this.#lookup }).then(pass, end);
+    dial(this.#destination(), { signal: ended.signal, lookup: this.#lookup }).then(pass, end);
   }
 
   close(): void {

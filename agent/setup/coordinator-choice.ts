@@ -2,6 +2,7 @@
 import { isIP } from "node:net";
 import { join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
+import type { Seed } from "#shared/net/seed.ts";
 import { HTTP_CLIENTS_FILE, readIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/served.ts";
 import { isInner } from "./address.ts";
 import { SetupError, textOf } from "./changes.ts";
@@ -14,6 +15,7 @@ export interface CoordinatorWords {
   usual: { port: number; host: string };
   /** Allows changes that may cut agents off. */
   isForced?: boolean;
+  seed?: Seed | undefined;
 }
 
 /** `before`: how the coordinator is run now. `own`: the addresses of this host. */

@@ -12,6 +12,7 @@ import { ownAddresses } from "./address.ts";
 import { deleteFile, SetupError, systemctl, textOf, unitIs, writeFile, type Change, type Task } from "./changes.ts";
 import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorWords } from "./coordinator-choice.ts";
 import { consoleFile } from "./coordinator-console.ts";
+import { seeding } from "./coordinator-seed.ts";
 import {
   COORDINATOR_STATE,
   COORDINATOR_UNIT,
@@ -39,8 +40,12 @@ export async function planCoordinator(host: Host, words: CoordinatorWords): Prom
   const served = chooseServed(words, before, ownAddresses());
   if (words.isForced !== true) mustNotCutOff(host, before, served);
   const url = publicUrl(served, ownAddresses());
-  const console = served.tls ? consoleFile(host, url, served.tls) : { changes: [], tasks: [] };
+  const { changes: seeds, other } = seeding(host, words.seed, url);
+  const console = served.tls
+    ? consoleFile(host, other === null ? url : `${url}, ${other}`, served.tls)
+    : { changes: [], tasks: [] };
   const units = [
+    ...seeds,
     ...renewal(host, served),
     ...writeFile({ path, content: coordinatorUnit(host, served), mode: 0o644 }, `write ${path}`),
   ];
@@ -48,6 +53,7 @@ export async function planCoordinator(host: Host, words: CoordinatorWords): Prom
     `A coordinator on this host answers at ${url}. It keeps its state in ${COORDINATOR_STATE}.`,
     `The administrator's token stands in ${COORDINATOR_STATE}/secrets.json as soon as it runs.`,
     aboutTls(served),
+    ...(other === null ? [] : [`It is the standby of ${other}: either takes over when the other is lost.`]),
   ];
   const files = [...units, ...console.changes];
   const tasks = [...console.tasks, ...advice(served, url)];

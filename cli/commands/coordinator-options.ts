@@ -25,7 +25,10 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
     summary: "on or off: whether the port also serves plain http, while hosts move to https",
   },
   { flags: "--log-format <format>", summary: "events on standard error: text (default), json or off" },
-  { flags: "--force", summary: "setup: although agents may be cut off" },
+  { flags: "--from <file>", summary: "take the secrets and the CA of this backup, before a restore" },
+  { flags: "--standby <file>", summary: "be the standby of the coordinator at which this backup was made" },
+  { flags: "--move", summary: "restore: take the agents over from the coordinator that still runs" },
+  { flags: "--force", summary: "setup: although agents may be cut off. restore: replace what is there" },
   { flags: "--apply", summary: "setup: do what was shown" },
 ];
 

@@ -33,6 +33,7 @@ export const TAKEOVER: CommandSpec = {
   details: [
     "It decides nothing until the primary and every possible successor have confirmed it. The primary writes on meanwhile.",
     "A coordinator that is started on another host, or in another folder, does this by itself.",
+    "So does a standby when the coordinator is lost. Typed at the standby, it exchanges the roles of the two.",
     "With force it waits for nobody: you vouch that no other coordinator of this dataservice runs.",
   ],
   example: "takeover",
@@ -41,7 +42,8 @@ export const TAKEOVER: CommandSpec = {
   run: async (call, session) => {
     expectNoOperands(call, TAKEOVER);
     const command = { command: "coordinator-takeover", ...forceOf(call, session) } as const;
-    await carryOut(session, { words: "takeover", command });
+    const pinned = { ...session.settings(), isPinned: true } as const;
+    await carryOut({ ...session, settings: () => pinned }, { words: "takeover", command });
     if (!session.json) session.screen.write("this coordinator takes over: `ls` names the members that it waits for\n");
   },
 };

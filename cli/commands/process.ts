@@ -1,5 +1,7 @@
 /** The commands that run as processes, loaded on demand: the console must start fast, and work without them. */
 import { existsSync } from "node:fs";
+import type { Seed } from "#shared/net/seed.ts";
+import { awaitStandby } from "../copies/standby.ts";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import {
@@ -12,12 +14,15 @@ import {
   type Deed,
 } from "./agent-setup.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { COPY_VERBS, runCopyVerb, typedSeed } from "./coordinator-copies.ts";
 import { COORDINATOR_OPTIONS, parseCoordinator, USUAL_ADDRESS, type TypedOptions } from "./coordinator-options.ts";
 import { expectNoOperands, optionText } from "./operands.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
 const SETUP_MODULE = "../../agent/setup/main.ts";
 const COORDINATOR_MODULE = "../coordinator/run.ts";
+/** Without it setup starts nothing. */
+const SYSTEMD = "/run/systemd/system";
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
 
 type AgentMain = (argv: { config: string; check: boolean; json: boolean }) => Promise<number>;
@@ -25,10 +30,10 @@ type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Prom
 type ServiceMain = (verb: string) => Promise<number>;
 type RemoveMain = (how: { apply: boolean; json: boolean }) => Promise<number>;
 type SetupCoordinatorMain = (
-  words: { typed: TypedOptions; usual: typeof USUAL_ADDRESS; isForced: boolean },
+  words: { typed: TypedOptions; usual: typeof USUAL_ADDRESS; isForced: boolean; seed: Seed | undefined },
   how: { apply: boolean; json: boolean },
 ) => Promise<number>;
-type CoordinatorMain = (argv: TypedOptions & { data: string }) => Promise<number>;
+type CoordinatorMain = (argv: TypedOptions & { data: string; seed: Seed | undefined }) => Promise<number>;
 
 /** Runs this host's agent. */
 const RUNNING: CommandSpec = {
@@ -89,36 +94,50 @@ async function arrange(deed: Deed, call: Call, session: Session): Promise<number
 export const COORDINATOR: CommandSpec = {
   ...ORDINARY,
   name: "coordinator",
-  operands: "[setup]",
-  summary: "run a coordinator on this host",
+  operands: "[setup | backup FILE | restore FILE [DATASERVICE] | remove-standby]",
+  summary: "run, back up or restore a coordinator",
   details: [
     "",
-    "setup   shows the service unit that runs it from now on, under an account of its own; with --apply it is installed",
-    "        and started. Its state is in /var/lib/interrex-coordinator then. With --tls, `rex` needs no flags on this host.",
-    "        What you leave out stays as an earlier setup made it.",
+    "setup    shows the service unit that runs it from now on, under an account of its own; with --apply it is installed",
+    "         and started. Its state is in /var/lib/interrex-coordinator then. With --tls, `rex` needs no flags on this host.",
+    "         What you leave out stays as an earlier setup made it.",
+    "backup   writes all dataservices and the secrets of the running coordinator into FILE. - is standard output.",
+    "restore  loads them into a running coordinator with the same secret. With --move the agents follow by themselves.",
+    "",
+    "A standby takes over when the coordinator is lost, until you type remove-standby. To set one up, on a second host:",
+    "  ssh mon1 rex coordinator backup - | rex coordinator setup --standby - --apply",
   ],
   example: "rex coordinator setup --tls --apply",
   options: COORDINATOR_OPTIONS,
   place: "command-line",
-  next: (before) => (before.length === 0 ? ["setup"] : []),
+  next: (before) => (before.length === 0 ? ["setup", ...Object.keys(COPY_VERBS)] : []),
   run: async (call, session) => {
+    const copying = runCopyVerb(call, session);
+    if (copying) return copying;
     const isSetup = call.operands[0] === "setup";
     expectNoOperands({ ...call, operands: call.operands.slice(Number(isSetup)) }, COORDINATOR);
     const typed = parseCoordinator(call);
+    const seed = await typedSeed(call, session, isSetup);
+    if (seed?.standby?.other.url.startsWith("https:") ?? seed?.authority) typed.tls ??= {};
     const isForced = call.options["force"] === true;
     const isApplied = call.options["apply"] === true;
     if (isSetup) {
       const wrong = typed.port === 0 ? "--port 0" : optionText(call, "data") === undefined ? null : "--data";
       if (wrong !== null) throw failure("usage", `setup takes no ${wrong}`, "leave it out");
       const main = await load<SetupCoordinatorMain>(SETUP_MODULE, "setupCoordinatorMain");
-      return main({ typed, usual: USUAL_ADDRESS, isForced }, { apply: isApplied, json: session.json });
+      const status = await main(
+        { typed, usual: USUAL_ADDRESS, isForced, seed },
+        { apply: isApplied, json: session.json },
+      );
+      if (status === 0 && isApplied && seed && existsSync(SYSTEMD)) await awaitStandby(session, seed);
+      return status;
     }
     if (isApplied || isForced) {
       throw failure("usage", `${isApplied ? "--apply" : "--force"} belongs to 'coordinator setup'`, "leave it out");
     }
     const data = required(call, "data", COORDINATOR);
     const coordinatorMain = await load<CoordinatorMain>(COORDINATOR_MODULE, "coordinatorMain");
-    return coordinatorMain({ data, ...USUAL_ADDRESS, ...typed });
+    return coordinatorMain({ data, seed, ...USUAL_ADDRESS, ...typed });
   },
 };
 

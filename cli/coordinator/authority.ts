@@ -7,6 +7,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { hostname, networkInterfaces } from "node:os";
 import { join } from "node:path";
+import { AUTHORITY_FILE } from "#shared/net/seed.ts";
 import { CA_FILE, type Identity } from "#shared/net/served.ts";
 import { CannotStart, textOf } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
@@ -21,7 +22,7 @@ const BACKDATED_MS = 30 * DAY_MS;
 /** Reads the CA of `folder`, or creates it. Throws `CannotStart`. */
 export function authorityOf(folder: string): Issued {
   // One file holds key and certificate, so a crash leaves both or neither.
-  const [secret, published] = [join(folder, "ca-key.pem"), join(folder, CA_FILE)];
+  const [secret, published] = [join(folder, AUTHORITY_FILE), join(folder, CA_FILE)];
   const remedy = `restore it from a copy. For a new CA, which no agent trusts yet, delete ca-key.pem and ${CA_FILE}`;
   if (!existsSync(secret)) {
     if (existsSync(published)) throw new CannotStart(`${secret} is missing: ${remedy}`);

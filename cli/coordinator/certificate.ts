@@ -32,6 +32,11 @@ export class ServedCertificate {
     setInterval(() => this.renew(false), this.#isOwn ? ISSUE_EVERY_MS : READ_FILES_EVERY_MS).unref();
   }
 
+  /** The root of its chain, as PEM; null if that is left to the public CAs. */
+  get ca(): string | null {
+    return this.#identity.chain.findLast(({ issuer, subject }) => issuer === subject)?.toString() ?? null;
+  }
+
   /** Keeps the present certificate if the new one cannot be used. */
   renew(isAsked: boolean): void {
     try {

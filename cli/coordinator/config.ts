@@ -52,6 +52,7 @@ const main :Workerd.Worker = (
     (name = "ALLOW_INSECURE_WEBHOOKS", text = "${allowInsecureWebhooks}"),
     (name = "LOG_FORMAT", text = "${logFormat ?? "off"}"),
     (name = "ADMIN_TOKEN", fromEnvironment = "REX_ADMIN_TOKEN"),
+    (name = "AUTHORITY", fromEnvironment = "COORDINATOR_CA"),
     (name = "SECRET", fromEnvironment = "REX_SECRET"),
   ],
   durableObjectNamespaces = [

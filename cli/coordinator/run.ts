@@ -6,13 +6,14 @@
  *   DIR/coordinator.json  the process that serves the folder, or did last
  *   DIR/objects/          the dataservices' databases
  *   DIR/ca.pem            with --tls: the certificate of its own CA, and in ca-key.pem its key
+ *   DIR/standby.json      with --standby: the addresses of both coordinators
  *
  * If this process is killed with SIGKILL, workerd continues serving, because the primary's lease must not depend on a
  * console. The next start on the folder then names the process that holds it; ending that process ends the coordinator.
  * With TLS this process holds the port, so the coordinator is then unreachable until it is started again, as systemd does at once.
  */
 import { execFile, type ChildProcess } from "node:child_process";
-import { once } from "node:events";
+import { once, setMaxListeners } from "node:events";
 import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
@@ -21,13 +22,16 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
+import { AUTHORITY_FILE, type Seed } from "#shared/net/seed.ts";
 import type { TlsOptions } from "#shared/net/served.ts";
 import { ServedCertificate } from "./certificate.ts";
 import { openFront, type Front } from "./front.ts";
 import { noteHttpClients } from "./http-clients.ts";
 import { complain, formatFor, logIn } from "./log.ts";
-import { CannotStart, capnpConfig, placeOf } from "./config.ts";
+import { CannotStart, capnpConfig, placeOf, textOf } from "./config.ts";
 import { secretsOf, type Secrets } from "./secrets.ts";
+import { readPair, seedFolder } from "./seeding.ts";
+import { StandbyLink } from "./standby.ts";
 import { makeFolder, makeLock, writeWhole } from "./whole-file.ts";
 import { goAhead, isLocked, serve, stop, type Serving } from "./workerd.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
@@ -48,6 +52,7 @@ export interface CoordinatorOptions {
   /** Without it only plain http is served. */
   tls?: Partial<TlsOptions>;
   logFormat?: LogFormat;
+  seed?: Seed | undefined;
 }
 
 /** Opens the public port in front of workerd's. */
@@ -62,6 +67,8 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
   const signal = signalled(options.tls ? ["SIGTERM", "SIGINT"] : ["SIGTERM", "SIGINT", "SIGHUP"]);
   let certificate: ServedCertificate | null = null;
   if (options.tls) process.on("SIGHUP", () => certificate?.renew(true));
+  const ending = new AbortController();
+  setMaxListeners(0, ending.signal);
   try {
     const secrets = await prepare(folder, options);
     const logFormat = formatFor(options.logFormat ?? "text");
@@ -70,25 +77,36 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
     const served = (certificate = options.tls ? new ServedCertificate(folder, tls, logIn(logFormat)) : null);
     const onHttp = servesHttp ? noteHttpClients(folder) : null;
     const open = served && ((innerPort: number) => openFront({ host, port, innerPort, certificate: served, onHttp }));
-    const { child, front } = await start(folder, { host, port, logFormat, open }, secrets);
+    const pair = readPair(folder, served?.ca ?? null);
+    const { child, front, innerUrl } = await start(folder, { host, port, logFormat, open }, secrets);
+    const { adminToken } = secrets;
+    if (pair) void new StandbyLink({ pair, innerUrl, adminToken, log: logIn(logFormat), signal: ending.signal }).run();
+    void signal.asked.then(() => ending.abort());
     return await untilEnd(child, folder, signal.asked).finally(front?.close);
   } catch (error) {
     if (!(error instanceof CannotStart)) throw error;
     complain(error.message);
     return 1;
   } finally {
+    ending.abort();
     signal.forget();
   }
 }
 
 /** Checks everything that can be refused before workerd starts. A refusal leaves the stored data unchanged. */
-async function prepare(folder: string, { host, port }: CoordinatorOptions): Promise<Secrets> {
+async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOptions): Promise<Secrets> {
   makeFolder(folder);
   makeLock(join(folder, "lock"));
   if (isLocked(join(folder, "lock"))) throw new CannotStart(inUse(folder));
   await assertPortFree(host, port);
   await ensureBundle();
   makeFolder(join(folder, "objects"));
+  if (seed)
+    seedFolder(
+      folder,
+      seed,
+      new URL(`${tls ? "https" : "http"}://${hostAndPort(tls?.names?.[0] ?? host, port)}`).origin,
+    );
   return secretsOf(folder, process.env);
 }
 
@@ -97,10 +115,11 @@ async function start(
   folder: string,
   { host, port, logFormat, open }: { host: string; port: number; logFormat: LogFormat; open: OpenFront | null },
   secrets: Secrets,
-): Promise<{ child: ChildProcess; front: Front | undefined }> {
+): Promise<{ child: ChildProcess; front: Front | undefined; innerUrl: string }> {
   const inner = open ? { host: "127.0.0.1", port: 0 } : { host, port };
   const { child, port: innerPort } = await serveFromScratch(folder, { ...inner, logFormat }, secrets);
-  let url = `http://${hostAndPort(inner.host, innerPort)}`;
+  const innerUrl = `http://${hostAndPort(inner.host, innerPort)}`;
+  let url = innerUrl;
   let front: Front | undefined;
   try {
     await mustAnswer(`${url}/healthz`);
@@ -116,7 +135,7 @@ async function start(
     throw error;
   }
   process.stdout.write(`Coordinator answers at ${url}; data in ${folder}; admin token in ${secrets.adminTokenIn}\n`);
-  return { child, front };
+  return { child, front, innerUrl };
 }
 
 async function mustAnswer(url: string): Promise<void> {
@@ -146,7 +165,11 @@ async function serveFromScratch(
     const options = { ...at, objects, place: placeOf(objects), allowInsecureWebhooks };
     writeFileSync(join(scratch, "config.capnp"), capnpConfig(options));
     return await serve(join(scratch, "config.capnp"), join(folder, "lock"), {
-      secrets: { REX_ADMIN_TOKEN: secrets.adminToken, REX_SECRET: secrets.secret },
+      secrets: {
+        REX_ADMIN_TOKEN: secrets.adminToken,
+        REX_SECRET: secrets.secret,
+        COORDINATOR_CA: textOf(join(folder, AUTHORITY_FILE)),
+      },
       deadlineMs: START_MS,
     });
   } finally {

@@ -6,10 +6,11 @@
  * from the environment are not stored. A fingerprint of the second secret always is: a different secret would silently
  * invalidate every agent's token.
  */
-import { createHash, randomBytes } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
+import { secretFingerprint, SECRETS_FILE } from "#shared/net/seed.ts";
 import { CannotStart } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
 
@@ -46,7 +47,7 @@ export function secretsOf(folder: string, given: Given): Secrets {
       `REX_ADMIN_TOKEN holds a character that no request can carry: ${TOKEN_REMEDY}, or leave it unset`,
     );
   }
-  const path = join(folder, "secrets.json");
+  const path = join(folder, SECRETS_FILE);
   const objects = join(folder, "objects");
   if (!existsSync(path) && given.REX_SECRET === undefined && existsSync(objects) && readdirSync(objects).length > 0) {
     throw new CannotStart(
@@ -56,7 +57,7 @@ export function secretsOf(folder: string, given: Given): Secrets {
   const kept = existsSync(path) ? read(path) : create(path, given);
   const secret = given.REX_SECRET ?? kept.secret;
   const adminToken = given.REX_ADMIN_TOKEN ?? kept.adminToken;
-  if (secret === undefined || fingerprint(secret) !== kept.secretFingerprint) {
+  if (secret === undefined || secretFingerprint(secret) !== kept.secretFingerprint) {
     throw new CannotStart(
       `REX_SECRET is ${secret === undefined ? "not set" : "another"} than at the first start on ${folder}: with another secret no agent's token is valid; give the same again`,
     );
@@ -74,7 +75,7 @@ function create(path: string, given: Given): StoredSecrets {
   const kept: StoredSecrets = {
     ...(given.REX_ADMIN_TOKEN === undefined ? { adminToken: randomBytes(24).toString("hex") } : {}),
     ...(given.REX_SECRET === undefined ? { secret } : {}),
-    secretFingerprint: fingerprint(secret),
+    secretFingerprint: secretFingerprint(secret),
   };
   writeWhole(path, `${JSON.stringify(kept, null, 2)}\n`, { isNew: true });
   return kept;
@@ -88,8 +89,4 @@ function read(path: string): StoredSecrets {
     const why = error instanceof SyntaxError ? "it is no JSON" : String(error);
     throw new CannotStart(`${path} cannot be read (${why}): restore it from a copy`);
   }
-}
-
-function fingerprint(secret: string): string {
-  return createHash("sha256").update(`interrex fingerprint\n${secret}`).digest("hex").slice(0, 16);
 }

@@ -26,10 +26,11 @@ export const PLAIN_LS: LsOptions = {
 
 /** The whole screen, ending in a newline. */
 export function renderLs(status: Status, options: LsOptions): string {
-  const { name, state } = status.coordinator;
+  const { name, state, standby } = status.coordinator;
   const boxes = status.datasources.map((datasource) => renderDatasource(datasource, status.dataservice, options));
   return [
     `COORDINATOR[${plain(name)}:${status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
+    standby ? `STANDBY[${plain(standby.url)}:${standby.state.toUpperCase()}]\n` : "",
     `\nROUTERS:\n`,
     lines(box([status.routers.map(routerRow)], options.width)),
     `\nDATASOURCES:\n`,

@@ -50,9 +50,14 @@ export function renderOutlook({ detail, remedy, members }: Outlook, width: numbe
 }
 
 /** The findings, or that there are none, and then the warnings. */
-export function renderReadiness({ dataservice, detail, findings, warnings = [] }: Readiness, width: number): string {
+export function renderReadiness(
+  { dataservice, detail, findings, standby, warnings = [] }: Readiness,
+  width: number,
+): string {
   const ready = `${plain(dataservice)} is ready for a failover. ${plain(detail)}`;
-  const verdict = findings.length === 0 ? [ready] : linesOf(findings, width);
+  const second =
+    standby === undefined ? [] : [`If the coordinator fails, its standby at ${plain(standby)} takes over.`];
+  const verdict = findings.length === 0 ? [ready, ...second] : linesOf(findings, width);
   return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
 }
 

@@ -6,6 +6,7 @@
  * never compared.
  */
 import type { AutomaticRebuild, RebuildMethod } from "./auto-rebuild.ts";
+import type { Coordinators } from "./standby.ts";
 import type { SessionMoves } from "./kept-sessions.ts";
 import type { Clocks } from "./clocks.ts";
 import type { Policy, State } from "./datasource.ts";
@@ -294,6 +295,10 @@ export interface Poll {
   promises: PromiseReport[];
   /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
   installation?: (SignedInstallation & { electorate: MemberName[] }) | undefined;
+  /** For how long no coordinator that decides has replied; absent if one replied to the last poll. Protocol version 3. */
+  unansweredMs?: number | undefined;
+  /** The `id` of the coordinators' addresses that this host has stored; protocol version 3. */
+  coordinatorsId?: number | undefined;
   /** `stop` stands until the next start or boot, `start` until the server runs. Protocol version 3. */
   hostOrder?: HostOrder | undefined;
   /** What its host allows, and whether its data directory holds anything. Protocol version 3. */
@@ -488,4 +493,6 @@ export interface Reply {
    * command and no route, and what it says of policy and version does not count.
    */
   installation?: (SignedInstallation & { decides: boolean }) | undefined;
+  /** Only while the host has stored other addresses; protocol version 3. */
+  coordinators?: Coordinators | undefined;
 }

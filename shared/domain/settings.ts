@@ -64,6 +64,13 @@ const ROWS = {
     anyTime: true,
     meaning: "how long an agent may be silent before its member is FAILED",
   },
+  takeoverMs: {
+    type: "duration",
+    default: 10_000,
+    min: 3_000,
+    anyTime: true,
+    meaning: "how long the coordinator may leave the members unanswered before its standby takes over",
+  },
   stallMs: {
     type: "duration",
     default: 10_000,

@@ -7,7 +7,7 @@ import { Readable, type Duplex } from "node:stream";
 import { connect, type ConnectionOptions, type TLSSocket } from "node:tls";
 import { callbackify } from "node:util";
 import { dial, type Destination } from "./dial.ts";
-import { endpointOf, proxyFor, type Environment } from "./proxy.ts";
+import { endpointOf, isLoopback, proxyFor, type Environment } from "./proxy.ts";
 
 export interface Way extends Destination {
   /** Ends in a slash. */
@@ -31,6 +31,11 @@ export function wayTo(address: string | URL, { ca, proxy }: WayOptions = {}, env
 /** The address as people write it: with its prefix, without a last slash or a password. */
 export function addressOf({ origin, pathname }: URL): string {
   return origin + pathname.replace(/\/+$/, "");
+}
+
+/** Whether a token for one coordinator may go to another that it names: never from TLS to plain http on the network. */
+export function mayFollow(from: string, to: string): boolean {
+  return !from.startsWith("https:") || to.startsWith("https:") || isLoopback(new URL(to));
 }
 
 /** A route of the API, below the prefix. */

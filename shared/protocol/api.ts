@@ -188,7 +188,11 @@ export const zStatus = z.strictObject({
     name: z.string(),
     state: z.enum(["online", "restoring", "restored"]),
     /** Only while it decides nothing because of a copy of it. `state` is `restoring` then. */
-    standing: z.enum(["taking-over", "superseded"]).optional(),
+    standing: z.enum(["taking-over", "superseded", "standby"]).optional(),
+    /** Only if it decides, and has one. `online`: that has a current copy. `unknownTo`: hosts that lack its address. */
+    standby: z
+      .strictObject({ url: z.string(), state: z.enum(["online", "missing"]), unknownTo: z.array(zName) })
+      .optional(),
     generation: z.int(),
     /** Missing from an older coordinator. */
     version: z.string().optional(),

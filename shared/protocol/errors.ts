@@ -1,3 +1,5 @@
+import type { Address } from "../domain/standby.ts";
+
 /**
  * Every refusal of the HTTP API: a stable code, its status, and whether a retry can help. Codes are never renamed; the
  * prose beside them may change.
@@ -35,6 +37,8 @@ export const ERRORS = {
   "coordinator-restoring": { status: 409, retryable: true, title: "The coordinator was restored to the past" },
   "coordinator-taking-over": { status: 409, retryable: true, title: "Members have not confirmed this coordinator yet" },
   "coordinator-superseded": { status: 409, retryable: false, title: "Another coordinator has taken over" },
+  "coordinator-standby": { status: 409, retryable: true, title: "This coordinator is the standby of another" },
+  "wrong-secret": { status: 409, retryable: false, title: "The copy is of a coordinator with another secret" },
   "wrong-state": { status: 409, retryable: false, title: "The member's state does not allow that" },
   "too-many-tokens": { status: 409, retryable: false, title: "No more tokens of this kind can be live at once" },
   "too-many-webhooks": { status: 409, retryable: false, title: "The dataservice has all the webhooks it can have" },
@@ -56,6 +60,8 @@ export interface Problem {
   code: ErrorCode;
   detail: string;
   retryable: boolean;
+  /** From a standby, and after a move: the coordinator that decides. */
+  coordinator?: Address;
 }
 
 export function problem(code: ErrorCode, detail: string): Problem {

@@ -13,6 +13,8 @@ export const zReadiness = z.strictObject({
   dataservice: zName,
   /** Whether nothing would stop or hurt a failover: `findings` is empty. */
   ready: z.boolean(),
+  /** The address of the standby coordinator, if there is one. */
+  standby: z.string().optional(),
   /** Who would take over by itself if the primary failed now; null if nobody would. `code` then says why. */
   successor: zName.nullable(),
   code: z.string(),

@@ -186,6 +186,12 @@ export const zHealth = z.strictObject({
 export const zPromise = z.strictObject({ holder: zName, epoch: zCount, remainingMs: z.number() });
 
 /** The number of a coordinator that has taken over from another, and its signature. */
+export const zAddress = z.strictObject({
+  url: z.url({ protocol: /^https?$/ }).max(2_048),
+  ca: z.string().max(65_536).nullable(),
+});
+export const zCoordinators = z.strictObject({ id: zCount, addresses: z.array(zAddress).max(2) });
+
 export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });
 
 /** Spec: TOKEN-3 */
@@ -271,6 +277,10 @@ export const zPoll = z.strictObject({
   promises: z.array(zPromise).max(100),
   /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
   installation: zInstallation.extend({ electorate: z.array(zName).max(100) }).optional(),
+  /** For how long no coordinator that decides has replied; protocol version 3. */
+  unansweredMs: zCount.optional(),
+  /** The `id` of the coordinators' addresses that this host has stored; protocol version 3. */
+  coordinatorsId: zCount.optional(),
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
   rebuild: z.strictObject({ method: z.enum(["refuse", "rewind", "clone"]), hasData: z.boolean() }).optional(),
@@ -422,6 +432,7 @@ export const zReply = z.strictObject({
   peerKey: z.string().max(128),
   /** Absent from a coordinator that never took over; protocol version 3. */
   installation: zInstallation.extend({ decides: z.boolean() }).optional(),
+  coordinators: zCoordinators.optional(),
 });
 
 /** What a primary asks of a member of its electorate, over the peer channel. */

@@ -634,6 +634,18 @@ const CASES: Case[] = [
       Object.assign(scene, { cluster: copyOf(scene.cluster), fault: { silent: ["db4"] } });
     },
   },
+  {
+    code: "standby-waits",
+    typed: ["takeover --force"],
+    provoke: (scene) => {
+      installed(scene);
+      const address = { url: "https://mon", ca: null };
+      const pair = { id: 1, own: address, other: address, isEnded: false };
+      send(scene.cluster, { kind: "paired", pair, other: { role: "deciding", number: 1, version: 1 } });
+      scene.fault = { silent: ["db4"] };
+      say(scene.cluster, "db2", { unansweredMs: 60_000 });
+    },
+  },
 ];
 
 test.each(CASES)("$code: $typed", async (one) => {

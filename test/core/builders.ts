@@ -208,6 +208,7 @@ export function send(
     | { kind: "tick" }
     | Omit<Extract<ClusterEvent, { kind: "command" }>, "at" | "wallMs">
     | Omit<Extract<ClusterEvent, { kind: "placed" }>, "at" | "wallMs">
+    | Omit<Extract<ClusterEvent, { kind: "paired" }>, "at" | "wallMs">
     | { kind: "poll"; poll: Poll; installation?: number },
 ): ClusterStep {
   const said =
@@ -260,6 +261,7 @@ function learn(sent: Poll, reply: ReplyOf, atMs: number): Partial<Poll> {
   const heard = {
     nonce: reply.nonce,
     nonceClocks: clocksAt(atMs),
+    ...(reply.coordinators && { coordinatorsId: reply.coordinators.id }),
     ...(number !== undefined && { installation: { electorate: [], ...sent.installation, number, mac: "" } }),
   };
   if (!decides) return heard;

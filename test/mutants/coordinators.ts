@@ -2,17 +2,50 @@
 import type { Fault } from "./fault.ts";
 
 const INSTALLATION = "shared/core/cluster/identity/installation.ts";
+const STANDBY = "shared/core/cluster/identity/standby.ts";
 const INQUIRY = "shared/core/cluster/failover/inquiry.ts";
 const MEMBER = "shared/core/member/step.ts";
 
 export const COORDINATOR_FAULTS: readonly Fault[] = [
   {
+    id: "standby-unconfirmed",
+    rule: "STANDBY-2",
+    what: "a standby takes over as soon as one member turns to it",
+    file: STANDBY,
+    search: " || awaitedByStandby(ctx).length > 0",
+    replace: "",
+  },
+  {
+    id: "copy-ahead",
+    rule: "STANDBY-1",
+    what: "a standby's own writes count as versions of its original",
+    file: STANDBY,
+    search: "past: pastAfter(source)",
+    replace: "past: pastAfter({ ...source, version: source.version + 1 })",
+  },
+  {
+    id: "old-coordinator-copied",
+    rule: "STANDBY-1",
+    what: "a standby copies a coordinator that it knows to be superseded",
+    file: STANDBY,
+    search: " && source.installation.number >= supersededBy",
+    replace: "",
+  },
+  {
+    id: "standby-unheard",
+    rule: "STANDBY-3",
+    what: "a coordinator continues when the other says that it has taken over",
+    file: STANDBY,
+    search: "noteHigherNumber(ctx, null, other.number);",
+    replace: "",
+  },
+  {
     id: "move-unnoticed",
     rule: "ONE-1",
     what: "a coordinator in another place continues deciding",
     file: INSTALLATION,
-    search: "if (isMoved || isRecreated) begin",
-    replace: "if (isRecreated) begin",
+    search: "if (isMoved || (isRecreated",
+    replace: "if ((isRecreated",
   },
   {
     id: "lower-number-obeyed",

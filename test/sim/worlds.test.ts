@@ -8,6 +8,7 @@ const SEEDS = 12;
 const BROKEN: Record<string, number[]> = {
   "as-the-seed-says": [1004617, 1032549],
   "synchronous-two": [1, 52, 93],
+  standby: [190, 206],
   switches: [42],
   mariadb: [44002003],
   mysql: [4961],

@@ -55,6 +55,7 @@ function factsOf({ policy, durability, epoch, coordinator, operation }: Status):
     ["Replication", mode === "async" ? "asynchronous" : synchronous],
     ["Epoch", String(epoch)],
     ["Coordinator", coordinator.standing ?? coordinator.state],
+    ...(coordinator.standby ? [["Standby", coordinator.standby.state] as [string, string]] : []),
   ];
 }
 

@@ -9,7 +9,7 @@ import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher
 const MAC_DIGITS = 64;
 
 /** Each purpose has a key of its own, so that a MAC that was made for one is not accepted for another. */
-type Purpose = "token" | "version" | "lease-ended" | "peer-channel" | "installation" | "replication";
+type Purpose = "token" | "version" | "lease-ended" | "peer-channel" | "installation" | "replication" | "copy";
 
 export interface Macs {
   /** The MAC of a token's public part: the last 24 digits of its text. */
@@ -22,6 +22,8 @@ export interface Macs {
   leaseEnded(dataservice: string, epoch: number): string;
   /** Proves to every copy of this coordinator that one of them has taken this number. */
   installation(dataservice: string, number: number): string;
+  /** Shows that a copy comes from a coordinator with this secret. */
+  copy(dataservice: string): string;
   /** The key with which the agents of a dataservice authenticate each other, 64 hexadecimal digits. */
   peerKey(dataservice: string): string;
   /** The password of the login that `rex agent setup --join` makes for replicas, 32 hexadecimal digits. */
@@ -35,6 +37,7 @@ export function macsOf(secret: string): Macs {
     "lease-ended": keyOf(secret, "lease-ended"),
     "peer-channel": keyOf(secret, "peer-channel"),
     installation: keyOf(secret, "installation"),
+    copy: keyOf(secret, "copy"),
     replication: keyOf(secret, "replication"),
   };
   const mac = (purpose: Purpose, parts: (string | number)[]): string =>
@@ -54,6 +57,7 @@ export function macsOf(secret: string): Macs {
     replicationPassword: (dataservice) => mac("replication", [dataservice]).slice(0, 32),
     leaseEnded: (dataservice, epoch) => mac("lease-ended", [dataservice, epoch]),
     installation: (dataservice, number) => mac("installation", [dataservice, number]),
+    copy: (dataservice) => mac("copy", [dataservice]),
     peerKey: (dataservice) => mac("peer-channel", [dataservice]),
   };
 }

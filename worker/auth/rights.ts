@@ -3,7 +3,7 @@ import { refuse, type Refused } from "../answer.ts";
 import { type ForbiddenEvent, isSameToken, type Caller, type TokenKind } from "./token.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
 
-/** `manage` is about tokens and webhooks. `administer` is deleting the dataservice, which no token may. */
+/** `manage` is about tokens and webhooks. `administer` is deleting or copying the dataservice, which no token may. */
 export type Right = "read" | "command" | "manage" | "poll" | "administer";
 
 /** Spec: TOKEN-1 */

@@ -22,7 +22,10 @@ export interface PresentedToken {
 }
 
 /** The administrator's token is a secret of the Worker and may do everything. */
-export type Caller = { kind: "admin" } | { kind: "token"; token: PresentedToken };
+export type Caller = ({ kind: "admin" } | { kind: "token"; token: PresentedToken }) & {
+  /** It wants no answer from a standby's copy. */
+  wantsDeciding?: true;
+};
 
 /** Makes a token. Its text is returned once and stored nowhere. Spec: TOKEN-1 */
 export function newToken(macs: Macs, kind: TokenKind, dataservice: string): { text: string; token: PresentedToken } {

@@ -3,6 +3,7 @@
  * waking a Durable Object. The object decides whether a token is still valid, and what it may do (`auth/rights.ts`).
  */
 import type { Context, MiddlewareHandler } from "hono";
+import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
 import { macsOf, type Macs } from "../auth/mac.ts";
 import { callerOf, type Caller } from "../auth/token.ts";
 import { missingSecret, type App } from "./env.ts";
@@ -29,7 +30,7 @@ function identify(c: Context<App>): Caller {
   if (!caller) {
     throw new Refusal("unauthorized", "Authorization: no valid token: send 'Bearer' and a token of this coordinator");
   }
-  return caller;
+  return c.req.header(DECIDING_HEADER) === undefined ? caller : { ...caller, wantsDeciding: true };
 }
 
 /** Kept between requests, because deriving the keys takes time. */
@@ -47,6 +48,6 @@ function refuseScope(caller: Caller, path: string): string | null {
   const asked = /^\/v1\/dataservices\/([^/]+)/.exec(path)?.[1] ?? null;
   if (asked === dataservice) return null;
   return asked === null
-    ? `token ${id} belongs to dataservice '${dataservice}': creating and listing them needs the administrator's token`
+    ? `token ${id} belongs to dataservice '${dataservice}': creating, listing and copying them needs the administrator's token`
     : `token ${id} belongs to dataservice '${dataservice}', not to '${asked}'`;
 }

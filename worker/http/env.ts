@@ -11,6 +11,8 @@ export interface Env extends CoordinatorEnv {
   REGISTRY: DurableObjectNamespace<Registry>;
   /** The administrator's token: it may do everything. */
   ADMIN_TOKEN: string;
+  /** For backups: the key and certificate of a self-hosted coordinator's own CA. */
+  AUTHORITY?: string;
 }
 
 /** What Hono knows of a request's context: `authenticated` sets the caller. */

@@ -10,6 +10,7 @@
 import { DurableObject } from "cloudflare:workers";
 import { NO_CHECKS, recordCheck, requestChecks, scheduleCheck } from "#shared/core/cluster/host-checks.ts";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import { isStandby } from "#shared/core/cluster/identity/installation.ts";
 import { type Measures, measuresOf } from "#shared/core/cluster/measures.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
@@ -37,6 +38,7 @@ import type {
   WebhookLine,
   WebhookSpec,
 } from "#shared/protocol/api.ts";
+import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
 import type { HostView, Hosts } from "#shared/protocol/hosts.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { Clock } from "#shared/core/cluster/shell.ts";
@@ -59,6 +61,7 @@ import {
 import type { Backlog, DeliveriesPage } from "../webhooks/outbox.ts";
 import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
+import { Copies, type CopyPurpose } from "./copies.ts";
 import { firstState, warningsOf, refuseSettingsChange } from "./creation.ts";
 import { Dataservice } from "./dataservice.ts";
 import { EventPrinter } from "./event-printer.ts";
@@ -113,6 +116,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   readonly #rights: Rights;
   readonly #rate = new RequestRate();
   readonly #answered: AnsweredRequests;
+  readonly #copies: Copies;
   /** Null until the dataservice is created, and after it is deleted. */
   #dataservice: Dataservice | null = null;
   #checks = NO_CHECKS;
@@ -132,6 +136,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       tokens: this.#store.tokens,
       wallMs: () => this.#clock.read().wallMs,
       record: (event, wallMs) => void this.#dataservice?.write(() => this.#store.appendEvent(event, wallMs)),
+    });
+    this.#copies = new Copies({
+      storage: ctx.storage,
+      store: this.#store,
+      macs: this.#macs,
+      place: env.PLACE ?? null,
+      wallMs: () => this.#clock.read().wallMs,
+      load: (write) => this.#load(write),
     });
     // A request for a dataservice that does not exist must store nothing.
     if (isSetUp(ctx.storage.sql)) this.#load(() => {});
@@ -209,7 +221,9 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const found = this.#find(caller, "poll");
     if (!found.ok) return found;
     const refused = this.#rights.refuseHost(caller, host);
-    return refused ?? hostViewOf(found.value.state, host, this.#clock.read().wallMs, this.#macs);
+    return (
+      refused ?? found.value.referral ?? hostViewOf(found.value.state, host, this.#clock.read().wallMs, this.#macs)
+    );
   }
 
   /** Starts the operation that an operator asks for, and returns its status. The operation continues by itself. */
@@ -241,7 +255,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   measure(caller: Caller): Answer<{ status: Status; measures: Measures; webhooks: Backlog }> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
-    const status = this.status(caller);
+    const status = found.value.referral ?? this.status(caller);
     if (!status.ok) return status;
     const measures = measuresOf(found.value.state);
     return { ok: true, value: { status: status.value, measures, webhooks: this.#store.outbox.backlog() } };
@@ -324,7 +338,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   async awaitOperation(caller: Caller, op: number, waitMs: number): Promise<Answer<OperationStatus>> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
-    await found.value.untilEnded(op, waitMs);
+    await found.value.until(() => found.value.state.durable.operation?.op !== op, waitMs);
     // The token may have been revoked meanwhile, or the dataservice deleted.
     if (this.#dataservice !== found.value) return this.operation(caller, op);
     return this.#rights.refuse(caller, "read") ?? this.#operation(found.value, op);
@@ -400,6 +414,29 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return this.#manage(caller, (change) => retryDeliveries(change, webhook));
   }
 
+  /** What the other coordinator of a pair needs to know of this one. With `pairing` this one hears of the other first. */
+  side(caller: Caller, pairing: Pairing | null): Answer<Side> {
+    const found = this.#find(caller, "administer");
+    if (!found.ok) return found;
+    return pairing ? this.#copies.pair(found.value, pairing) : { ok: true, value: this.#copies.sideOf(found.value) };
+  }
+
+  /** What has changed since an earlier copy, as soon as anything has, or after `waitMs`. */
+  async giveCopy(caller: Caller, since: string, waitMs: number): Promise<Answer<Copy>> {
+    const before = this.#find(caller, "administer");
+    if (!before.ok) return before;
+    await this.#copies.untilChanged(before.value, since, waitMs);
+    const found = this.#find(caller, "administer");
+    return found.ok ? { ok: true, value: this.#copies.give(found.value, since) } : found;
+  }
+
+  /** The Worker lets only the administrator ask for this. */
+  takeCopy(copy: Copy, purpose: CopyPurpose): Answer<Side> {
+    const taken = this.#copies.take(this.#dataservice, copy, purpose);
+    if (taken.ok) this.#streams.end();
+    return taken;
+  }
+
   /** Deletes the dataservice and everything that is stored for it. While it has a primary, this needs `force`. */
   async remove(caller: Caller, force: boolean): Promise<Answer<Deletion>> {
     const found = this.#find(caller, "administer");
@@ -407,7 +444,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const { phase } = found.value.state.durable;
     const { name } = found.value;
     const hadPrimary = "primary" in phase && phase.kind !== "founding" ? phase.primary : null;
-    if (hadPrimary !== null && !force) {
+    if (hadPrimary !== null && !force && !found.value.referral) {
       const detail = `'${hadPrimary}' is the primary of '${name}', and its agent would fence it when its lease ends: stop the agents first, or give force=true`;
       return refuse("primary-is-live", detail);
     }
@@ -459,7 +496,9 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     }
     this.#dataservice.logStart();
     const refused = this.#rights.refuse(caller, right) ?? this.#rate.refuse(caller, this.#clock.read().wallMs);
-    return refused ?? { ok: true, value: this.#dataservice };
+    // What is changed in a copy would be overwritten.
+    const isForOther = isStandby(this.#dataservice.state) && (caller.wantsDeciding === true || right === "manage");
+    return refused ?? (isForOther ? this.#dataservice.referral : null) ?? { ok: true, value: this.#dataservice };
   }
 
   /** Changes tokens or webhooks, in one transaction. */

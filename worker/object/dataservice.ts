@@ -4,10 +4,11 @@
  * Every change is one transaction. If it fails, or if another instance has started since, nothing has changed in the
  * storage or here. After a change, the deliveries that are due are started, and the alarm is set for what is due later.
  */
+import { superseded } from "#shared/core/cluster/identity/installation.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
-import { refuse, type Answer } from "../answer.ts";
+import { refuse, type Answer, type Refused } from "../answer.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, dueAt } from "./alarm.ts";
@@ -67,6 +68,24 @@ export class Dataservice {
     return this.#shell.state.durable.dataservice;
   }
 
+  get creation(): string {
+    return this.#instance.creation;
+  }
+
+  /** The refusal of a coordinator that knows which other one decides; null at any other. */
+  get referral(): Refused | null {
+    const { pair, installation } = this.state.durable;
+    const answer = pair && installation.supersededBy !== null && superseded(this.state);
+    return answer && answer.kind === "refused" ? { ok: false, ...answer.refusal, coordinator: pair.other } : null;
+  }
+
+  /** Continues on the copy that `write` stores. If that throws, nothing has changed. */
+  replace(write: () => void): void {
+    this.#transaction(write);
+    this.#shell.continueOn(this.#store.load());
+    this.#deliverer.reset();
+  }
+
   /**
    * Writes the start of this instance to the event log, once. To be called with each request, and not with the alarm:
    * each retry of a webhook can start the object, and would cause the next event for that webhook.
@@ -101,18 +120,20 @@ export class Dataservice {
     const { answer, hasAdvanced } = done.value;
     this.#waits.check();
     if (hasAdvanced) this.startDue();
-    return answer.kind === "refused" ? refuse(answer.refusal.code, answer.refusal.detail) : done;
+    return answer.kind === "refused" ? (this.referral ?? refuse(answer.refusal.code, answer.refusal.detail)) : done;
   }
 
-  /** Settles when operation `op` is not under way, or after `ms`. */
-  untilEnded(op: number, ms: number): Promise<void> {
-    return this.#waits.until(() => this.#shell.state.durable.operation?.op !== op, ms);
+  /** Settles when `hasHappened`, which is asked after each change, or after `ms`. */
+  until(hasHappened: () => boolean, ms: number): Promise<void> {
+    return this.#waits.until(hasHappened, ms);
   }
 
   /** Makes a change in which the state machine takes no part. */
   write<T>(change: () => T): Answer<T> {
     const done = attempt("change", () => this.#transaction(change));
-    if (done.ok) this.startDue();
+    if (!done.ok) return done;
+    this.#waits.check();
+    this.startDue();
     return done;
   }
 
@@ -129,6 +150,8 @@ export class Dataservice {
    * Spec: HOOK-2
    */
   startDue(): void {
+    // The other coordinator has the same outbox.
+    if (this.referral) return;
     try {
       this.#deliverer.deliverDue();
     } catch (error) {
@@ -153,7 +176,7 @@ export class Dataservice {
   }
 
   #dueMs(): number | null {
-    return dueAt(this.#shell.state, { deliveryMs: this.#deliverer.dueMs() });
+    return this.referral ? null : dueAt(this.#shell.state, { deliveryMs: this.#deliverer.dueMs() });
   }
 
   /** Spec: ID-8 */

@@ -65,7 +65,7 @@ export class EventPrinter {
   /** An event was appended, in a transaction that may still be rolled back. */
   announce(): void {
     if (this.#options.format === "off" || this.#firstId !== null) return;
-    const firstId = (this.#firstId = this.#options.store.events(Number.MAX_SAFE_INTEGER, 1).last);
+    const firstId = (this.#firstId = this.#options.store.lastEvent());
     // What keeps them from being read or stored is reported by the request that has brought them.
     setTimeout(() => void this.#print(firstId).catch(() => {}), 0);
   }
@@ -89,6 +89,7 @@ export class EventPrinter {
 
 function levelOf(event: LoggedEvent): LogLevel | null {
   if (ERRORS.has(event.kind)) return "error";
+  if (event.kind === "standby-changed" && event.to === "missing") return "warn";
   if (event.kind === "failover-started" && event.cause === "switch") return null;
   return WARNINGS.has(event.kind) || (event.kind === "datasource-changed" && event.to === "failed") ? "warn" : null;
 }

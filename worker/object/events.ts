@@ -13,7 +13,7 @@ import type { EventLine } from "#shared/protocol/api.ts";
 import { personOf, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
 import { HIDDEN } from "../webhooks/url.ts";
-import { type WebhookEvent, WHY } from "../webhooks/news.ts";
+import { STANDBY_NEWS, type WebhookEvent, WHY } from "../webhooks/news.ts";
 
 type Commanded = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
 type RefusedEvent = Commanded & { kind: "operator-refused"; code: string };
@@ -55,9 +55,20 @@ function typed({ command, member, force }: Commanded): string {
 
 export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "coordinator-started": ["coordinator", () => "The coordinator started.", INTERNAL],
-  "coordinator-taking-over": ["coordinator", () => "The coordinator is taking over, and waits for the members."],
+  "coordinator-taking-over": [
+    "coordinator",
+    (e) =>
+      e.cause === "unanswered"
+        ? "The members get no answer from the coordinator. Its standby is taking over."
+        : "The coordinator is taking over, and waits for the members.",
+  ],
   "coordinator-took-over": ["coordinator", () => "The coordinator has taken over."],
-  "coordinator-superseded": ["coordinator", (e) => `${e.host} obeys a newer coordinator. This one stops deciding.`],
+  "coordinator-superseded": [
+    "coordinator",
+    (e) =>
+      `${e.host === null ? "The other coordinator takes over" : `${e.host} obeys a newer coordinator`}. This one stops deciding.`,
+  ],
+  "standby-changed": ["coordinator", (e) => `The standby coordinator at ${e.url} ${STANDBY_NEWS[e.to]}.`],
   "coordinator-behind-members": ["coordinator", (e) => `The coordinator's storage is older than what ${e.host} knows.`],
   "coordinator-restated": [
     "coordinator",

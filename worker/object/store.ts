@@ -95,7 +95,7 @@ export class Store {
   /** Writes what a step changed. */
   save(before: { durable: DurableState; lease: LeaseRecord | null }, step: ClusterStep, wallMs: number): void {
     const { durable, lease } = step.state;
-    if (durable !== before.durable) this.#saveDurable(before.durable, durable);
+    if (durable !== before.durable) this.saveDurable(before.durable, durable);
     if (lease !== before.lease) {
       this.#write("UPDATE lease SET body = ?, confirmations = confirmations + 1", lease && JSON.stringify(lease));
     } else if (step.confirm) {
@@ -128,8 +128,11 @@ export class Store {
       )
       .toArray()
       .map(({ id, wall_ms, body }) => ({ id, wallMs: wall_ms, event: JSON.parse(body) as LoggedEvent }));
-    const { last } = this.#sql.exec<{ last: number }>("SELECT coalesce(max(id), 0) AS last FROM events").one();
-    return { events, last };
+    return { events, last: this.lastEvent() };
+  }
+
+  lastEvent(): number {
+    return this.#sql.exec<{ last: number }>("SELECT coalesce(max(id), 0) AS last FROM events").one().last;
   }
 
   operation(op: number): StoredOperation | null {
@@ -170,7 +173,7 @@ export class Store {
     this.#write("DELETE FROM timers WHERE name = ?", name);
   }
 
-  #saveDurable(before: DurableState, after: DurableState): void {
+  saveDurable(before: DurableState, after: DurableState): void {
     this.#write("UPDATE state SET body = ?", stateBody(after));
     for (const [index, reign] of after.reigns.entries()) {
       if (reign === before.reigns[index]) continue;

@@ -73,6 +73,12 @@ export class Deliverer {
     for (const id of aborted) this.#running.get(id)?.abort();
   }
 
+  /** The outbox was replaced by another coordinator's. */
+  reset(): void {
+    this.abort();
+    this.#latestMs = 0;
+  }
+
   /** Spec: HOOK-1 */
   async #try(delivery: NextDelivery): Promise<void> {
     const { allowInsecure, wallMs, record } = this.#options;

@@ -94,8 +94,11 @@ const NOTES: Notes = {
     `A coordinator takes ${s} over. Nothing fails over until its members confirm that.`,
   "coordinator-took-over": (_, s) => `The coordinator has taken ${s} over, and decides.`,
   "coordinator-superseded": (_, s) => `A coordinator of ${s} has stopped deciding, because another has taken over.`,
+  "standby-changed": ({ url, to }, s) => `The standby coordinator of ${s} at ${url} ${STANDBY_NEWS[to]}.`,
   "webhook-disabled": ({ origin }, s) => `The webhook to ${origin} is disabled, and gets no more events of ${s}.`,
 };
+
+export const STANDBY_NEWS = { current: "has a current copy", missing: "has no current copy", removed: "was removed" };
 
 function noteText(event: KnownEvent, dataservice: string): string | null {
   const note = NOTES[event.kind] as ((event: KnownEvent, dataservice: string) => string | null) | undefined;

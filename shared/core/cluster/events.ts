@@ -105,16 +105,20 @@ export type RecoverFailure =
   | "cancelled"
   | "not-in-time";
 
+/** `unanswered`: it was the standby, and the other has not answered the members. */
+export type TakeoverCause = "moved" | "created" | "operator" | "unanswered";
+
 export type LogEvent =
   | SettingChanged
   | HostChanged
   | { kind: "coordinator-started"; generation: number }
   /** It has taken a new number, and waits for members to confirm it. */
-  | { kind: "coordinator-taking-over"; installation: number; cause: "moved" | "created" | "operator" }
+  | { kind: "coordinator-taking-over"; installation: number; cause: TakeoverCause }
   /** It decides from now on. An operator continued without `waived`, which had not confirmed. */
   | { kind: "coordinator-took-over"; installation: number; waived: MemberName[] }
-  /** `host` has heard a coordinator with this higher number. This one decides nothing any more. */
-  | { kind: "coordinator-superseded"; installation: number; host: HostName }
+  /** `host` has heard a coordinator with this higher number; null if that has said so itself. This one decides nothing any more. */
+  | { kind: "coordinator-superseded"; installation: number; host: HostName | null }
+  | { kind: "standby-changed"; url: string; to: "current" | "missing" | "removed" }
   | { kind: "coordinator-behind-members"; host: HostName; epochSeen: Epoch; opSeen: number; version: number }
   /** The state was rebuilt from all that members know. An operator continued without `waived`, which had not reported. */
   | {

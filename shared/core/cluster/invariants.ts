@@ -29,7 +29,10 @@ const clusterInvariants: Record<string, Rule> = {
     b.epoch === a.epoch || b.epoch === a.epoch + 1 || (isRebuiltFromMembers(a, b) && b.epoch > a.epoch),
   "operation numbers only grow": ({ durable: a }, { durable: b }) => b.op >= a.op,
   "the version grows with every durable change": ({ durable: a }, { durable: b }) =>
-    a === b || b.version === a.version + 1 || (isRebuiltFromMembers(a, b) && b.version > a.version),
+    a === b ||
+    b.version === a.version + 1 ||
+    // Members may bring the higher version of a lost past, or of an earlier installation.
+    ((isRebuiltFromMembers(a, b) || a.installation.past.length > 0) && b.version > a.version),
   "the newest reign is the newest epoch's": (_, { durable }) => (durable.reigns.at(-1)?.epoch ?? 0) === durable.epoch,
   "every epoch has one reign": (_, { durable }) => durable.reigns.every((reign, index) => reign.epoch === index + 1),
   "only the newest epoch reigns": (_, { durable: { phase, epoch } }) =>

@@ -11,6 +11,7 @@ import {
   restorationProblem,
   installationProblem,
   isolationProblem,
+  standbyProblem,
 } from "./problems/dataservice.ts";
 import {
   stateProblem,
@@ -53,6 +54,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
     ...Object.values(state.durable.members).map(lostWritesProblem),
     ...connectorProblems(state),
+    standbyProblem(state),
   ].filter((problem) => problem !== null);
 }
 

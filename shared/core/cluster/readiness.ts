@@ -1,6 +1,7 @@
 /** Whether a failover would succeed now: everything that would stop or hurt it, and what it would do. */
 import { livingPrimary } from "./datasources.ts";
 import { type HostChecks, NO_CHECKS } from "./host-checks.ts";
+import { standbyOf } from "./identity/standby.ts";
 import { type Outlook, outlookOf } from "./outlook.ts";
 import { problemsOf } from "./problems.ts";
 import { type CheckedProblem, checkedOf, type CheckedView } from "./problems/host-checks.ts";
@@ -12,6 +13,8 @@ export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedVi
   dataservice: string;
   /** Whether there are no findings. */
   ready: boolean;
+  /** The address of the standby coordinator, if there is one. */
+  standby?: string;
   /** The present problems and risks, the most urgent first, and what fails the hosts' checks. */
   findings: CheckedProblem[];
 }
@@ -30,5 +33,13 @@ export function readinessOf(
   const known = [...problems, ...(isNews ? [obstacle] : []), ...risksOf(state)];
   const { failures: failed, ...checked } = checkedOf(state, checks, known);
   const findings = [...known, ...failed];
-  return { dataservice: state.durable.dataservice, ready: findings.length === 0, ...outlook, findings, ...checked };
+  const standby = standbyOf(state);
+  return {
+    dataservice: state.durable.dataservice,
+    ready: findings.length === 0,
+    ...outlook,
+    findings,
+    ...checked,
+    ...(standby && { standby: standby.url }),
+  };
 }

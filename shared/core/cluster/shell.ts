@@ -56,7 +56,7 @@ export class CoordinatorShell {
     const { durable, lease, generation, place, random } = start;
     const { at, wallMs } = ports.clock.last;
     this.#ports = ports;
-    const loaded = { durable, lease, live: { ...freshLive(generation, wallMs), at } };
+    const loaded = { durable, lease, live: { ...freshLive(generation, wallMs, random), at } };
     this.#state = this.#stepAndStore(loaded, { kind: "placed", at, wallMs, place, random }).state;
   }
 
@@ -72,6 +72,11 @@ export class CoordinatorShell {
     this.#state = step.state;
     // A refused poll can change the state too: it can reveal a duplicate agent.
     return { ...step, hasAdvanced: step.answer.kind !== "refused" || step.state !== before };
+  }
+
+  /** Continues on a copy of the other coordinator's state, which is stored already. What members reported before is outdated. */
+  continueOn(copy: Stored): void {
+    this.#state = { ...copy, live: { ...this.#state.live, hosts: {}, refused: {} } };
   }
 
   /** An answer that carries authority comes with a write, even if nothing has changed. Spec: POLL-4 */

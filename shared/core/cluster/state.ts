@@ -13,6 +13,7 @@ import type { DataserviceName, HostName, MemberName } from "../../domain/names.t
 import type { EngineName, LogAmount, Position } from "../../domain/position.ts";
 import type { Epoch, ProofKind, Reign } from "../../domain/reign.ts";
 import type { Settings } from "../../domain/settings.ts";
+import type { Pair, Standing } from "../../domain/standby.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events.ts";
 import type { HostsEvent } from "./hosts.ts";
@@ -334,6 +335,8 @@ export interface DurableState {
   /** Set while this state is, or may be, outdated: the storage was restored or lost. Null if no such thing is known. */
   restoration: Restoration | null;
   installation: Installation;
+  /** Absent if it never had a standby, and was never moved. */
+  pair?: Pair;
 }
 
 /** This coordinator among its copies (identity/installation.ts). */
@@ -344,10 +347,17 @@ export interface Installation {
   place: string | null;
   /** `forced`: an operator has vouched that no other coordinator runs, and members have not confirmed it yet. */
   standing: "unconfirmed" | "forced" | "confirmed";
-  /** The higher number that a host has named; null while none has. */
+  /** The number of the installation that has taken over, or that this is a copy of; null while there is none. */
   supersededBy: number | null;
   /** The installations that this state has gone through, oldest first, each with the last version that is known of it. */
-  past: { number: number; version: number }[];
+  past: PastInstallation[];
+}
+
+export interface PastInstallation {
+  number: number;
+  version: number;
+  /** Those of the state at that version; absent if the version was learnt from a voucher. */
+  orders?: { epoch: Epoch; op: number; syncVersion: number };
 }
 
 export const FIRST_INSTALLATION: Installation = {
@@ -472,6 +482,8 @@ export interface WritersRoute {
 
 export interface LiveState {
   generation: number;
+  /** Drawn at the start of this instance, at least 0 and less than 1. It tells its takeovers from those of its copies. */
+  random: number;
   /** The time of this coordinator instance, in milliseconds: the sum of positive clock differences. */
   at: number;
   /** The time of the events at which `at` was 0. It starts again when a takeover ends. */
@@ -513,8 +525,21 @@ export interface LiveState {
   switchesBeforeStop: Record<MemberName, number>;
   /** The epochs between which the latest switch has handed over everything; null if this instance has seen none. */
   handedOver: { from: Epoch; to: Epoch } | null;
+  standby: StandbyWatch;
   /** Obstacles that were already reported, so that each is reported once. */
   reported: string[];
+}
+
+/** What each coordinator of a pair has seen (identity/standby.ts). Times are in `at`. */
+export interface StandbyWatch {
+  /** At the one that decides: when the standby was last seen to hold the present state; null if it never was. */
+  currentAt: number | null;
+  isMissed: boolean;
+  /** When polls arrived again after an absence in which the standby may have begun to take over; null if there was none. */
+  returnedAt: number | null;
+  /** At the standby: since when it is one, and the newest poll of each host that has turned to it. */
+  since: number;
+  polls: Record<HostName, { poll: Poll; at: number }>;
 }
 
 export interface ClusterState {
@@ -529,6 +554,8 @@ export type ClusterEvent =
   | { kind: "poll"; at: number; wallMs: number; poll: Poll; voucher?: Voucher | null; installation?: number }
   /** The first event of each instance. `random` is at least 0 and less than 1. */
   | { kind: "placed"; at: number; wallMs: number; place: string | null; random: number }
+  /** News of the other coordinator. `other` is null if that lacks this dataservice, or was not asked. */
+  | { kind: "paired"; at: number; wallMs: number; pair: Pair; other: Standing | null }
   | { kind: "tick"; at: number; wallMs: number }
   | SettingsEvent
   | HostsEvent
@@ -589,6 +616,7 @@ export interface Refusal {
     | "coordinator-restoring"
     | "coordinator-taking-over"
     | "coordinator-superseded"
+    | "coordinator-standby"
     | "not-supported"
     | "wrong-state";
   detail: string;
@@ -731,9 +759,10 @@ const NOTHING_KNOWN: Voucher = {
  * What a new coordinator instance knows besides the stored state. It has seen no grant, so its waits begin now.
  * Spec: LEASE-5, SWITCH-8
  */
-export function freshLive(generation: number, wallMs: number): LiveState {
+export function freshLive(generation: number, wallMs: number, random = 0): LiveState {
   return {
     generation,
+    random,
     at: 0,
     originAt: 0,
     wallMs,
@@ -757,6 +786,7 @@ export function freshLive(generation: number, wallMs: number): LiveState {
     rejoins: {},
     switchesBeforeStop: {},
     handedOver: null,
+    standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
     reported: [],
   };
 }

@@ -17,7 +17,8 @@ import { expiryWaitMs } from "../../domain/settings.ts";
 import { livingPrimary, staysFrozen } from "./datasources.ts";
 import { engineOf } from "./engines.ts";
 import { type BootstrapView, bootstrapOf } from "./requests/bootstrap-commands.ts";
-import { isDeciding } from "./identity/installation.ts";
+import { isDeciding, isStandby } from "./identity/installation.ts";
+import { standbyOf, type StandbyView } from "./identity/standby.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import { copyLeftMs } from "../../domain/copy-progress.ts";
 import { copyInto } from "./operations/copies.ts";
@@ -92,7 +93,8 @@ export interface CoordinatorView {
   /** `restoring` promotes and commands nothing; `restored` waits for an operator to check it and to set the policy. */
   state: "online" | "restoring" | "restored";
   /** The exact state, if it was added after the second release. `state` is `restoring` then. */
-  standing?: "taking-over" | "superseded";
+  standing?: "taking-over" | "superseded" | "standby";
+  standby?: StandbyView;
   generation: number;
 }
 
@@ -132,6 +134,7 @@ export function statusOf(
 ): DataserviceView {
   const { durable, live } = state;
   const { operation, phase } = durable;
+  const standby = standbyOf(state);
   return {
     dataservice: durable.dataservice,
     wallMs: live.wallMs,
@@ -140,7 +143,12 @@ export function statusOf(
     policy: durable.policy,
     epoch: durable.epoch,
     primary: livingPrimary(state),
-    coordinator: { name: coordinatorName, ...coordinatorState(state), generation: live.generation },
+    coordinator: {
+      name: coordinatorName,
+      ...coordinatorState(state),
+      generation: live.generation,
+      ...(standby && { standby }),
+    },
     lease: leaseView(state),
     durability: durabilityView(state),
     operation: operation && {
@@ -190,7 +198,7 @@ function durabilityView(state: ClusterState): DurabilityView {
 
 function coordinatorState(state: ClusterState): Pick<CoordinatorView, "state" | "standing"> {
   const { restoration, installation } = state.durable;
-  const standing = installation.supersededBy === null ? "taking-over" : "superseded";
+  const standing = installation.supersededBy === null ? "taking-over" : isStandby(state) ? "standby" : "superseded";
   if (!isDeciding(state)) return { state: "restoring", standing };
   if (restoration === null) return { state: "online" };
   return { state: restoration.kind === "reporting" ? "restoring" : "restored" };

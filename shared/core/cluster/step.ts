@@ -21,12 +21,14 @@ import {
 import {
   confirmTakeover,
   isDeciding,
+  isStandby,
   KNOWS_INSTALLATIONS,
   notDeciding,
   noteHigherNumber,
   notePlace,
   superseded,
 } from "./identity/installation.ts";
+import { awaitingStandby, notePair, noteUnanswered, watchStandby } from "./identity/standby.ts";
 import { noteHighestPosition } from "./identity/lost-log.ts";
 import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
@@ -50,11 +52,18 @@ import { emit, newContext, identity, setIdentity, type StepContext } from "./con
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 
+const STANDBY_FIRST = {
+  kind: "refused",
+  refusal: { code: "coordinator-taking-over", detail: "this coordinator was away, and its standby may be taking over" },
+} as const;
+
 /** Handles one event. Throws only if an invariant is broken: the caller then keeps the old state. Spec: POLL-2 */
 export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
   const { originAt } = before.live;
   const event = originAt === 0 ? given : { ...given, at: given.at - originAt };
   if (event.kind === "poll" && isForAnother(before, event)) return giveWayToAnother(before, event);
+  const awaiting = event.kind === "poll" && awaitingStandby(before, event.poll, event.at);
+  if (awaiting) return { state: awaiting, effects: [], events: [], confirm: false, answer: STANDBY_FIRST };
   const again = answerAgain(before, event);
   if (again) return again;
   const state = noteTimeline(before, event);
@@ -91,9 +100,12 @@ function isForAnother({ durable: { installation } }: ClusterState, event: PollEv
 
 /** A number without a signature stops no coordinator. Its agent would obey no reply, and is refused. Spec: ONE-2 */
 function giveWayToAnother(state: ClusterState, event: PollEvent): ClusterStep {
-  const ctx = newContext(noteRefused(state, event.poll, "coordinator-superseded", event.at));
-  noteHigherNumber(ctx, event.poll, signedNumberOf(event));
-  return finish(state, ctx, superseded(ctx));
+  const ctx = newContext(isStandby(state) ? state : noteRefused(state, event.poll, "coordinator-superseded", event.at));
+  if (state.durable.pair) passTime(ctx, event);
+  noteHigherNumber(ctx, event.poll.host, signedNumberOf(event));
+  const answer = superseded(ctx);
+  if (isStandby(ctx) && refusal(state, event) === null) noteUnanswered(ctx, event.poll);
+  return finish(state, ctx, answer);
 }
 
 /**
@@ -161,6 +173,9 @@ function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
     case "placed":
       notePlace(ctx, event);
       return { kind: "none" };
+    case "paired":
+      notePair(ctx, event);
+      return { kind: "none" };
     case "tick":
       reconcile(ctx);
       return { kind: "none" };
@@ -190,6 +205,7 @@ function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
 /** Members' states are updated before the succession, which depends on them, and again if that has changed anything. */
 function reconcile(ctx: StepContext): void {
   if (!isDeciding(ctx)) return;
+  watchStandby(ctx);
   // A restored coordinator decides nothing until its members have reported what it has missed.
   if (isRestoring(ctx) && !restoreFromMembers(ctx)) return;
   observeDatasources(ctx);

@@ -18,7 +18,7 @@ import type { MemberState } from "./state.ts";
 import { isDataInDoubt, isUseless } from "./context.ts";
 import { isSynced } from "./sync.ts";
 
-interface Sending {
+interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId"> {
   seq: number;
   clocks: Clocks;
   connector: ConnectorReport | null;
@@ -71,7 +71,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
 
 function headOf(
   { durable, live }: Pick<MemberState, "durable" | "live">,
-  { seq, clocks, connector, peer }: Sending,
+  { seq, clocks, connector, peer, unansweredMs, coordinatorsId }: Sending,
 ): Omit<Poll, "hasLeaseDoor" | "leaseRemainingMs" | "server" | "results"> {
   return {
     protocol: PROTOCOL_VERSION,
@@ -99,6 +99,8 @@ function headOf(
     connector,
     peer,
     promises: promisesOf(durable, { bootId: live.bootId, clocks }),
+    ...(unansweredMs !== undefined && { unansweredMs }),
+    ...(coordinatorsId !== undefined && { coordinatorsId }),
     ...(durable.installation && { installation: { ...durable.installation, electorate: durable.electorate.members } }),
   };
 }

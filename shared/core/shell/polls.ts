@@ -31,6 +31,8 @@ export class Polls {
   readonly #observations: Observations;
   readonly #firewallRequests: FirewallRequests;
   #seq = 0;
+  /** When the first poll was sent to which no coordinator that decides has replied; null once one has. */
+  #unansweredSince: Clocks | null = null;
   #isPolling = false;
   #mustPollAgain = false;
   #cancelNext: () => void = () => {};
@@ -111,10 +113,13 @@ export class Polls {
     this.#mustPollAgain = false;
     this.#seq += 1;
     const sent = clocks();
-    const sending = { seq: this.#seq, clocks: sent, ...aboutHost() };
+    const since = this.#unansweredSince;
+    const unanswered = since && { unansweredMs: Math.floor(sent.monoMs - since.monoMs) };
+    const sending = { seq: this.#seq, clocks: sent, ...unanswered, ...aboutHost() };
     poll(hasServer ? pollOf(state, sending) : routerPollOf(state, sending), isAlone(state, sent), (reply) => {
       this.#isPolling = false;
       if (this.#member.isStopped) return;
+      this.#unansweredSince = reply && reply.installation?.decides !== false ? null : (since ?? sent);
       if (reply) this.#recordReply(reply, sent, occasion);
       else this.#occasion.hasNews ||= occasion.hasNews;
       this.#scheduleNext(reply !== null);

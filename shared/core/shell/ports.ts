@@ -54,8 +54,13 @@ export interface ShellPorts {
   setFirewall: (rule: FirewallRule, then: (outcome: Outcome) => void) => void;
 
   /** What a poll reports besides the member's state. */
-  aboutHost: () => Pick<Poll, "connector" | "peer" | "hostOrder"> & { rebuild?: RebuildMethod | undefined };
-  /** Sends a poll, with `isAlone` also through peers. The first reply counts; null means that none came in time. */
+  aboutHost: () => Pick<Poll, "connector" | "peer" | "hostOrder" | "coordinatorsId"> & {
+    rebuild?: RebuildMethod | undefined;
+  };
+  /**
+   * Sends a poll: with `unansweredMs` to every known coordinator, and with `isAlone` also through peers. The first reply counts;
+   * null means that none came in time.
+   */
   poll: (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void) => void;
   /** Whether connectors let clients through under a proof, which only a reply can renew. */
   letsClientsThrough: () => boolean;

@@ -66,6 +66,7 @@ export const BOOTSTRAP_PROBLEMS = {
 };
 
 const coordinator = rowsWith({ awaited: ["db3"] as readonly string[] });
+const standby = rowsWith({ url: "https://mon2:8787", hosts: ["db3"] as readonly string[] });
 
 export const COORDINATOR_PROBLEMS = {
   "coordinator-taking-over": coordinator({
@@ -80,6 +81,28 @@ export const COORDINATOR_PROBLEMS = {
     remedy: () =>
       say`Give every agent the address of the other, and stop this one. To keep this one instead, type ${rex("takeover")}.`,
     note: "Members obey only the newer one, so there is no split brain.",
+  }),
+  "coordinator-standby": standby({
+    detail: ({ url }) => `This is the standby of ${url}. It hears no member, and shows only its copy of the state.`,
+    note: "It takes over by itself when the members get no answer from the other.",
+  }),
+  "standby-waits": standby({
+    detail: ({ url, hosts }) =>
+      `Agents get no answer from ${url}. This standby takes over when it hears the same from ${listed(hosts)}.`,
+    remedy: () =>
+      say`Bring either back. If both are lost, make sure that they stay down, and type ${rex("takeover --force")}.`,
+    note: "Otherwise the other coordinator could still promote that member. Writes may have stopped.",
+  }),
+  "standby-missing": standby({
+    detail: ({ url }) => `The standby coordinator at ${url} has no current copy of the state.`,
+    remedy: () =>
+      "Check that it runs, and read the log of both coordinators. If its host is gone, set up another standby.",
+    note: "If the coordinator is lost now, nothing fails over.",
+  }),
+  "standby-unknown": standby({
+    detail: ({ url, hosts }) => `The address of the standby coordinator, ${url}, is unknown to ${listed(hosts)}.`,
+    remedy: () => "If this lasts, upgrade the agent there to 0.3.0, or read its log.",
+    note: "Agents learn it with their next poll. The standby cannot take over before.",
   }),
   "no-member-heard": coordinator({
     detail: ({ awaited }) =>

@@ -265,7 +265,7 @@ async function channelOf(self: string, coordinator?: string): Promise<PeerChanne
     port: 0,
     onNudge: () => {},
     onFailure: () => {},
-    ...(coordinator === undefined ? {} : { coordinator: destinationOf(coordinator) }),
+    ...(coordinator === undefined ? {} : { coordinator: () => destinationOf(coordinator) }),
   });
   opened.push(channel);
   return channel;

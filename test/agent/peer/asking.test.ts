@@ -188,7 +188,7 @@ describe("a poll", () => {
       }),
     );
     const one = await open("db1");
-    const two = await open("db2", { coordinator: { host: "127.0.0.1", port } });
+    const two = await open("db2", { coordinator: () => ({ host: "127.0.0.1", port }) });
     acquaint(one.channel, two.channel);
     const client = new CoordinatorClient({
       coordinator: `http://127.0.0.1:${await deadPort()}`,
@@ -203,7 +203,8 @@ describe("a poll", () => {
 
   test("that no way answers is unreachable", async () => {
     const one = await open("db1");
-    const two = await open("db2", { coordinator: { host: "127.0.0.1", port: await deadPort() } });
+    const port = await deadPort();
+    const two = await open("db2", { coordinator: () => ({ host: "127.0.0.1", port }) });
     acquaint(one.channel, two.channel);
     const coordinator = `http://127.0.0.1:${await deadPort()}`;
     const client = new CoordinatorClient({ coordinator, dataservice: "alpha", token: "t", timeoutMs: 500 });
@@ -214,7 +215,7 @@ describe("a poll", () => {
   test("is carried for nobody without the key, and to nowhere but the coordinator", async () => {
     const reached: string[] = [];
     const { port } = await serve((incoming, response) => (reached.push(incoming.url ?? ""), response.end()));
-    const two = await open("db2", { coordinator: { host: "127.0.0.1", port } });
+    const two = await open("db2", { coordinator: () => ({ host: "127.0.0.1", port }) });
     two.channel.learn({ peers: [], peerKey: KEY });
     const signedFor = (key: string, path: string) =>
       sign(key, { method: "CONNECT", path, from: "db1", to: "db2", atWallMs: Date.now(), body: "" });

@@ -75,7 +75,7 @@ function olderAgent(): HttpServer {
 
 test("neither the tail, nor a promise, nor a carried poll can be read on the wire", async () => {
   const coordinator = await listen(createServer((socket) => socket.pipe(socket)));
-  const relay = await relayTo((await open("db2", { coordinator })).endpoint);
+  const relay = await relayTo((await open("db2", { coordinator: () => coordinator })).endpoint);
   const peer = { host: "db2", endpoint: relay.endpoint };
   const db1 = await open("db1");
   db1.learn({ peers: [peer], peerKey: KEY });

@@ -19,7 +19,7 @@ beforeEach(async () => {
   arrived = [];
   const server: Server = createServer((socket) => void arrived.push(socket));
   coordinator = await listenOn(server);
-  peer = new Carrier({ host: "127.0.0.1", port: coordinator.port });
+  peer = new Carrier(() => ({ host: "127.0.0.1", port: coordinator.port }));
   doorServer = createServer({ allowHalfOpen: true }, (socket) => peer.carry(socket, Buffer.alloc(0)));
   door = await listenOn(doorServer);
 });

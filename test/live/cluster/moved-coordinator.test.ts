@@ -4,26 +4,17 @@ import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { describe, expect, onTestFinished } from "vitest";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
-import type { Status } from "#shared/protocol/api.ts";
-import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
-import { clientFor, type RealCoordinator } from "../../../harness/coordinator.ts";
+import type { RealCluster } from "../../../harness/cluster.ts";
+import type { RealCoordinator } from "../../../harness/coordinator.ts";
 import { runRex } from "../../../harness/rex.ts";
 import { withSession } from "../../../harness/session.ts";
-import { until } from "../../../harness/until.ts";
+import { untilShown } from "../support/coordinators.ts";
 import { test } from "../support/fixtures.ts";
 import { Writers } from "../support/writers.ts";
 
 /** Agents are restarted under a running lease, also on a busy machine. */
 const SETTINGS = { ...DEFAULT_SETTINGS, ttlMs: 12_000, silentMs: 15_000 };
 const LOOKING = { deadlineMs: 60_000, everyMs: 100 };
-
-function untilShown(coordinator: RealCoordinator, what: string, holds: (status: Status) => boolean): Promise<Status> {
-  return until(what, LOOKING, async () => {
-    const client = clientFor(coordinator.url, coordinator.adminToken, AbortSignal.timeout(LOOKING.deadlineMs));
-    const status = await client.status(DATASERVICE);
-    return holds(status) ? { found: status } : { missing: JSON.stringify([status.coordinator, status.problems]) };
-  });
-}
 
 async function writableMembers({ servers }: RealCluster): Promise<string[]> {
   const answers = servers.map(async ({ member, port }) => {

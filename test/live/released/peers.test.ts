@@ -33,7 +33,9 @@ describe.each(RELEASED)("version %s", (version) => {
     coordinator = await listenOn(createServer((socket) => socket.pipe(socket)));
     const handlers = { onPromise: async () => null, route: () => ROUTE, giveTail: async () => PIECE };
     for (const [self, channel] of Object.entries({ released: released.PeerChannel, today: PeerChannel })) {
-      const place = { self, host: "127.0.0.1", port: 0, coordinator: { host: "127.0.0.1", port: coordinator.port } };
+      // Released versions take the address, today's a function.
+      const address = { host: "127.0.0.1", port: coordinator.port };
+      const place = { self, host: "127.0.0.1", port: 0, coordinator: Object.assign(() => address, address) };
       // Version 1 calls its handlers `desk`.
       const options = { ...place, handlers, desk: handlers, onNudge: () => void nudged.add(self), onFailure() {} };
       channels.set(self, await channel.open(options));

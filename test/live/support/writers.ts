@@ -9,6 +9,8 @@ const DEADLINE_MS = HOLD_TIMEOUT_MS + 5_000;
 /** Clients that keep a connection each, write number after number, and come again when they are cut off. */
 export class Writers {
   readonly acked = new Set<number>();
+  /** Why connections or writes have failed. */
+  readonly failures = new Set<string>();
   readonly #port: number;
   readonly #login: Login | undefined;
   #next = 0;
@@ -21,9 +23,9 @@ export class Writers {
     this.#login = login;
   }
 
-  async start(): Promise<void> {
+  async start(count = WRITERS): Promise<void> {
     await withSession(this.#where, (client) => client.query("create table kept(n bigint primary key)"));
-    this.#loops = Array.from({ length: WRITERS }, () => this.#write());
+    this.#loops = Array.from({ length: count }, () => this.#write());
   }
 
   async stop(): Promise<void> {
@@ -75,7 +77,8 @@ export class Writers {
           }
           this.acked.add(n);
         }
-      } catch {
+      } catch (error) {
+        this.failures.add(String(error));
         // The write may be done or not: nobody was told.
       } finally {
         session.cut("over");

@@ -4,6 +4,7 @@ import type { Context } from "hono";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import type { Answer } from "../../answer.ts";
 import { identified } from "../authenticate.ts";
 import { type App, missingSecret } from "../env.ts";
 import { type MeasuredDataservice, METRICS } from "../metrics.ts";
@@ -41,7 +42,8 @@ async function measure(c: Context<App>, asked: string | undefined): Promise<Meas
     throw new Refusal("forbidden", `dataservice: this token belongs to '${only}', not to '${asked}'`);
   }
   if (only !== undefined) {
-    return [{ dataservice: only, measured: valueOf(await coordinator(c, only).measure(caller)) }];
+    const answer = await coordinator(c, only).measure(caller);
+    return isOfAnother(answer) ? [] : [{ dataservice: only, measured: valueOf(answer) }];
   }
   const { dataservices } = await registry(c).list();
   const all = dataservices.map(async ({ name }): Promise<MeasuredDataservice[]> => {
@@ -49,6 +51,7 @@ async function measure(c: Context<App>, asked: string | undefined): Promise<Meas
       const answer = await coordinator(c, name).measure(caller);
       // Its creation or deletion was interrupted: it is listed and does not exist.
       if (!answer.ok && answer.code === "unknown-dataservice") return [];
+      if (isOfAnother(answer)) return [];
       return [{ dataservice: name, measured: answer.ok ? answer.value : null }];
     } catch (error) {
       // The others are still worth a look.
@@ -57,6 +60,11 @@ async function measure(c: Context<App>, asked: string | undefined): Promise<Meas
     }
   });
   return (await Promise.all(all)).flat();
+}
+
+/** Both coordinators of a pair are scraped, and the one that decides reports the dataservice. */
+function isOfAnother(answer: Answer<unknown>): boolean {
+  return !answer.ok && answer.coordinator !== undefined;
 }
 
 const showHealth = createRoute({

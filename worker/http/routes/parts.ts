@@ -1,7 +1,7 @@
 /** What the descriptions of the routes have in common. */
 import { z } from "@hono/zod-openapi";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
-import { zName } from "#shared/protocol/wire.ts";
+import { zAddress, zName } from "#shared/protocol/wire.ts";
 
 const zProblem = z
   .object({
@@ -11,6 +11,7 @@ const zProblem = z
     code: z.enum(Object.keys(ERRORS) as [ErrorCode, ...ErrorCode[]]),
     detail: z.string(),
     retryable: z.boolean(),
+    coordinator: zAddress.optional().describe("from a standby, and after a move: the coordinator that decides"),
   })
   .openapi("Problem");
 

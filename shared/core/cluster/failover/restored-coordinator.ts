@@ -48,6 +48,7 @@ import {
 /** Takes in a poll's voucher, and rebuilds the reign of a primary whose lease must continue. */
 export function noteVoucher(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
   if (voucher && isOfLateRouter(ctx, poll, voucher)) return;
+  if (voucher && isOfLateMember(ctx, voucher)) return passVersion(ctx, voucher);
   if (voucher && isBeyond(ctx.durable, voucher)) learn(ctx, poll, voucher);
   if (!isRestoring(ctx) || !isHolder(ctx, poll) || isOpenedByAnother(ctx, poll)) return;
   // The agent's claim alone is not enough: a voucher or this coordinator's own table must know the epoch.
@@ -107,6 +108,27 @@ export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: 
 /** What the old coordinator has told a router after a confirmed takeover concerns nobody. Spec: ONE-5 */
 function isOfLateRouter({ durable: { installation } }: StepContext, { server }: Poll, voucher: Voucher): boolean {
   return server === null && installation.standing === "confirmed" && voucher.installation < installation.number;
+}
+
+/**
+ * Whether the old coordinator has answered a member after the takeover, without any new order. That happens when both return
+ * from an outage, and meet each other first. Spec: ONE-5
+ */
+function isOfLateMember({ durable }: StepContext, { installation, version, epoch, op, syncVersion }: Voucher): boolean {
+  const left = durable.installation.past.find(({ number }) => number === installation);
+  if (durable.installation.standing !== "confirmed" || isRestoring({ durable }) || !left?.orders) return false;
+  return (
+    version > left.version &&
+    epoch <= left.orders.epoch &&
+    op <= left.orders.op &&
+    syncVersion <= left.orders.syncVersion
+  );
+}
+
+/** A host takes the policy and a new voucher only from a higher version than it has. */
+function passVersion(ctx: StepContext, { version }: Voucher): void {
+  const { durable } = ctx;
+  if (version >= durable.version) ctx.durable = { ...durable, version };
 }
 
 function learn(ctx: StepContext, { host }: Poll, voucher: Voucher): void {

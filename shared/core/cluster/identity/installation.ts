@@ -8,11 +8,13 @@
  * heard, obey no lower one, and name it in each poll. Until all members that another coordinator could open have named
  * the new number, nothing is decided here and no lease is granted: the primary writes on promises.
  */
-import type { Poll } from "../../../domain/messages.ts";
-import type { MemberName } from "../../../domain/names.ts";
+import { paddingOf, type Poll } from "../../../domain/messages.ts";
+import type { HostName, MemberName } from "../../../domain/names.ts";
+import { MAX_PROMISE_MS } from "../../../domain/settings.ts";
 import { emit, type StepContext } from "../context.ts";
+import type { TakeoverCause } from "../events.ts";
 import { type Answer, refused, setAtOnce, underWay } from "../responses.ts";
-import { type ClusterEvent, type ClusterState, freshLive, type Installation } from "../state.ts";
+import { type ClusterEvent, type ClusterState, type DurableState, freshLive, type Installation } from "../state.ts";
 import { isHolder, isRestoring } from "../voucher.ts";
 
 /** The protocol version from which on agents store the number of an installation. */
@@ -28,6 +30,11 @@ export function isDeciding({ durable: { installation } }: Pick<ClusterState, "du
   return installation.standing !== "unconfirmed" && installation.supersededBy === null;
 }
 
+/** Whether another decides, and this one takes over by itself when that is lost. */
+export function isStandby({ durable: { installation, pair } }: Pick<ClusterState, "durable">): boolean {
+  return installation.supersededBy !== null && pair?.isEnded === false;
+}
+
 /**
  * Compares the place of this start with that of the last one. Storage that has recorded none stays where it is found.
  * A dataservice that was created again over its members takes over too: their earlier coordinator may still run.
@@ -35,9 +42,9 @@ export function isDeciding({ durable: { installation } }: Pick<ClusterState, "du
  */
 export function notePlace(ctx: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
   const { installation, restoration } = ctx.durable;
-  const isMoved = installation.place !== null && installation.place !== place;
+  const isMoved = installation.place !== null && installation.place !== place && !isStandby(ctx);
   const isRecreated = installation.number === 0 && restoration?.kind === "reporting" && restoration.ownVersion === 0;
-  if (isMoved || isRecreated) beginTakeover(ctx, { random, cause: isMoved ? "moved" : "created" });
+  if (isMoved || (isRecreated && isDeciding(ctx))) beginTakeover(ctx, { random, cause: isMoved ? "moved" : "created" });
   if (installation.place !== place) setInstallation(ctx, { place });
 }
 
@@ -73,25 +80,31 @@ export function restoreDuringTakeover(ctx: StepContext, restore: () => Answer): 
   return answer;
 }
 
-function beginTakeover(ctx: StepContext, by: { random: number; cause: "moved" | "created" | "operator" }): void {
-  const { version, installation } = ctx.durable;
+export function beginTakeover(ctx: StepContext, by: { random: number; cause: TakeoverCause }): void {
+  const { installation } = ctx.durable;
   const highest = Math.max(installation.number, installation.supersededBy ?? 0);
   const second = Math.max(Math.floor(highest / NUMBERS_A_SECOND) + 1, Math.floor(ctx.live.wallMs / 1_000));
   const number = second * NUMBERS_A_SECOND + Math.floor(by.random * NUMBERS_A_SECOND);
-  // An installation that never decided has signed no voucher.
-  const left = installation.standing === "unconfirmed" ? [] : [{ number: installation.number, version }];
-  const past = [...installation.past, ...left].slice(-PAST_KEPT);
+  const past = pastAfter(ctx.durable);
   setInstallation(ctx, { number, standing: "unconfirmed", supersededBy: null, past });
   // What members have reported so far, they may have told an earlier installation.
   ctx.live = { ...ctx.live, hosts: {} };
   emit(ctx, { kind: "coordinator-taking-over", installation: number, cause: by.cause });
 }
 
-/** Stops deciding, for good, if a host has heard a coordinator with a higher number. Spec: ONE-2 */
-export function noteHigherNumber(ctx: StepContext, { host }: Poll, signed: number): void {
+/** The past of a state that leaves its installation now. One that never decided has signed no voucher. */
+export function pastAfter({ version, epoch, op, syncVersion, installation }: DurableState): Installation["past"] {
+  const { number, standing, past } = installation;
+  const left = standing === "unconfirmed" ? [] : [{ number, version, orders: { epoch, op, syncVersion } }];
+  return [...past, ...left].slice(-PAST_KEPT);
+}
+
+/** Stops deciding if there is a coordinator with a higher number. `host` has heard it. Spec: ONE-2 */
+export function noteHigherNumber(ctx: StepContext, host: HostName | null, signed: number): void {
   const { number, supersededBy } = ctx.durable.installation;
   if (signed <= (supersededBy ?? number)) return;
   setInstallation(ctx, { supersededBy: signed });
+  ctx.live = { ...ctx.live, standby: { ...ctx.live.standby, since: ctx.live.at, polls: {} } };
   emit(ctx, { kind: "coordinator-superseded", installation: signed, host });
 }
 
@@ -106,18 +119,35 @@ export function confirmTakeover(ctx: StepContext): boolean {
 
 /** The coordinator starts like a restarted one, with all its waits: another may have extended the lease until now. */
 function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
-  const { generation, wallMs, at, originAt, nonceCounter, timelineSeen } = ctx.live;
-  const fresh = freshLive(generation, wallMs);
+  inheritLease(ctx);
+  const { generation, wallMs, random, at, originAt, nonceCounter, timelineSeen } = ctx.live;
+  const fresh = freshLive(generation, wallMs, random);
   const nonces = Math.max(fresh.nonceCounter, nonceCounter);
   ctx.live = { ...fresh, originAt: originAt + at, nonceCounter: nonces, endNonce: nonces, timelineSeen };
   setInstallation(ctx, { standing: waived.length > 0 ? "forced" : "confirmed" });
   emit(ctx, { kind: "coordinator-took-over", installation: ctx.durable.installation.number, waived });
 }
 
+/** A lease changes without a new version, so no voucher shows that its copy is old. The holder's report does. Spec: ONE-3 */
+function inheritLease(ctx: StepContext): void {
+  const { lease, live } = ctx;
+  const poll = lease && live.hosts[lease.member]?.poll;
+  if (!lease || !poll || poll.attempted !== lease.epoch || !isHolder(ctx, poll)) return;
+  const { server } = poll;
+  ctx.lease = {
+    ...lease,
+    ttlMs: Math.max(lease.ttlMs, Math.min(Math.ceil(poll.leaseRemainingMs ?? 0), MAX_PROMISE_MS)),
+    fenceMs: Math.max(lease.fenceMs, poll.fenceMs),
+    hasLeaseDoor: false,
+    grantedWallMs: live.wallMs,
+    ...(server?.position && { position: server.position, ...paddingOf(server.health) }),
+  };
+}
+
 /** The members that must still confirm the number of this installation. Spec: ONE-3 */
 export function awaitedMembers(state: ClusterState): MemberName[] {
   const { number } = state.durable.installation;
-  return [...new Set(electableElsewhere(state))].filter((name) => {
+  return [...new Set(electableElsewhere(state, state.live.hosts))].filter((name) => {
     const poll = Object.hasOwn(state.live.hosts, name) ? state.live.hosts[name]?.poll : undefined;
     // An older agent can only show that it was given this address.
     return !poll || (poll.protocol >= KNOWS_INSTALLATIONS && poll.installation?.number !== number);
@@ -129,13 +159,13 @@ export function awaitedMembers(state: ClusterState): MemberName[] {
  * then only the electorate counts. After a release any member can be elected. If this state is outdated, the newest
  * electorate may name members that it does not know.
  */
-function electableElsewhere(state: ClusterState): MemberName[] {
+export function electableElsewhere(state: ClusterState, hosts: Record<HostName, { poll: Poll }>): MemberName[] {
   const { phase, electorate, members } = state.durable;
   if (phase.kind === "reigning" && phase.opened && !isRestoring(state)) {
-    const poll = state.live.hosts[phase.primary]?.poll;
+    const poll = hosts[phase.primary]?.poll;
     if (!poll || isHolder(state, poll)) return [phase.primary, ...electorate.members];
   }
-  const [newest] = Object.values(state.live.hosts)
+  const [newest] = Object.values(hosts)
     .filter(({ poll }) => poll.electorateVersion > electorate.version)
     .toSorted((a, b) => b.poll.electorateVersion - a.poll.electorateVersion);
   return [...Object.keys(members), ...(newest?.poll.installation?.electorate ?? [])];
@@ -151,9 +181,15 @@ export function notDeciding({ durable }: Pick<ClusterState, "durable">): Answer 
 }
 
 export function superseded({ durable }: Pick<ClusterState, "durable">): Answer {
+  const other = durable.installation.supersededBy === null ? undefined : durable.pair?.other.url;
+  if (isStandby({ durable }))
+    return refused(
+      "coordinator-standby",
+      `this is the standby coordinator of '${durable.dataservice}': ${other} decides`,
+    );
   return refused(
     "coordinator-superseded",
-    `another coordinator has taken '${durable.dataservice}' over: use its address, or type \`takeover\` at this one`,
+    `another coordinator has taken '${durable.dataservice}' over: use ${other ?? "its address"}, or type \`takeover\` at this one`,
   );
 }
 

@@ -5,7 +5,8 @@ import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
 import { isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
-import { awaitedMembers, isDeciding } from "../identity/installation.ts";
+import { awaitedMembers, isDeciding, isStandby } from "../identity/installation.ts";
+import { awaitedByStandby, standbyOf, unansweredHosts } from "../identity/standby.ts";
 import { refusedNow } from "../identity/refused-polls.ts";
 import { standsStill } from "../replication.ts";
 import { bootstrapOf } from "../requests/bootstrap-commands.ts";
@@ -15,6 +16,11 @@ import type { ClusterState } from "../state.ts";
 /** The problem of a coordinator that does not decide. It hides all others: what it knows may be outdated. */
 export function installationProblem(state: ClusterState): Problem | null {
   if (isDeciding(state)) return null;
+  if (isStandby(state)) {
+    const facts = { url: state.durable.pair?.other.url ?? "", hosts: awaitedByStandby(state) };
+    const isNeeded = Object.keys(unansweredHosts(state)).length > 0 && facts.hosts.length > 0;
+    return problemOf(COORDINATOR_PROBLEMS, isNeeded ? "standby-waits" : "coordinator-standby", facts);
+  }
   return state.durable.installation.supersededBy === null
     ? problemOf(COORDINATOR_PROBLEMS, "coordinator-taking-over", { awaited: awaitedMembers(state) })
     : problemOf(COORDINATOR_PROBLEMS, "coordinator-superseded", { awaited: [] });
@@ -30,6 +36,14 @@ export function isolationProblem(state: ClusterState): Problem | null {
   if (phase.kind === "founding" || restoration !== null || awaited.length < 2) return null;
   if (awaited.some((name) => isHeard(state, name)) || refusedNow(state).length > 0) return null;
   return problemOf(COORDINATOR_PROBLEMS, "no-member-heard", { awaited });
+}
+
+export function standbyProblem(state: ClusterState): Problem | null {
+  const standby = standbyOf(state);
+  if (standby === null) return null;
+  const facts = { url: standby.url, hosts: standby.unknownTo };
+  if (standby.state === "missing") return problemOf(COORDINATOR_PROBLEMS, "standby-missing", facts);
+  return facts.hosts.length > 0 ? problemOf(COORDINATOR_PROBLEMS, "standby-unknown", facts) : null;
 }
 
 export function bootstrapProblem(state: ClusterState): Problem | null {

@@ -16,6 +16,7 @@ import { grant, grantedMs, hasNoExpiry, isThirdUsed, issueNonce, longestRight } 
 import { paceOf } from "./poll-interval.ts";
 import { isDraining, KNOWS_ORDERS, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";
 import { isDeciding, KNOWS_INSTALLATIONS } from "../identity/installation.ts";
+import { coordinatorsFor } from "../identity/standby.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
 import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
@@ -34,6 +35,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
   const { number } = ctx.durable.installation;
   const writersRoute = writersRouteOf(writers);
   const orders = ordersFor(ctx, poll);
+  const coordinators = coordinatorsFor(ctx, poll);
   const call = nudgeTargets(ctx, poll.host, writersRoute);
   if (poll.connector) setHost(ctx, poll.host, { writersRoute });
   const { live, nonce } = issueNonce(ctx.live, poll.host, ctx.lease?.serial ?? 0);
@@ -57,6 +59,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
     ...(decides && ownDatasource(ctx, poll)),
     ...(decides && divergenceOf(ctx, poll)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
+    ...(coordinators && { coordinators }),
     routes: poll.connector && decides ? routesOf(ctx, writers, poll) : [],
     ...(orders && { connector: orders }),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),

@@ -1,0 +1,55 @@
+/** What `rex coordinator setup` writes into the coordinator's folder for `--from` and `--standby`. */
+import { mkdirSync, realpathSync, statSync } from "node:fs";
+import { join } from "node:path";
+import { type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
+import { type Change, indented, putFile, SetupError, textOf } from "./changes.ts";
+import { COORDINATOR_STATE, COORDINATOR_UNIT } from "./coordinator-unit.ts";
+import { type Host, on } from "./host.ts";
+
+/** `address`: this coordinator's. `other`: the address of the one whose standby it is, now or by an earlier setup. */
+export function seeding(
+  host: Host,
+  seed: Seed | undefined,
+  address: string,
+): { changes: Change[]; other: string | null } {
+  const folder = on(host, COORDINATOR_STATE);
+  const url = new URL(address).origin;
+  const read = (name: string): string | null => textOf(join(folder, name));
+  const files = seed ? seedFiles(seed, read) : {};
+  if (!files) {
+    const real = realpathSync(folder);
+    throw new SetupError([
+      `${COORDINATOR_STATE} belongs to a coordinator with another secret. If no agent uses that, put it aside first:`,
+      indented(`systemctl stop ${COORDINATOR_UNIT}`),
+      indented(`mv -T ${real} ${real}.old && rm -f ${COORDINATOR_STATE}`),
+    ]);
+  }
+  const standby = seed?.standby ? { ...seed.standby, url } : keptStandby(read(STANDBY_FILE), url);
+  const obstacle = seed?.standby && whyNoPair(url, seed.standby.other);
+  if (obstacle) throw new SetupError([obstacle]);
+  if (standby) files[STANDBY_FILE] = JSON.stringify(standby);
+  const changes = Object.entries(files)
+    .filter(([name, content]) => read(name) !== content)
+    .map(([name, content]) => ({
+      what: `write ${join(COORDINATOR_STATE, name)}`,
+      details: [],
+      apply: () => {
+        // systemd gives a folder of root's to the unit's account, with all that is in it.
+        mkdirSync(folder, { recursive: true, mode: 0o700 });
+        putFile({ path: join(folder, name), content, mode: 0o600, owner: statSync(folder) });
+      },
+    }));
+  return { changes, other: standby?.other.url ?? null };
+}
+
+/** Another address of the standby makes a new pair. */
+function keptStandby(text: string | null, url: string): StandbyFile | null {
+  try {
+    const kept = JSON.parse(text ?? "null") as StandbyFile | null;
+    return kept === null || kept.url === url ? kept : { ...kept, url, id: Math.max(Date.now(), kept.id + 1) };
+  } catch {
+    throw new SetupError([
+      `${join(COORDINATOR_STATE, STANDBY_FILE)} is damaged: set the standby up again, with --standby`,
+    ]);
+  }
+}

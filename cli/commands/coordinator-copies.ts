@@ -1,0 +1,64 @@
+/** `rex coordinator backup`, `restore` and `remove-standby`, and the options that name a backup. */
+import type { Seed } from "#shared/net/seed.ts";
+import { backUp, restore } from "../copies/backup.ts";
+import { removeStandby, seedOf } from "../copies/standby.ts";
+import { failure, usageFailure } from "../failure.ts";
+import type { Session } from "../session.ts";
+import type { Call } from "./command.ts";
+import { optionText } from "./operands.ts";
+
+interface Verb {
+  usage: string;
+  /** How many operands it takes, at least and at most. */
+  operands: [number, number];
+  options: string[];
+  run: (session: Session, call: Call) => Promise<void>;
+}
+
+export const COPY_VERBS: Record<string, Verb> = {
+  backup: {
+    usage: "FILE",
+    operands: [1, 1],
+    options: [],
+    run: (session, { operands: [file = ""] }) => backUp(session, file),
+  },
+  restore: {
+    usage: "FILE [DATASERVICE] [--move | --force]",
+    operands: [1, 2],
+    options: ["move", "force"],
+    run: (session, { operands: [file = "", only], options: { move, force } }) => {
+      if (move && force) throw failure("usage", "a move cannot be forced", "leave --force out");
+      return restore(session, file, { only, isMoved: move === true, isForced: force === true });
+    },
+  },
+  "remove-standby": { usage: "", operands: [0, 0], options: [], run: removeStandby },
+};
+
+/** Null if the call is none of these commands. */
+export function runCopyVerb(
+  { operands: [word = "", ...operands], options }: Call,
+  session: Session,
+): Promise<void> | null {
+  const verb = Object.hasOwn(COPY_VERBS, word) ? COPY_VERBS[word] : undefined;
+  if (!verb) return null;
+  const usage = `rex coordinator ${word} ${verb.usage}`.trim();
+  const foreign = Object.keys(options).find((option) => !verb.options.includes(option));
+  const flag = foreign?.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
+  if (flag !== undefined)
+    throw usageFailure(`${word} takes no --${flag}: it asks the running coordinator, like \`ls\``, usage);
+  if (operands.length < verb.operands[0]) throw usageFailure("the file is missing", usage);
+  if (operands.length > verb.operands[1]) throw usageFailure(`'${operands.at(-1)}' is one word too many`, usage);
+  return verb.run(session, { operands, options });
+}
+
+/** What `--from` or `--standby` names; undefined without them. */
+export async function typedSeed(call: Call, session: Session, isSetup: boolean): Promise<Seed | undefined> {
+  if (call.options["move"]) throw failure("usage", "--move belongs to 'coordinator restore'", "leave it out");
+  const [from, standby] = [optionText(call, "from"), optionText(call, "standby")];
+  if (from !== undefined && standby !== undefined)
+    throw failure("usage", "--standby does what --from does", "leave --from out");
+  const path = standby ?? from;
+  return path === undefined
+    ? undefined
+    : seedOf(session, path, { isStandby: standby !== undefined, isChecked: isSetup });
+}

@@ -1,0 +1,41 @@
+/** What `--from` and `--standby` write into the data folder. Both functions throw `CannotStart`. */
+import { join } from "node:path";
+import * as z from "zod";
+import type { Pair } from "#shared/domain/standby.ts";
+import { type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
+import { zAddress } from "#shared/protocol/wire.ts";
+import { CannotStart, textOf } from "./config.ts";
+import { writeWhole } from "./whole-file.ts";
+
+const zStandbyFile = z.object({
+  id: z.int(),
+  url: zAddress.shape.url,
+  other: zAddress,
+}) satisfies z.ZodType<StandbyFile>;
+
+/** `url`: the address at which agents reach this coordinator. */
+export function seedFolder(folder: string, seed: Seed, url: string): void {
+  const obstacle = seed.standby && whyNoPair(url, seed.standby.other);
+  if (obstacle) throw new CannotStart(obstacle);
+  const files = seedFiles(seed, (name) => textOf(join(folder, name)) || null);
+  if (!files)
+    throw new CannotStart(`${folder} belongs to a coordinator with another secret: give --data an empty folder`);
+  // The same command line at the next start must not undo `remove-standby`.
+  const present = readPair(folder, null);
+  if (seed.standby && (present?.own.url !== url || present.other.url !== seed.standby.other.url))
+    files[STANDBY_FILE] = JSON.stringify({ ...seed.standby, url } satisfies StandbyFile);
+  for (const [name, text] of Object.entries(files)) writeWhole(join(folder, name), text, { isNew: false });
+}
+
+/** Null if this coordinator was not set up as a standby. `ca`: that of its certificate. */
+export function readPair(folder: string, ca: string | null): Pair | null {
+  const path = join(folder, STANDBY_FILE);
+  const text = textOf(path);
+  if (text === "") return null;
+  try {
+    const { id, url, other } = zStandbyFile.parse(JSON.parse(text));
+    return { id, own: { url, ca }, other, isEnded: false };
+  } catch {
+    throw new CannotStart(`${path} is damaged: delete it, and set the standby up again`);
+  }
+}

@@ -1,0 +1,126 @@
+/**
+ * Keeps the two coordinators of a pair in touch, for all their dataservices. It runs at the one that was set up with `--standby`,
+ * and copies in either direction: the other needs no configuration, and no copy is possible while either is down.
+ */
+import { setTimeout as delay } from "node:timers/promises";
+import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import type { Side } from "#shared/protocol/copies.ts";
+import { accessTo, CopyClient } from "../copies/client.ts";
+import { type Both, exchange, sidesOf } from "../copies/exchange.ts";
+import type { Log } from "./log.ts";
+
+/** A change is copied at once. Without one, the two compare their states this often. */
+const WAIT_MS = 3_000;
+/** Between two copies, so that a failover is copied in a few pieces. */
+const SPACING_MS = 100;
+const RETRY_MS = 1_000;
+const ENDS = [
+  ["own", "other"],
+  ["other", "own"],
+] as const;
+
+export interface LinkOptions {
+  pair: Pair;
+  /** Where this host's workerd listens. */
+  innerUrl: string;
+  adminToken: string;
+  log: Log;
+  signal: AbortSignal;
+}
+
+export class StandbyLink {
+  readonly #options: LinkOptions;
+  readonly #running = new Set<string>();
+  /** The last failure of each dataservice, and under "" that of the list. Each is logged once. */
+  readonly #failures = new Map<string, string>();
+
+  constructor(options: LinkOptions) {
+    this.#options = options;
+  }
+
+  /** Runs until the signal. Never rejects. */
+  async run(): Promise<void> {
+    while (!this.#options.signal.aborted) {
+      const isListed = await this.#attempt("", async ({ own, other }) => {
+        const lists = await Promise.all([own.list(), other.list()]);
+        for (const { name } of lists.flatMap(({ dataservices }) => dataservices)) void this.#keep(name);
+        return true;
+      });
+      await this.#pause(isListed ? WAIT_MS : RETRY_MS);
+    }
+  }
+
+  async #keep(name: string): Promise<void> {
+    if (this.#running.has(name)) return;
+    this.#running.add(name);
+    while (await this.#attempt(name, (clients) => this.#round(clients, name))) await this.#pause(SPACING_MS);
+    this.#running.delete(name);
+  }
+
+  /** Returns whether the next round is to follow at once. */
+  async #round(clients: Both<CopyClient>, name: string): Promise<boolean> {
+    const sides = await sidesOf(clients, name);
+    for (const [here, there] of ENDS) {
+      if (sides[here]?.role !== "superseded" || sides[there] !== null) continue;
+      // A coordinator that has merely lost its storage knows of no deletion.
+      if (!(await clients[there].list()).deleted.some((each) => each.name === name)) continue;
+      await clients[here].remove(name);
+      return false;
+    }
+    const pair = pairInForce(this.#options.pair, sides);
+    if (await exchange(clients, { name, pair, sides, waitMs: WAIT_MS })) return true;
+    if (pair.isEnded) throw new Error("this standby was removed or replaced, or the dataservice has moved");
+    if (sides.own && sides.other && sides.own.creation !== sides.other.creation)
+      throw new Error("each coordinator has another dataservice of this name: delete the one that no agent polls");
+    // A takeover is under way, and the new standby needs its copy soon after.
+    await this.#pause(RETRY_MS);
+    return sides.own !== null && sides.other !== null;
+  }
+
+  async #attempt(name: string, work: (clients: Both<CopyClient>) => Promise<boolean>): Promise<boolean> {
+    const { pair, innerUrl, adminToken, log, signal } = this.#options;
+    // Requests that depend on the process's own signal would be remembered by it for ever.
+    const attempt = new AbortController();
+    const end = (): void => attempt.abort();
+    signal.addEventListener("abort", end);
+    const about = `${name === "" ? "The state" : name} is`;
+    try {
+      signal.throwIfAborted();
+      const result = await work({
+        own: new CopyClient(accessTo({ url: innerUrl, ca: null }, adminToken), attempt.signal),
+        other: new CopyClient(accessTo(pair.other, adminToken), attempt.signal),
+      });
+      if (this.#failures.delete(name)) log("notice", `${about} exchanged with ${pair.other.url} again.`);
+      return result;
+    } catch (error) {
+      const { message } = error as Error;
+      if (!signal.aborted && this.#failures.get(name) !== message)
+        log("warn", `${about} not exchanged with ${pair.other.url}: ${message}.`);
+      this.#failures.set(name, message);
+      return false;
+    } finally {
+      signal.removeEventListener("abort", end);
+    }
+  }
+
+  #pause(ms: number): Promise<void> {
+    return delay(ms, undefined, { signal: this.#options.signal }).catch(() => {});
+  }
+}
+
+/**
+ * The configured pair, unless either coordinator has stored a later one. One with a third coordinator ends this pair, for as
+ * long as it lasts, or for good if the dataservice has moved there.
+ */
+export function pairInForce(configured: Pair, sides: Both<Side | null>): Pair {
+  let inForce = configured;
+  for (const [here, there] of ENDS) {
+    const side = sides[here];
+    if (!side?.pair || side.pair.id < inForce.id) continue;
+    const { id, isEnded, other } = side.pair;
+    if (other.url === configured[there].url) inForce = here === "own" ? side.pair : mirrored(side.pair);
+    else if (isEnded && side.role === "deciding") inForce = { ...configured, id: id + 1 };
+    else inForce = { ...configured, id, isEnded: true };
+  }
+  return inForce;
+}

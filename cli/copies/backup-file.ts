@@ -1,0 +1,77 @@
+/** The file of `rex coordinator backup`: JSON, with all that another coordinator needs to take this one's place. */
+import { createHash } from "node:crypto";
+import { createReadStream } from "node:fs";
+import * as z from "zod";
+import { zCopy, zSecrets } from "#shared/protocol/copies.ts";
+import { zAddress } from "#shared/protocol/wire.ts";
+import { failure, type Failure } from "../failure.ts";
+
+export const BACKUP_FORMAT = 1;
+const MAX_BYTES = 256 * 1_048_576;
+
+const zBackup = z.object({
+  interrexBackup: z.literal(BACKUP_FORMAT),
+  madeAt: z.iso.datetime(),
+  /** Where it was made. */
+  coordinator: zAddress,
+  adminToken: z.string(),
+  ...zSecrets.shape,
+  dataservices: z.array(zCopy),
+});
+export type Backup = z.infer<typeof zBackup>;
+
+export function backupText(backup: Backup): string {
+  return `${JSON.stringify({ ...backup, sha256: digestOf(backup) })}\n`;
+}
+
+/** `-` is standard input. No Failure quotes the file, which holds secrets. */
+export async function readBackup(path: string): Promise<Backup> {
+  const name = path === "-" ? "standard input" : path;
+  const invalid = (why: string, remedy = "give a file of `rex coordinator backup`"): Failure =>
+    failure("invalid-backup", `${name} ${why}`, remedy);
+  if (path === "-" && process.stdin.isTTY) throw invalid("is a terminal", "pipe `rex coordinator backup -` into it");
+  const bytes = await readAll(path).catch((error: NodeJS.ErrnoException) => {
+    throw invalid(`cannot be read (${error.code})`);
+  });
+  if (bytes === null) throw invalid(`is larger than ${MAX_BYTES / 1_048_576} MiB`);
+  if (bytes.length === 0) throw invalid("is empty");
+  if (bytes[0] === 0x1f && bytes[1] === 0x8b)
+    throw invalid("is compressed", "unpack it first: `zcat FILE | rex ... -`");
+  const value = jsonOf(bytes);
+  if (typeof value?.interrexBackup !== "number") throw invalid("is no backup of a coordinator, or is cut off");
+  if (value.interrexBackup > BACKUP_FORMAT) throw invalid("is of a later version", "upgrade rex");
+  const backup = zBackup.safeParse(value).data;
+  if (!backup || digestOf(backup) !== value.sha256) throw invalid("is damaged, or was edited", "use another backup");
+  return backup;
+}
+
+/** Null if there is too much. */
+async function readAll(path: string): Promise<Buffer | null> {
+  const chunks: Buffer[] = [];
+  let size = 0;
+  for await (const chunk of (path === "-" ? process.stdin : createReadStream(path)) as AsyncIterable<Buffer>) {
+    size += chunk.length;
+    if (size > MAX_BYTES) return null;
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks);
+}
+
+/** PowerShell's `>` writes UTF-16. */
+function jsonOf(bytes: Buffer): { interrexBackup?: unknown; sha256?: unknown } | null {
+  const encoding = bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8";
+  try {
+    return JSON.parse(new TextDecoder(encoding).decode(bytes)) as object | null;
+  } catch {
+    return null;
+  }
+}
+
+/** Of the content, whatever the layout and the order of keys. The address and the token may be corrected by hand. */
+function digestOf({ secret, authority, dataservices }: Backup): string {
+  const sorted = (_: string, value: unknown): unknown =>
+    value?.constructor === Object ? Object.entries(value).toSorted(([a], [b]) => (a < b ? -1 : 1)) : value;
+  return createHash("sha256")
+    .update(JSON.stringify([secret, authority, dataservices], sorted))
+    .digest("hex");
+}

@@ -1,0 +1,128 @@
+/** `rex coordinator backup` and `restore`, while the coordinator runs. */
+import { randomUUID } from "node:crypto";
+import { existsSync, realpathSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import type { Address } from "#shared/domain/standby.ts";
+import { addressOf } from "#shared/net/way.ts";
+import type { Copy } from "#shared/protocol/copies.ts";
+import { wayOf } from "../client.ts";
+import { Failure, failure, REMEDIES } from "../failure.ts";
+import { confirmExpert } from "../order.ts";
+import { withProgress } from "../progress.ts";
+import { reached } from "../reach.ts";
+import { type Session, writeJson } from "../session.ts";
+import { type Backup, BACKUP_FORMAT, backupText, readBackup } from "./backup-file.ts";
+import { CopyClient } from "./client.ts";
+import { move } from "./move.ts";
+
+/** Spec: BACKUP-1 */
+export async function backUp(session: Session, path: string): Promise<void> {
+  if (path === "-" && session.screen.isTerminal)
+    throw failure("usage", "a backup holds secrets, and standard output is a terminal", "name a file, or use a pipe");
+  const backup = await withProgress(session, "copying", collect(session));
+  const text = backupText(backup);
+  if (path === "-") return session.screen.write(text);
+  writeSecretly(path, text);
+  const dataservices = backup.dataservices.map(({ dataservice }) => dataservice);
+  if (session.json) return writeJson(session, { file: path, madeAt: backup.madeAt, dataservices });
+  const what = dataservices.join(", ") || "no dataservice";
+  session.screen.write(`${path} holds ${what}, and the coordinator's secrets: keep it like a password.\n`);
+}
+
+async function collect(session: Session): Promise<Backup> {
+  const settings = session.settings();
+  const client = new CopyClient(settings, session.signal);
+  const secrets = await client.secrets();
+  const { url, ca = null } = reached(settings) ?? wayOf(settings);
+  const dataservices: Copy[] = [];
+  for (const { name } of (await client.list()).dataservices) {
+    const side = await client.side(name);
+    const hasMoved = side?.role === "superseded" && side.pair?.isEnded === true;
+    if (side && !hasMoved) dataservices.push(await client.give(name));
+  }
+  const head = { madeAt: new Date().toISOString(), coordinator: { url: addressOf(url), ca } };
+  return { interrexBackup: BACKUP_FORMAT, ...head, adminToken: settings.token ?? "", ...secrets, dataservices };
+}
+
+/** An earlier backup stays until the new one is complete. */
+function writeSecretly(typed: string, text: string): void {
+  const isThere = existsSync(typed);
+  if (isThere && !statSync(typed).isFile())
+    throw failure("usage", `${typed} is no regular file`, "name one, or give - for standard output");
+  const path = isThere ? realpathSync(typed) : typed;
+  const temporary = `${path}.${randomUUID()}`;
+  try {
+    writeFileSync(temporary, text, { mode: 0o600, flag: "wx", flush: true });
+    renameSync(temporary, path);
+  } catch (error) {
+    if (existsSync(temporary)) rmSync(temporary);
+    const { code } = error as NodeJS.ErrnoException;
+    throw failure(
+      "usage",
+      `${typed} cannot be written (${code})`,
+      "name a file in a directory that you may write, with room",
+    );
+  }
+}
+
+export interface Restoring {
+  /** Only this dataservice of the backup. */
+  only: string | undefined;
+  isMoved: boolean;
+  isForced: boolean;
+}
+
+export async function restore(session: Session, path: string, { only, isMoved, isForced }: Restoring): Promise<void> {
+  const backup = await readBackup(path);
+  const copies = chosen(backup, only);
+  const access = { ...session.settings(), isPinned: true } as const;
+  const target = new CopyClient(access, session.signal);
+  const here: Address = { url: addressOf(wayOf(access).url), ca: access.ca ?? null };
+  if ((await target.secrets()).secret !== backup.secret) throw wrongSecret(here, path);
+  if (isForced) await confirmExpert(session, "coordinator restore");
+  else if (!isMoved) await mustBeUnused(target, copies);
+  const say = (line: string): void => (session.json ? undefined : session.screen.write(`${line}\n`));
+  for (const copy of copies) {
+    const name = copy.dataservice;
+    if (isMoved) await move(session, { name, backup, here, access });
+    else await withProgress(session, `restoring ${name}`, target.take(copy, isForced ? "replace" : "restore"));
+    say(isMoved ? `${name} has moved to ${here.url}.` : `${name} is restored, as it was at ${backup.madeAt}.`);
+  }
+  say(
+    isMoved
+      ? "The agents have stored the new address. Give it to your consoles and your monitoring."
+      : "The coordinator decides once the members poll it: `rex ls` names those that are missing.",
+  );
+  if (session.json) writeJson(session, { dataservices: copies.map(({ dataservice }) => dataservice), moved: isMoved });
+}
+
+function chosen({ dataservices }: Backup, only: string | undefined): Copy[] {
+  const copies = dataservices.filter(({ dataservice }) => only === undefined || dataservice === only.toLowerCase());
+  if (copies.length > 0) return copies;
+  const held = dataservices.map(({ dataservice }) => dataservice).join(", ") || "no dataservice";
+  throw failure(
+    "invalid-backup",
+    `the backup holds ${held}${only === undefined ? "" : `, not '${only}'`}`,
+    "use another backup",
+  );
+}
+
+/** Asked first, so that a refusal leaves no dataservice restored. */
+async function mustBeUnused(target: CopyClient, copies: Copy[]): Promise<void> {
+  for (const { dataservice } of copies) {
+    const side = await target.side(dataservice);
+    if (side === null || (side.role === "superseded" && side.pair?.isEnded !== false)) continue;
+    const remedy = "to replace it by the backup, add --force; to restore another, name that after the file";
+    throw new Failure({
+      code: "dataservice-exists",
+      detail: `'${dataservice}' is in use at this coordinator`,
+      remedy,
+      retryable: false,
+    });
+  }
+}
+
+function wrongSecret({ url }: Address, path: string): Failure {
+  const detail = `${url} has another secret than the backup, so no agent's token would be valid there`;
+  const remedy = REMEDIES["wrong-secret"].replaceAll("FILE", () => path);
+  return new Failure({ code: "wrong-secret", detail, remedy, retryable: false });
+}

@@ -1,0 +1,102 @@
+/**
+ * Moves a dataservice between two running coordinators. The new one is the standby for a moment, and then takes over. So no
+ * agent is restarted, and if the members do not reach it, the old one takes over again by itself, even if this console has ended.
+ */
+import type { Address } from "#shared/domain/standby.ts";
+import { mayFollow } from "#shared/net/way.ts";
+import { type Access, createClient } from "../client.ts";
+import { failure } from "../failure.ts";
+import type { Session } from "../session.ts";
+import type { Backup } from "./backup-file.ts";
+import { accessTo, CopyClient } from "./client.ts";
+import { exchange, nextPairId, sidesOf } from "./exchange.ts";
+import { standbyLacks, WAIT_TIMEOUT_MS, waitFor } from "./waiting.ts";
+
+interface Move {
+  name: string;
+  /** It says where the old coordinator is. The state is copied from there, as it is now. */
+  backup: Backup;
+  /** The new coordinator. */
+  here: Address;
+  access: Access;
+}
+
+/** Spec: BACKUP-2 */
+export async function move(session: Session, { name, backup, here, access }: Move): Promise<void> {
+  const { signal } = session;
+  const there = backup.coordinator;
+  mustBeApart(here.url, there.url);
+  const oldAccess = accessTo(there, backup.adminToken);
+  const [atNew, atOld] = [createClient(access, signal), createClient(oldAccess, signal)];
+  const clients = { own: new CopyClient(access, signal), other: new CopyClient(oldAccess, signal) };
+  let sides = await sidesOf(clients, name);
+  if (sides.own && sides.own.role !== "superseded" && sides.own.creation !== sides.other?.creation)
+    throw failure("operation-failed", `${here.url} has another dataservice named '${name}'`, "delete that first");
+  if (sides.other?.role !== "deciding" && (sides.own?.role ?? "superseded") === "superseded")
+    throw failure(
+      "operation-failed",
+      `${there.url} does not decide for '${name}'`,
+      "make the backup at the coordinator that does",
+    );
+  // A restore without --move has left an older state, which would take over as it is.
+  if (sides.own?.role === "taking-over" && sides.other?.role === "deciding")
+    await clients.own.take(await clients.other.give(name), "replace");
+  let pair = { id: nextPairId(sides.own, sides.other), own: here, other: there, isEnded: false };
+  const round = async (): Promise<void> => {
+    await exchange(clients, { name, pair, sides, waitMs: 0 });
+    sides = await sidesOf(clients, name);
+  };
+  const end = (): Promise<void> => {
+    pair = { ...pair, id: pair.id + 1, isEnded: true };
+    return round();
+  };
+  const giveUp = async (why: string, remedy: string): Promise<never> => {
+    await end();
+    throw failure("operation-failed", `'${name}' stays at ${there.url}: ${why}`, remedy);
+  };
+
+  const { takeoverMs } = await atOld.settings(name);
+  if ((sides.own?.role ?? "superseded") === "superseded") {
+    const obstacle = await waitFor(session, async () => {
+      await round();
+      const status = await atOld.status(name);
+      if (status.operation) return `a ${status.operation.kind} is under way`;
+      return status.primary === null ? "it has no primary" : standbyLacks(status);
+    });
+    if (obstacle !== null) await giveUp(obstacle, "`rex ls` there shows more; agents need version 0.3.0");
+    await atNew.command(name, { command: "coordinator-takeover" });
+  }
+  sides = await sidesOf(clients, name);
+  const undecided = await waitFor(
+    session,
+    async () => {
+      await round();
+      return [sides.own?.role, sides.other?.role].includes("deciding") ? null : "the members have not confirmed it";
+    },
+    takeoverMs + WAIT_TIMEOUT_MS,
+  );
+  if (undecided !== null)
+    throw failure(
+      "not-in-time",
+      `the move of '${name}' has begun, but ${undecided}`,
+      "`rex ls` names them; then type this again",
+    );
+  if (sides.own?.role !== "deciding")
+    await giveUp(
+      `not all members reach ${here.url}`,
+      "check that address from their hosts, and their firewalls and proxies",
+    );
+  await end();
+}
+
+/** Agents are given both addresses, as they are written here. */
+function mustBeApart(own: string, other: string): void {
+  if (own === other)
+    throw failure(
+      "invalid-configuration",
+      `the backup was made at ${own} itself`,
+      "give --url the address of the new coordinator",
+    );
+  if (!mayFollow(other, own))
+    throw failure("invalid-configuration", `${own} has no TLS, and ${other} has`, "set it up with --tls");
+}

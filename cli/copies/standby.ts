@@ -1,0 +1,79 @@
+/** The console's part in setting a standby up, and in removing it. */
+import type { Seed } from "#shared/net/seed.ts";
+import { createClient } from "../client.ts";
+import { Failure, failure } from "../failure.ts";
+import { withProgress } from "../progress.ts";
+import { type Session, writeJson } from "../session.ts";
+import { readBackup } from "./backup-file.ts";
+import { accessTo, CopyClient } from "./client.ts";
+import { nextPairId } from "./exchange.ts";
+import { standbyLacks, waitFor } from "./waiting.ts";
+
+/** With `isChecked` the coordinator that the standby is to follow must answer now. */
+export async function seedOf(
+  session: Session,
+  path: string,
+  how: { isStandby: boolean; isChecked: boolean },
+): Promise<Seed> {
+  const { secret, adminToken, authority, coordinator } = await readBackup(path);
+  if (!how.isStandby) return { secret, adminToken, authority, standby: null };
+  const client = new CopyClient(accessTo(coordinator, adminToken), session.signal);
+  const asked = how.isChecked
+    ? withProgress(session, `asking ${coordinator.url}`, namesAt(client))
+    : Promise.resolve([]);
+  const names = await asked.catch((error: unknown) => {
+    const remedy = "a standby needs a new backup of a running coordinator, made with an address that this host reaches";
+    throw error instanceof Failure ? new Failure({ ...error.parts, remedy }) : error;
+  });
+  const id = nextPairId(...(await Promise.all(names.map((name) => client.side(name)))));
+  return { secret, adminToken, authority, standby: { id, other: coordinator } };
+}
+
+/** Returns when every dataservice is copied, and its agents know the standby. */
+export async function awaitStandby(session: Session, { standby, adminToken }: Seed): Promise<void> {
+  if (!standby) return;
+  const { isPinned: _, ...access } = accessTo(standby.other, adminToken);
+  const [client, copies] = [createClient(access, session.signal), new CopyClient(access, session.signal)];
+  for (const name of await namesAt(copies)) {
+    const missing = await waitFor(session, async () => {
+      const side = await copies.side(name);
+      if (side === null || side.role === "superseded") return null;
+      return (side.pair?.id ?? 0) < standby.id ? `${name} is not copied yet` : standbyLacks(await client.status(name));
+    });
+    if (missing !== null)
+      throw failure(
+        "not-in-time",
+        `the standby runs, but ${missing}`,
+        "see `rex ls` and `journalctl -u interrex-coordinator`",
+      );
+  }
+  if (!session.json)
+    session.screen.write("\nThe standby has its copy. `rex validate` checks that every host reaches it.\n");
+}
+
+/** Ends the pair at the coordinator that decides. The other hears of it as soon as both run. */
+export async function removeStandby(session: Session): Promise<void> {
+  const client = new CopyClient(session.settings(), session.signal);
+  const removed: { dataservice: string; url: string }[] = [];
+  for (const dataservice of await namesAt(client)) {
+    const side = await client.side(dataservice);
+    if (side?.pair?.isEnded !== false) continue;
+    if (side.role !== "deciding")
+      throw failure(
+        "operation-failed",
+        `no coordinator decides for '${dataservice}' now`,
+        "`rex ls` says what it waits for",
+      );
+    await client.tell(dataservice, { pair: { ...side.pair, id: nextPairId(side), isEnded: true }, other: null });
+    removed.push({ dataservice, url: side.pair.other.url });
+  }
+  if (session.json) return writeJson(session, { removed });
+  const lines = removed.map(({ dataservice, url }) => `${url} is no standby of ${dataservice} any more.\n`);
+  const last =
+    removed.length === 0 ? "There is no standby." : "Stop it there: systemctl disable --now interrex-coordinator";
+  session.screen.write(`${lines.join("")}${last}\n`);
+}
+
+async function namesAt(client: CopyClient): Promise<string[]> {
+  return (await client.list()).dataservices.map(({ name }) => name);
+}

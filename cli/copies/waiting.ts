@@ -1,0 +1,31 @@
+/** Waits for coordinators and agents to do their part. */
+import { setTimeout as delay } from "node:timers/promises";
+import type { Status } from "#shared/protocol/api.ts";
+import { startProgress } from "../progress.ts";
+import type { Session } from "../session.ts";
+
+const ASK_EVERY_MS = 200;
+export const WAIT_TIMEOUT_MS = 30_000;
+
+/** `lacking` says what is still missing, or null. Returns its last answer: null, unless the time is over. */
+export async function waitFor(
+  session: Session,
+  lacking: () => Promise<string | null>,
+  ms = WAIT_TIMEOUT_MS,
+): Promise<string | null> {
+  const untilMs = performance.now() + ms;
+  let missing: string | null = null;
+  const progress = startProgress(session, () => missing ?? "asking");
+  try {
+    while ((missing = await lacking()) !== null && performance.now() < untilMs) await delay(ASK_EVERY_MS);
+    return missing;
+  } finally {
+    progress.stop();
+  }
+}
+
+/** What keeps the standby from taking over when it is needed; null if nothing does. */
+export function standbyLacks({ coordinator: { standby }, dataservice }: Status): string | null {
+  if (standby?.state !== "online") return `${dataservice} is not copied yet`;
+  return standby.unknownTo.length === 0 ? null : `the new address is unknown to ${standby.unknownTo.join(", ")}`;
+}

@@ -1,0 +1,156 @@
+/**
+ * The standby coordinator. It is a superseded coordinator that keeps a copy of the other's state, and that begins a
+ * takeover by itself. Safety rests on the takeover alone (installation.ts): nothing here is needed for it.
+ *
+ *   deciding -> (the other has a higher number) -> standby -> (members get no answer) -> taking over -> deciding
+ */
+import type { Poll } from "../../../domain/messages.ts";
+import type { HostName, MemberName } from "../../../domain/names.ts";
+import { type Coordinators, mirrored, type Standing } from "../../../domain/standby.ts";
+import { emit, type StepContext } from "../context.ts";
+import type { ClusterEvent, ClusterState, DurableState, StandbyWatch } from "../state.ts";
+import { lastVouchedFor } from "../voucher.ts";
+import {
+  beginTakeover,
+  electableElsewhere,
+  isDeciding,
+  KNOWS_INSTALLATIONS,
+  noteHigherNumber,
+  pastAfter,
+} from "./installation.ts";
+
+/** A standby compares its copy every few seconds. */
+const MISSING_AFTER_MS = 10_000;
+/** An unanswered agent polls again after its timeout on a new connection, and a pause of at most half of this. */
+const RETRY_SLACK_MS = 2_000;
+/** Long enough for a takeover that is due to begin, and for a member to bring its number. */
+const RETURN_WAIT_MS = 5_000;
+
+export function standingOf({ durable }: Pick<ClusterState, "durable">): Standing {
+  const { number, supersededBy } = durable.installation;
+  if (isDeciding({ durable })) return { role: "deciding", number, version: durable.version };
+  const role = supersededBy === null ? "taking-over" : "superseded";
+  return { role, number, version: lastVouchedFor(durable).version };
+}
+
+/** Whether a state may replace this one: only that of the newest known installation, which decides. Spec: STANDBY-1 */
+export function mayCopy({ installation: { supersededBy } }: DurableState, source: DurableState): boolean {
+  return supersededBy !== null && isDeciding({ durable: source }) && source.installation.number >= supersededBy;
+}
+
+/** Another coordinator's state, as it is stored at `place`. It decides nothing before it has taken over. Spec: STANDBY-1 */
+export function copyOf(source: DurableState, place: string | null): DurableState {
+  const { number, supersededBy } = source.installation;
+  return {
+    ...source,
+    installation: {
+      number,
+      place,
+      standing: "unconfirmed",
+      supersededBy: supersededBy ?? number,
+      past: pastAfter(source),
+    },
+    ...(source.pair && { pair: mirrored(source.pair) }),
+  };
+}
+
+/** Takes in news of the other coordinator. That of an earlier pair is ignored. Spec: STANDBY-3 */
+export function notePair(ctx: StepContext, { pair, other }: Extract<ClusterEvent, { kind: "paired" }>): void {
+  const known = ctx.durable.pair?.id ?? 0;
+  if (pair.id < known) return;
+  if (pair.id > known) {
+    ctx.durable = { ...ctx.durable, pair };
+    setWatch(ctx, { currentAt: null, isMissed: true });
+    if (pair.isEnded) emit(ctx, { kind: "standby-changed", url: pair.other.url, to: "removed" });
+  }
+  if (other === null) return;
+  noteHigherNumber(ctx, null, other.number);
+  const own = standingOf(ctx);
+  const isCopy = other.role === "superseded" && other.number === own.number && other.version === own.version;
+  if (pair.isEnded || own.role !== "deciding" || !isCopy) return;
+  if (ctx.live.standby.isMissed) emit(ctx, { kind: "standby-changed", url: pair.other.url, to: "current" });
+  setWatch(ctx, { currentAt: ctx.live.at, isMissed: false });
+}
+
+/** Reports once that the standby has no current copy. */
+export function watchStandby(ctx: StepContext): void {
+  const { pair } = ctx.durable;
+  const { currentAt, isMissed } = ctx.live.standby;
+  if (pair?.isEnded !== false || isMissed || ctx.live.at - (currentAt ?? 0) < MISSING_AFTER_MS) return;
+  setWatch(ctx, { isMissed: true });
+  emit(ctx, { kind: "standby-changed", url: pair.other.url, to: "missing" });
+}
+
+/**
+ * Notes an admissible poll at the standby, and begins the takeover once all members that must confirm it have turned here. A
+ * coordinator that has just given way waits as long as they do, or the two would take turns. Spec: STANDBY-2
+ */
+export function noteUnanswered(ctx: StepContext, poll: Poll): void {
+  const { at, random, standby } = ctx.live;
+  setWatch(ctx, { polls: { ...standby.polls, [poll.host]: { poll, at } } });
+  if (at - standby.since < ctx.durable.settings.takeoverMs || awaitedByStandby(ctx).length > 0) return;
+  beginTakeover(ctx, { random, cause: "unanswered" });
+}
+
+/**
+ * A coordinator that returns just as its standby takes over answers nobody for a moment. One newer voucher would make the copy
+ * outdated, and the policy MANUAL. Returns the state in which it refuses this poll; null if it answers. Spec: STANDBY-3
+ */
+export function awaitingStandby(state: ClusterState, { unansweredMs = 0 }: Poll, at: number): ClusterState | null {
+  const { durable, live } = state;
+  if (durable.pair?.isEnded !== false || durable.installation.standing !== "confirmed") return null;
+  const { takeoverMs } = durable.settings;
+  const { returnedAt } = live.standby;
+  const heardAt = Math.max(...Object.values(live.hosts).map(({ handledAt }) => handledAt));
+  if (returnedAt !== null && returnedAt > heardAt) return at - returnedAt < RETURN_WAIT_MS ? state : null;
+  if (unansweredMs < takeoverMs || at - heardAt < takeoverMs) return null;
+  return { ...state, live: { ...live, standby: { ...live.standby, returnedAt: at } } };
+}
+
+/** The hosts that poll the standby, and have had no answer from the other for `takeoverMs`. */
+export function unansweredHosts({ durable: { settings }, live }: ClusterState): StandbyWatch["polls"] {
+  const oldest = live.at - 2 * settings.pollTimeoutMs - RETRY_SLACK_MS;
+  return Object.fromEntries(
+    Object.entries(live.standby.polls).filter(
+      ([, { poll, at }]) => at >= oldest && (poll.unansweredMs ?? 0) >= settings.takeoverMs,
+    ),
+  );
+}
+
+/** The members for which the standby waits before it takes over. */
+export function awaitedByStandby(state: ClusterState): MemberName[] {
+  const hosts = unansweredHosts(state);
+  return [...new Set(electableElsewhere(state, hosts))].filter((name) => !Object.hasOwn(hosts, name));
+}
+
+/** The addresses that the sender of a poll must store; null if it has them. Spec: STANDBY-4 */
+export function coordinatorsFor({ durable: { pair } }: ClusterState, poll: Poll): Coordinators | null {
+  if (!pair || poll.protocol < KNOWS_INSTALLATIONS || poll.coordinatorsId === pair.id) return null;
+  return { id: pair.id, addresses: pair.isEnded ? [pair.own] : [pair.own, pair.other] };
+}
+
+export interface StandbyView {
+  url: string;
+  state: "online" | "missing";
+  /** The hosts that report, and have not stored its address. */
+  unknownTo: HostName[];
+}
+
+/** The standby, as the coordinator that decides observes it; null if there is none. */
+export function standbyOf({ durable, live }: ClusterState): StandbyView | null {
+  const { pair, settings } = durable;
+  if (pair?.isEnded !== false || !isDeciding({ durable })) return null;
+  const { currentAt } = live.standby;
+  const unaware = Object.values(live.hosts).filter(
+    ({ poll, handledAt }) => poll.coordinatorsId !== pair.id && live.at - handledAt < settings.silentMs,
+  );
+  return {
+    url: pair.other.url,
+    state: currentAt !== null && live.at - currentAt < MISSING_AFTER_MS ? "online" : "missing",
+    unknownTo: unaware.map(({ poll }) => poll.host).toSorted(),
+  };
+}
+
+function setWatch(ctx: StepContext, patch: Partial<StandbyWatch>): void {
+  ctx.live = { ...ctx.live, standby: { ...ctx.live.standby, ...patch } };
+}

@@ -1,0 +1,52 @@
+/** How the folder of a new coordinator gets the secrets of another: for a restore, a move or a standby. */
+import { createHash } from "node:crypto";
+import type { Address, Pair } from "../domain/standby.ts";
+import { isLoopback } from "./proxy.ts";
+import { mayFollow } from "./way.ts";
+
+export const SECRETS_FILE = "secrets.json";
+/** The key and the certificate of its own CA. */
+export const AUTHORITY_FILE = "ca-key.pem";
+/** At the coordinator that was set up as the standby. */
+export const STANDBY_FILE = "standby.json";
+
+/** `url`: the standby's own address. */
+export type StandbyFile = Pick<Pair, "id" | "other"> & { url: string };
+
+export interface Seed {
+  secret: string;
+  adminToken: string;
+  authority: string | null;
+  /** For a standby: the coordinator that it follows, and an `id` above that of every earlier pair there. */
+  standby: Pick<Pair, "id" | "other"> | null;
+}
+
+export function secretFingerprint(secret: string): string {
+  return createHash("sha256").update(`interrex fingerprint\n${secret}`).digest("hex").slice(0, 16);
+}
+
+/** The files that the folder needs, by name; null if it belongs to another coordinator. `read` gives null for a missing file. */
+export function seedFiles(
+  { secret, adminToken, authority }: Seed,
+  read: (name: string) => string | null,
+): Record<string, string> | null {
+  const fingerprint = secretFingerprint(secret);
+  if (read(SECRETS_FILE)?.includes(fingerprint) === false) return null;
+  return {
+    [SECRETS_FILE]: `${JSON.stringify({ adminToken, secret, secretFingerprint: fingerprint }, null, 2)}\n`,
+    ...(authority !== null && read(AUTHORITY_FILE) === null && { [AUTHORITY_FILE]: authority }),
+  };
+}
+
+/** Why agents could not use these two addresses; null if they can. */
+export function whyNoPair(own: string, { url: other }: Address): string | null {
+  const [here, there] = [new URL(own), new URL(other)];
+  if (own === other)
+    return `the backup was made at ${own}, which is this coordinator: set the standby up on another host`;
+  if (here.port === "0") return "a standby needs a port that stays: give --port";
+  if (["0.0.0.0", "[::]"].includes(here.hostname) || (isLoopback(here) && !isLoopback(there)))
+    return `agents cannot reach the standby at ${own}: give --host ADDRESS`;
+  if (isLoopback(there) && !isLoopback(here))
+    return `the backup was made at ${other}, which other hosts cannot reach: make it with --url and the agents' address of it`;
+  return mayFollow(own, other) ? null : `${other} has no TLS: give both coordinators TLS, or neither`;
+}

@@ -1,0 +1,49 @@
+/** Copies of what a coordinator stores: for its standby, for a move, and in a backup. */
+import * as z from "zod";
+import { zAddress, zName } from "./wire.ts";
+
+/** A request with this header is refused by a standby, which would otherwise answer from its copy. */
+export const DECIDING_HEADER = "interrex-deciding";
+/** The most that the platform passes to an object. */
+export const MAX_COPY_BYTES = 32 * 1_048_576;
+
+const zCount = z.int().min(0);
+
+export const zPair = z.strictObject({ id: zCount, own: zAddress, other: zAddress, isEnded: z.boolean() });
+
+/** Fields of later versions are ignored, because two coordinators are upgraded one after the other. */
+export const zSide = z.object({
+  role: z.enum(["deciding", "taking-over", "superseded"]),
+  number: zCount,
+  version: zCount,
+  creation: z.string().describe("differs between two dataservices of one name"),
+  pair: zPair.nullable(),
+  cursor: z.string().describe("of the copy that it holds; empty if it needs a whole one"),
+});
+export type Side = z.infer<typeof zSide>;
+
+export const zPairing = z.strictObject({ pair: zPair, other: zSide.nullable() });
+export type Pairing = z.infer<typeof zPairing>;
+
+const zTable = z.strictObject({
+  columns: z.array(z.string().regex(/^[a-z][a-z\d_]*$/)),
+  rows: z.array(z.array(z.union([z.string(), z.number(), z.null()]))),
+  kept: z.array(z.tuple([z.int(), z.int()])).describe("the ranges of keys whose earlier rows stay"),
+});
+
+export const zCopy = z.strictObject({
+  dataservice: zName,
+  creation: z.string(),
+  mac: z.string().describe("shows whether both coordinators have one secret"),
+  migration: zCount.describe("the version of the tables"),
+  since: z.string().describe("the cursor of the copy that this continues; empty if it is whole"),
+  cursor: z.string(),
+  tables: z.record(z.string(), zTable),
+});
+export type Copy = z.infer<typeof zCopy>;
+
+export const zSecrets = z.strictObject({
+  secret: z.string(),
+  authority: z.string().nullable().describe("the key and certificate of its own CA, as PEM"),
+});
+export type CoordinatorSecrets = z.infer<typeof zSecrets>;

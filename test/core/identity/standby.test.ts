@@ -1,0 +1,195 @@
+/** A coordinator and its standby. The same agents poll either of the two. */
+import { describe, expect, test } from "vitest";
+import { copyOf, mayCopy, standingOf } from "#shared/core/cluster/identity/standby.ts";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { freshLive } from "#shared/core/cluster/state.ts";
+import { statusOf } from "#shared/core/cluster/status.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import {
+  ask,
+  type Cluster,
+  MEMBERS,
+  pass,
+  passWithout,
+  poll,
+  position,
+  ROUTER,
+  runningCluster,
+  send,
+} from "../builders.ts";
+
+const { takeoverMs, silentMs } = DEFAULT_SETTINGS;
+const PAIR: Pair = {
+  id: 7,
+  own: { url: "https://mon1", ca: null },
+  other: { url: "https://mon2", ca: "CA" },
+  isEnded: false,
+};
+const ELECTORS = ["db1", "db2", "db3"];
+
+function paired(): Cluster {
+  const first = runningCluster();
+  send(first, { kind: "paired", pair: PAIR, other: null });
+  for (const host of [...MEMBERS, ROUTER, ...MEMBERS, ROUTER]) poll(first, host, { protocol: 3 });
+  return first;
+}
+
+function standbyOf({ state, atMs, polls }: Cluster): Cluster {
+  const live = freshLive(1, atMs, 0.5);
+  return { state: { ...state, durable: copyOf(state.durable, "there"), live }, atMs: atMs + takeoverMs, polls };
+}
+
+/** Enough polls to begin a takeover, to confirm it, and to report after it. */
+function turnTo(standby: Cluster, hosts: readonly string[], unansweredMs = takeoverMs): void {
+  for (let round = 0; round < 5; round += 1) for (const host of hosts) poll(standby, host, { unansweredMs });
+}
+
+const tell = (cluster: Cluster, other: Cluster, pair = PAIR) =>
+  send(cluster, { kind: "paired", pair, other: standingOf(other.state) });
+const shown = ({ state }: Cluster) => {
+  const { coordinator, policy } = statusOf(state, "c");
+  return `${policy}:${coordinator.standing ?? coordinator.state}`;
+};
+const codes = ({ state }: Cluster) => problemsOf(state).map(({ code }) => code);
+
+// Spec: STANDBY-2
+describe("the standby", () => {
+  test("takes over in AUTOMATIC when the primary and all electors have had no answer", () => {
+    const standby = standbyOf(paired());
+    turnTo(standby, MEMBERS, takeoverMs - 1);
+    expect(poll(standby, "db1").answer).toMatchObject({ refusal: { code: "coordinator-standby" } });
+    turnTo(standby, MEMBERS);
+    expect(shown(standby)).toBe("automatic:online");
+    expect(codes(standby)).toEqual(["standby-missing"]);
+  });
+
+  test.each(["db1", "db4"])("waits for %s, until an operator vouches", (missing) => {
+    const standby = standbyOf(paired());
+    turnTo(
+      standby,
+      MEMBERS.filter((name) => name !== missing),
+    );
+    expect(problemsOf(standby.state)).toMatchObject([{ code: "standby-waits", facts: { hosts: [missing] } }]);
+    ask(standby, { kind: "coordinator-takeover", random: 0 }, { force: true });
+    expect(shown(standby)).toBe("automatic:online");
+  });
+
+  test("counts no poll of an earlier outage, and none that it would refuse", () => {
+    const standby = standbyOf(paired());
+    turnTo(standby, ["db4"]);
+    pass(standby, 60_000);
+    turnTo(standby, ELECTORS);
+    poll(standby, "db4", { incarnation: "another" });
+    expect(shown(standby)).toBe("automatic:standby");
+  });
+
+  test("continues in MANUAL if its copy lacks one version, however often it has written since", () => {
+    const first = paired();
+    const standby = standbyOf(first);
+    poll(first, "db2", { startCount: 2 });
+    send(standby, { kind: "placed", place: "elsewhere", random: 0 });
+    expect(shown(standby)).toBe("automatic:standby");
+    turnTo(standby, MEMBERS);
+    expect(shown(standby)).toBe("manual:restored");
+  });
+
+  // Spec: ONE-3
+  test("counts the lease that the primary holds, not the one in its copy", () => {
+    const standby = standbyOf(paired());
+    const far = position("9/0");
+    poll(standby, "db1", { leaseRemainingMs: 50_000, fenceMs: 9_000, server: { position: far } });
+    for (const host of [...MEMBERS, ...MEMBERS, ...MEMBERS]) poll(standby, host, { unansweredMs: takeoverMs });
+    expect(standby.state.lease).toMatchObject({ ttlMs: 50_000, fenceMs: 9_000, hasLeaseDoor: false, position: far });
+  });
+});
+
+// Spec: STANDBY-3
+describe("the first coordinator", () => {
+  test("becomes the standby, and takes over again only after the same wait", () => {
+    const first = paired();
+    const second = standbyOf(first);
+    turnTo(second, MEMBERS);
+    pass(first, 60_000);
+    tell(first, second);
+    turnTo(first, MEMBERS);
+    expect(shown(first)).toBe("automatic:standby");
+    pass(first, takeoverMs);
+    turnTo(first, MEMBERS);
+    expect(standingOf(first.state).number).toBeGreaterThan(standingOf(second.state).number);
+  });
+
+  test("that returns when a takeover is due answers nobody for a moment", () => {
+    const first = paired();
+    pass(first, takeoverMs);
+    const answer = () => poll(first, "db2", { unansweredMs: takeoverMs }).answer.kind;
+    expect([answer(), poll(first, ROUTER).answer.kind]).toEqual(["refused", "refused"]);
+    pass(first, 5_000);
+    expect([answer(), answer()]).toEqual(["reply", "reply"]);
+  });
+
+  // Spec: STANDBY-1
+  test("is not copied any more, and is overwritten only once it has given way", () => {
+    const first = paired();
+    const [second, old] = [standbyOf(first), first.state.durable];
+    expect(mayCopy(second.state.durable, old)).toBe(true);
+    turnTo(second, MEMBERS);
+    expect([mayCopy(second.state.durable, old), mayCopy(old, second.state.durable)]).toEqual([false, false]);
+    tell(first, second);
+    expect([mayCopy(first.state.durable, old), mayCopy(first.state.durable, second.state.durable)]).toEqual([
+      false,
+      true,
+    ]);
+  });
+
+  // Spec: ONE-5
+  test.each([
+    ["nothing", "automatic:online"],
+    ["a shun", "manual:restored"],
+  ])("has told %s to a member that missed the takeover: %s", (what, expected) => {
+    const first = paired();
+    passWithout(first, silentMs + 3_000, ["db4"]);
+    const second = standbyOf(first);
+    turnTo(second, ELECTORS);
+    if (what === "a shun") ask(first, { kind: "datasource-shun", member: "db3" });
+    for (let startCount = 2; startCount < 20; startCount += 1) poll(first, "db4", { startCount });
+    turnTo(second, MEMBERS);
+    expect(shown(second)).toBe(expected);
+    expect(second.polls["db4"]?.mac).toContain(String(standingOf(second.state).number));
+  });
+
+  test("calls the standby missing unless that was seen with the present state, and says so once", () => {
+    const first = paired();
+    const standby = standbyOf(first);
+    expect(codes(first)).toEqual(["standby-missing"]);
+    expect(tell(first, standby).events).toMatchObject([{ kind: "standby-changed", to: "current" }]);
+    expect(codes(first)).toEqual([]);
+    poll(first, "db2", { startCount: 2 });
+    const steps = [1, 2, 3, 4].flatMap(() => passWithout(first, 4_000, []).concat(tell(first, standby)));
+    const news = steps.flatMap(({ events }) => events.filter(({ kind }) => kind === "standby-changed"));
+    expect([news, codes(first)]).toMatchObject([[{ to: "missing" }], ["standby-missing"]]);
+  });
+
+  test("is not replaced by a standby that was removed, whatever an old link says", () => {
+    const first = paired();
+    const standby = standbyOf(first);
+    tell(standby, first, mirrored({ ...PAIR, id: 8, isEnded: true }));
+    tell(standby, first, mirrored(PAIR));
+    turnTo(standby, MEMBERS);
+    expect(shown(standby)).toBe("automatic:superseded");
+  });
+});
+
+// Spec: STANDBY-4
+test("an agent is told both addresses until it has them, and an older one is named instead", () => {
+  const first = paired();
+  const told = (patch: Parameters<typeof poll>[2]) => {
+    const { answer } = poll(first, "db2", patch);
+    return answer.kind === "reply" ? answer.reply.coordinators : answer;
+  };
+  expect(told({ coordinatorsId: 6 })).toEqual({ id: 7, addresses: [PAIR.own, PAIR.other] });
+  expect(told({})).toBeUndefined();
+  expect(told({ coordinatorsId: undefined, protocol: 2 })).toBeUndefined();
+  tell(first, standbyOf(first));
+  expect(problemsOf(first.state)).toMatchObject([{ code: "standby-unknown", facts: { hosts: ["db2"] } }]);
+});

@@ -1,0 +1,137 @@
+/** Copies of a dataservice. One object plays both coordinators, one after the other. */
+import { evictDurableObject } from "cloudflare:test";
+import { describe, expect } from "vitest";
+import { type Copy, DECIDING_HEADER, zCopy } from "#shared/protocol/copies.ts";
+import { it } from "./fixtures.ts";
+import {
+  ask,
+  foundedService,
+  isWhole,
+  killPrimary,
+  pass,
+  refusedWith,
+  roundsUntil,
+  status,
+  stored,
+  stub,
+} from "./service.ts";
+import { ALPHA, alarm, causeEvent, isEmpty, isTried, received, setAnswers, subscribe, until } from "./subscriber.ts";
+
+const COPY = "/v1/copies/alpha";
+const PAIR = {
+  id: 1,
+  own: { url: "https://mon1", ca: null },
+  other: { url: "https://mon2", ca: null },
+  isEnded: false,
+};
+
+const give = async (query = "") => zCopy.parse(await (await ask(COPY + query)).json());
+const take = (body: Copy, to = "follow") => ask(`${COPY}?to=${to}`, { method: "PUT", body });
+const pair = () => ask(`${COPY}/pair`, { method: "PUT", body: { pair: PAIR, other: null } });
+const forget = () => ask(`${ALPHA}?confirm=alpha&force=true`, { method: "DELETE" });
+
+async function copied() {
+  const { meta: _meta, migrations: _migrations, timers: _timers, state: _state, ...tables } = await stored();
+  return tables;
+}
+
+// Spec: STANDBY-1
+describe("a standby", () => {
+  it("holds every row after a whole copy and the changes since", async () => {
+    const service = await foundedService();
+    const webhook = await subscribe();
+    await pair();
+    const whole = await give();
+    killPrimary(service);
+    await roundsUntil(service, () => isWhole(2, ["db1"]));
+    await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" }, headers: { "Idempotency-Key": "k" } });
+    await until(isEmpty, webhook);
+    const [changes, expected] = [await give(`?since=${whole.cursor}`), await copied()];
+    expect(changes.tables["events"]?.rows.length).toBeLessThan(expected["events"]?.length ?? 0);
+    expect((await give(`?since=${changes.cursor}`)).tables).toEqual({});
+
+    await forget();
+    await refusedWith(await take(changes), "wrong-state");
+    await take(whole);
+    // What it logs by itself gives way.
+    await refusedWith(await ask(`${ALPHA}/commands`, { body: { command: "switch" } }), "coordinator-standby");
+    expect((await take(changes)).status).toBe(200);
+    expect(await copied()).toEqual(expected);
+    await evictDurableObject(stub());
+    expect(await status()).toMatchObject({ epoch: 2, coordinator: { standing: "standby" } });
+  });
+
+  it("is told of a change that it waits for", async () => {
+    await foundedService();
+    const waiting = give(`?since=${(await give()).cursor}&waitMs=30000`);
+    await causeEvent("news");
+    expect(JSON.stringify((await waiting).tables["tokens"])).toContain("news");
+  });
+
+  it("changes nothing, reports no metrics, and names the coordinator that decides", async () => {
+    await foundedService();
+    await pair();
+    const whole = await give();
+    await forget();
+    await take(whole);
+    const referral = { code: "coordinator-standby", coordinator: PAIR.own };
+    expect(await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json()).toMatchObject(referral);
+    expect(await (await ask(ALPHA, { headers: { [DECIDING_HEADER]: "1" } })).json()).toMatchObject(referral);
+    expect(await (await ask("/metrics")).text()).not.toContain("alpha");
+  });
+
+  it("delivers what was pending only after it has taken over", async () => {
+    await foundedService();
+    await pair();
+    const webhook = await subscribe({ events: ["token-created"] });
+    await setAnswers(webhook.box, 500);
+    await causeEvent("pending");
+    await until(isTried(1), webhook);
+    const whole = await give();
+    await forget();
+    pass(3_600_000);
+    await take(whole);
+    expect(await alarm()).toBeNull();
+    await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover" } });
+    const { letters } = await received(webhook, 2);
+    expect(letters[1]?.body).toBe(letters[0]?.body);
+  });
+});
+
+// Spec: BACKUP-1
+describe("a backup", () => {
+  it("is the administrator's alone", async () => {
+    await foundedService();
+    const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "operator" } })).json<{ token: string }>();
+    for (const path of ["/v1/secrets", COPY, `${COPY}/pair`])
+      await refusedWith(await ask(path, { token }), "forbidden");
+    await refusedWith(await ask(`${COPY}?to=replace`, { method: "PUT", token, body: await give() }), "forbidden");
+  });
+
+  it("that is refused changes nothing", async () => {
+    await foundedService();
+    const [whole, before] = [await give(), await stored()];
+    const state = { columns: ["id", "body"], rows: [[1, "{"]], kept: [] };
+    await refusedWith(await take(whole), "dataservice-exists");
+    await refusedWith(await take(whole, "restore"), "dataservice-exists");
+    await refusedWith(await take({ ...whole, mac: "0" }, "replace"), "wrong-secret");
+    await refusedWith(await take({ ...whole, migration: 1_000 }, "replace"), "not-supported");
+    await refusedWith(await take({ ...whole, tables: { ...whole.tables, state } }, "replace"), "invalid-request");
+    await refusedWith(await take({ ...whole, tables: { meta: state } }, "replace"), "invalid-request");
+    expect(await stored()).toEqual(before);
+  });
+
+  it("of earlier tables is migrated, knows no standby, and waits for the members", async () => {
+    await foundedService();
+    await pair();
+    const whole = await give();
+    const { answered_requests: _answers, deliveries: _deliveries, ...tables } = whole.tables;
+    await forget();
+    expect(await (await take({ ...whole, migration: 4, tables }, "restore")).json()).toMatchObject({
+      role: "taking-over",
+      pair: null,
+    });
+    expect((await give()).tables["answered_requests"]?.rows).toEqual([]);
+    expect(await (await ask("/v1/dataservices")).json()).toMatchObject({ dataservices: [{ name: "alpha" }] });
+  });
+});

@@ -1,0 +1,98 @@
+/** `/v1/secrets` and `/v1/copies`: what a backup, a move and a standby are made of. Only the administrator reaches these paths. */
+import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
+import { zCopy, zPairing, zSecrets, zSide } from "#shared/protocol/copies.ts";
+import type { App } from "../env.ts";
+import { coordinator, registry } from "../objects.ts";
+import { Refusal, valueOf } from "../problems.ts";
+import { body, json, refused, SECURITY, zPath } from "./parts.ts";
+
+const ADMINISTRATOR = "Needs the administrator's token.";
+
+const showSecrets = createRoute({
+  operationId: "showSecrets",
+  method: "get",
+  path: "/v1/secrets",
+  summary: "The coordinator's secret and CA, for a backup",
+  description: ADMINISTRATOR,
+  security: SECURITY,
+  responses: { 200: json(zSecrets, "Keep them like a password"), ...refused },
+});
+
+const giveCopy = createRoute({
+  operationId: "giveCopy",
+  method: "get",
+  path: "/v1/copies/{s}",
+  summary: "All that is stored of a dataservice, at one moment",
+  description: ADMINISTRATOR,
+  security: SECURITY,
+  request: {
+    params: zPath,
+    query: z.object({
+      since: z.string().max(300).default("").describe("only the changes since the copy with this cursor"),
+      waitMs: z.coerce.number().int().min(0).max(30_000).default(0).describe("how long to wait for a change"),
+    }),
+  },
+  responses: { 200: json(zCopy, "Without tables if nothing has changed"), ...refused },
+});
+
+const takeCopy = createRoute({
+  operationId: "takeCopy",
+  method: "put",
+  path: "/v1/copies/{s}",
+  summary: "Store a copy of a dataservice",
+  description: `${ADMINISTRATOR} With \`follow\` this coordinator decides nothing. With \`restore\` it takes over, and with \`replace\` also in place of a dataservice that is in use here.`,
+  security: SECURITY,
+  request: { params: zPath, query: z.object({ to: z.enum(["follow", "restore", "replace"]) }), body: body(zCopy) },
+  responses: { 200: json(zSide, "Stored"), ...refused },
+});
+
+const showSide = createRoute({
+  operationId: "showSide",
+  method: "get",
+  path: "/v1/copies/{s}/pair",
+  summary: "This coordinator's role in a pair",
+  description: ADMINISTRATOR,
+  security: SECURITY,
+  request: { params: zPath },
+  responses: { 200: json(zSide, "Its role"), ...refused },
+});
+
+const tellSide = createRoute({
+  operationId: "tellSide",
+  method: "put",
+  path: "/v1/copies/{s}/pair",
+  summary: "Tell this coordinator of the other one",
+  description: `${ADMINISTRATOR} It stops deciding if the other has taken over.`,
+  security: SECURITY,
+  request: { params: zPath, body: body(zPairing) },
+  responses: { 200: json(zSide, "Its role after that"), ...refused },
+});
+
+export function serveCopies(app: OpenAPIHono<App>): void {
+  app.openapi(showSecrets, (c) =>
+    c.json({ secret: c.env.SECRET, authority: c.env.AUTHORITY || null }, 200, { "Cache-Control": "no-store" }),
+  );
+
+  app.openapi(giveCopy, async (c) => {
+    const { since, waitMs } = c.req.valid("query");
+    const copy: unknown = valueOf(await coordinator(c, c.req.valid("param").s).giveCopy(c.var.caller, since, waitMs));
+    return c.json(copy as z.infer<typeof zCopy>, 200, { "Cache-Control": "no-store" });
+  });
+
+  app.openapi(takeCopy, async (c) => {
+    const [{ s }, copy] = [c.req.valid("param"), c.req.valid("json")];
+    if (copy.dataservice !== s)
+      throw new Refusal("invalid-request", `dataservice: '${copy.dataservice}' is not '${s}': a copy keeps its name`);
+    const side = valueOf(await coordinator(c, s).takeCopy(copy, c.req.valid("query").to));
+    await registry(c).add(s);
+    return c.json(side, 200);
+  });
+
+  app.openapi(showSide, async (c) =>
+    c.json(valueOf(await coordinator(c, c.req.valid("param").s).side(c.var.caller, null)), 200),
+  );
+
+  app.openapi(tellSide, async (c) =>
+    c.json(valueOf(await coordinator(c, c.req.valid("param").s).side(c.var.caller, c.req.valid("json"))), 200),
+  );
+}

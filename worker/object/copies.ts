@@ -1,0 +1,135 @@
+/** What the object does for its standby, for a move and for a backup: it gives copies, and takes them. */
+import { isStandby } from "#shared/core/cluster/identity/installation.ts";
+import { copyOf, mayCopy, standingOf } from "#shared/core/cluster/identity/standby.ts";
+import type { DurableState } from "#shared/core/cluster/state.ts";
+import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
+import { type Answer, refuse, type Refused } from "../answer.ts";
+import type { Macs } from "../auth/mac.ts";
+import { cursorOf, NEWEST_MIGRATION, readTables, writeTables } from "./copy-tables.ts";
+import type { Dataservice } from "./dataservice.ts";
+import type { Store } from "./store.ts";
+
+/** `follow`: as a standby. `restore`: from a backup, and it takes over. `replace`: the same, in place of one that is in use. */
+export type CopyPurpose = "follow" | "restore" | "replace";
+
+interface CopiesOptions {
+  storage: DurableObjectStorage;
+  store: Store;
+  macs: Macs;
+  place: string | null;
+  wallMs: () => number;
+  /** Loads the dataservice that `write` stores, in one transaction. */
+  load: (write: () => void) => Dataservice;
+}
+
+export class Copies {
+  readonly #options: CopiesOptions;
+  /** The last copy that was taken, and the installation that it was of. */
+  #held = { cursor: "", number: 0 };
+
+  constructor(options: CopiesOptions) {
+    this.#options = options;
+  }
+
+  sideOf({ state, creation }: Dataservice): Side {
+    const standing = standingOf(state);
+    const isHeld = standing.role === "superseded" && standing.number === this.#held.number;
+    return { ...standing, creation, pair: state.durable.pair ?? null, cursor: isHeld ? this.#held.cursor : "" };
+  }
+
+  /** The numbers of another dataservice of this name mean nothing here. */
+  pair(dataservice: Dataservice, { pair, other }: Pairing): Answer<Side> {
+    const done = dataservice.step({
+      kind: "paired",
+      pair,
+      other: other?.creation === dataservice.creation ? other : null,
+    });
+    return done.ok ? { ok: true, value: this.sideOf(dataservice) } : done;
+  }
+
+  /** Settles when there is something newer than `since` that must not wait, or after `ms`. */
+  async untilChanged(dataservice: Dataservice, since: string, ms: number): Promise<void> {
+    const { storage, store } = this.#options;
+    if (cursorOf(storage.sql, dataservice.state) !== since) return;
+    const [{ durable }, event] = [dataservice.state, store.lastEvent()];
+    await dataservice.until(() => dataservice.state.durable !== durable || store.lastEvent() !== event, ms);
+  }
+
+  give({ name, state, creation }: Dataservice, since: string): Copy {
+    const { storage, macs } = this.#options;
+    const head = { dataservice: name, creation, mac: macs.copy(name), migration: NEWEST_MIGRATION };
+    return { ...head, ...readTables(storage.sql, state, since) };
+  }
+
+  /** Stores a copy, all of it or nothing. Spec: STANDBY-1, BACKUP-1 */
+  take(present: Dataservice | null, copy: Copy, purpose: CopyPurpose): Answer<Side> {
+    const refused = this.#refuse(present, copy, purpose);
+    if (refused) return refused;
+    const write = (): void => this.#write(present, copy, purpose);
+    let taken: Dataservice;
+    try {
+      if (present?.creation === copy.creation) (taken = present).replace(write);
+      else taken = this.#options.load(write);
+    } catch (error) {
+      if (error instanceof Outdated) return refuse("wrong-state", "the copy is not of the coordinator that decides");
+      // A parser's message may quote a secret.
+      const why = error instanceof SyntaxError ? "a row is no JSON" : String(error);
+      return refuse(
+        "invalid-request",
+        `the copy of '${copy.dataservice}' cannot be stored (${why}): nothing was changed`,
+      );
+    }
+    const cursor = copy.migration === NEWEST_MIGRATION ? copy.cursor : "";
+    this.#held = { cursor, number: taken.state.durable.installation.number };
+    if (purpose !== "follow") {
+      const command = { kind: "coordinator-takeover", random: Math.random() } as const;
+      const done = taken.step({ kind: "command", command, by: "admin", force: false });
+      if (!done.ok) return done;
+    }
+    return { ok: true, value: this.sideOf(taken) };
+  }
+
+  #refuse(present: Dataservice | null, copy: Copy, purpose: CopyPurpose): Refused | null {
+    const { dataservice: name, mac, migration, since } = copy;
+    if (mac !== this.#options.macs.copy(name))
+      return refuse(
+        "wrong-secret",
+        `'${name}' comes from a coordinator with another secret, so its tokens would be void here`,
+      );
+    if (migration > NEWEST_MIGRATION)
+      return refuse(
+        "not-supported",
+        `migration: ${migration} is of a later version: upgrade the coordinator that takes the copy`,
+      );
+    const side = present && this.sideOf(present);
+    if (since !== "" && (since !== side?.cursor || purpose !== "follow"))
+      return refuse("wrong-state", `since: '${since}' is not the copy that is stored here: send a whole one`);
+    if (!present || purpose === "replace") return null;
+    const isInUse = side?.role !== "superseded" || (purpose === "restore" && isStandby(present.state));
+    if (!isInUse) return null;
+    const remedy = purpose === "restore" ? ": to replace it by the backup, add `--force`" : "";
+    return refuse("dataservice-exists", `dataservice '${name}' is in use at this coordinator${remedy}`);
+  }
+
+  #write(present: Dataservice | null, copy: Copy, purpose: CopyPurpose): void {
+    const { storage, store, place, wallMs } = this.#options;
+    const own = present?.creation === copy.creation ? present.state.durable : null;
+    writeTables(storage.sql, copy, { generation: present?.state.live.generation ?? 0, wallMs: wallMs() });
+    const { durable: source } = store.load();
+    if (source.dataservice !== copy.dataservice) throw new Error("its state is of another dataservice");
+    if (purpose === "follow" && own && !mayCopy(own, source)) throw new Outdated();
+    const copied = copyOf(source, place);
+    store.saveDurable(source, purpose === "follow" ? copied : restored(copied, own));
+  }
+}
+
+class Outdated extends Error {}
+
+/** A backup may be restored anywhere, so its addresses do not count. The takeover must pass the number that was in use here. */
+function restored(backup: DurableState, own: DurableState | null): DurableState {
+  const { pair: _, ...copied } = backup;
+  if (!own) return copied;
+  const numbers = [copied, own].map(({ installation }) => installation.supersededBy ?? installation.number);
+  const installation = { ...copied.installation, supersededBy: Math.max(...numbers) };
+  return { ...copied, installation, ...(own.pair && { pair: own.pair }) };
+}

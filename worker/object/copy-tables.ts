@@ -1,0 +1,103 @@
+/** Reads the tables of a dataservice as a `Copy`, whole or since an earlier one, and writes them. */
+import type { ClusterState } from "#shared/core/cluster/state.ts";
+import type { Copy } from "#shared/protocol/copies.ts";
+import { migrate, MIGRATIONS } from "./migrations.ts";
+
+export const NEWEST_MIGRATION = MIGRATIONS.at(-1)?.id ?? 0;
+
+/** At rest only the lease changes. It is copied after so many extensions. */
+const LEASES_A_COPY = 32;
+
+/** What a cursor holds. The first three say whose history it is of. */
+const MARKS = ["creation", "generation", "installation", "version", "lease", "event", "op", "answer", "ended"] as const;
+type Marks = Record<(typeof MARKS)[number], number | string>;
+
+/** A table that grows has a key, and says which of its rows may have changed. Any other is copied whole. */
+const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[] } | null> = {
+  state: null,
+  lease: null,
+  reigns: null,
+  tokens: null,
+  webhooks: null,
+  events: { key: "id", changed: "id > ?", by: ["event"] },
+  operations: { key: "op", changed: "op >= ?", by: ["op"] },
+  transcript: { key: "op", changed: "op >= ?", by: ["op"] },
+  deliveries: { key: "n", changed: "event_id > ? OR ended_wall_ms >= ?", by: ["event", "ended"] },
+  answered_requests: { key: "n", changed: "wall_ms >= ?", by: ["answer"] },
+};
+
+/** Names what is stored now. */
+export function cursorOf(sql: SqlStorage, { durable, lease }: ClusterState): string {
+  const stored = sql
+    .exec<Pick<Marks, "creation" | "generation" | "event" | "answer" | "ended">>(
+      `SELECT creation, generation, (SELECT coalesce(max(id), 0) FROM events) AS event,
+        (SELECT coalesce(max(wall_ms), 0) FROM answered_requests) AS answer,
+        (SELECT coalesce(max(ended_wall_ms), 0) FROM deliveries) AS ended FROM meta`,
+    )
+    .one();
+  const marks: Marks = {
+    ...stored,
+    installation: durable.installation.number,
+    version: durable.version,
+    lease: Math.floor((lease?.serial ?? 0) / LEASES_A_COPY),
+    op: durable.operation?.op ?? durable.op,
+  };
+  return MARKS.map((name) => marks[name]).join("_");
+}
+
+/** What has changed since the copy with the cursor `asked`. Everything, if that is of another history. */
+export function readTables(
+  sql: SqlStorage,
+  state: ClusterState,
+  asked: string,
+): Pick<Copy, "since" | "cursor" | "tables"> {
+  const cursor = cursorOf(sql, state);
+  const since = asked.startsWith(`${cursor.split("_", 3).join("_")}_`) ? asked : "";
+  const mark = (name: keyof Marks): number => Number(since.split("_")[MARKS.indexOf(name)]);
+  const tables: Copy["tables"] = {};
+  for (const [name, growing] of since === cursor ? [] : Object.entries(TABLES)) {
+    const part = since === "" ? null : growing;
+    const found = sql.exec(`SELECT * FROM ${name} WHERE ${part?.changed ?? "true"}`, ...(part?.by.map(mark) ?? []));
+    const rows = [...found.raw<(string | number | null)[]>()];
+    tables[name] = { columns: found.columnNames, rows, kept: part ? rangesOf(sql, name, part.key) : [] };
+  }
+  return { since, cursor, tables };
+}
+
+function rangesOf(sql: SqlStorage, table: string, key: string): [number, number][] {
+  const ranges: [number, number][] = [];
+  for (const [value] of sql.exec(`SELECT DISTINCT ${key} FROM ${table} ORDER BY 1`).raw<[number]>()) {
+    const last = ranges.at(-1);
+    if (last?.[1] === value - 1) last[1] = value;
+    else ranges.push([value, value]);
+  }
+  return ranges;
+}
+
+/** Call it in a transaction. A whole copy is written into the tables of its version, which are then brought up to date. */
+export function writeTables(sql: SqlStorage, copy: Copy, now: { generation: number; wallMs: number }): void {
+  if (copy.since === "") {
+    for (const name of [...Object.keys(TABLES), "meta", "timers", "migrations"])
+      sql.exec(`DROP TABLE IF EXISTS ${name}`);
+    migrate(sql, MIGRATIONS.slice(0, copy.migration), now.wallMs);
+    sql.exec("INSERT INTO meta (id, generation, creation) VALUES (1, ?, ?)", now.generation, copy.creation);
+  }
+  for (const [name, { columns, rows, kept }] of Object.entries(copy.tables)) {
+    if (!Object.hasOwn(TABLES, name)) throw new Error("it has an unknown table");
+    const key = TABLES[name]?.key;
+    if (key === undefined) sql.exec(`DELETE FROM ${name}`);
+    else deleteBetween(sql, name, key, kept);
+    const insert = `INSERT OR REPLACE INTO ${name} (${columns.join()}) VALUES (${columns.map(() => "?").join()})`;
+    for (const row of rows) sql.exec(insert, ...row);
+  }
+  migrate(sql, MIGRATIONS, now.wallMs);
+}
+
+function deleteBetween(sql: SqlStorage, table: string, key: string, kept: [number, number][]): void {
+  let after = -1;
+  for (const [first, last] of kept) {
+    sql.exec(`DELETE FROM ${table} WHERE ${key} > ? AND ${key} < ?`, after, first);
+    after = last;
+  }
+  sql.exec(`DELETE FROM ${table} WHERE ${key} > ?`, after);
+}
