@@ -54,12 +54,22 @@ groups:
           description: No replica that may be the primary is ONLINE. `recover` brings the others back.
 
       - alert: InterrexCoordinatorSilent
-        expr: up{job="interrex"} == 0 or interrex_dataservice_up == 0
+        expr: |
+          (up{job="interrex"} == 0 unless on (instance) label_replace(interrex_standby_up, "instance", "$1", "standby", "(.*)"))
+          or interrex_dataservice_up == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "The coordinator does not answer{{ with $labels.dataservice }} for {{ . }}{{ end }}"
           description: The primary continues, and nobody replaces it if it fails. Prometheus' list of targets has the error.
+
+      - alert: InterrexStandbyMissing
+        expr: interrex_standby_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The standby coordinator of {{ $labels.dataservice }} has no current copy"
+          description: "Failovers work, until the other coordinator is lost too. Look at {{ $labels.standby }}."
 
       - alert: InterrexMemberOut
         expr: interrex_member_state{state=~"failed|shunned"} == 1
@@ -102,7 +112,7 @@ groups:
       - alert: InterrexProblem
         # A member that is out has an alert of its own, InterrexMemberOut.
         expr: |
-          interrex_problem{code!~"commits-wait|commit-stalled|own-standby-names|disk-full|writes-lost"} == 1
+          interrex_problem{code!~"commits-wait|commit-stalled|own-standby-names|disk-full|standby-missing|writes-lost"} == 1
             unless on (dataservice, member) interrex_member_state{state=~"failed|shunned"} == 1
         for: 15m
         labels: { severity: warning }

@@ -144,6 +144,21 @@ tests:
               summary: The agent of db1 in alpha gets no answer from the coordinator
               description: "`rex agent --config /etc/interrex/agent.toml --check` on that host says why."
 
+  - name: a lost coordinator whose standby has taken over wakes nobody
+    interval: 1m
+    input_series:
+      - { series: 'up{job="interrex",instance="mon1:8787"}', values: 0x10 }
+      - { series: 'interrex_standby_up{dataservice="alpha",standby="mon1:8787"}', values: 0x10 }
+    alert_rule_test:
+      - { eval_time: 6m, alertname: InterrexCoordinatorSilent, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: InterrexStandbyMissing
+        exp_alerts:
+          - exp_labels: { severity: warning, dataservice: alpha, standby: "mon1:8787" }
+            exp_annotations:
+              summary: The standby coordinator of alpha has no current copy
+              description: Failovers work, until the other coordinator is lost too. Look at mon1:8787.
+
   - name: an alert about age names the age
     interval: 1m
     input_series:

@@ -36,8 +36,15 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("coordinator_state", "Whether the coordinator decides, or was restored and waits.", ({ status }) =>
     oneOf("state", ["online", "restoring", "restored"], status.coordinator.state, {}),
   ),
-  gauge("standby_up", "Whether the standby coordinator has a current copy. Missing without one.", ({ status }) =>
-    status.coordinator.standby ? one(status.coordinator.standby.state === "online") : [],
+  gauge(
+    "standby_up",
+    "Whether the standby coordinator has a current copy. Missing without one.",
+    ({
+      status: {
+        coordinator: { standby },
+      },
+    }) =>
+      standby ? [{ labels: { standby: new URL(standby.url).host }, value: Number(standby.state === "online") }] : [],
   ),
   counter("coordinator_starts_total", "How often the dataservice's coordinator has started.", ({ status }) =>
     one(status.coordinator.generation),
