@@ -81,18 +81,24 @@ export async function restore(session: Session, path: string, { only, isMoved, i
   if (isForced) await confirmExpert(session, "coordinator restore");
   else if (!isMoved) await mustBeUnused(target, copies);
   const say = (line: string): void => (session.json ? undefined : session.screen.write(`${line}\n`));
+  const unheard: string[] = [];
   for (const copy of copies) {
     const name = copy.dataservice;
-    if (isMoved) await move(session, { name, backup, here, access });
+    if (isMoved) unheard.push(...(await move(session, { name, backup, here, access })));
     else await withProgress(session, `restoring ${name}`, target.take(copy, isForced ? "replace" : "restore"));
     say(isMoved ? `${name} has moved to ${here.url}.` : `${name} is restored, as it was at ${backup.madeAt}.`);
   }
   say(
     isMoved
-      ? "The agents have stored the new address. Give it to your consoles and your monitoring."
+      ? "Give that address to your consoles and your monitoring."
       : "The coordinator decides once the members poll it: `rex ls` names those that are missing.",
   );
-  if (session.json) writeJson(session, { dataservices: copies.map(({ dataservice }) => dataservice), moved: isMoved });
+  if (unheard.length > 0)
+    say(
+      `Not heard there yet: ${unheard.join(", ")}. Keep the old coordinator running until they are, or correct their agent.toml.`,
+    );
+  const dataservices = copies.map(({ dataservice }) => dataservice);
+  if (session.json) writeJson(session, { dataservices, moved: isMoved, ...(isMoved && { unheard }) });
 }
 
 function chosen({ dataservices }: Backup, only: string | undefined): Copy[] {

@@ -4,13 +4,15 @@
  */
 import type { Address } from "#shared/domain/standby.ts";
 import { mayFollow } from "#shared/net/way.ts";
-import { type Access, createClient } from "../client.ts";
+import { type Access, type Client, createClient } from "../client.ts";
 import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import type { Backup } from "./backup-file.ts";
 import { accessTo, CopyClient } from "./client.ts";
 import { exchange, nextPairId, sidesOf } from "./exchange.ts";
 import { standbyLacks, WAIT_TIMEOUT_MS, waitFor } from "./waiting.ts";
+
+const FOLLOW_TIMEOUT_MS = 10_000;
 
 interface Move {
   name: string;
@@ -21,8 +23,8 @@ interface Move {
   access: Access;
 }
 
-/** Spec: BACKUP-2 */
-export async function move(session: Session, { name, backup, here, access }: Move): Promise<void> {
+/** Returns the hosts that have not followed. None of them is a possible successor. Spec: BACKUP-2 */
+export async function move(session: Session, { name, backup, here, access }: Move): Promise<string[]> {
   const { signal } = session;
   const there = backup.coordinator;
   mustBeApart(here.url, there.url);
@@ -87,6 +89,20 @@ export async function move(session: Session, { name, backup, here, access }: Mov
       "check that address from their hosts, and their firewalls and proxies",
     );
   await end();
+  return unheardHosts(session, atNew, name);
+}
+
+async function unheardHosts(session: Session, client: Client, name: string): Promise<string[]> {
+  const { members, routers } = await client.hosts(name);
+  let unheard = [...members.map((member) => member.name), ...routers];
+  const lacking = async (): Promise<string | null> => {
+    const status = await client.status(name);
+    const heard = status.datasources.filter(({ manager }) => manager.state === "online").map(({ member }) => member);
+    unheard = unheard.filter((each) => !heard.includes(each) && !status.routers.some(({ host }) => host === each));
+    return unheard.length === 0 ? null : `waiting for ${unheard.join(", ")}`;
+  };
+  await waitFor(session, lacking, FOLLOW_TIMEOUT_MS);
+  return unheard;
 }
 
 /** Agents are given both addresses, as they are written here. */
