@@ -8,6 +8,7 @@ import { COPIED_MACHINES } from "./copied-machines.ts";
 import { LIVING_SERVERS } from "./living-servers.ts";
 import { FAIR_WEATHER } from "./network.ts";
 import type { Scenario } from "./scenario.ts";
+import { UNATTENDED } from "./unattended.ts";
 
 /** The world that the seed itself determines. */
 export const OWN_WORLD = "as-the-seed-says";
@@ -228,6 +229,9 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ],
     faultEveryMs: 3_000,
   },
+  unattended: { ...QUIET, ...UNATTENDED },
+  "unattended-synchronous": { ...QUIET, ...UNATTENDED, durability: "sync", syncPolicy: { k: 1, onLoss: "block" } },
+  "unattended-mariadb": { ...QUIET, ...UNATTENDED, engine: "mariadb", syncPolicy: { k: 1, onLoss: "block" } },
   force: {
     ...QUIET,
     faults: ["operator-force", "operator-datasource", "operator-fail", "operator-recover", "server-crash"],

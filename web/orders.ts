@@ -25,7 +25,7 @@ export function orderOf(words: string, status: Status): Order | null {
   return all.find((order) => order.words === words) ?? null;
 }
 
-const VERBS = ["recover", "online", "shun", "welcome"] as const;
+const VERBS = ["recover", "online", "shun", "welcome", "acknowledge"] as const;
 
 /** What can be done with one member now. */
 export function memberOrders(member: string, status: Status): Order[] {
@@ -133,6 +133,13 @@ function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary
           `${member} stays out until somebody says otherwise: it serves no clients of connectors, and cannot become the primary.`,
           "Its server continues replicating. One member fewer can take over if the primary fails.",
         ],
+      };
+    case "acknowledge":
+      return {
+        words,
+        command: { command: "datasource-acknowledge", member },
+        label: "Acknowledge the loss",
+        effects: [`The problem ends. Later automatic rebuilds of ${member} may delete the saved writes.`],
       };
     case "welcome":
       return {

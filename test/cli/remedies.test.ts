@@ -627,6 +627,15 @@ const CASES: Case[] = [
     },
   },
   {
+    code: "writes-lost",
+    typed: ["datasource db3 acknowledge"],
+    provoke: ({ cluster }) => {
+      const { members } = cluster.state.durable;
+      const lostWrites = [{ incarnation: "earlier", amount: { bytes: 96 }, wallMs: 0 }];
+      setDurable(cluster, { members: { ...members, db3: { ...members["db3"]!, lostWrites } } });
+    },
+  },
+  {
     code: "coordinator-taking-over",
     typed: ["takeover --force"],
     provoke: (scene) => {

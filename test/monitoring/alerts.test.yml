@@ -91,6 +91,7 @@ tests:
       - { series: 'interrex_problem{dataservice="alpha",member="",code="commits-wait"}', values: 1x20 }
       - { series: 'interrex_problem{dataservice="alpha",member="db2",code="replay-paused"}', values: 1x20 }
       - { series: 'interrex_problem{dataservice="alpha",member="db1",code="disk-full"}', values: 1x20 }
+      - { series: 'interrex_problem{dataservice="alpha",member="db1",code="writes-lost"}', values: 1x20 }
       - { series: 'interrex_problem{dataservice="alpha",member="db3",code="failed-over-to"}', values: 1x20 }
       - { series: 'interrex_member_state{dataservice="alpha",member="db3",state="shunned"}', values: 1x20 }
     alert_rule_test:
@@ -108,6 +109,13 @@ tests:
             exp_annotations:
               summary: A disk of db1 in alpha is full
               description: PostgreSQL stops when it cannot write its log. Never delete files in pg_wal.
+      - eval_time: 1m
+        alertname: InterrexWritesLost
+        exp_alerts:
+          - exp_labels: { severity: warning, dataservice: alpha, member: db1, code: writes-lost }
+            exp_annotations:
+              summary: alpha has lost writes of db1
+              description: An automatic rebuild has saved them on its host. Read them, then type `datasource MEMBER acknowledge`.
       - { eval_time: 10m, alertname: InterrexProblem }
       - eval_time: 16m
         alertname: InterrexProblem

@@ -39,6 +39,7 @@ import { PendingSettings } from "./probe/pending-settings.ts";
 import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import { acknowledgerOf, admit } from "./replication/acknowledgers.ts";
+import { BlockedCopy } from "./replication/blocked-copy.ts";
 import { CommitLock } from "./server/sessions.ts";
 import { type Login, tryLogins, askUpstream } from "./replication/login.ts";
 import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replication/named-connections.ts";
@@ -89,6 +90,7 @@ class BinlogDriver implements Driver {
   readonly #control: ServerConnection;
   readonly #block: ServerConnection;
   readonly #sessionBlock: SessionBlock;
+  readonly #blockedCopy: BlockedCopy;
   readonly #commitLock: CommitLock;
   readonly #watch: UpstreamWatch;
   readonly #conditions: Conditions<Look, Survey, Means>;
@@ -117,6 +119,7 @@ class BinlogDriver implements Driver {
     this.#supervisor = supervisor;
     this.#options = options;
     this.#dialect = dialect;
+    this.#blockedCopy = new BlockedCopy(dialect.semiSync);
     this.endpoint = { host: options.listenHost, port: options.port };
     const { dataDirectory, replicationUser } = options;
     this.#control = new ServerConnection(this.#local());
@@ -181,6 +184,7 @@ class BinlogDriver implements Driver {
     if (!this.#supervisor.isClosed && isReplica && receiver.configured)
       void this.#reviewAccount(receiver.configured, observation);
     if (!this.#supervisor.isClosed && !isReplica) void this.#helpWaiting();
+    if (this.#supervisor.isAtRest && report.state === "running") void this.#unblockCopy();
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
     else if (!this.#supervisor.isClosed && report.state === "running") void this.#holdCommits();
     return observation;
@@ -373,6 +377,13 @@ class BinlogDriver implements Driver {
     const { semiSync } = this.#dialect;
     await this.#exclusively(REVIEW_MS.change, (control) => admit({ ...control, semiSync }, this.#acknowledgers));
     await this.#apart((connection) => wakeCommits(connection)).catch(() => {});
+  }
+
+  async #unblockCopy(): Promise<void> {
+    if (!this.#blockedCopy.isCheckDue(this.#probe.waiting?.areTooFew === true)) return;
+    const check = (control: Control) => this.#blockedCopy.check(control, () => this.#probe.unacknowledged.excuse());
+    const outcome = await this.#exclusively(REVIEW_MS.change, check);
+    if (!outcome.ok) this.#options.log.warn(outcome, "commits that wait for a replica may block a copy");
   }
 
   async #holdCommits(): Promise<void> {

@@ -1,4 +1,6 @@
+import { ask } from "../binlog/control.ts";
 import type { SemiSync } from "../binlog/replication/semi-sync.ts";
+import { endSession } from "../binlog/server/sessions.ts";
 
 /**
  * A commit waits for one replica, and others can read it meanwhile. With AFTER_SYNC they could not, but commits that wait
@@ -16,5 +18,17 @@ export const MARIADB_SEMI_SYNC: SemiSync = {
     definition.replace(/^CREATE USER/, "CREATE OR REPLACE USER"),
     `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
   ],
+  copies: "SELECT 0 AS sent FROM information_schema.processlist WHERE info LIKE 'BACKUP STAGE %'",
+  abandonCommits: async (control, onUnacknowledged) => {
+    const waiting = await ask(
+      control,
+      "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'",
+    );
+    for (const { id } of waiting) {
+      onUnacknowledged();
+      await endSession(control, Number(id), control.deadline.remainingMs);
+    }
+    return waiting.length;
+  },
   haveCommitsEnded: null,
 };

@@ -7,10 +7,13 @@ import { Deadline } from "../../os/deadline.ts";
 import { isEnabled, type Row, textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control } from "../binlog/control.ts";
 import { readVariables, type SemiSync } from "../binlog/replication/semi-sync.ts";
+import { endSession } from "../binlog/server/sessions.ts";
 import { type GtidSet, parseGtidSet, without } from "./gtid.ts";
+import { logStatusSql } from "./log-end.ts";
 import { executedOf } from "./relay-log.ts";
 
 const POLL_EVERY_MS = 10;
+const MAX_SERVER_ID = 2 ** 32 - 1;
 
 export const MYSQL_SEMI_SYNC: SemiSync = {
   point: "AFTER_SYNC",
@@ -26,6 +29,11 @@ export const MYSQL_SEMI_SYNC: SemiSync = {
     `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
     ...(definition.includes(" ACCOUNT UNLOCK") ? [`ALTER USER ${account} ACCOUNT UNLOCK`] : []),
   ],
+  copies: `SELECT s.variable_value AS sent FROM information_schema.processlist p
+    LEFT JOIN performance_schema.threads t ON t.processlist_id = p.id
+    LEFT JOIN performance_schema.status_by_thread s ON s.thread_id = t.thread_id AND s.variable_name = 'Bytes_sent'
+    WHERE p.command = 'clone'`,
+  abandonCommits,
   haveCommitsEnded,
 };
 
@@ -81,3 +89,29 @@ async function haveCommitsEnded(control: Control, ms: number): Promise<boolean> 
   }
   return true;
 }
+
+/**
+ * A commit keeps waiting when its session is terminated, so the agent then acknowledges it. The position is read first: each commit
+ * before it that still waits owns its GTID afterwards, and `KILL` has closed its socket when it returns.
+ */
+async function abandonCommits(control: Control): Promise<number> {
+  const { connection, deadline } = control;
+  const { version } = await connection.askOne("SELECT @@version AS version", deadline.remainingMs);
+  const end = await connection.askOne(logStatusSql(textOf(version)), deadline.remainingMs);
+  const { owned } = await connection.askOne(`SELECT ${COMMITTING_COLUMNS}`, deadline.remainingMs);
+  const sessions = [...textOf(owned).matchAll(/#(\d+)/g)].map(([, id]) => Number(id));
+  for (const id of sessions) await endSession(control, id, deadline.remainingMs);
+  const { wait_for_slave_count: count } = await readVariables((sql) => ask(control, sql));
+  for (let index = 0; index < Number(count?.value ?? 1); index += 1) {
+    const from = { file: textOf(end["File"]), position: Number(end["Position"]), serverId: MAX_SERVER_ID - index };
+    await control.apart(async (replica) => {
+      await replica.ask(AS_ACKNOWLEDGER, deadline.remainingMs);
+      await replica.requestLog(from, deadline.remainingMs);
+    });
+  }
+  return sessions.length;
+}
+
+/** The position from which such a session requests the log counts as acknowledged. */
+const AS_ACKNOWLEDGER = `SET @rpl_semi_sync_replica = 1, @rpl_semi_sync_slave = 1,
+  @source_binlog_checksum = @@global.binlog_checksum, @master_binlog_checksum = @@global.binlog_checksum`;

@@ -34,6 +34,12 @@ export class TooFew {
 export class Unacknowledged {
   #last: { yes: number; no: number } | null = null;
   #count = 0;
+  #excused = 0;
+
+  /** The agent terminates the session of a waiting commit, whose client is thus not told success. */
+  excuse(): void {
+    this.#excused += 1;
+  }
 
   after(status: Look["semiSync"]): number {
     if (status === null) {
@@ -43,8 +49,11 @@ export class Unacknowledged {
     const now = { yes: Number(status["yes_tx"]), no: Number(status["no_tx"]) };
     const last = this.#last ?? now;
     // If both have grown, it is not known which came last. FLUSH STATUS lets both begin again.
-    if (now.no > last.no) this.#count += now.no - last.no;
-    else if (now.yes > last.yes) this.#count = 0;
+    if (now.no > last.no) {
+      const excused = Math.min(this.#excused, now.no - last.no);
+      this.#excused -= excused;
+      this.#count += now.no - last.no - excused;
+    } else if (now.yes > last.yes) this.forget();
     this.#last = now;
     return this.#count;
   }
@@ -52,6 +61,7 @@ export class Unacknowledged {
   forget(): void {
     this.#last = null;
     this.#count = 0;
+    this.#excused = 0;
   }
 }
 

@@ -1,4 +1,6 @@
 /** One connection to a MariaDB server, opened when it is first used, and again after it was lost. */
+import { once } from "node:events";
+import type { Duplex } from "node:stream";
 import type { PeerCertificate, TLSSocket } from "node:tls";
 import { createConnection, type Connection } from "mysql2";
 import { within } from "../../../os/deadline.ts";
@@ -28,6 +30,10 @@ export const TOO_MANY_CONNECTIONS = 1_040;
 const ACCESS_DENIED = 1_045;
 /** "Could not initialize master info structure" */
 export const UPSTREAM_UNREADABLE = 1_201;
+
+const COM_BINLOG_DUMP = 0x12;
+const ERR_PACKET = 0xff;
+const DUMP_NON_BLOCK = 1;
 
 /** A statement counts as hanging if its caller names no shorter time. */
 const TIMEOUT_MS = 30_000;
@@ -94,6 +100,22 @@ export class ServerConnection {
     const [row] = await this.ask(sql, ms);
     if (!row) throw new Error(`no row came back for ${sql}`);
     return row;
+  }
+
+  /** Requests the binary log as a replica does, and waits for its first event. The connection is of no use afterwards. */
+  async requestLog(from: { file: string; position: number; serverId: number }, ms: number): Promise<void> {
+    // The client library cannot send this command with a file name.
+    const { stream } = (await this.#open()) as unknown as { stream: Duplex };
+    const packet = Buffer.concat([Buffer.alloc(15), Buffer.from(from.file)]);
+    packet.writeUIntLE(packet.length - 4, 0, 3);
+    packet.writeUInt8(COM_BINLOG_DUMP, 4);
+    packet.writeUInt32LE(from.position, 5);
+    packet.writeUInt16LE(DUMP_NON_BLOCK, 9);
+    packet.writeUInt32LE(from.serverId, 11);
+    stream.removeAllListeners("data").write(packet);
+    const ended = Promise.race([once(stream, "data"), once(stream.resume(), "end")]);
+    const [answer] = (await within(ended, ms, "the binary log")) as [Buffer?];
+    if (answer?.[4] === ERR_PACKET) throw new Error(answer.subarray(13).toString());
   }
 
   /** Closes the connection in whatever state it is. Statements that wait are rejected. */

@@ -93,7 +93,7 @@ export class Probe {
   login: { user: string; isRefused: boolean } | null = null;
   #program: ReplacedProgram | undefined;
   /** The streams of the replicas that acknowledge, while commits wait for one of them; null while none waits. */
-  waiting: { streams: string } | null = null;
+  waiting: { streams: string; areTooFew: boolean } | null = null;
   /** Whether commits are to wait for a replica, and do not because the log has stopped. */
   acknowledgesAlone = false;
   /** While the agent itself starts the server, one that does not answer is starting. */
@@ -223,7 +223,8 @@ export class Probe {
     const sync = await lookAtSemiSync((sql) => this.ask(sql), { isSet, isReadOnly });
     const { semiSync } = sync;
     const tooFewMs = this.#tooFew.after(sync);
-    this.waiting = Number(semiSync?.["wait_sessions"]) > 0 ? await this.#streams() : null;
+    this.waiting =
+      Number(semiSync?.["wait_sessions"]) > 0 ? { ...(await this.#streams()), areTooFew: tooFewMs > 0 } : null;
     const unacknowledged = this.unacknowledged.after(semiSync);
     const isAtRest = this.#options.isAtRestSince(beganMs);
     this.look = isAtRest ? { settings: facts, ...sync, unacknowledged, tooFewMs } : null;

@@ -18,6 +18,10 @@ export interface SemiSync {
   unlocked: (control: Control, work: () => Promise<void>) => Promise<void>;
   /** The statements that replace `account` by one that may replicate. `definition` is a `CREATE USER`. */
   creation: (account: string, definition: string) => string[];
+  /** Asks for the sessions of copies that may be waiting for commits, with the bytes that each has `sent`. */
+  copies: string;
+  /** Ends the wait of the commits under way, and tells none of their clients success. Returns how many sessions were terminated. */
+  abandonCommits: (control: Control, onUnacknowledged: () => void) => Promise<number>;
   /** Whether all commits that are under way end within `ms`. Null where a commit waits for one replica at most. */
   haveCommitsEnded: ((control: Control, ms: number) => Promise<boolean>) | null;
 }

@@ -13,6 +13,7 @@ import {
   logBeyond,
   lsnDistance,
   type Position,
+  wentThrough,
 } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
 import { lossLimitOf } from "../../../domain/settings.ts";
@@ -268,7 +269,7 @@ function decide(ctx: StepContext, phase: PhaseOf<"collecting">, ready: MemberNam
   }
   const candidates = candidatesOf(ctx, ready, returningHolder(ctx, phase));
   emitPositions(ctx, op, ready);
-  const choice = choose(candidates);
+  const choice = chooseAmongLines(ctx, candidates);
   const chosenByForce = phase.isForced ? candidates.find((candidate) => candidate.member === phase.target) : undefined;
   if (chosenByForce) return electWinner(ctx, phase, chosenByForce, candidates);
   switch (choice.kind) {
@@ -279,6 +280,19 @@ function decide(ctx: StepContext, phase: PhaseOf<"collecting">, ready: MemberNam
     case "chosen":
       return electWinner(ctx, phase, choice.winner, candidates);
   }
+}
+
+/**
+ * A successor that crashes before it is seen open may meet the old primary, each with log of its own. Its election has given up what only the
+ * old primary has, so with `autoRebuild` the newer line continues.
+ * Spec: REBUILD-8
+ */
+function chooseAmongLines({ durable }: StepContext, candidates: Candidate[]): ReturnType<typeof choose> {
+  const choice = choose(candidates);
+  if (choice.kind !== "diverged" || !durable.settings.autoRebuild) return choice;
+  const on = (timeline: number) => candidates.filter(({ position }) => wentThrough(position, timeline));
+  const newest = durable.reigns.findLast(({ timeline }) => on(timeline).length > 0);
+  return !newest || newest.opened || newest.proof === "restated" ? choice : choose(on(newest.timeline));
 }
 
 /** Reports the members' positions, as last heard. */

@@ -1,0 +1,58 @@
+/**
+ * Resolves a deadlock on a synchronous primary: a copy waits for the commits under way, and these wait for the replica that the copy is to
+ * become. Or they hold all connections, so that no replica can log in. Their sessions are terminated, so no client is told success.
+ * Later commits wait as before.
+ * Spec: REBUILD-7
+ */
+import { Deadline } from "../../../os/deadline.ts";
+import { ask, type Control } from "../control.ts";
+import type { SemiSync } from "./semi-sync.ts";
+
+const CHECK_EVERY_MS = 2_000;
+/** A copy that waits still sends signs of life. */
+const MIN_PROGRESS_BYTES = 16_384;
+/** `mariadb-backup` alone opens four. */
+const MIN_FREE_CONNECTIONS = 5;
+
+export class BlockedCopy {
+  readonly #semiSync: SemiSync;
+  readonly #pause = new Deadline(CHECK_EVERY_MS);
+  #sentBytes: number | null = null;
+
+  constructor(semiSync: SemiSync) {
+    this.#semiSync = semiSync;
+  }
+
+  /** To be called after each probe. `isStarved`: commits wait, and too few replicas are connected. */
+  isCheckDue(isStarved: boolean): boolean {
+    if (!isStarved) {
+      this.#sentBytes = null;
+      this.#pause.beginAgain();
+    }
+    if (!this.#pause.isOver) return false;
+    this.#pause.beginAgain();
+    return true;
+  }
+
+  async check(control: Control, onUnacknowledged: () => void): Promise<void> {
+    const before = this.#sentBytes;
+    const rows = await ask(control, this.#semiSync.copies);
+    const sent = rows.length === 0 ? null : rows.reduce((sum, row) => sum + Number(row["sent"]), 0);
+    this.#sentBytes = sent;
+    const isBlocked = sent !== null && before !== null && Math.abs(sent - before) < MIN_PROGRESS_BYTES;
+    if (!isBlocked && !(await isFull(control))) return;
+    const sessions = await this.#semiSync.abandonCommits(control, onUnacknowledged);
+    control.options.log.warn(
+      { sessions },
+      "terminated sessions whose commits kept out the replica that they waited for",
+    );
+  }
+}
+
+async function isFull(control: Control): Promise<boolean> {
+  const [row] = await ask(
+    control,
+    "SELECT @@global.max_connections AS most, COUNT(*) AS used FROM information_schema.processlist",
+  );
+  return Number(row?.["most"]) - Number(row?.["used"]) < MIN_FREE_CONNECTIONS;
+}

@@ -1,0 +1,218 @@
+/** Rebuilds without an operator. */
+import { describe, expect, test } from "vitest";
+import { livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import type { OperatorRequest } from "#shared/core/cluster/state.ts";
+import { MAX_HELD, type RebuildMethod } from "#shared/domain/auto-rebuild.ts";
+import { type Command, NOTHING_SAID } from "#shared/domain/messages.ts";
+import {
+  ask,
+  type Cluster,
+  MEMBERS,
+  pass,
+  phaseOf,
+  type PollPatch,
+  runningCluster,
+  setDurable,
+  STOPPED,
+} from "../builders.ts";
+import { givenTo, listen, reasonsOf, refusalOf } from "../listening.ts";
+import {
+  failing,
+  type Fault,
+  further,
+  killServer,
+  live,
+  liveUntil,
+  restartCoordinator,
+  say,
+  serverOf,
+} from "../living.ts";
+import { round, synchronous, talk } from "../synchronous.ts";
+
+function allow(cluster: Cluster, method: RebuildMethod = "clone"): Cluster {
+  for (const host of MEMBERS) say(cluster, host, { protocol: 3, rebuild: { method, hasData: true } });
+  setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
+  return cluster;
+}
+
+/** db2 has replaced db1, which has 4096 bytes of its own. */
+function diverged(end = (cluster: Cluster): unknown => killServer(cluster, "db1")): Cluster {
+  const cluster = runningCluster();
+  end(cluster);
+  liveUntil(cluster, () => livingPrimary(cluster.state) === "db2");
+  const { position } = serverOf(cluster, "db1");
+  say(cluster, "db1", { server: { position: position && { ...position, lsn: further(position.lsn, 0x1000) } } });
+  live(cluster, 500);
+  return cluster;
+}
+
+const DAMAGED: PollPatch = { server: { isDamaged: true, report: STOPPED } };
+const isCopy = ({ kind }: Command) => kind === "rebuild" || kind === "provision";
+const ENDLESS: Fault = {
+  obey: (_, { id, op, kind }) =>
+    kind === "rebuild" || kind === "provision"
+      ? { results: [{ id, op, outcome: "accepted", code: "", value: "", detail: "" }], server: { isDamaged: true } }
+      : undefined,
+};
+const isOnline = (cluster: Cluster, name: string) => () => cluster.state.durable.members[name]?.state === "online";
+const problemOf = (cluster: Cluster, name: string) => problemsOf(cluster.state).find(({ member }) => member === name);
+
+// Spec: REBUILD-1
+describe("a member", () => {
+  test.each<[string, PollPatch]>([
+    ["rebuilds are disabled", { rebuild: { method: "refuse", hasData: true } }],
+    ["an earlier version", { rebuild: undefined }],
+    ["is empty", { ...DAMAGED, rebuild: { method: "clone", hasData: false } }],
+    ["only a copy helps", { ...DAMAGED, rebuild: { method: "rewind", hasData: true } }],
+  ])("is not rebuilt, and `ls` says: %s", (why, patch) => {
+    const cluster = allow(diverged());
+    const told = listen(cluster);
+    say(cluster, "db1", patch);
+    live(cluster, 2_000);
+    expect(told.commands.filter(({ command }) => isCopy(command))).toEqual([]);
+    expect(problemOf(cluster, "db1")?.remedy).toContain(why);
+  });
+
+  test("that an operator has failed as the primary stays out until it is recovered", () => {
+    const cluster = allow(diverged((each) => ask(each, { kind: "datasource-fail", member: "db1" })));
+    const told = listen(cluster);
+    live(cluster, 2_000);
+    expect(givenTo(told, "db1")).toEqual([]);
+    ask(cluster, { kind: "datasource-recover", member: "db1" });
+    liveUntil(cluster, isOnline(cluster, "db1"));
+    expect(cluster.state.durable.members["db1"]).not.toHaveProperty("isKeptOut");
+    expect(told.commands.filter(({ command }) => "automatic" in command)).toEqual([]);
+  });
+
+  test.each([
+    ["rebuild", "log-not-kept", ["start", "rebuild", "provision", "start", "follow"]],
+    ["start", "exited", ["start", "start", "start", "provision", "start", "follow"]],
+  ])("whose %s fails with %s is copied", (kind, code, commands) => {
+    const cluster = allow(diverged());
+    const told = listen(cluster);
+    liveUntil(cluster, isOnline(cluster, "db1"), {
+      obey: (_, command) =>
+        command.kind === kind && !givenTo(told, "db1").includes("provision") ? failing(command, code) : undefined,
+    });
+    expect(givenTo(told, "db1")).toEqual(commands);
+  });
+
+  test.each([
+    ["replay-failed", true],
+    ["login-refused", false],
+  ])("that stands still with %s is copied: %s", (code, isCopied) => {
+    const cluster = allow(runningCluster());
+    const told = listen(cluster);
+    const health = { ...NOTHING_SAID, troubles: [{ code, detail: "" }] };
+    say(cluster, "db3", { server: { health, receiver: { state: "none" } } });
+    live(cluster, 50_000, { obey: (_, command) => (command.kind === "follow" ? failing(command) : undefined) });
+    expect(givenTo(told, "db3").includes("provision")).toBe(isCopied);
+  });
+});
+
+// Spec: REBUILD-2
+test("pg_rewind waits for another intact copy", () => {
+  const cluster = diverged();
+  const away = { silent: ["db3", "db4"] };
+  live(cluster, 5_000, away);
+  live(allow(cluster, "rewind"), 2_000, away);
+  expect(problemOf(cluster, "db1")?.facts).toMatchObject({ autoRebuild: "last-copy" });
+  liveUntil(cluster, isOnline(cluster, "db1"));
+});
+
+// Spec: REBUILD-2
+test("one member is copied at a time, however long it takes", () => {
+  const cluster = allow(runningCluster());
+  const told = listen(cluster);
+  for (const host of ["db3", "db4"]) say(cluster, host, DAMAGED);
+  live(cluster, 65_000, ENDLESS);
+  expect([givenTo(told, "db3"), givenTo(told, "db4")]).toEqual([["provision"], []]);
+  expect(problemOf(cluster, "db4")?.remedy).toContain("another member is being rebuilt");
+});
+
+// Spec: REBUILD-3
+describe("a copy under way", () => {
+  test.each<[OperatorRequest, string[]]>([
+    [{ kind: "datasource-fail", member: "db2" }, ["cancel"]],
+    [{ kind: "datasource-shun", member: "db1" }, ["cancel"]],
+    [{ kind: "datasource-shun", member: "db4" }, []],
+  ])("after %o gets %o", (request, commands) => {
+    const cluster = allow(diverged());
+    live(cluster, 1_000, ENDLESS);
+    const told = listen(cluster);
+    ask(cluster, request);
+    live(cluster, 1_000, ENDLESS);
+    expect(givenTo(told, "db1").slice(0, 1)).toEqual(commands);
+  });
+
+  test("does not delay the suspicion of a silent primary", () => {
+    const cluster = allow(synchronous());
+    round(cluster);
+    talk(cluster, "db4", DAMAGED);
+    round(cluster);
+    expect(cluster.state.durable.plan).toMatchObject({ member: "db4", step: { kind: "provisioning" } });
+    pass(cluster, 2_000);
+    for (const host of ["db2", "db3"]) talk(cluster, host);
+    expect(phaseOf(cluster)).toMatchObject({ isSuspected: true });
+  });
+});
+
+// Spec: REBUILD-4
+describe("lost writes", () => {
+  const ACKNOWLEDGE = { kind: "datasource-acknowledge", member: "db1" } as const;
+
+  test("are announced first, held, and a problem until they are acknowledged", () => {
+    const cluster = allow(diverged());
+    const told = listen(cluster);
+    const { incarnation } = cluster.polls["db1"] ?? {};
+    liveUntil(cluster, isOnline(cluster, "db1"));
+    expect(reasonsOf(told, "writes-lost")).toMatchObject([{ member: "db1", amount: { bytes: 0x1000 } }]);
+    expect(told.commands.find(({ command }) => isCopy(command))?.command).toMatchObject({
+      automatic: { incarnation, held: [incarnation] },
+    });
+    restartCoordinator(cluster);
+    live(cluster, 1_000);
+    expect(problemOf(cluster, "db1")).toMatchObject({ code: "writes-lost", commands: ["datasource db1 acknowledge"] });
+    expect(refusalOf(ask(cluster, ACKNOWLEDGE))).toBe("accepted");
+    expect(problemOf(cluster, "db1")).toBeUndefined();
+    expect(refusalOf(ask(cluster, ACKNOWLEDGE))).toBe("wrong-state");
+  });
+
+  test("stop further rebuilds when too many are held", () => {
+    const cluster = allow(diverged());
+    const { members } = cluster.state.durable;
+    const lostWrites = Array.from({ length: MAX_HELD }, (_, n) => ({ incarnation: `${n}`, amount: null, wallMs: 0 }));
+    setDurable(cluster, { members: { ...members, db1: { ...members["db1"]!, lostWrites } } });
+    live(cluster, 1_000);
+    expect(problemOf(cluster, "db1")?.facts).toMatchObject({ autoRebuild: "unacknowledged" });
+    ask(cluster, ACKNOWLEDGE);
+    liveUntil(cluster, isOnline(cluster, "db1"));
+  });
+});
+
+// Spec: REBUILD-6
+test("the pause doubles, `ls` shows it, and a minute ONLINE ends it", () => {
+  const cluster = allow(diverged());
+  const told = listen(cluster);
+  live(cluster, 35_000, { obey: (_, command) => (isCopy(command) ? failing(command, "clone-failed") : undefined) });
+  expect(reasonsOf(told, "recovery-failed")).toHaveLength(3);
+  expect(reasonsOf(told, "writes-lost")).toHaveLength(1);
+  expect(problemOf(cluster, "db1")?.remedy).toContain("next attempt in 36 s");
+  liveUntil(cluster, isOnline(cluster, "db1"));
+  live(cluster, 61_000);
+  expect(cluster.state.live.rejoins).toEqual({});
+});
+
+// Spec: REBUILD-6
+test("a recovery that hangs lets another member have its turn", () => {
+  const cluster = allow(diverged());
+  const hanging: Fault = {
+    obey: (host) => (host === "db1" ? { server: { report: { state: "starting" } } } : undefined),
+  };
+  live(cluster, 500, hanging);
+  say(cluster, "db4", DAMAGED);
+  live(cluster, 500, hanging);
+  expect(cluster.state.durable.plan).toMatchObject({ member: "db1" });
+  liveUntil(cluster, isOnline(cluster, "db4"), hanging);
+});

@@ -1,0 +1,86 @@
+/** Two primaries crash in turn, each with a commit that no replica has. Spec: REBUILD-1, REBUILD-4, REBUILD-5, REBUILD-7 */
+import { existsSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, expect, onTestFinished, test } from "vitest";
+import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
+import { WritingClients } from "../../../harness/clients.ts";
+import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
+import { POSTGRES, withClient } from "../../../harness/database.ts";
+import { MARIADB } from "../../../harness/mariadb.ts";
+import { MYSQL } from "../../../harness/mysql.ts";
+import { Stage } from "../../../harness/stage.ts";
+import { until } from "../../../harness/until.ts";
+
+const SOON = { deadlineMs: 120_000, everyMs: 100 };
+const HANGS_MS = 1_500;
+const stages: Stage[] = [];
+
+afterAll(async () => {
+  for (const stage of stages) await stage.end();
+});
+
+function ask({ database, connectorPort: port }: RealCluster, sql: string, deadlineMs = SOON.deadlineMs) {
+  return withClient(database, { port, deadlineMs }, async (client) => (await client.query(sql)).rows);
+}
+
+/** Returns the member that has crashed. Its agent stays away until it is replaced, so nobody fetches the end of its log. */
+async function crashWithOwnCommit(cluster: RealCluster, n: number): Promise<string> {
+  const { primary, epoch, datasources } = await cluster.untilSettled();
+  const replicas = datasources.filter(({ role }) => role === "replica").map(({ member }) => cluster.host(member));
+  const host = cluster.host(primary ?? "");
+  await ask(cluster, `insert into direct(n) values (${n})`);
+  await Promise.all(replicas.map((each) => each.crash()));
+  await expect(ask(cluster, `insert into direct(n) values (${-n})`, HANGS_MS)).rejects.toThrow(/./);
+  await host.crash();
+  await Promise.all(replicas.map((each) => each.startAgent()));
+  await cluster.untilPrimary({ afterEpoch: epoch });
+  await host.startAgent();
+  return host.name;
+}
+
+test.each([POSTGRES, MARIADB, MYSQL])(
+  "$title: commits continue without an operator",
+  { timeout: 400_000 },
+  async (database) => {
+    const stage = await Stage.open(() => {}, database);
+    stages.push(stage);
+    const cluster = await stage.cluster({ create: { durability: "sync", settings: { autoRejoin: true } } });
+    await cluster.untilOnline();
+    await ask(cluster, database.sql.createDirect);
+    const clients = new WritingClients({
+      database,
+      connectorPort: cluster.connectorPort,
+      holdTimeoutMs: 60_000,
+      everyMs: 500,
+    });
+    onTestFinished(() => clients.abandon());
+    await clients.start();
+    const crashed = [await crashWithOwnCommit(cluster, 1), await crashWithOwnCommit(cluster, 2)];
+    const hanging = ask(cluster, "insert into direct(n) values (3)").then(() => "committed", String);
+    await until("two diverged members, and commits that wait", SOON, async () => {
+      const { problems = [] } = await cluster.status();
+      const diverged = problems.filter(({ facts }) => facts?.["hasDiverged"] === true);
+      const isStuck = diverged.length === 2 && problems.some(({ code }) => code === "commits-wait");
+      return isStuck ? { found: true } : { missing: JSON.stringify(problems) };
+    });
+
+    expect(await cluster.rex(["set", "auto_rebuild", "true"])).toMatchObject({ status: 0 });
+    // On MariaDB and MySQL it blocks the copy, and must not be told success before there is a replica.
+    expect(await hanging).toMatch(database === POSTGRES ? /^committed$/ : /Connection lost|ECONNRESET/);
+    const { problems = [] } = await cluster.untilOnline();
+    expect(problems.map(({ code }) => code)).not.toContain("writes-lost");
+    await ask(cluster, "insert into direct(n) values (4)");
+    expect((await ask(cluster, "select n from direct order by n")).map(({ n }) => Number(n))).toEqual([1, 2, 3, 4]);
+    const { events } = await cluster.client.events(DATASERVICE, 0);
+    expect(events.filter(({ kind }) => ["durability-broken", "recovery-failed"].includes(kind))).toEqual([]);
+    await clients.stop();
+    const present = await clients.present();
+    expect([...clients.kept.acks, ...clients.perWrite.acks].filter(({ n }) => !present.has(n))).toEqual([]);
+    for (const name of crashed) {
+      const list = join(cluster.host(name).plan.directory, STATE_DIRECTORY, "diverged", "automatic-rebuilds.json");
+      const saved = (JSON.parse(readFileSync(list, "utf8")) as { path: string }[]).map(({ path }) => path);
+      expect(saved.filter((path) => path.includes(".diverged-") && existsSync(path))).toHaveLength(1);
+    }
+    expect(await cluster.end()).toEqual([]);
+  },
+);
