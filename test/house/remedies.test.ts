@@ -67,7 +67,7 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
   "mariadb/accounts.ts": [[...MARIADB, ...CONDITIONS], 1],
   "mysql/conditions.ts": [CONDITIONS, 3],
   "problems/dataservice.ts": [CORE, 7],
-  "problems/members.ts": [[...CORE, "test/hosts/story.ts"], 11],
+  "problems/members.ts": [[...CORE, "test/hosts/story.ts"], 12],
   "problems/obstacles.ts": [CORE, 7],
   "problems/servers.ts": [
     [
