@@ -40,7 +40,7 @@ export default defineConfig({
         test: {
           name: "live",
           include: LIVE,
-          // Real servers on two cores: one file at a time. `test/runner/main.ts` has two lanes.
+          // Real servers on two cores: one file at a time. `test/runner/main.ts` runs several such lanes.
           fileParallelism: false,
           globalSetup: ["test/runner/servers.ts"],
           runner: "test/runner/skipping.ts",

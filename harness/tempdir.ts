@@ -42,7 +42,11 @@ export async function clearAbandoned(): Promise<string[]> {
   const abandoned = readdirSync(base)
     .filter((name) => isAbandoned(base, name))
     .map((name) => join(base, name));
-  for (const directory of abandoned) await clearDirectory(directory, { files: [], segments: [] });
+  for (const directory of abandoned)
+    await clearDirectory(directory, { files: [], segments: [] }).catch((error: NodeJS.ErrnoException) => {
+      // Another run is removing it too.
+      if (error.code !== "ENOENT") throw error;
+    });
   return abandoned;
 }
 

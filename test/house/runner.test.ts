@@ -5,7 +5,8 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { addWitness } from "../../harness/evidence.ts";
 import { makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
-import { BY_COMMAND, filesOf, lanesOf, PATTERNS, suites } from "../runner/suites.ts";
+import { runInLanes } from "../runner/lanes.ts";
+import { BY_COMMAND, filesOf, type Job, jobsOf, PATTERNS, suites } from "../runner/suites.ts";
 import { failureOf, summaryOf } from "../runner/summary.ts";
 
 describe("the suites", () => {
@@ -20,13 +21,34 @@ describe("the suites", () => {
     expect(PATTERNS.filter((pattern) => filesOf([pattern]).length === 0)).toEqual([]);
   });
 
-  test("give each file of real servers to one lane, and Debian's clusters to the first", () => {
-    const { first, second } = lanesOf(rest.live);
-    expect([...first, ...second].toSorted()).toEqual(rest.live);
-    expect(first).toEqual(
-      expect.arrayContaining(["test/live/postgres/packaged.test.ts", "test/live/setup/postgres.test.ts"]),
-    );
-  });
+  test.each([1, 5, 11])(
+    "run each file once, in up to three lanes, and keep apart what must be (durations %i)",
+    async (stride) => {
+      const running = new Set<Job>();
+      const moments: Job[][] = [];
+      const ended: string[] = [];
+      for (const suite of [short, rest])
+        await runInLanes(jobsOf(suite), async (job) => {
+          const turns = (moments.push([...running.add(job)]) * stride) % 13;
+          for (let turn = 0; turn <= turns; turn += 1) await new Promise(setImmediate);
+          running.delete(job);
+          ended.push(...job.files);
+        });
+      expect(ended.toSorted()).toEqual([short, rest].flatMap(({ live, others }) => [...live, ...others]).toSorted());
+      const count = (jobs: Job[], name: RegExp) =>
+        jobs.filter(({ files }) => files.some((file) => name.test(file))).length;
+      const most = (name: RegExp, among = moments) => Math.max(...among.map((jobs) => count(jobs, name)));
+      expect(most(/./)).toBe(3);
+      expect(most(/live.(postgres.packaged|setup|stories.installed)/)).toBe(1);
+      expect(most(/^test.(hosts|package)|live.*-disk/)).toBe(1);
+      expect(
+        most(
+          /./,
+          moments.filter((jobs) => count(jobs, /^test.(hosts|sim)/) > 0),
+        ),
+      ).toBe(2);
+    },
+  );
 });
 
 describe("a run", () => {

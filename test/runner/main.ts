@@ -7,43 +7,29 @@ import { BinariesError } from "../../harness/binaries.ts";
 import { FETCH_VARIABLE, provideAll } from "../../harness/provide.ts";
 import { provideVersions } from "../../harness/versions.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
-import { lanesOf, type Suite, suites } from "./suites.ts";
+import { runInLanes } from "./lanes.ts";
+import { jobsOf, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
 /** What gives way to the tests of real servers may take its time. */
 const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
-const PARTS = 8;
 const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
 
-/** In two lanes. The first runs the tests of real servers, and then helps with the others. The second begins with those. */
 async function runSuite(title: string, { others, live }: Suite): Promise<FileOutcome[]> {
   const beganAtMs = performance.now();
-  const { first, second } = lanesOf(live);
   const outcomes: FileOutcome[] = isOldNode ? others.map(skipOf) : [];
-  const isOnWorkerd = (file: string): boolean => file.startsWith("test/worker/");
-  const parts = isOldNode
-    ? []
-    : [others.filter(isOnWorkerd), ...dealt(others.filter((file) => !isOnWorkerd(file)))].filter(
-        (part) => part.length > 0,
-      );
-  const runLive = async (files: string[]): Promise<void> => {
-    for (const part of dealt(files).filter(({ length }) => length > 0))
-      outcomes.push(...(await runVitest(["--project=live", ...part], { isInLane: true })));
-  };
-  const runOthers = async (): Promise<void> => {
-    for (let files = parts.shift(); files?.length; files = parts.shift())
-      outcomes.push(...(await runVitest([...NOT_LIVE, ...PATIENT, ...files], { isInLane: true, givesWay: true })));
-  };
-  await Promise.all([runLive(first).then(runOthers), runOthers().then(() => runLive(second))]);
+  await runInLanes(jobsOf({ live, others: isOldNode ? [] : others }), async ({ files, isLive }) => {
+    const options = isLive ? ["--project=live"] : [...NOT_LIVE, ...PATIENT];
+    for (const outcome of await runVitest([...options, ...files], { isInLane: true, givesWay: !isLive })) {
+      const progress = `${outcomes.push(outcome)}/${others.length + live.length}, ${minutesSince(beganAtMs)}`;
+      const result = outcome.failures.length > 0 ? "FAILED" : outcome.passed > 0 ? "ok" : "skipped";
+      console.log(`[${title}: ${progress}] ${result} ${(outcome.ms / 1_000).toFixed(0)} s ${outcome.file}`);
+    }
+  });
   times.push(`${title} took ${minutesSince(beganAtMs)}`);
   const notRun = [...others, ...live].filter((name) => !outcomes.some(({ file }) => file === name));
   return [...outcomes, ...notRun.map((file) => failureOf(file, "it was not run"))];
-}
-
-/** Vitest runs one file at a time on two cores. Parts can be shared between the lanes, and each reports when it ends. */
-function dealt(files: string[]): string[][] {
-  return Array.from({ length: PARTS }, (_, part) => files.filter((__, index) => index % PARTS === part));
 }
 
 function minutesSince(atMs: number): string {

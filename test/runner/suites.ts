@@ -1,6 +1,7 @@
-/** Which test files `npm test` runs, and how two lanes share the tests of real servers. */
+/** Which test files `npm test` runs, and which files may run at the same time. */
 import { readdirSync } from "node:fs";
 import { join, matchesGlob } from "node:path";
+import type { Limits } from "./lanes.ts";
 
 export const ROOT = join(import.meta.dirname, "..", "..");
 
@@ -26,17 +27,42 @@ const LONG_OTHERS = [
   "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,attack,older-data,copies,living-servers}.test.ts",
 ];
 
-/** These mostly wait, for a lease or a deadline to end. They use no fixed name, path or port of the machine. */
+/** These take long, mostly waiting for a lease or a deadline to end. */
 const WAITING = [
   "test/live/{cluster/alone,postgres/archive-backlog,cluster/ordinary-faults,firewall/failover,cluster/guardian,cluster/older-data,postgres/rebuild,cluster/replicating}.test.ts",
   "test/live/{cluster/moved-coordinator,cluster/restarted-alone,postgres/slots,cluster/problems,cluster/upgrade}.test.ts",
   "test/live/stories/states.test.ts",
 ];
 
-/** Each installs five hosts. Only `npm run test:hosts` runs them. */
-export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible,socket}.test.ts"];
+/** Files with the same lock never run at the same time. */
+const LOCKS = {
+  /** They keep both cores busy, or build the packages in dist/. */
+  cores: [
+    "test/{hosts,package}/*.test.ts",
+    "test/live/{applications/*,*/bulk-load,cluster/restarted-under-load,interfaces/status-page}.test.ts",
+  ],
+  /** Debian's clusters, accounts and directories. */
+  debian: ["test/live/{setup/*,postgres/packaged*,stories/installed,mariadb/tls}.test.ts"],
+  /** A table of nftables with a fixed name. */
+  nftables: ["test/live/firewall/*.test.ts"],
+  /** They unpack released versions. */
+  released: ["test/live/{released/*,cluster/upgrade}.test.ts"],
+  /** Loop devices. A frozen file system blocks every `sync` of the machine. */
+  disks: [
+    "test/{hosts,package}/*.test.ts",
+    "test/live/{*/disk,cluster/hanging-disk,cluster/harmless-disks,postgres/promoted-slots,postgres/slow-replica}.test.ts",
+  ],
+};
 
-export const PATTERNS = [...BY_COMMAND, ...SHORT_LIVE, ...LONG_OTHERS, ...WAITING];
+const LANES = 3;
+/** A start of vitest costs seconds, so short files share one. */
+const LIVE_FILES_PER_JOB = 4;
+const OTHER_JOBS = 8;
+
+/** Each installs five hosts. Only `npm run test:hosts` runs them. */
+export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible,socket,keepalived}.test.ts"];
+
+export const PATTERNS = [...BY_COMMAND, ...SHORT_LIVE, ...LONG_OTHERS, ...WAITING, ...Object.values(LOCKS).flat()];
 
 export interface Suite {
   others: string[];
@@ -61,13 +87,41 @@ export function suites(): { short: Suite; rest: Suite } {
   };
 }
 
+/** One run of vitest. */
+export interface Job extends Limits {
+  files: string[];
+  isLive: boolean;
+}
+
 /**
- * Two busy dataservices on two cores upset each other's timeouts, and end no sooner. So the second lane gets only files that
- * mostly wait.
+ * The queue. It begins in two lanes, with the tests without servers, which give way and would starve in more. Then what keeps the cores
+ * busy runs beside what mostly waits. All lanes share the rest: the files with a lock first, and the short ones last.
  */
-export function lanesOf(files: string[]): { first: string[]; second: string[] } {
-  const first = without(files, filesOf(WAITING));
-  return { first, second: without(files, first) };
+export function jobsOf({ others, live }: Suite): Job[] {
+  const holders = Object.entries(LOCKS).map(([lock, patterns]) => ({ lock, held: filesOf(patterns) }));
+  const jobOf = (files: string[]): Job => {
+    const locks = holders.filter(({ held }) => files.some((file) => held.includes(file))).map(({ lock }) => lock);
+    const isLive = files.some((file) => live.includes(file));
+    return { files, isLive, locks, lanes: isLive && !locks.includes("cores") ? LANES : 2 };
+  };
+  const left = new Set([...live, ...others]);
+  const take = (files: string[]) => files.filter((file) => left.delete(file));
+  const singly = (files: string[]) => take(files).map((file) => [file]);
+  const batches = [
+    take(filesOf(SHORT_LIVE)),
+    take(others.filter((file) => file.startsWith("test/worker/"))),
+    ...dealt(take(without(others, filesOf(LOCKS.cores))), OTHER_JOBS),
+    ...singly(others),
+    ...singly(filesOf(LOCKS.cores)),
+    ...singly(filesOf(WAITING)),
+    ...holders.map(({ held }) => take(held)),
+    ...dealt([...left], Math.ceil(left.size / LIVE_FILES_PER_JOB)),
+  ];
+  return batches.filter(({ length }) => length > 0).map(jobOf);
+}
+
+function dealt(files: string[], parts: number): string[][] {
+  return Array.from({ length: parts }, (_, part) => files.filter((__, index) => index % parts === part));
 }
 
 function without(files: string[], others: string[]): string[] {
