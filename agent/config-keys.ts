@@ -221,6 +221,13 @@ const zMonitoring = z.strictObject({
     .describe("what `/replica?tag_NAME=VALUE` asks for, such as `zone=a,disk=ssd`"),
 });
 
+const zHooks = z.strictObject({
+  on_role_change: zText.describe("the path of a program that runs when the server becomes primary, replica or neither"),
+  timeout_ms: duration(100, 3_600_000)
+    .default(30_000)
+    .describe("how long it may run before its process group is killed"),
+});
+
 const zTypedName = z.string().toLowerCase().pipe(zName);
 
 export const zConfig = z.strictObject({
@@ -259,6 +266,9 @@ export const zConfig = z.strictObject({
   monitoring: zMonitoring
     .optional()
     .describe("Where the agent answers load balancers and Prometheus. Without this table it does not."),
+  hooks: zHooks
+    .optional()
+    .describe("A [program of your own](../operate/hooks.md) that is told the role of the server."),
 });
 
 export const TABLES: Record<string, z.ZodObject | undefined> = {
@@ -266,4 +276,5 @@ export const TABLES: Record<string, z.ZodObject | undefined> = {
   connector: zConnector,
   peer: zPeer,
   monitoring: zMonitoring,
+  hooks: zHooks,
 };

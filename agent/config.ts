@@ -61,6 +61,8 @@ export function readConfig(path: string): AgentConfig {
   if (!server && !config.connector) {
     throw new ConfigError([`${path}: neither [server] nor [connector] is there: add the one this host carries`]);
   }
+  const { hooks } = config;
+  if (hooks && !server) throw new ConfigError([`${path}: [hooks]: a host without [server] has no role: remove it`]);
   const base = dirname(resolve(path));
   const connector = config.connector && placeConnector(speaking(config.connector, server?.engine), base);
   const token = readToken(path, base, inline, token_file);
@@ -68,6 +70,7 @@ export function readConfig(path: string): AgentConfig {
   return {
     ...config,
     ...(connector && { connector }),
+    ...(hooks && { hooks: { ...hooks, on_role_change: within(base, hooks.on_role_change) } }),
     ...(config.ca_file !== undefined && { ca: readCa(path, base, config.ca_file) }),
     token,
     warnings: inline === undefined ? [] : exposedToken(path),

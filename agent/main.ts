@@ -34,6 +34,7 @@ import { CoordinatorClients } from "./coordinator/coordinators.ts";
 import type { Engine } from "./engine/engine.ts";
 import { makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
+import { RoleHook } from "./hooks.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
 import { formatOptions, LogStream, stderrOut, logEvent } from "./process/log.ts";
 import { keepUnitTidy } from "./service/control-groups.ts";
@@ -260,6 +261,7 @@ async function serve(parts: {
         return peers.channel;
       },
       service,
+      hook: config.hooks && new RoleHook({ ...config.hooks, dataservice: config.dataservice, host: config.host }, log),
       guard: (state) => {
         guardian?.tell(state);
         tidy?.(state.live.view.report.state);

@@ -12,6 +12,7 @@ import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { carryOut, type Means, type Rebuilds } from "./engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "./engine/engine.ts";
 import { ordersOf } from "./engine/conditions.ts";
+import type { RoleHook } from "./hooks.ts";
 import type { PeerPort } from "./peer/port.ts";
 import { Routes } from "./coordinator/routes.ts";
 import type { ServiceLink } from "./service/link.ts";
@@ -28,6 +29,7 @@ export interface HostPorts {
   firewall: FirewallPort | null;
   /** The orders of the server's service unit; null on a host without a server. */
   service?: Pick<ServiceLink, "order" | "hear"> | null;
+  hook?: RoleHook | undefined;
   /** `isAlone`: the coordinator has not answered for a while, so the poll also goes through peers. */
   poll: (poll: Poll, isAlone: boolean) => Promise<PollOutcome>;
   /** Of the coordinators' addresses that are stored. */
@@ -51,7 +53,7 @@ export interface HostPorts {
 
 /** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
 export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
-  const { engine, firewall, service, connectorReport } = ports;
+  const { engine, firewall, service, hook, connectorReport } = ports;
   let starts = 0;
   let diverged: Reply["diverged"];
   const orders = () => ordersOf(shell.state);
@@ -65,7 +67,10 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       },
       soon: setImmediate,
       keep: (durable, fsync) => isKept(ports, durable, fsync),
-      guard: ports.guard,
+      guard: (state) => {
+        ports.guard(state);
+        hook?.observe(state);
+      },
       hasServer: engine !== null,
       observe: (then) =>
         void engine
@@ -74,7 +79,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
             orders,
             divergedFrom: diverged?.primary,
           })
-          .then(then),
+          .then((view) => then(hook?.withFailure(view) ?? view)),
       run: (task, { mayOpen, mayReplace, onProgress }, then) => {
         const count = Number(task.kind === "start" || task.kind === "restart");
         starts += count;

@@ -2,6 +2,7 @@
 import { pino } from "pino";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { askCoordinator } from "./coordinator.ts";
+import { checkHook } from "./hooks.ts";
 import { hostChecks } from "./host.ts";
 import { checkPeers } from "./peers.ts";
 import type { AgentConfig } from "../config.ts";
@@ -60,6 +61,7 @@ export async function agentChecks(
     ];
     if (engine) parts.push(["the servers", engine.check(among)]);
     if (server) parts.push(["the lease firewall", checkFirewall(config, server).then((check) => [check])]);
+    if (config.hooks) parts.push(["the hook", checkHook(config.hooks.on_role_change).then((check) => [check])]);
     const found = await Promise.all(parts.map((each) => part(each)));
     return [...checkFile(config), ...hostChecks(config), ...found.flat()];
   } finally {

@@ -70,15 +70,16 @@ const OF_SERVERS: Record<string, Check> = {
   "/health": ({ state }) => checkServer(state),
 };
 
-export const CHECKS = [...Object.keys(OF_SERVERS), "/liveness"];
+export const CHECKS = [...Object.keys(OF_SERVERS), "/connector", "/liveness"];
 
 /** The answer to a check; null where there is none of this path. Spec: CHECK-1, CHECK-2 */
 export function answerCheck(path: string, view: HostView, demands: Demands): Verdict | null {
   if (path === "/liveness") return checkAgent(view);
+  if (path === "/connector") return checkConnector(view, ["online", "on-hold"]);
   const check = OF_SERVERS[path];
   if (!check) return null;
   if (view.hasServer) return check(view, demands);
-  return path === "/health" || path === "/readiness" ? checkConnector(view) : NO_SERVER;
+  return path === "/health" || path === "/readiness" ? checkConnector(view, ["online"]) : NO_SERVER;
 }
 
 function eitherOf(first: Check, second: Check): Check {
@@ -114,8 +115,8 @@ const NO_STANDBY_LEADER: Verdict = {
 };
 const NO_SERVER: Verdict = { isOk: false, code: "no-server", detail: "this host carries no server, only a connector" };
 
-function checkConnector({ connector }: HostView): Verdict {
+function checkConnector({ connector }: HostView, wanted: ConnectorReport["state"][]): Verdict {
   const state = connector?.state ?? "offline";
-  const isOk = state === "online";
+  const isOk = wanted.includes(state);
   return { isOk, code: isOk ? "ok" : `connector-${state}`, detail: `the connector of this host is ${state}` };
 }

@@ -52,12 +52,13 @@ export class Company extends Installation {
     return moves.toSorted(([a], [b]) => Number(a) - Number(b)).map(([, kind, , state]) => `${kind} ${state}`);
   }
 
-  async startWriting(): Promise<void> {
+  async startWriting(address = "127.0.0.1"): Promise<void> {
     const writer = [
       join(ROOT, "scripts/run.mjs"),
       join(import.meta.dirname, "writer.ts"),
       this.engine,
       PORTS[this.engine],
+      address,
     ];
     const child = spawn("nsenter", [`--net=/run/netns/${this.at.app1.namespace}`, process.execPath, ...writer], {
       stdio: ["pipe", "pipe", "inherit"],

@@ -3,12 +3,14 @@ import { setTimeout as pause } from "node:timers/promises";
 import { createConnection } from "mysql2/promise";
 import { Client } from "pg";
 
-const [engine, port] = process.argv.slice(2);
-const login = { host: "127.0.0.1", port: Number(port), user: "app", password: "secret", database: "app" };
+const [engine, port, host = ""] = process.argv.slice(2);
+const login = { host, port: Number(port), user: "app", password: "secret", database: "app" };
+/** A connector's host that loses its power closes no connection. */
+const KEEPALIVE = { keepAlive: true, keepAliveInitialDelayMillis: 1_000 };
 
 async function connect(): Promise<{ query: (sql: string) => Promise<unknown>; end: () => Promise<void> }> {
   if (engine === "mariadb") return (await createConnection({ ...login, connectTimeout: 20_000 })).on("error", () => {});
-  const client = new Client({ ...login, connectionTimeoutMillis: 20_000 }).on("error", () => {});
+  const client = new Client({ ...login, connectionTimeoutMillis: 20_000, ...KEEPALIVE }).on("error", () => {});
   await client.connect();
   return client;
 }

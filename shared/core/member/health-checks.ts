@@ -91,7 +91,7 @@ function isStreaming(state: MemberState): boolean {
 }
 
 /** Null where the server runs read-only as a member's, and its data is whole. */
-function whyNoStandby(state: MemberState): Verdict | null {
+export function whyNoStandby(state: MemberState): Verdict | null {
   const { durable, phase, live } = state;
   const { host } = durable;
   if (phase.kind === "observing") return notFounded(state);

@@ -137,6 +137,14 @@ export const SERVER_PROBLEMS = {
     },
     { names: ["backup"] },
   ),
+  "hook-failed": server(
+    {
+      detail: ({ member, said }) => `The hook of ${member} has failed: ${said}`,
+      remedy: () => "Its output is in the agent's log. Fix the cause, and restart the agent to run it again.",
+      note: "Failovers do not depend on [hooks](../operate/hooks.md).",
+    },
+    { said: "role primary: exit status 1" },
+  ),
   "restore-command-hangs": server(
     {
       ...AS_REPORTED,

@@ -141,6 +141,8 @@ test("the answer is of this moment", async () => {
 test("a host without a server speaks for its connector", async () => {
   const { url } = await open({ hasServer: false });
   expect(await ask(`${url}/readiness`)).toMatchObject({ status: 503, body: { code: "connector-on-hold" } });
+  expect(await ask(`${url}/connector`)).toMatchObject({ status: 200 });
+  expect(await ask(`${(await open()).url}/connector`)).toMatchObject({ status: 503 });
   expect(await ask(`${url}/primary`)).toMatchObject({ status: 503, body: { code: "no-server" } });
 });
 

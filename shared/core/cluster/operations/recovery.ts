@@ -420,7 +420,7 @@ function whyNotFollowing(ctx: StepContext, name: MemberName, primary: MemberName
 /** The problems that a member's agent reports about its server. Settings that wait for a restart do no harm. */
 function troublesOf(ctx: StepContext, name: MemberName): string {
   const troubles = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
-  const harmful = troubles.filter(({ code }) => code !== "restart-pending");
+  const harmful = troubles.filter(({ code }) => code !== "restart-pending" && code !== "hook-failed");
   return harmful.map(({ detail }) => detail).join("; ");
 }
 
