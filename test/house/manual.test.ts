@@ -36,7 +36,7 @@ test("the example of agent.toml is one", () => {
 
 test.each([
   ["REX_", "{agent,cli,worker}/**/*.ts"],
-  ["INTERREX_", "agent/engine/**/clone-command.ts"],
+  ["INTERREX_", "agent/**/{clone-command,hooks}.ts"],
 ])("every variable %s... is named, and no other", (prefix, sources) => {
   const variable = new RegExp(String.raw`\b${prefix}[A-Z_]+\b`, "g");
   expect(new Set(textOf("docs/operate/*.md").match(variable))).toEqual(new Set(textOf(sources).match(variable)));
