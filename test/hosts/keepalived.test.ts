@@ -37,7 +37,7 @@ onHosts("a virtual address before two connectors, and a hook", "postgres", (get)
     await company.settled();
     await company.rex("set durability sync 1");
     await company.shows(company.at.db1, "ls /run", /is-primary/);
-    await company.shows(company.at.db1, "rex agent --check", /^ok +hooks.on_role_change/m);
+    expect(await company.at.db1.type("rex agent --check")).toMatch(/^ok +hooks.on_role_change/m);
     await holderIn(company);
     await company.startWriting(ADDRESS);
   }, 900_000);

@@ -34,7 +34,7 @@ describe("the suites", () => {
           running.delete(job);
           ended.push(...job.files);
         });
-      expect(ended.toSorted()).toEqual([short, rest].flatMap(({ live, others }) => [...live, ...others]).toSorted());
+      expect(ended.toSorted()).toEqual([short, rest].flatMap(({ live, others }) => live.concat(others)).toSorted());
       const count = (jobs: Job[], name: RegExp) =>
         jobs.filter(({ files }) => files.some((file) => name.test(file))).length;
       const most = (name: RegExp, among = moments) => Math.max(...among.map((jobs) => count(jobs, name)));

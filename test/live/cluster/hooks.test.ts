@@ -49,7 +49,7 @@ test("hanging hooks delay neither a lease nor a failover, end with their agent, 
   for (const name of ["db1", successor]) rmSync(pathOf(name, "hang"));
   await expect.poll(() => rolesOf("db1"), WAIT).toEqual(["primary", "none"]);
   await expect.poll(() => rolesOf(successor), WAIT).toEqual(["replica", "primary"]);
-  const failures = async () => (await cluster.status()).problems.filter(({ code }) => code === "hook-failed");
+  const failures = async () => (await cluster.status()).problems?.filter(({ code }) => code === "hook-failed");
   await expect
     .poll(failures, WAIT)
     .toMatchObject([{ detail: expect.stringContaining(`${successor} has failed: role primary: exit status 1`) }]);
