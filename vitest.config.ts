@@ -14,6 +14,7 @@ const UNIT_ROOMS = [
   "monitoring",
   "mutants",
   "fuzz",
+  "chaos",
 ];
 
 export default defineConfig({

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { isInstalled } from "../fetch/cache.mjs";
 import { hostImage } from "./image.ts";
 import { ip, Machine, type Site } from "./machine.ts";
+import { Network } from "./network.ts";
 
 const NAMES = ["mon1", "db1", "db2", "db3", "app1", "mon2"] as const;
 export type HostName = (typeof NAMES)[number];
@@ -31,22 +32,24 @@ export class Hosts {
   readonly at: Record<HostName, Machine>;
   /** Those that are powered on together. */
   readonly all: Machine[];
-  readonly site: Site;
+  readonly network: Network;
+  readonly #site: Site;
 
   /** `hasStandby`: with mon2. `hasDisks`: each host has a file system of its own, which can fail. */
   constructor({ hasStandby = false, hasDisks = false } = {}) {
     const image = hostImage();
     // An overlay needs a disk.
     const directory = mkdtempSync("/var/tmp/interrex-hosts-");
-    this.site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups(), hasDisks };
+    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups(), hasDisks };
+    this.network = new Network(this.#site);
     this.share = join(directory, "share");
     mkdirSync(this.share);
     chmodSync(this.share, 0o755);
-    const machines = NAMES.map((name, index) => [name, new Machine(this.site, name, `10.77.0.${10 + index}`)]);
+    const machines = NAMES.map((name, index) => [name, new Machine(this.#site, name, `10.77.0.${10 + index}`)]);
     this.at = Object.fromEntries(machines) as Record<HostName, Machine>;
     this.all = Object.values(this.at).filter(({ name }) => hasStandby || name !== "mon2");
-    ip("netns", "add", this.site.name);
-    ip("-n", this.site.name, "link", "add", "br0", "up", "type", "bridge");
+    ip("netns", "add", this.#site.name);
+    ip("-n", this.#site.name, "link", "add", "br0", "up", "type", "bridge");
   }
 
   async powerOn(): Promise<void> {
@@ -56,7 +59,8 @@ export class Hosts {
   /** Leaves nothing behind but the image. */
   async remove(): Promise<void> {
     await Promise.all(Object.values(this.at).map((machine) => machine.remove()));
-    ip("netns", "del", this.site.name);
-    rmSync(this.site.directory, { recursive: true, force: true });
+    await this.network.stop();
+    ip("netns", "del", this.#site.name);
+    rmSync(this.#site.directory, { recursive: true, force: true });
   }
 }

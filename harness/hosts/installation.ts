@@ -40,8 +40,7 @@ export class Installation {
       if (index > 0) await between();
       const typeAll = async (host: HostName) => {
         for (const command of commands) {
-          const line = this.lines.split("\n").find((each) => each.trim().startsWith(`${host} `)) ?? "";
-          const said = await this.at[host].type(command, line);
+          const said = await this.at[host].type(command, this.joinLineOf(host));
           (this.typed[host] ??= []).push(command);
           if (command.startsWith("rex create")) this.lines = said;
           output += said;
@@ -51,6 +50,10 @@ export class Installation {
       else await Promise.all(hosts.map(typeAll));
     }
     return output;
+  }
+
+  joinLineOf(host: string): string {
+    return this.lines.split("\n").find((each) => each.trim().startsWith(`${host} `)) ?? "";
   }
 
   rex(words: string): Promise<string> {

@@ -50,8 +50,8 @@ mount -t tmpfs tmpfs /run/systemd/nspawn
 exec systemd-nspawn --boot --quiet --directory "$DISK/root" --register=no --keep-unit --capability=CAP_NET_ADMIN \\
   --resolv-conf=off --timezone=off --link-journal=no --console=read-only "$@"`;
 
-export function ip(...words: string[]): void {
-  execFileSync("ip", words, { timeout: 30_000, stdio: "pipe" });
+export function ip(...words: string[]): string {
+  return execFileSync("ip", words, { encoding: "utf8", timeout: 30_000, stdio: "pipe" });
 }
 
 export class Machine {
@@ -150,6 +150,11 @@ export class Machine {
     const { status, output } = await this.run(line, input);
     if (status !== 0) throw new Error(`${this.name}: ${line}: exit status ${status}\n${output}`);
     return output;
+  }
+
+  /** Where this machine finds a file of the running host. */
+  pathOf(path: string): string {
+    return `/proc/${this.#init() ?? "none"}/root${path}`;
   }
 
   async #untilBooted(): Promise<void> {

@@ -16,8 +16,10 @@ export interface Fault {
   tests?: readonly string[];
 }
 
+export type Patch = Pick<Fault, "id" | "file" | "search" | "replace">;
+
 /** The text with the fault in it. Throws when the text to be replaced is not there exactly once. */
-export function plant(text: string, { id, file, search, replace }: Fault): string {
+export function plant(text: string, { id, file, search, replace }: Patch): string {
   const pattern = text.includes(search) ? search : inAnyLayout(search);
   const found = text.split(pattern).length - 1;
   if (found !== 1)

@@ -1,0 +1,56 @@
+/** MySQL on test hosts. Debian has none, so conda-forge's build is laid out like Ubuntu's package. */
+import { execFile } from "node:child_process";
+import { existsSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { promisify } from "node:util";
+import { createConnection } from "mysql2/promise";
+import { MYSQL_VARIABLE, mysqlDirectory } from "../binaries.ts";
+import type { Hosts } from "./hosts.ts";
+import type { Machine } from "./machine.ts";
+
+const INSTALL = `useradd --system mysql
+install -d -o mysql -g mysql -m 750 /var/lib/mysql /var/log/mysql
+mkdir -p /etc/mysql/mysql.conf.d
+echo '!includedir /etc/mysql/mysql.conf.d/' > /etc/mysql/my.cnf
+cat > /etc/mysql/mysql.conf.d/mysqld.cnf <<END
+[mysqld]
+user = mysql
+basedir = /share/mysql
+datadir = /var/lib/mysql
+socket = /run/mysqld/mysqld.sock
+pid-file = /run/mysqld/mysqld.pid
+log-error = /var/log/mysql/error.log
+bind-address = 127.0.0.1
+mysqlx-bind-address = 127.0.0.1
+innodb-redo-log-capacity = 16M
+END
+cat > /usr/lib/systemd/system/mysql.service <<'END'
+[Unit]
+After=network.target
+[Service]
+User=mysql
+RuntimeDirectory=mysqld
+ExecStart=/share/mysql/bin/mysqld
+ExecStartPost=sh -c 'until [ -s /run/mysqld/mysqld.pid ]; do sleep 0.2; done'
+Restart=on-failure
+[Install]
+WantedBy=multi-user.target
+END
+/share/mysql/bin/mysqld --initialize-insecure
+systemctl enable --now mysql`;
+
+/** Starts an empty server on each database host. */
+export async function installMysql({ share, at }: Hosts): Promise<void> {
+  const prefix = dirname(mysqlDirectory());
+  if (!existsSync(join(prefix, "conda-meta")))
+    throw new Error(`the MySQL in ${prefix} is not conda-forge's, which brings its libraries: set ${MYSQL_VARIABLE}`);
+  await promisify(execFile)("cp", ["-a", prefix, join(share, "mysql")], { timeout: 300_000 });
+  await Promise.all([at.db1, at.db2, at.db3].map((host) => host.type(INSTALL)));
+}
+
+/** Runs statements as root. That build has no client. */
+export async function administer(host: Machine, sql: string): Promise<void> {
+  const socketPath = host.pathOf("/run/mysqld/mysqld.sock");
+  const connection = await createConnection({ socketPath, user: "root", multipleStatements: true });
+  await connection.query({ sql, timeout: 60_000 }).finally(() => connection.destroy());
+}

@@ -1,0 +1,70 @@
+/** Faults of the network between test hosts. They are made at the bridge, where no host sees them. Each returns its repair. */
+import { execFileSync, spawn, type ChildProcess } from "node:child_process";
+import { once } from "node:events";
+import { existsSync, mkdtempSync } from "node:fs";
+import { join } from "node:path";
+import { until } from "../until.ts";
+import { ip, type Machine, type Site } from "./machine.ts";
+
+export class Network {
+  readonly #site: Site;
+  readonly #children = new Set<ChildProcess>();
+  #tables = 0;
+
+  constructor(site: Site) {
+    this.#site = site;
+  }
+
+  /** Drops packets in one direction: `percent` of them, or only those of connections to `ports`. */
+  drop(from: Machine[], to: Machine[], { percent, ports }: { percent?: number; ports?: number[] } = {}): () => void {
+    const set = (hosts: Machine[]) => `{ ${hosts.map(({ address }) => address).join()} }`;
+    const matches = [
+      `ip saddr ${set(from)} ip daddr ${set(to)}`,
+      ports === undefined ? "" : `tcp dport { ${ports.join()} }`,
+      percent === undefined ? "" : `numgen random mod 100 < ${percent}`,
+    ];
+    const table = `table bridge fault${(this.#tables += 1)}`;
+    const nft = (text: string) => void execFileSync("nsenter", [this.#enter, "nft", text], { timeout: 30_000 });
+    nft(`${table} { chain cut { type filter hook forward priority 0; ${matches.join(" ")} drop; }; }`);
+    return () => nft(`delete ${table}`);
+  }
+
+  /** Delays both directions of one host at a time, with jitter. By VDE, because not every kernel has netem. */
+  async delay({ name }: Machine, ms: number): Promise<() => Promise<void>> {
+    const at = (line: string) => ip("-n", this.#site.name, ...line.split(" "));
+    const socket = join(mkdtempSync(join(this.#site.directory, "vde-")), "hub");
+    at("link add slow up type bridge");
+    for (const [tap, bridge] of Object.entries({ near: "slow", far: "br0" })) {
+      at(`tuntap add ${tap} mode tap`);
+      at(`link set ${tap} master ${bridge} up`);
+    }
+    const look = { deadlineMs: 60_000, everyMs: 50 };
+    this.#start("vde_switch", "--hub", "--tap", "near", "--sock", socket);
+    await until("vde_switch", look, () => (existsSync(join(socket, "ctl")) ? { found: true } : { missing: socket }));
+    this.#start("wirefilter", "-v", `${socket}:tap://far`, "-d", `${ms}+${Math.round(ms / 4)}`);
+    await until("wirefilter", look, () => {
+      const link = at("link show far");
+      return link.includes("LOWER_UP") ? { found: true } : { missing: link };
+    });
+    at(`link set ${name} master slow`);
+    return async () => {
+      at(`link set ${name} master br0`);
+      await this.stop();
+      for (const link of ["near", "far", "slow"]) at(`link del ${link}`);
+    };
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([...this.#children].filter((child) => child.kill("SIGKILL")).map((child) => once(child, "exit")));
+  }
+
+  /** Both programs exit at the end of their input. */
+  #start(...words: string[]): void {
+    const child = spawn("nsenter", [this.#enter, ...words], { stdio: ["pipe", "ignore", "ignore"] });
+    this.#children.add(child.on("exit", () => this.#children.delete(child)));
+  }
+
+  get #enter(): string {
+    return `--net=/run/netns/${this.#site.name}`;
+  }
+}

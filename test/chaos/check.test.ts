@@ -1,0 +1,137 @@
+/** The checker of `npm run chaos`, on histories that are written by hand. */
+import { describe, expect, test } from "vitest";
+import type { Entry, Sample, Write } from "./history.ts";
+import { reportOf } from "./report.ts";
+
+const MEMBERS = ["db1", "db2"];
+const START: Entry = { kind: "start", engine: "postgres", seed: 1, time: "", members: MEMBERS, boundMs: 30_000 };
+
+/** Times are in seconds, and a write's id is its time. */
+function write(server: string, at: number, more: Partial<Write> = {}): Write {
+  return {
+    kind: "write",
+    via: "connector",
+    id: at,
+    sentMs: at * 1_000 - 5,
+    atMs: at * 1_000,
+    server,
+    life: "a",
+    ...more,
+  };
+}
+
+function fault(at: number, grace = 0): Entry {
+  return { kind: "fault", atMs: at * 1_000, fault: "power-off", host: "db1", graceMs: grace * 1_000 };
+}
+
+/** Unless `rows` says otherwise, every member has exactly what was acknowledged. */
+function whole(entries: Entry[], { rows = {} as Record<string, number[]>, online = MEMBERS, endMs = 0 } = {}): Entry[] {
+  const writes = entries.filter((entry) => entry.kind === "write");
+  const end: Entry = { kind: "end", atMs: Math.max(endMs, ...writes.map(({ atMs }) => atMs)), online };
+  const copies = MEMBERS.map((server): Entry => ({
+    kind: "rows",
+    server,
+    ids: rows[server] ?? writes.map(({ id }) => id),
+  }));
+  return [START, ...entries, end, ...copies];
+}
+
+const failed = (history: Entry[]) => reportOf(history).violations.map(({ check }) => check);
+const FAILOVER = [write("db1", 1), fault(2), write("db2", 7)];
+
+test("a failover passes, and is counted", () => {
+  expect(reportOf(whole(FAILOVER))).toMatchObject({
+    faultsInjected: 1,
+    writesAcknowledged: 2,
+    writesLost: 0,
+    withoutWritesMs: 6_000,
+    longestOutageMs: 6_000,
+    personNeeded: 0,
+    violations: [],
+  });
+});
+
+test.each([
+  ["a row that nobody has", { db1: [7], db2: [7] }, ["lost-write"]],
+  ["a row that one member lacks", { db1: [1] }, ["lost-write", "not-healed"]],
+  ["an unacknowledged row on all", { db1: [1, 2, 7], db2: [1, 2, 7] }, []],
+  ["an unacknowledged row on one", { db1: [1, 2, 7] }, ["not-healed"]],
+])("%s", (_, rows, checks) => {
+  expect(failed(whole(FAILOVER, { rows }))).toEqual(checks);
+});
+
+test.each([
+  ["takes a direct write", { via: "db1" }, ["two-writers"]],
+  ["acknowledges late what was sent before", { sentMs: 1_500 }, []],
+  ["is the primary again after a restart", { life: "b" }, []],
+])("the old primary %s", (_, more, checks) => {
+  expect(failed(whole([...FAILOVER, write("db1", 8, more)]))).toEqual(checks);
+});
+
+test("a replica that takes a single write is a second writer", () => {
+  expect(failed(whole([write("db1", 1), write("db2", 2, { via: "db2" }), write("db1", 3)]))).toEqual(["two-writers"]);
+});
+
+describe("an outage", () => {
+  test.each([
+    ["without a fault", [], 31],
+    ["after one fault", [fault(2)], 32],
+    ["with a second fault", [fault(2), fault(20)], 50],
+    ["beyond L1", [fault(2), fault(3, 100)], 133],
+    ["whose second fault comes too late", [fault(2), fault(32.5, 100)], 32],
+    ["after an earlier episode beyond L1", [fault(0.1, 100), fault(2)], 32],
+    ["in which only direct clients write", [fault(2), write("db2", 20, { via: "db2" })], 32],
+  ])("%s", (_, between, due) => {
+    const endingAt = (at: number) => failed(whole([write("db1", 1), ...between, write("db2", at)]));
+    expect([endingAt(due), endingAt(due + 1)]).toEqual([[], ["outage"]]);
+  });
+
+  test("that never ends", () => {
+    expect(failed(whole(FAILOVER, { endMs: 60_000 }))).toEqual(["outage"]);
+    expect(failed(whole([], { endMs: 60_000 }))).toEqual(["outage"]);
+  });
+});
+
+test.each([
+  ["a person was needed", whole([...FAILOVER, { kind: "person", atMs: 7_000, why: "db1 shunned" }])],
+  ["a member stays out", whole(FAILOVER, { online: ["db2"], rows: { db1: [1] } })],
+  ["a member cannot be read", whole(FAILOVER).slice(0, -1)],
+  ["the run was cut short", [START, ...FAILOVER]],
+])("not healed: %s", (_, history) => {
+  expect(failed(history)).toEqual(["not-healed"]);
+});
+
+test.each<[string, number, (minute: number) => Partial<Sample>, string]>([
+  [
+    "warming up, and a peak",
+    60,
+    (minute) => ({ rssKb: minute < 10 ? 40_000 : minute === 55 ? 200_000 : 80_000 }),
+    "flat,flat,flat",
+  ],
+  ["a leak of memory", 60, (minute) => ({ rssKb: 80_000 + minute * 1_000 }), "grows,flat,flat"],
+  [
+    "a leak that a restart hides",
+    60,
+    (minute) => ({ life: String(minute < 30), descriptors: minute % 30 }),
+    "flat,grows,flat",
+  ],
+  ["files that outlive restarts", 60, (minute) => ({ life: String(minute), stateKb: minute * 200 }), "flat,flat,grows"],
+  ["three minutes", 3, (minute) => ({ descriptors: minute * 100 }), "too short,too short,too short"],
+])("resources: %s", (_, length, at, verdicts) => {
+  const steady = {
+    kind: "sample",
+    host: "db1",
+    life: "a",
+    rssKb: 80_000,
+    descriptors: 30,
+    stateKb: 20,
+    diskKb: 1,
+  } as const;
+  const history = whole(Array.from({ length }, (__, minute) => ({ ...steady, atMs: minute * 60_000, ...at(minute) })));
+  expect(
+    reportOf(history)
+      .resources.map(({ verdict }) => verdict)
+      .join(),
+  ).toBe(verdicts);
+  expect(failed(history)).toEqual(verdicts.includes("grows") ? ["growth"] : []);
+});

@@ -1,0 +1,112 @@
+/** Judges a history. It imports nothing of the product, and reads none of its logs or events. */
+import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
+
+export type Check = "lost-write" | "two-writers" | "outage" | "not-healed" | "growth";
+
+export interface Violation {
+  check: Check;
+  detail: string;
+}
+
+/** A pause up to this length is no outage. */
+const MIN_OUTAGE_MS = 1_000;
+
+export function violationsOf(history: readonly Entry[]): Violation[] {
+  const as = (check: Check, details: string[]) => details.map((detail) => ({ check, detail }));
+  const lost = lostWrites(history);
+  const first = lost.slice(0, 1).map(({ id, server, atMs }) => `row ${id}, by ${server} at ${clockOf(atMs)}`);
+  return [
+    ...as(
+      "lost-write",
+      first.map((row) => `${lost.length} acknowledged rows are missing; the first is ${row}`),
+    ),
+    ...as("two-writers", twoWriters(history)),
+    ...as("outage", longOutages(history)),
+    ...as("not-healed", notHealed(history)),
+  ];
+}
+
+/** Those that a member lacks which is ONLINE in the end. */
+export function lostWrites(history: readonly Entry[]): Write[] {
+  const copies = finalCopies(history);
+  return entriesOf(history, "write").filter(({ id }) => copies.some(({ ids }) => !ids.has(id)));
+}
+
+function finalCopies(history: readonly Entry[]): { server: string; ids: Set<number> }[] {
+  const online = entriesOf(history, "end").flatMap((end) => end.online);
+  return entriesOf(history, "rows")
+    .filter(({ server }) => online.includes(server))
+    .map(({ server, ids }) => ({ server, ids: new Set(ids) }));
+}
+
+/**
+ * A server is stopped at the end of its term as primary, so the writes of one life come all before or all after those of
+ * another server. An acknowledgement that only arrives late proves nothing.
+ */
+function twoWriters(history: readonly Entry[]): string[] {
+  const lives = new Map<string, { server: string; firstAckMs: number; lastSentMs: number }>();
+  for (const { server, life, sentMs, atMs } of entriesOf(history, "write")) {
+    const { firstAckMs = atMs, lastSentMs = sentMs } = lives.get(`${server} ${life}`) ?? {};
+    lives.set(`${server} ${life}`, {
+      server,
+      firstAckMs: Math.min(firstAckMs, atMs),
+      lastSentMs: Math.max(lastSentMs, sentMs),
+    });
+  }
+  const terms = [...lives.values()].toSorted((a, b) => a.firstAckMs - b.firstAckMs);
+  return terms.flatMap((old, index) =>
+    terms
+      .slice(index + 1)
+      .filter((next) => next.firstAckMs < old.lastSentMs && old.firstAckMs < next.lastSentMs)
+      .map(
+        ({ server, firstAckMs }) =>
+          `${old.server} acknowledged a write that was sent ${old.lastSentMs - firstAckMs} ms after ${server} had acknowledged one, at ${clockOf(firstAckMs)}`,
+      ),
+  );
+}
+
+/** The times in which no write through the connector was acknowledged. */
+export function outagesOf(history: readonly Entry[]) {
+  const writes = entriesOf(history, "write").filter(({ via }) => via === "connector");
+  const faults = entriesOf(history, "fault");
+  const times = [writes[0] ?? { atMs: 0 }, ...writes, ...entriesOf(history, "end")]
+    .map(({ atMs }) => atMs)
+    .toSorted((a, b) => a - b);
+  return times.flatMap((toMs, index) => {
+    const fromMs = times[index - 1] ?? toMs;
+    if (toMs - fromMs <= MIN_OUTAGE_MS) return [];
+    return [{ fromMs, toMs, lastFault: faults.findLast(({ atMs }) => atMs < toMs) }];
+  });
+}
+
+/** L1 holds while nothing else fails: a further fault starts the count again, unless it has run out. */
+function longOutages(history: readonly Entry[]): string[] {
+  const boundMs = entriesOf(history, "start")[0]?.boundMs ?? 0;
+  const faults = entriesOf(history, "fault");
+  return outagesOf(history).flatMap(({ fromMs, toMs, lastFault }) => {
+    const before = faults.findLastIndex(({ atMs }) => atMs <= fromMs);
+    let dueMs = fromMs + boundMs;
+    for (const { atMs, graceMs } of faults.slice(Math.max(before, 0)))
+      if (atMs <= dueMs) dueMs = Math.max(fromMs, atMs + graceMs) + boundMs;
+    if (toMs <= dueMs) return [];
+    const after = lastFault ? `, after ${lastFault.fault} of ${lastFault.host}` : "";
+    return [
+      `no write for ${(toMs - fromMs) / 1_000} s from ${clockOf(fromMs)}${after}; ${(dueMs - fromMs) / 1_000} s are allowed`,
+    ];
+  });
+}
+
+function notHealed(history: readonly Entry[]): string[] {
+  const people = entriesOf(history, "person").map(({ atMs, why }) => `a person was needed at ${clockOf(atMs)}: ${why}`);
+  const [[start], [end]] = [entriesOf(history, "start"), entriesOf(history, "end")];
+  if (!start || !end) return [...people, "the run did not reach its end, so lost writes were not looked for"];
+  const copies = finalCopies(history);
+  const all = new Set(copies.flatMap(({ ids }) => [...ids]));
+  const members = start.members.flatMap((member) => {
+    if (!end.online.includes(member)) return [`${member} is not ONLINE in the end`];
+    const copy = copies.find(({ server }) => server === member);
+    if (!copy) return [`the rows of ${member} could not be read`];
+    return copy.ids.size < all.size ? [`${member} lacks ${all.size - copy.ids.size} rows that another member has`] : [];
+  });
+  return [...people, ...members];
+}

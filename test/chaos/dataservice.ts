@@ -1,0 +1,157 @@
+/** The dataservice of a run: how it is installed, and what an operator sees of it. */
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { EngineName } from "#shared/domain/position.ts";
+import { DEFAULT_SETTINGS, expiryWaitMs, typedName } from "#shared/domain/settings.ts";
+import type { Status } from "#shared/protocol/api.ts";
+import { isOnPath } from "../../harness/binaries.ts";
+import { Hosts, whyNoHosts } from "../../harness/hosts/hosts.ts";
+import { Installation } from "../../harness/hosts/installation.ts";
+import type { Machine } from "../../harness/hosts/machine.ts";
+import { administer, installMysql } from "../../harness/hosts/mysql.ts";
+import { until } from "../../harness/until.ts";
+import type { Sample } from "./history.ts";
+
+/** All hosts share one busy machine. The budget would delay nearly every failover, by up to a minute. */
+const SETTINGS = { autoRebuild: true, collectMs: 3_000, budget: 1_000 };
+
+/** L1's longest case, a server that hangs and survives SIGKILL, and then the connector's attempt to connect. */
+export function outageBoundMs(): number {
+  const settings = { ...DEFAULT_SETTINGS, ...SETTINGS };
+  const { stallMs, pollMs, pollInOperationMs, collectMs, promoteMs } = settings;
+  const silentHostMs = expiryWaitMs({ ...settings, hasLeaseDoor: true }, settings) + pollMs + collectMs + promoteMs;
+  return stallMs + 2_000 + pollMs + silentHostMs + 3 * pollInOperationMs + 1_000;
+}
+
+/** Of all processes of the unit, which include guardian and workerd, but not the database server. */
+const measure = (unit: string, state: string) => `rss=0 fds=0
+for p in $(cat /sys/fs/cgroup/system.slice/${unit}.service/cgroup.procs); do
+  case $(readlink /proc/$p/exe) in *interrex*) ;; *) continue;; esac
+  rss=$((rss + $(awk '/VmRSS/ { print $2 }' /proc/$p/status))) fds=$((fds + $(ls /proc/$p/fd | wc -l)))
+done
+[ $rss -gt 0 ]
+echo $(systemctl show -P InvocationID ${unit}) $rss $fds $(du -sk ${state}/ | cut -f1) $(df --output=used / | tail -1)`;
+
+/** What this machine lacks for a run; null if nothing. */
+export function whyNoChaos(): string | null {
+  const isEquipped = ["nft", "mkfs.ext4", "vde_switch", "wirefilter"].every((program) => isOnPath(program));
+  return whyNoHosts() ?? (isEquipped ? null : "apt-get install nftables e2fsprogs vde-switch vde-wirefilter");
+}
+
+export class Dataservice extends Installation {
+  readonly engine: EngineName;
+  readonly members = [this.at.db1, this.at.db2, this.at.db3];
+  readonly coordinators = [this.at.mon1, this.at.mon2];
+  #hasStandby = false;
+
+  constructor(engine: EngineName) {
+    super(new Hosts({ hasStandby: true, hasDisks: true }));
+    this.engine = engine;
+  }
+
+  async install(): Promise<void> {
+    const { mon1, mon2, db1, app1 } = this.at;
+    await this.follow("install/postgresql.md", "1.");
+    const page = `install/${this.engine === "postgres" ? "postgresql" : "mariadb"}.md`;
+    if (this.engine === "mysql") {
+      await installMysql(this.hosts);
+      const setUp = (host: Machine) =>
+        host.type(
+          "apt-get install ./interrex_*.deb </dev/null; rex agent setup --join --apply",
+          this.joinLineOf(host.name),
+        );
+      await Promise.all(this.members.map(setUp));
+      await setUp(app1);
+    } else await this.follow(page, "2.");
+    await this.#untilWell();
+    if (this.engine !== "mysql") await this.follow(page, "3.");
+    else
+      await administer(db1, "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 'secret'; GRANT ALL ON app.* TO app");
+    if (this.engine === "postgres") await this.#allowCopies();
+    await this.rex(
+      `set ${Object.entries(SETTINGS)
+        .map(([key, value]) => `${typedName(key)} ${value}`)
+        .join(" ")}`,
+    );
+    await this.rex("set durability sync 1");
+    await mon2.type("apt-get install ./interrex*.deb");
+    await mon2.type(
+      "rex coordinator setup --standby - --apply",
+      await mon1.type("rex coordinator backup - 2>/dev/null"),
+    );
+    this.#hasStandby = true;
+    await this.#untilWell();
+    // The image's dpkg syncs nothing.
+    await Promise.all(this.hosts.all.map((host) => host.type("sync -f /")));
+  }
+
+  /** `wrong` is empty if all members are ONLINE, nothing is under way, and `ls` names no problem. */
+  async look(): Promise<{ status: Status | null; wrong: string[] }> {
+    try {
+      const status = await this.status();
+      const wrong = [
+        ...status.datasources
+          .filter(({ state }) => state !== "online")
+          .map(({ member, state }) => `${member} ${state}`),
+        ...(status.problems ?? []).map(({ code, member }) => (member === null ? code : `${code} of ${member}`)),
+        ...(status.operation ? [`${status.operation.kind} under way`] : []),
+        ...(status.policy === "automatic" ? [] : [`policy ${status.policy}`]),
+        ...(this.#hasStandby && status.coordinator.standby?.state !== "online" ? ["no standby"] : []),
+      ];
+      return { status, wrong };
+    } catch (error) {
+      return { status: null, wrong: [String(error)] };
+    }
+  }
+
+  /** A host on which a process exits at this moment is left out. */
+  async samples(atMs: number): Promise<Sample[]> {
+    const sampleOf = async (host: Machine): Promise<Sample[]> => {
+      const { status, output } = await host.run(
+        this.coordinators.includes(host)
+          ? measure("interrex-coordinator", "/var/lib/interrex-coordinator")
+          : measure("interrex-agent", "/var/lib/interrex"),
+      );
+      if (status !== 0 || !/^\w+( \d+){4}\n$/.test(output)) return [];
+      const [life = "", ...figures] = output.split(" ");
+      const [rssKb = 0, descriptors = 0, stateKb = 0, diskKb = 0] = figures.map(Number);
+      return [{ kind: "sample", atMs, host: host.name, life, rssKb, descriptors, stateKb, diskKb }];
+    };
+    return (await Promise.all(this.hosts.all.map(sampleOf))).flat();
+  }
+
+  async saveEvidence(directory: string): Promise<void> {
+    mkdirSync(directory, { recursive: true });
+    const save = async (file: string, host: Machine, line: string) =>
+      writeFileSync(join(directory, file), (await host.run(`timeout 30 ${line}`)).output);
+    await Promise.all([
+      save("ls.txt", this.at.mon1, "rex ls"),
+      save("ls.json", this.at.mon1, "rex --json ls"),
+      save("events.txt", this.at.mon1, "rex events --all"),
+      ...this.hosts.all.map((host) => save(`${host.name}.journal`, host, "journalctl --no-pager -o short-precise")),
+      ...this.members.map((host) =>
+        save(
+          `${host.name}.server`,
+          host,
+          "grep -rhsav -e 'read-only transaction' -e 'STATEMENT:  INSERT' /var/log/{postgresql,mysql}",
+        ),
+      ),
+    ]);
+  }
+
+  /** Setup allows only `pg_rewind`. */
+  async #allowCopies(): Promise<void> {
+    const allow = `sed -i 's/^rebuild = .*/rebuild = "clone"/' /etc/interrex/agent.toml; systemctl restart interrex-agent`;
+    await this.rex("set policy maintenance");
+    await Promise.all(this.members.map((host) => host.type(allow)));
+    await this.rex("set policy automatic");
+    await this.#untilWell();
+  }
+
+  async #untilWell(): Promise<void> {
+    await until("all members ONLINE", { deadlineMs: 300_000, everyMs: 2_000 }, async () => {
+      const { wrong } = await this.look();
+      return wrong.length === 0 ? { found: true } : { missing: wrong.join(", ") };
+    });
+  }
+}

@@ -1,0 +1,87 @@
+/** What can happen to a host. Each fault returns its repair, if it needs one. */
+import type { Machine } from "../../harness/hosts/machine.ts";
+import type { Random } from "../../sim/random.ts";
+import type { Dataservice } from "./dataservice.ts";
+
+type Repair = (() => unknown) | void;
+type Strike = (host: Machine, service: Dataservice, random: Random) => Repair | Promise<Repair>;
+
+/** An operator's command has failed. That is counted, and the dataservice must be well afterwards all the same. */
+export class Refused extends Error {}
+
+const SERVER = "-x 'postgres|mariadbd|mysqld'";
+const PORTS = [3306, 5432, 7432, 8787];
+
+/** Everybody but the clients, who can thus write to a primary that is cut off. */
+const peersOf = (host: Machine, { members, coordinators }: Dataservice) =>
+  [...members, ...coordinators].filter((each) => each !== host);
+
+/** The agent, or all processes of the coordinator. */
+const signal = (host: Machine, { members }: Dataservice, name: string) =>
+  host.type(
+    `systemctl kill -s ${name} ${members.includes(host) ? "--kill-whom=main interrex-agent" : "interrex-coordinator"}`,
+  );
+
+function cut({ hosts: { network } }: Dataservice, host: Machine, others: Machine[], how = {}): Repair {
+  const repairs = [network.drop([host], others, how), network.drop(others, [host], how)];
+  return () => repairs.forEach((repair) => repair());
+}
+
+async function command(host: Machine, line: string): Promise<void> {
+  const { status, output } = await host.run(line);
+  if (status !== 0) throw new Refused(`${host.name}: ${line}: ${output.trim()}`);
+}
+
+export const FAULTS = {
+  "kill-server": async (host) => void (await host.type(`kill -KILL $(pgrep -o ${SERVER})`)),
+  "kill-interrex": async (host, service) => void (await signal(host, service, "KILL")),
+  "freeze-server": async (host) => {
+    const pids = (await host.type(`kill -STOP $(pgrep -o ${SERVER}); pgrep -d ' ' ${SERVER}`)).trim();
+    // Some may have exited since.
+    await host.run(`kill -STOP ${pids}`);
+    return () => host.run(`kill -CONT ${pids}`);
+  },
+  "freeze-interrex": async (host, service) => {
+    await signal(host, service, "STOP");
+    return () => signal(host, service, "CONT");
+  },
+  "freeze-host": (host) => {
+    host.setFrozen(true);
+    return () => host.setFrozen(false);
+  },
+  "power-off": async (host) => {
+    await host.powerOff();
+    return () => host.powerOn();
+  },
+  reboot: (host) => host.reboot(),
+  isolate: (host, service) => cut(service, host, peersOf(host, service)),
+  "cut-link": (host, service, random) => cut(service, host, [random.pick(peersOf(host, service))]),
+  "cut-from-coordinators": (host, service) => cut(service, host, service.coordinators),
+  deaf: (host, service) => service.hosts.network.drop(peersOf(host, service), [host]),
+  mute: (host, service) => service.hosts.network.drop([host], peersOf(host, service)),
+  "no-calls-out": (host, service) => service.hosts.network.drop([host], peersOf(host, service), { ports: PORTS }),
+  "no-calls-in": (host, service) => service.hosts.network.drop(peersOf(host, service), [host], { ports: PORTS }),
+  delay: (host, { hosts }, random) => hosts.network.delay(host, random.whole(20, 200)),
+  loss: (host, service, random) => cut(service, host, service.hosts.all, { percent: random.whole(2, 20) }),
+  "full-disk": async ({ disk }) => {
+    await disk!.setFull(true);
+    return () => disk!.setFull(false);
+  },
+  "stalled-disk": ({ disk }) => {
+    disk!.setStalled(true);
+    return () => disk!.setStalled(false);
+  },
+  switch: (_, { at }) => command(at.mon1, "rex switch"),
+  /** As docs/operate/upgrades.md has it. The packages are the same, and setup restarts what they have replaced. */
+  upgrade: async (_, service) => {
+    const { coordinators, members, at } = service;
+    const upgrade = (host: Machine, part: string) =>
+      command(host, `apt-get install --reinstall ./interrex*.deb; sync -f /; rex ${part} setup --apply`);
+    for (const host of coordinators) await upgrade(host, "coordinator");
+    await command(at.mon1, "rex set policy maintenance");
+    for (const host of [...members, at.app1]) await upgrade(host, "agent");
+    await command(at.mon1, "rex set policy automatic");
+  },
+} satisfies Record<string, Strike>;
+
+export type FaultName = keyof typeof FAULTS;

@@ -1,0 +1,70 @@
+/** What a run writes down, a line of JSON for each entry. Times are milliseconds since the start of the clients. */
+import { readFileSync } from "node:fs";
+
+/** A write that was acknowledged. `life` tells the starts of a server apart. */
+export interface Write {
+  kind: "write";
+  /** The server to which the client has connected directly, or `connector`. */
+  via: string;
+  id: number;
+  sentMs: number;
+  atMs: number;
+  server: string;
+  life: string;
+}
+
+export interface Sample {
+  kind: "sample";
+  atMs: number;
+  host: string;
+  /** Tells the starts of the agent or coordinator apart. */
+  life: string;
+  rssKb: number;
+  descriptors: number;
+  stateKb: number;
+  /** All that its host's disk holds. */
+  diskKb: number;
+}
+
+export type Entry =
+  | { kind: "start"; engine: string; seed: number; time: string; members: string[]; boundMs: number }
+  | Write
+  /** A client's error, unless it repeats the last. The write may have been committed all the same. */
+  | { kind: "error"; via: string; atMs: number; error: string }
+  /** `graceMs`: how much longer than L1's bound an outage may last from now on. */
+  | { kind: "fault"; atMs: number; fault: string; host: string; graceMs: number }
+  | { kind: "repair"; atMs: number; fault: string; host: string }
+  /** An operator's command, given as a fault, has failed. */
+  | { kind: "refused"; atMs: number; why: string }
+  | { kind: "person"; atMs: number; why: string }
+  | Sample
+  /** The clients stop writing. */
+  | { kind: "end"; atMs: number; online: string[] }
+  /** All rows of a server, after the end. */
+  | { kind: "rows"; server: string; ids: number[] };
+
+export function entriesOf<Kind extends Entry["kind"]>(history: readonly Entry[], kind: Kind) {
+  return history.filter((entry): entry is Extract<Entry, { kind: Kind }> => entry.kind === kind);
+}
+
+export function readHistory(path: string): Entry[] {
+  const lines = readFileSync(path, "utf8").trimEnd().split("\n");
+  return lines.map((line, index) => {
+    try {
+      const entry = JSON.parse(line) as Entry;
+      if (typeof entry.kind === "string") return entry;
+    } catch {
+      // Reported below.
+    }
+    throw new Error(`line ${index + 1} of ${path} is no entry of a history: name a run's history.jsonl`);
+  });
+}
+
+/** The same clock in all processes of this machine. */
+export function monotonicMs(): number {
+  return Number(process.hrtime.bigint() / 1_000_000n);
+}
+
+export function clockOf(ms: number): string {
+  return `${Math.floor(ms / 60_000)}:${String(Math.floor(ms / 1_000) % 60).padStart(2, "0")}`;
+}

@@ -1,0 +1,108 @@
+/** Which faults a seed has, and in which order. An episode begins with a dataservice that is well. */
+import { seededRandom, type Random } from "../../sim/random.ts";
+import type { FaultName } from "./faults.ts";
+
+/** Which host that is, is decided when the fault strikes. `coordinator`: the one that decides. */
+export type Role = "primary" | "replica" | "coordinator" | "standby";
+
+export interface Step {
+  fault: FaultName;
+  role: Role;
+  /** From the beginning of its episode. */
+  afterMs: number;
+  lastsMs: number;
+  /** L1 does not apply: too few are left, so writes may stop until the repair. */
+  isBeyondL1?: boolean;
+}
+
+export interface Episode {
+  name: string;
+  steps: Step[];
+}
+
+const OF_ANY_HOST = [
+  "kill-interrex",
+  "freeze-interrex",
+  "power-off",
+  "reboot",
+  "isolate",
+  "cut-link",
+  "delay",
+  "loss",
+  "full-disk",
+  "stalled-disk",
+] as const;
+const OF_MEMBERS = [
+  ...OF_ANY_HOST,
+  "kill-server",
+  "freeze-server",
+  "freeze-host",
+  "deaf",
+  "mute",
+  "no-calls-out",
+  "no-calls-in",
+  "cut-from-coordinators",
+] as const;
+
+/** A fault up to this length ends on time, often in the middle of a failover. A longer one lasts until clients write. */
+export const MAX_BRIEF_MS = 8_000;
+
+function episodesOf(random: Random): Episode[] {
+  const step = (fault: FaultName, role: Role, more: Partial<Step> = {}): Step => {
+    const lastsMs = random.chance(0.25) ? random.whole(1_000, MAX_BRIEF_MS) : random.whole(15_000, 30_000);
+    return { fault, role, afterMs: 0, lastsMs, ...more };
+  };
+  const singles = (role: Role, faults: readonly FaultName[]) =>
+    faults.map((fault) => ({ name: `${role}:${fault}`, steps: [step(fault, role)] }));
+  const beyond = { isBeyondL1: true };
+  const overlapping = {
+    "two-crashes": [
+      step("power-off", "primary", { lastsMs: 15_000 }),
+      step("power-off", "primary", { afterMs: 30_000, ...beyond }),
+    ],
+    "two-members": [
+      step("power-off", "replica"),
+      step("power-off", "primary", { afterMs: random.whole(0, 10_000), ...beyond }),
+    ],
+    "all-members": (["primary", "replica", "replica"] as const).map((role) => step("power-off", role, beyond)),
+    "coordinator-then-primary": [
+      step("power-off", "coordinator", { lastsMs: 45_000 }),
+      step("power-off", "primary", { afterMs: 30_000, lastsMs: 15_000 }),
+    ],
+    "coordinator-in-failover": [
+      step("power-off", "primary"),
+      step("kill-interrex", "coordinator", { afterMs: random.whole(1_000, 5_000) }),
+    ],
+    "crash-in-switch": [
+      step("switch", "coordinator"),
+      step("power-off", "primary", { afterMs: random.whole(300, 2_000), ...beyond }),
+    ],
+    "crash-with-loss": [
+      step("loss", "replica", { lastsMs: 20_000 }),
+      step("kill-server", "primary", { afterMs: 5_000 }),
+    ],
+  };
+  return [
+    ...singles("primary", [...OF_MEMBERS, "switch"]),
+    ...singles("replica", OF_MEMBERS),
+    ...singles("coordinator", OF_ANY_HOST),
+    ...singles("standby", ["power-off", "isolate"]),
+    ...Object.entries(overlapping).map(([name, steps]) => ({ name, steps })),
+    { name: "upgrade", steps: [step("upgrade", "coordinator")] },
+  ];
+}
+
+export const EPISODES = episodesOf(seededRandom(0)).map(({ name }) => name);
+
+/** Without end: those that are `named`, in their order, or else all, shuffled for each round. */
+export function* planOf(seed: number, named?: readonly string[]): Generator<Episode, never> {
+  const random = seededRandom(seed);
+  for (let round = 0; ; round += 1) {
+    const all = episodesOf(random);
+    const pick = (name: string) => all.filter((episode) => episode.name === name);
+    const shuffled = random.shuffled(all.filter(({ name }) => name !== "upgrade"));
+    // Once and early: it restarts everything, and would hide a leak.
+    if (round === 0) shuffled.splice(random.whole(2, 6), 0, ...pick("upgrade"));
+    yield* named?.flatMap(pick) ?? shuffled;
+  }
+}

@@ -1,0 +1,74 @@
+/** Faults in the product that show that each check can fail. All are for PostgreSQL. */
+import { execFileSync } from "node:child_process";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { ROOT } from "../../harness/hosts/page.ts";
+import { plant, type Patch } from "../mutants/fault.ts";
+import type { Check } from "./check.ts";
+
+export interface Planted {
+  patches: Omit<Patch, "id">[];
+  /** The episode and the time that bring it out. */
+  only: string[];
+  minutes: number;
+}
+
+const COMMITS_WAIT_FOR_NOBODY = [
+  {
+    file: "agent/engine/postgres/replication/sync.ts",
+    search: "await untilShown(context, value);",
+    replace:
+      'writeSetting(dataDirectory, { name: "synchronous_commit", value: "local" }); await untilShown(context, value);',
+  },
+  { file: "agent/engine/postgres/probe/facts.ts", search: "|remote_apply)", replace: "|remote_apply|local)" },
+];
+
+const LEASE_LASTS_TOO_LONG = {
+  file: "shared/core/member/step.ts",
+  search: "{ epoch, ttlMs, base: sent,",
+  replace: "{ epoch, ttlMs: ttlMs * 4, base: sent,",
+};
+
+const HANGING_PRIMARY_STAYS = {
+  file: "shared/core/cluster/failover/stalled-commit.ts",
+  search: "< settings.stallMs) return false;",
+  replace: "< Infinity) return false;",
+};
+
+const NOBODY_REJOINS = {
+  file: "shared/core/cluster/operations/rejoin.ts",
+  search: "if (!next) return;",
+  replace: "if (!next || ctx.live.at > 0) return;",
+};
+
+const POLLS_LEAK = {
+  file: "agent/coordinator/client.ts",
+  search: "const direct = this.#pollOn(asked, null);",
+  replace: 'require("node:fs").openSync("/dev/null"); const direct = this.#pollOn(asked, null);',
+};
+
+export const PLANTED: Record<Check, Planted> = {
+  "lost-write": { patches: COMMITS_WAIT_FOR_NOBODY, only: ["primary:isolate"], minutes: 0 },
+  "two-writers": { patches: [...COMMITS_WAIT_FOR_NOBODY, LEASE_LASTS_TOO_LONG], only: ["primary:isolate"], minutes: 0 },
+  outage: { patches: [HANGING_PRIMARY_STAYS], only: ["primary:freeze-server"], minutes: 0 },
+  "not-healed": { patches: [NOBODY_REJOINS], only: ["primary:kill-server"], minutes: 0 },
+  growth: { patches: [POLLS_LEAK], only: ["standby:isolate"], minutes: 16 },
+};
+
+/** With this seed, none of these episodes is brief. */
+export const PLANTED_SEED = 9;
+
+/** The files that are changed, with their new text. */
+export function patched(check: Check): [file: string, text: string][] {
+  return PLANTED[check].patches.map((patch) => [
+    patch.file,
+    plant(readFileSync(join(ROOT, patch.file), "utf8"), { ...patch, id: check }),
+  ]);
+}
+
+/** Copies the checkout, and plants the fault in the copy. */
+export function plantedCopy(check: Check, directory: string): string {
+  execFileSync("cp", ["-aT", ROOT, directory], { timeout: 300_000 });
+  for (const [file, text] of patched(check)) writeFileSync(join(directory, file), text);
+  return directory;
+}

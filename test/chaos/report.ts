@@ -1,0 +1,71 @@
+/** The figures and the verdict of a history. */
+import { lostWrites, outagesOf, violationsOf, type Violation } from "./check.ts";
+import { clockOf, entriesOf, type Entry } from "./history.ts";
+import { trendsOf } from "./resources.ts";
+
+export type Report = ReturnType<typeof reportOf>;
+
+export function reportOf(history: readonly Entry[]) {
+  const [start] = entriesOf(history, "start");
+  if (!start) throw new Error("the history has no start");
+  const [faults, samples] = [entriesOf(history, "fault"), entriesOf(history, "sample")];
+  const outages = outagesOf(history).map(({ fromMs, toMs, lastFault }) => ({ ms: toMs - fromMs, lastFault }));
+  const longestOf = (some: typeof outages) => Math.max(0, ...some.map(({ ms }) => ms));
+  const resources = trendsOf(samples);
+  const growth = resources
+    .filter(({ verdict }) => verdict === "grows")
+    .map(({ host, resource, quarters }): Violation => ({
+      check: "growth",
+      detail: `${resource} on ${host}: ${quarters.join(", ")}`,
+    }));
+  return {
+    engine: start.engine,
+    seed: start.seed,
+    durationMs: history.findLast((entry) => "atMs" in entry)?.atMs ?? 0,
+    faultsInjected: faults.length,
+    faults: [...new Set(faults.map(({ fault }) => fault))].toSorted().map((fault) => ({
+      fault,
+      count: faults.filter((each) => each.fault === fault).length,
+      longestOutageMs: longestOf(outages.filter(({ lastFault }) => lastFault?.fault === fault)),
+    })),
+    commandsFailed: entriesOf(history, "refused").length,
+    writesAcknowledged: entriesOf(history, "write").length,
+    writesLost: entriesOf(history, "rows").length === 0 ? null : lostWrites(history).length,
+    withoutWritesMs: outages.reduce((sum, { ms }) => sum + ms, 0),
+    boundMs: start.boundMs,
+    longestOutageMs: longestOf(outages.filter(({ lastFault }) => !lastFault?.graceMs)),
+    longestBeyondL1Ms: longestOf(outages.filter(({ lastFault }) => lastFault?.graceMs)),
+    personNeeded: entriesOf(history, "person").length,
+    resources,
+    fullestDiskKb: Math.max(0, ...samples.map(({ diskKb }) => diskKb)),
+    violations: [...violationsOf(history), ...growth],
+  };
+}
+
+export function textOf(report: Report): string {
+  const seconds = (ms: number) => `${(ms / 1_000).toFixed(1)} s`;
+  const row = (name: string, ...values: (string | number)[]) =>
+    name.padEnd(34) + values.map((value) => String(value).padStart(11)).join("");
+  return [
+    `${report.engine}, seed ${report.seed}, ${clockOf(report.durationMs)} min`,
+    "",
+    row("faults injected", report.faultsInjected, "outage"),
+    ...report.faults.map(({ fault, count, longestOutageMs }) => row(`  ${fault}`, count, seconds(longestOutageMs))),
+    row("operators' commands that failed", report.commandsFailed),
+    row("writes acknowledged", report.writesAcknowledged),
+    row("writes lost", report.writesLost ?? "unknown"),
+    row("minutes without writes", (report.withoutWritesMs / 60_000).toFixed(1)),
+    row(`longest outage (bound: ${seconds(report.boundMs)})`, seconds(report.longestOutageMs)),
+    row("  where L1 does not apply", seconds(report.longestBeyondL1Ms)),
+    row("times a person was needed", report.personNeeded),
+    row("most used of a host's disk, MB", Math.round(report.fullestDiskKb / 1_024)),
+    "",
+    row("median of quarter", 1, 2, 3, 4, "lived", "verdict"),
+    ...report.resources.map(({ host, resource, quarters, longestLifeMs, verdict }) =>
+      row(`  ${host} ${resource}`, ...quarters.map(Math.round), clockOf(longestLifeMs), verdict),
+    ),
+    "",
+    ...report.violations.map(({ check, detail }) => `FAILED ${check}: ${detail}`),
+    ...(report.violations.length === 0 ? ["Passed."] : []),
+  ].join("\n");
+}

@@ -1,0 +1,216 @@
+/** One run on an installed dataservice: clients, episodes of faults, and the person who is called when it does not heal. */
+import { spawn, type ChildProcessByStdio } from "node:child_process";
+import { once } from "node:events";
+import { appendFileSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import type { Readable, Writable } from "node:stream";
+import { setTimeout as pause } from "node:timers/promises";
+import type { Status } from "#shared/protocol/api.ts";
+import type { Machine } from "../../harness/hosts/machine.ts";
+import { seededRandom, type Random } from "../../sim/random.ts";
+import { violationsOf } from "./check.ts";
+import type { ClientOptions } from "./clients.ts";
+import { outageBoundMs, type Dataservice } from "./dataservice.ts";
+import { FAULTS, Refused } from "./faults.ts";
+import { clockOf, monotonicMs, type Entry, type Write } from "./history.ts";
+import { MAX_BRIEF_MS, planOf, type Episode, type Role, type Step } from "./plan.ts";
+
+/** After the last repair: then a person is called. An operation that is under way gets as much again. */
+const HEAL_TIMEOUT_MS = 120_000;
+const REMEDY_TIMEOUT_MS = 30_000;
+const LOOK_EVERY_MS = 4_000;
+
+export interface RunOptions {
+  seed: number;
+  minutes: number;
+  only?: string[];
+  out: string;
+}
+
+export class Run {
+  readonly history: Entry[] = [];
+  readonly #service: Dataservice;
+  readonly #options: RunOptions;
+  readonly #originMs = monotonicMs();
+  readonly #clients: ChildProcessByStdio<Writable, Readable, null>;
+  readonly #stopped = new AbortController();
+  /** The hosts with a fault that is not repaired yet. */
+  readonly #struck = new Set<Machine>();
+  #lastWrite: Write | null = null;
+  #status: Status | null = null;
+
+  constructor(service: Dataservice, options: RunOptions) {
+    [this.#service, this.#options] = [service, options];
+    const { engine, members, at } = service;
+    const servers = Object.fromEntries(members.map(({ name, address }) => [name, address]));
+    this.#note({
+      kind: "start",
+      engine,
+      seed: options.seed,
+      time: new Date().toISOString(),
+      members: Object.keys(servers),
+      boundMs: outageBoundMs(),
+    });
+    const told: ClientOptions = { isPostgres: engine === "postgres", originMs: this.#originMs, servers };
+    const program = [
+      process.execPath,
+      ...process.execArgv,
+      join(import.meta.dirname, "clients.ts"),
+      JSON.stringify(told),
+    ];
+    this.#clients = spawn("nsenter", [`--net=/run/netns/${at.app1.namespace}`, ...program], {
+      stdio: ["pipe", "pipe", "inherit"],
+    });
+    createInterface({ input: this.#clients.stdout }).on("line", (line) => this.#note(JSON.parse(line) as Entry));
+  }
+
+  async complete(): Promise<void> {
+    const closed = once(this.#clients, "close");
+    await Promise.race([this.#playAll(), closed.then(() => Promise.reject(new Error("the clients have exited")))]);
+    const online = this.#status?.datasources.filter(({ state }) => state === "online") ?? [];
+    this.#note({ kind: "end", atMs: this.#now, online: online.map(({ member }) => member) });
+    this.#say("reading every server's rows");
+    this.#clients.stdin.end();
+    await closed;
+  }
+
+  stop(): void {
+    this.#stopped.abort();
+    this.#clients.kill("SIGKILL");
+  }
+
+  async #playAll(): Promise<void> {
+    const { seed, only, minutes } = this.#options;
+    const [plan, random] = [planOf(seed, only), seededRandom(seed)];
+    for (let count = 0, known = violationsOf(this.history).length; ; count += 1) {
+      const wrong = await this.#awaitHealing();
+      if (wrong !== null) this.#note({ kind: "person", atMs: this.#now, why: wrong });
+      // At once, because a later power-off may cost a host the end of its journal.
+      const found = violationsOf(this.history).length;
+      if (found > known) await this.#saveEvidence();
+      known = found;
+      if (wrong !== null && !(await this.#typeRemedies(wrong))) return;
+      for (const sample of await this.#service.samples(this.#now)) this.#note(sample);
+      if (count > 0 && this.#now >= minutes * 60_000) return;
+      await this.#play(plan.next().value, random.fork(String(count)));
+    }
+  }
+
+  async #play({ name, steps }: Episode, random: Random): Promise<void> {
+    this.#say(name);
+    const endMs = Math.max(...steps.map(({ afterMs, lastsMs }) => afterMs + lastsMs));
+    const isBeyondL1 = steps.some((step) => step.isBeyondL1);
+    const play = async (step: Step, index: number): Promise<void> => {
+      const [{ fault, role, afterMs, lastsMs }, own] = [step, random.fork(String(index))];
+      await this.#pause(afterMs);
+      const host = this.#hostOf(role, own);
+      this.#struck.add(host);
+      this.#note({
+        kind: "fault",
+        atMs: this.#now,
+        fault,
+        host: host.name,
+        graceMs: step.isBeyondL1 ? endMs - afterMs + HEAL_TIMEOUT_MS : 0,
+      });
+      this.#say(`  ${fault} ${host.name}`);
+      const repair = await Promise.resolve(FAULTS[fault](host, this.#service, own)).catch((error: unknown) => {
+        if (!(error instanceof Refused)) throw error;
+        this.#note({ kind: "refused", atMs: this.#now, why: error.message });
+        this.#say(`  ${error.message}`);
+      });
+      if (repair) {
+        await this.#pause(lastsMs);
+        if (lastsMs > MAX_BRIEF_MS && !isBeyondL1) await this.#awaitWrite();
+        this.#note({ kind: "repair", atMs: this.#now, fault, host: host.name });
+        this.#say(`  end of ${fault} ${host.name}`);
+        await repair();
+      }
+      this.#struck.delete(host);
+    };
+    await Promise.all(steps.map(play));
+  }
+
+  /** No host has two faults at once: another of its kind takes the second. */
+  #hostOf(role: Role, random: Random): Machine {
+    const { members, coordinators } = this.#service;
+    const isMember = role === "primary" || role === "replica";
+    const standby = this.#status?.coordinator.standby?.url ?? "";
+    const leads = (host: Machine) =>
+      isMember ? host.name === this.#lastWrite?.server : !standby.includes(host.address);
+    const free = random.shuffled(isMember ? members : coordinators).filter((host) => !this.#struck.has(host));
+    return free.find((host) => leads(host) === (role === "primary" || role === "coordinator")) ?? random.pick(free);
+  }
+
+  /** A repair within the bound must not end an outage in Interrex's place. */
+  async #awaitWrite(): Promise<void> {
+    const sinceMs = this.#now;
+    while (!this.#hasWritten(sinceMs) && this.#now < sinceMs + outageBoundMs()) await this.#pause(100);
+  }
+
+  /** Null when all is well and clients write. Else what is still wrong when the time is over. */
+  async #awaitHealing(timeoutMs = HEAL_TIMEOUT_MS): Promise<string | null> {
+    for (const sinceMs = this.#now; ;) {
+      await this.#pause(LOOK_EVERY_MS);
+      const lookedMs = this.#now;
+      const { status, wrong } = await this.#service.look();
+      this.#status = status;
+      if (!this.#hasWritten(lookedMs - 1_000)) wrong.push("no writes");
+      if (wrong.length === 0) return null;
+      if (this.#now > sinceMs + timeoutMs * (status?.operation ? 2 : 1)) return wrong.join(", ");
+    }
+  }
+
+  /** First what `ls` advises, then more and more. Returns whether that has helped. */
+  async #typeRemedies(wrong: string): Promise<boolean> {
+    this.#say(`A PERSON IS NEEDED: ${wrong}`);
+    const unwell = () =>
+      this.#status?.datasources.filter(({ state }) => state !== "online").map(({ member }) => member) ?? [];
+    const type = async (commands: string[]): Promise<void> => {
+      for (const words of new Set(commands)) {
+        const { output } = await this.#service.at.mon1.run(`rex ${words}`);
+        this.#say(`  typed ${words}: ${output.trim().split("\n").at(-1)}`);
+      }
+    };
+    const advised = () => type(this.#status?.problems?.flatMap(({ commands }) => commands?.slice(0, 1) ?? []) ?? []);
+    const provision = () => type(unwell().map((member) => `datasource ${member} provision`));
+    const reboot = async (): Promise<void> => {
+      this.#say("  rebooting coordinators and members");
+      for (const host of [...this.#service.coordinators, ...this.#service.members]) await host.reboot();
+    };
+    for (const remedy of [advised, provision, reboot, advised]) {
+      await remedy();
+      if ((await this.#awaitHealing(REMEDY_TIMEOUT_MS)) === null) return true;
+    }
+    return false;
+  }
+
+  async #saveEvidence(): Promise<void> {
+    const directory = join(this.#options.out, `at-${clockOf(this.#now).replace(":", "m")}`);
+    this.#say(`A CHECK HAS FAILED: see ${directory}`);
+    await this.#service.saveEvidence(directory);
+  }
+
+  #hasWritten(sinceMs: number): boolean {
+    return this.#lastWrite !== null && this.#lastWrite.sentMs >= sinceMs;
+  }
+
+  #note(entry: Entry): void {
+    this.history.push(entry);
+    if (entry.kind === "write" && entry.via === "connector") this.#lastWrite = entry;
+    appendFileSync(join(this.#options.out, "history.jsonl"), `${JSON.stringify(entry)}\n`);
+  }
+
+  /** With the time of day, as the journals have it. */
+  #say(text: string): void {
+    process.stderr.write(`${new Date().toISOString().slice(11, 19)} ${clockOf(this.#now).padStart(6)}  ${text}\n`);
+  }
+
+  #pause(ms: number): Promise<void> {
+    return pause(ms, undefined, { signal: this.#stopped.signal });
+  }
+
+  get #now(): number {
+    return monotonicMs() - this.#originMs;
+  }
+}
