@@ -144,6 +144,8 @@ const CAUSES: Record<string, string> = {
   "promotion-timed-out": "its promotion took too long",
   "commit-stalled": "its disk hangs",
   "not-accepting": "it answers no new connection",
+  "cut-off": "no replica can reach it",
+  "disk-full": "its disk is full",
   "log-lost": "its data is an older copy",
   "identity-forked": "two agents speak for it",
   retry: "the failover is tried again",

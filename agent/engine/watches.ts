@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Observation } from "./engine.ts";
-import { Deadline, within } from "../os/deadline.ts";
+import { Deadline, OutOfTime, within } from "../os/deadline.ts";
 
 // Whether a primary still answers new connections. The agent's own session is old, and works without the process or
 // thread that accepts new ones. So the agent connects now and then, and waits for the server's first byte. Any byte will
@@ -91,15 +91,25 @@ export interface UpstreamWatchOptions {
   onLost: () => void;
 }
 
-/** Spec: FREEZE-1 */
+/** Spec: FREEZE-1, FENCE-9 */
 export class UpstreamWatch {
   readonly #options: UpstreamWatchOptions;
   #upstream: Endpoint | null = null;
   #connection: IdleConnection | null = null;
   #timer: NodeJS.Timeout | null = null;
+  #wasReached = false;
+  /** The beginning of the first of the attempts in a row that got no answer. */
+  #unreachedSinceMs: number | null = null;
 
   constructor(options: UpstreamWatchOptions) {
     this.#options = options;
+  }
+
+  /** Adds `upstreamWaitMs` to an observation. */
+  after(observation: Observation): Observation {
+    if (!this.#wasReached || this.#unreachedSinceMs === null) return observation;
+    const upstreamWaitMs = Math.round(performance.now() - this.#unreachedSinceMs);
+    return { ...observation, health: { ...observation.health, upstreamWaitMs } };
   }
 
   /** Watches `upstream` from now on; null ends the watch. */
@@ -107,7 +117,7 @@ export class UpstreamWatch {
     if (isSame(upstream, this.#upstream)) return;
     this.close();
     this.#upstream = upstream;
-    if (upstream) this.#connect(upstream, BACKOFF_MS.first);
+    if (upstream) void this.#connect(upstream, BACKOFF_MS.first);
   }
 
   close(): void {
@@ -116,22 +126,30 @@ export class UpstreamWatch {
     this.#timer = null;
     this.#connection = null;
     this.#upstream = null;
+    this.#wasReached = false;
   }
 
-  #connect(upstream: Endpoint, backoffMs: number): void {
+  async #connect(upstream: Endpoint, backoffMs: number): Promise<void> {
     const connection = this.#options.connectionTo(upstream, () => void this.#ended(connection, upstream));
     this.#connection = connection;
-    within(connection.connect(), CONNECT_TIMEOUT_MS, "the upstream").catch(() => {
+    const beganMs = performance.now();
+    try {
+      await within(connection.connect(), CONNECT_TIMEOUT_MS, "the upstream");
+      if (this.#connection === connection) [this.#wasReached, this.#unreachedSinceMs] = [true, null];
+    } catch (error) {
       connection.discard();
-      // The server still streams from an upstream that cannot be watched. The polls notice the stream's end, only
+      if (this.#connection !== connection) return;
+      const isUnanswered = error instanceof OutOfTime || (error as NodeJS.ErrnoException).syscall === "connect";
+      this.#unreachedSinceMs = isUnanswered ? (this.#unreachedSinceMs ?? beganMs) : null;
+      // The server may still stream from an upstream that cannot be watched. The polls notice the stream's end, only
       // later.
-      if (this.#connection === connection) this.#retry(upstream, backoffMs);
-    });
+      this.#retry(upstream, backoffMs);
+    }
   }
 
   #retry(upstream: Endpoint, backoffMs: number): void {
     const next = Math.min(BACKOFF_MS.last, backoffMs * 2);
-    this.#timer = setTimeout(() => this.#connect(upstream, next), backoffMs);
+    this.#timer = setTimeout(() => void this.#connect(upstream, next), backoffMs);
     this.#timer.unref();
   }
 

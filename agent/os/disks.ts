@@ -1,7 +1,7 @@
 /** Free space on disks, and the progress of a process by what it reads and writes. */
 import { realpathSync, statfsSync, statSync, readFileSync } from "node:fs";
 import type { ProblemReport } from "#shared/domain/messages.ts";
-import { problemReport } from "../engine/engine.ts";
+import { problemReport, type Observation } from "../engine/engine.ts";
 
 /** With less free space, a disk counts as full. A server that dies of a full disk frees what it was about to use. */
 const FULL_BYTES = 32 * 1_024 * 1_024;
@@ -35,6 +35,30 @@ export function diskTroubles(directories: readonly (string | undefined)[]): Prob
       .join("; ");
   const [full, low] = [told(true), told(false)];
   return [...(full ? [problemReport("disk-full", full)] : []), ...(low ? [problemReport("disk-low", low)] : [])];
+}
+
+/** Spec: FENCE-10 */
+export class SpaceWatch {
+  #sinceMs: number | null = null;
+
+  /** Adds `noSpaceMs` to an observation. Other disks than that of the data stop no client. */
+  after(observation: Observation, dataDirectory: string): Observation {
+    const { health } = observation;
+    const isFull = health.troubles.some(({ code }) => code === "disk-full") && hasNoSpace(dataDirectory);
+    this.#sinceMs = isFull ? (this.#sinceMs ?? performance.now()) : null;
+    if (this.#sinceMs === null) return observation;
+    return { ...observation, health: { ...health, noSpaceMs: Math.round(performance.now() - this.#sinceMs) } };
+  }
+}
+
+function hasNoSpace(path: string): boolean {
+  try {
+    const { bavail, blocks, bsize } = statfsSync(path);
+    // Some file systems report no size at all.
+    return blocks > 0 && bavail * bsize < MIB;
+  } catch {
+    return false;
+  }
 }
 
 // Whether a process makes progress, by how much it reads and writes. How long a crash recovery or a shutdown takes depends on the data and

@@ -161,6 +161,10 @@ export interface ServerHealth {
   commitWaitMs: number | null;
   /** How long this primary has answered no new connection; absent while it does. Protocol version 3. */
   acceptWaitMs?: number | undefined;
+  /** How long this replica's agent has been unable to connect to an upstream that it had reached before. Protocol version 3. */
+  upstreamWaitMs?: number | undefined;
+  /** How long the disk of the data directory has had no space at all. Protocol version 3. */
+  noSpaceMs?: number | undefined;
   /** Where the log on this disk begins. A replica that needs an earlier part cannot stream from here. */
   logStart: Lsn | null;
   /** How many bytes hold no records because the last whole log files were ended early. */

@@ -13,6 +13,7 @@
  *   Polls and replies name the coordinator's installation (`SignedInstallation`).
  *   A reply names the standby coordinator (`Coordinators`), and a poll for how long none has replied (`unansweredMs`).
  *   A poll says how long new connections have waited (`acceptWaitMs`), and a route how old its news is (`heardMsAgo`).
+ *   A poll says how long its upstream has been unreachable (`upstreamWaitMs`), and its disk full (`noSpaceMs`).
  *   A poll says that its host stops or starts the server (`HostOrder`), and the reply when it may stop (`mayStop`).
  *   A reply says that a member has diverged (`Divergence`), and its polls name its errant transactions (`Errant`).
  *   A route names the target of a switch and the epoch that it inherits, and a poll the sessions that move (`SessionMoves`).

@@ -159,6 +159,8 @@ export const zHealth = z.strictObject({
     .max(MAX_TROUBLES.count),
   commitWaitMs: z.number().min(0).nullable(),
   acceptWaitMs: zCount.optional(),
+  upstreamWaitMs: zCount.optional(),
+  noSpaceMs: zCount.optional(),
   logStart: zLsn.nullable(),
   paddingBytes: zCount,
   paddingEnd: zLsn.optional(),

@@ -39,7 +39,12 @@ async function withSession<T>(via: string, work: (query: Query) => Promise<T>): 
       await client.connect();
       return await work(async (sql) => (await client.query(sql)).rows);
     }
-    const client = await createConnection({ ...LOGIN, stream: socket.connect(where), connectTimeout: 0 });
+    const client = await createConnection({
+      ...LOGIN,
+      stream: socket.connect(where),
+      connectTimeout: 0,
+      allowPublicKeyRetrieval: true,
+    });
     client.on("error", () => {});
     return await work(async (sql) => (await client.query(sql))[0] as Record<string, unknown>[]);
   } finally {

@@ -31,8 +31,8 @@ const LEASE_LASTS_TOO_LONG = {
 
 const HANGING_PRIMARY_STAYS = {
   file: "shared/core/cluster/failover/stalled-commit.ts",
-  search: "< settings.stallMs) return false;",
-  replace: "< Infinity) return false;",
+  search: ">= ctx.durable.settings.stallMs",
+  replace: ">= Infinity",
 };
 
 const NOBODY_REJOINS = {
@@ -43,8 +43,8 @@ const NOBODY_REJOINS = {
 
 const POLLS_LEAK = {
   file: "agent/coordinator/client.ts",
-  search: "const direct = this.#pollOn(asked, null);",
-  replace: 'require("node:fs").openSync("/dev/null"); const direct = this.#pollOn(asked, null);',
+  search: "const direct =",
+  replace: 'require("node:fs").openSync("/dev/null"); const direct =',
 };
 
 export const PLANTED: Record<Check, Planted> = {

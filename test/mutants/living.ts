@@ -23,8 +23,8 @@ export const LIVING_FAULTS: readonly Fault[] = [
     rule: "FENCE-2",
     what: "a primary whose disk hangs reigns for as long as that lasts",
     file: STALLED,
-    search: "if (Math.max(commitWaitMs ?? 0, acceptWaitMs ?? 0) < settings.stallMs) return false;",
-    replace: "if (settings.stallMs > 0) return false;",
+    search: "if (hasLasted(commitWaitMs))",
+    replace: "if (hasLasted(0))",
     tests: ["test/core/failover/stalled-commit.test.ts"],
   },
   {
@@ -32,8 +32,8 @@ export const LIVING_FAULTS: readonly Fault[] = [
     rule: "FENCE-2",
     what: "a primary whose disk hangs is deposed though nobody can take over",
     file: STALLED,
-    search: "if (others.length === 0 || missingQuorums(ctx, others).length > 0) return false;",
-    replace: "if (others.length === 0) return true;",
+    search: "if (others.length === 0 || missingQuorums(ctx, others).length > 0) return null;",
+    replace: "if (others.length === 0) return cause;",
     tests: ["test/core/failover/stalled-commit.test.ts"],
   },
   {

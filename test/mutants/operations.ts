@@ -34,8 +34,8 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     rule: "FENCE-8",
     what: "a primary that answers no new connection stays the primary",
     file: "shared/core/cluster/failover/stalled-commit.ts",
-    search: "commitWaitMs ?? 0, acceptWaitMs ?? 0)",
-    replace: "commitWaitMs ?? 0)",
+    search: "if (hasLasted(acceptWaitMs))",
+    replace: "if (hasLasted(0))",
     tests: ["test/core/failover/stalled-commit.test.ts"],
   },
   {

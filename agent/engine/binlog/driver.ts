@@ -3,6 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { type Endpoint, type LogNeed, MAX_TROUBLES, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { Deadline, within } from "../../os/deadline.ts";
+import { SpaceWatch } from "../../os/disks.ts";
 import type { Conditions } from "../conditions.ts";
 import type {
   BlockTask,
@@ -92,6 +93,7 @@ class BinlogDriver implements Driver {
   readonly #sessionBlock: SessionBlock;
   readonly #blockedCopy: BlockedCopy;
   readonly #commitLock: CommitLock;
+  readonly #space = new SpaceWatch();
   readonly #watch: UpstreamWatch;
   readonly #conditions: Conditions<Look, Survey, Means>;
   readonly #events = new ScheduledEvents(
@@ -187,7 +189,7 @@ class BinlogDriver implements Driver {
     if (this.#supervisor.isAtRest && report.state === "running") void this.#unblockCopy();
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
     else if (!this.#supervisor.isClosed && report.state === "running") void this.#holdCommits();
-    return observation;
+    return this.#space.after(this.#watch.after(observation), this.#options.dataDirectory);
   }
 
   /** The coordinator would take the gap between two logins for a lost replica, and roll back a switch to it. */

@@ -26,6 +26,7 @@ import { endpointOfConninfo, keepConninfo, operatorsOptions, sourceLogin } from 
 import { UpstreamWatch } from "../watches.ts";
 import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget, type Row } from "./connection/connection.ts";
 import { Deadline } from "../../os/deadline.ts";
+import { SpaceWatch } from "../../os/disks.ts";
 import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "../../os/sockets.ts";
 import { LogPages } from "./wal/pages.ts";
@@ -93,6 +94,7 @@ class PostgresDriver implements Driver {
   readonly #probe: Probe;
   readonly #control: ServerConnection;
   readonly #checkpoint: ServerConnection;
+  readonly #space = new SpaceWatch();
   readonly #watch: UpstreamWatch;
   readonly #streamCheck: StreamCheck;
   readonly #startWatch: StartWatch;
@@ -181,7 +183,8 @@ class PostgresDriver implements Driver {
 
   async #observe(mayRestart: boolean): Promise<Observation> {
     const { nextFence, isFencing } = this.#supervisor;
-    const observation = isFencing ? this.#probe.glance() : await this.#probe.observe();
+    const probed = isFencing ? this.#probe.glance() : await this.#probe.observe();
+    const observation = this.#space.after(this.#watch.after(probed), this.#options.dataDirectory);
     const { report, receiver, health } = observation;
     const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
     if (isPaused && mayRestart && !nextFence.aborted) void this.#raiseLimitsOnce();

@@ -33,6 +33,9 @@ export type FailoverCause =
   | "commit-stalled"
   /** Its server has answered no new connection for too long. */
   | "not-accepting"
+  /** Its commits wait for replicas that cannot connect to it. */
+  | "cut-off"
+  | "disk-full"
   /** Its host has stopped the server without a switch. */
   | "stopped-by-host"
   | "retry";

@@ -20,6 +20,8 @@ const FALLS: Readonly<Record<string, (name: string) => string>> = {
   "agent-silent": (name) => `${name} has stopped reporting`,
   "commit-stalled": (name) => `Commits on ${name} were hanging`,
   "not-accepting": (name) => `${name} answered no new connection`,
+  "cut-off": (name) => `No replica could reach ${name}`,
+  "disk-full": (name) => `The disk of ${name} was full`,
   "log-lost": (name) => `The data directory of ${name} is an older copy`,
   "identity-forked": (name) => `Two agents report as ${name}`,
   "promotion-failed": (name) => `${name} could not be opened`,

@@ -35,7 +35,7 @@ export const SERVER_PROBLEMS = {
   "disk-full": server({
     detail: ({ member, said }) => `A disk of ${member} is full: ${said}`,
     remedy: freeSpace,
-    note: "PostgreSQL stops when it cannot write WAL, and writes on MariaDB hang. An agent that cannot write its state obeys no command. An unused replication slot may be holding WAL back.",
+    note: "PostgreSQL stops when it cannot write WAL, and writes on MariaDB hang. In AUTOMATIC a primary without any space is replaced, if the others have some. An agent that cannot write its state obeys no command. An unused replication slot may be holding WAL back.",
   }),
   "disk-low": server({
     detail: ({ member, said }) => `A disk of ${member} is nearly full: ${said}`,

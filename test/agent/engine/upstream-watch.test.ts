@@ -1,4 +1,5 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
+import type { Observation } from "../../../agent/engine/engine.ts";
 import { UpstreamWatch } from "../../../agent/engine/watches.ts";
 
 /** Ends the watch's connection, and returns how often the receiver was looked at until the loss was reported. */
@@ -31,4 +32,35 @@ test("it is reported also if the receiver continues", async () => {
 test("and if the server refuses the question, or never answers it", async () => {
   expect(await looksUntilLost(() => Promise.reject(new Error("refused")))).toBe(1);
   expect(await looksUntilLost(() => new Promise(() => {}))).toBe(1);
+});
+
+const accepts = async () => {};
+const hangs = () => new Promise<void>(() => {});
+const rejects = (facts: object) => () => Promise.reject(Object.assign(new Error("no"), facts));
+
+// Spec: FENCE-9
+test.each([
+  ["falls silent", [accepts, hangs], true],
+  ["is behind a filter that rejects", [accepts, rejects({ syscall: "connect" })], true],
+  ["refuses the login", [accepts, hangs, rejects({ code: "28P01" })], false],
+  ["answers again", [accepts, hangs, accepts], false],
+  ["was never reached", [hangs], false],
+])("whether an upstream that %s is reported as unreachable", async (_, attempts, isReported) => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const ends: (() => void)[] = [];
+  const watch = new UpstreamWatch({
+    connectionTo: (_upstream, onEnd) => ({
+      connect: attempts[ends.push(onEnd) - 1] ?? attempts.at(-1)!,
+      discard: () => {},
+    }),
+    hasReceiverEnded: async () => true,
+    onLost: () => {},
+  });
+  watch.watch({ host: "127.0.0.1", port: 1 });
+  await vi.advanceTimersByTimeAsync(3_000);
+  ends[0]!();
+  await vi.advanceTimersByTimeAsync(10_250);
+  expect(watch.after({ health: {} } as Observation).health.upstreamWaitMs).toBe(isReported ? 10_000 : undefined);
+  watch.close();
 });

@@ -1,11 +1,12 @@
 /** A primary whose disk hangs: its agent's own commit goes unanswered. Spec: FENCE-2 */
 import { expect, test } from "vitest";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { ask, phaseOf, runningCluster, type Cluster } from "../builders.ts";
 import { listen, reasonsOf } from "../listening.ts";
 import { further, killServer, live, say, serverOf } from "../living.ts";
+import { synchronous } from "../synchronous.ts";
 
 const { stallMs } = DEFAULT_SETTINGS;
 
@@ -76,4 +77,37 @@ test("that answers no new connection is a problem at once, and is succeeded once
   after(stallMs);
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
   expect(reasonsOf(told, "primary-fencing")).toMatchObject([{ member: "db1", cause: "not-accepting" }]);
+});
+
+/** Why the primary is fenced after these reports; nothing if it stays. */
+function causesAfter(cluster: Cluster, reports: Record<string, Partial<ServerHealth>>): string[] {
+  const told = listen(cluster);
+  for (const [host, health] of Object.entries(reports)) {
+    say(cluster, host, { server: { health: { ...NOTHING_SAID, ...health } } });
+    live(cluster, 200, { obey: () => ({}) });
+  }
+  return reasonsOf(told, "primary-fencing").map(({ cause }) => cause);
+}
+
+// Spec: FENCE-9
+test("that no replica can reach is succeeded only if its commits wait, and its successor's would not", () => {
+  const cutOff = { upstreamWaitMs: stallMs };
+  const all = { db2: cutOff, db3: cutOff, db4: cutOff };
+  const streamless = (cluster: Cluster): Cluster => {
+    for (const host of Object.keys(all)) say(cluster, host, { server: { receiver: { state: "none" } } });
+    return cluster;
+  };
+  expect(causesAfter(streamless(synchronous()), all)).toEqual(["cut-off"]);
+  expect(causesAfter(streamless(synchronous()), { ...all, db4: { upstreamWaitMs: stallMs - 1 } })).toEqual([]);
+  expect(causesAfter(synchronous(), all)).toEqual([]);
+  for (const cluster of [runningCluster(), synchronous({ onLoss: "degrade" }), synchronous({ k: 3 })])
+    expect(causesAfter(streamless(cluster), all)).toEqual([]);
+});
+
+// Spec: FENCE-10
+test("without disk space is succeeded once that has lasted, if the others have some", () => {
+  const db1 = { noSpaceMs: stallMs };
+  expect(causesAfter(runningCluster(), { db1 })).toEqual(["disk-full"]);
+  expect(causesAfter(runningCluster(), { db1: { noSpaceMs: stallMs - 1 } })).toEqual([]);
+  expect(causesAfter(runningCluster(), { db2: { troubles: [{ code: "disk-low", detail: "" }] }, db1 })).toEqual([]);
 });

@@ -202,6 +202,8 @@ function certificateOf(connection: Connection): PeerCertificate {
 
 /** Numbers beyond 2^53 and times come as text. */
 const FOR_ALL = {
+  // An idle connection to a host that has become unreachable ends after 11 s.
+  keepAliveInitialDelay: 1_000,
   supportBigNumbers: true,
   bigNumberStrings: true,
   dateStrings: true,

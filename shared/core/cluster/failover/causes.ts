@@ -62,6 +62,8 @@ export const CONSEQUENCES: Record<FailoverCause, Consequence> = {
   "agent-silent": { ...UNFORESEEN, overtakesOperator: true, failsAs: AGENT_GONE },
   "commit-stalled": UNFORESEEN,
   "not-accepting": UNFORESEEN,
+  "cut-off": UNFORESEEN,
+  "disk-full": UNFORESEEN,
   "log-lost": { ...UNFORESEEN, leaves: { state: "shunned", reason: { kind: "log-lost" } } },
   "identity-forked": { ...UNFORESEEN, leaves: { state: "failed", reason: { kind: "identity-forked" } } },
   "release-unexplained": UNFORESEEN,

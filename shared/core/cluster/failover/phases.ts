@@ -32,7 +32,7 @@ import { advanceRecovery } from "../operations/recovery.ts";
 import { considerRejoin, yieldToOthers } from "../operations/rejoin.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
-import { isStalled, stallCause } from "./stalled-commit.ts";
+import { stallCause } from "./stalled-commit.ts";
 import { STOP_TIMEOUT_MS } from "./handover.ts";
 import { advanceSwitch } from "../operations/switchover.ts";
 import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
@@ -133,7 +133,8 @@ function reign(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   if (phase.opened) {
     // No primary continues with a log that is shorter than what it may have acknowledged, whoever opened its server.
     if (hasLostLog(ctx, phase.primary)) return fencePrimary(ctx, phase, "log-lost");
-    return isStalled(ctx, phase) ? fencePrimary(ctx, phase, stallCause(ctx, phase)) : suspect(ctx, phase);
+    const stall = stallCause(ctx, phase);
+    return stall ? fencePrimary(ctx, phase, stall) : suspect(ctx, phase);
   }
   const server = host?.poll.server;
   const isOpen =

@@ -1,33 +1,58 @@
 /**
- * A primary whose disk hangs: its processes live, and its clients wait. Its agent then tries a commit of its own. If
- * that gets no answer for `stallMs`, the reign is ended, provided that another member can take over. The same holds
- * for a primary that answers no new connection.
+ * A primary that lives, and whose clients cannot write: its disk hangs or is full, it answers no new connection, or no replica can reach
+ * it to acknowledge a commit. After `stallMs` the reign is ended, provided that another member can take over and do better.
  */
+import type { MemberName } from "../../../domain/names.ts";
 import { eligibleMembers } from "./candidates.ts";
-import { isHeard } from "../datasources.ts";
+import { isHeard, isReplicating } from "../datasources.ts";
+import type { FailoverCause } from "../events.ts";
 import type { PhaseOf } from "../state.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import { isLossBeyondLimit } from "./no-primary.ts";
 import type { StepContext } from "../context.ts";
 
-type Reigning = PhaseOf<"reigning">;
-
-/** Whether the living primary answers no commit or no new connection, and another member can take over. Spec: FENCE-2, FENCE-8 */
-export function isStalled(ctx: StepContext, { primary, epoch }: Reigning): boolean {
-  const { policy, settings, plan } = ctx.durable;
-  const host = ctx.live.hosts[primary];
+/** Why the living primary is to be replaced; null if it stays. */
+export function stallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): FailoverCause | null {
+  const { policy, plan } = ctx.durable;
   // An older report says nothing about the disk now. A switch ends, or is undone, by itself.
-  if (policy !== "automatic" || plan?.kind === "switch" || host?.handledAt !== ctx.live.at) return false;
-  const { commitWaitMs, acceptWaitMs } = host.poll.server?.health ?? {};
-  if (Math.max(commitWaitMs ?? 0, acceptWaitMs ?? 0) < settings.stallMs) return false;
+  if (policy !== "automatic" || plan?.kind === "switch" || ctx.live.hosts[primary]?.handledAt !== ctx.live.at)
+    return null;
+  const cause = symptomOf(ctx, primary);
+  if (cause === null) return null;
   const others = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary && isHeard(ctx, name));
-  if (others.length === 0 || missingQuorums(ctx, others).length > 0) return false;
+  if (others.length === 0 || missingQuorums(ctx, others).length > 0) return null;
+  // This primary still serves readers, so its successor must be able to commit.
+  if ((cause === "cut-off" || cause === "disk-full") && !couldCommit(ctx, others)) return null;
   // If only an operator could allow the successor, the disk is waited for.
-  return isProtected(ctx) || !isLossBeyondLimit(ctx, { epoch, deposed: primary });
+  return isProtected(ctx) || !isLossBeyondLimit(ctx, { epoch, deposed: primary }) ? cause : null;
 }
 
-/** Which of the two ends the reign of a stalled primary. A disk that hangs may cause both. */
-export function stallCause({ durable, live }: StepContext, { primary }: Reigning): "commit-stalled" | "not-accepting" {
-  const commitWaitMs = live.hosts[primary]?.poll.server?.health.commitWaitMs ?? 0;
-  return commitWaitMs >= durable.settings.stallMs ? "commit-stalled" : "not-accepting";
+/** A disk that hangs may cause the first two. Spec: FENCE-2, FENCE-8, FENCE-9, FENCE-10 */
+function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null {
+  const hasLasted = (ms: number | null | undefined): boolean => (ms ?? 0) >= ctx.durable.settings.stallMs;
+  const { commitWaitMs, acceptWaitMs, noSpaceMs } = healthOf(ctx, primary) ?? {};
+  if (hasLasted(commitWaitMs)) return "commit-stalled";
+  if (hasLasted(acceptWaitMs)) return "not-accepting";
+  if (hasLasted(noSpaceMs)) return "disk-full";
+  if (awaitedReplicas(ctx) === 0) return null;
+  const isCutOff = (name: MemberName): boolean =>
+    hasLasted(healthOf(ctx, name)?.upstreamWaitMs) && !isReplicating(ctx, name, primary);
+  return ctx.durable.electorate.members.every((name) => name === primary || isCutOff(name)) ? "cut-off" : null;
+}
+
+/** What has filled one disk may be about to fill the others. */
+function couldCommit(ctx: StepContext, names: MemberName[]): boolean {
+  const troubles = names.flatMap((name) => healthOf(ctx, name)?.troubles ?? []);
+  return (
+    names.length > awaitedReplicas(ctx) && !troubles.some(({ code }) => code === "disk-full" || code === "disk-low")
+  );
+}
+
+/** How many replicas a commit cannot do without. */
+function awaitedReplicas({ durable: { durability, syncPolicy } }: StepContext): number {
+  return durability === "sync" && syncPolicy.onLoss === "block" ? syncPolicy.k : 0;
+}
+
+function healthOf({ live }: StepContext, name: MemberName) {
+  return live.hosts[name]?.poll.server?.health;
 }
