@@ -24,8 +24,10 @@ function fault(at: number, grace = 0): Entry {
   return { kind: "fault", atMs: at * 1_000, fault: "power-off", host: "db1", graceMs: grace * 1_000 };
 }
 
+type Ending = { rows?: Record<string, number[]>; online?: string[]; endMs?: number };
+
 /** Unless `rows` says otherwise, every member has exactly what was acknowledged. */
-function whole(entries: Entry[], { rows = {} as Record<string, number[]>, online = MEMBERS, endMs = 0 } = {}): Entry[] {
+function whole(entries: Entry[], { rows = {}, online = MEMBERS, endMs = 0 }: Ending = {}): Entry[] {
   const writes = entries.filter((entry) => entry.kind === "write");
   const end: Entry = { kind: "end", atMs: Math.max(endMs, ...writes.map(({ atMs }) => atMs)), online };
   const copies = MEMBERS.map((server): Entry => ({

@@ -33,9 +33,9 @@ export function lostWrites(history: readonly Entry[]): Write[] {
 }
 
 function finalCopies(history: readonly Entry[]): { server: string; ids: Set<number> }[] {
-  const online = entriesOf(history, "end").flatMap((end) => end.online);
+  const online = new Set(entriesOf(history, "end")[0]?.online);
   return entriesOf(history, "rows")
-    .filter(({ server }) => online.includes(server))
+    .filter(({ server }) => online.has(server))
     .map(({ server, ids }) => ({ server, ids: new Set(ids) }));
 }
 

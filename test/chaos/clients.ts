@@ -21,7 +21,7 @@ const WRITE_EVERY_MS = 200;
 /** The socket is closed, and no cancel is sent: a cancelled commit would report success. */
 const ANSWER_TIMEOUT_MS = 15_000;
 const CATCH_UP_TIMEOUT_MS = 60_000;
-const READ_ONLY = ["25006", "ER_OPTION_PREVENTS_STATEMENT"];
+const READ_ONLY = new Set(["25006", "ER_OPTION_PREVENTS_STATEMENT"]);
 
 type Query = (sql: string) => Promise<Record<string, unknown>[]>;
 
@@ -82,7 +82,7 @@ async function write(via: string): Promise<void> {
         note({ kind: "write", via, id, sentMs, atMs: now(), ...identity });
         lastError = "";
       } catch (error) {
-        if (via === "connector" || !READ_ONLY.includes(String((error as { code?: string }).code))) throw error;
+        if (via === "connector" || !READ_ONLY.has(String((error as { code?: string }).code))) throw error;
         noteError(error);
       }
     }

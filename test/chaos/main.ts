@@ -110,6 +110,7 @@ async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]
     await Promise.race([
       service.saveEvidence(join(out, "end")),
       pause(EVIDENCE_TIMEOUT_MS, null, { ref: false }),
-    ]).finally(() => service.hosts.remove());
+    ]).catch((error: unknown) => say(`They were not saved: ${String(error)}`));
+    await service.hosts.remove();
   }
 }
