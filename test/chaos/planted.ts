@@ -43,8 +43,8 @@ const NOBODY_REJOINS = {
 
 const POLLS_LEAK = {
   file: "agent/coordinator/client.ts",
-  search: "const direct =",
-  replace: 'require("node:fs").openSync("/dev/null"); const direct =',
+  search: "const asked = { poll,",
+  replace: 'require("node:fs").openSync("/dev/null"); const asked = { poll,',
 };
 
 export const PLANTED: Record<Check, Planted> = {
