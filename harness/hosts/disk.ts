@@ -9,7 +9,7 @@ const LIMIT = { timeout: 120_000 };
 /** EXT4_IOC_SHUTDOWN, with EXT4_GOING_FLAGS_NOLOGFLUSH. */
 const SHUT_DOWN = 'open(D, "<", $ARGV[0]) && ioctl(D, 0x8004587d, $flags = pack("L", 2)) or die "$!"';
 /** A request that is too large takes what there is, or nearly. */
-const FILL = `fallocate -l ${SIZE} "$0/large"; head -c ${SIZE} /dev/zero > "$0/rest"; [ $(stat -fc %a "$0") -lt 256 ]`;
+const FILL = `export LC_ALL=C; : > "$0/rest"; fallocate -l ${SIZE} "$0/large"; head -c ${SIZE} /dev/zero 2>&1 > "$0/rest" | grep -q "No space"`;
 
 const run = promisify(execFile);
 

@@ -44,7 +44,8 @@ const BOOT = `set -e
 echo $$ > "$GROUP/cgroup.procs"
 [ "$CGROUPS" = /sys/fs/cgroup ] || mount --bind "$CGROUPS" /sys/fs/cgroup
 [ ! -e "$DISK.img" ] || mount -o loop,noatime "$DISK.img" "$DISK"
-mount -t overlay overlay -o "lowerdir=$IMAGE,upperdir=$DISK/upper,workdir=$DISK/work" "$DISK/root"
+# Without xino, a directory on such a disk would get another inode number with each boot.
+mount -t overlay overlay -o "xino=on,lowerdir=$IMAGE,upperdir=$DISK/upper,workdir=$DISK/work" "$DISK/root"
 mkdir -p /run/systemd/nspawn
 mount -t tmpfs tmpfs /run/systemd/nspawn
 exec systemd-nspawn --boot --quiet --directory "$DISK/root" --register=no --keep-unit --capability=CAP_NET_ADMIN \\

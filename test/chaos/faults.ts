@@ -43,7 +43,8 @@ export const FAULTS = {
   },
   "freeze-interrex": async (host, service) => {
     await signal(host, service, "STOP");
-    return () => signal(host, service, "CONT");
+    // The guardian may have killed its agent.
+    return () => signal(host, service, "CONT").catch(() => {});
   },
   "freeze-host": (host) => {
     host.setFrozen(true);
