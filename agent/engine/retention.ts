@@ -43,20 +43,22 @@ export class Retention {
   }
 
   async during(order: AutomaticRebuild, rebuild: (saving: Saving) => Promise<EngineOutcome>): Promise<EngineOutcome> {
+    const entered = new Set<string>();
     const outcome = await rebuild({
-      enter: (path) => this.#enter(order, path),
+      enter: (path) => this.#enter(order, path, entered),
       makeRoom: (data) => this.#makeRoom(order, data),
     });
     if (outcome.ok) this.pruning = this.pruning.then(() => this.#prune(order, this.#options.count, []));
     return outcome;
   }
 
-  async #enter(order: AutomaticRebuild, path: string): Promise<void> {
+  async #enter(order: AutomaticRebuild, path: string, entered: Set<string>): Promise<void> {
     const { keepDirectory } = this.#options;
     const { incarnation } = order;
     makeDirectory(keepDirectory);
     await this.#lackingBytes(order, keepDirectory, 0);
-    const entries = this.#read().filter((entry) => entry.incarnation === incarnation || existsSync(entry.path));
+    const entries = this.#read().filter((entry) => entered.has(entry.path) || existsSync(entry.path));
+    entered.add(path);
     writeDurably(join(keepDirectory, LIST), JSON.stringify([...entries, { incarnation, path }], null, 2));
   }
 
@@ -86,8 +88,9 @@ export class Retention {
       ({ incarnation, path }) => !unfinished.includes(incarnation) && existsSync(path),
     );
     const newest = [...new Set(entries.map(({ incarnation }) => incarnation))].slice(-count);
+    const kept = new Set([...newest, ...held]);
     for (const { incarnation, path } of entries) {
-      if (newest.includes(incarnation) || held.includes(incarnation)) continue;
+      if (kept.has(incarnation)) continue;
       try {
         if (!this.#isInItsPlace(path)) continue;
         for (const each of [...partsOf(path), path]) await rm(each, { recursive: true, force: true });

@@ -26,8 +26,7 @@ export const CLONE_PLUGIN: Copier = {
   program: MYSQLD,
   copy: async (control, fresh) => {
     const { dataDirectory } = control.options;
-    const hasServer = !isWithoutTables(dataDirectory);
-    if (hasServer) await equip(control);
+    const hasServer = !isWithoutTables(dataDirectory) && (await equip(control));
     const fetch = (into: string): Promise<void> =>
       hasServer ? inTurn(control, into) : withFetcher(control, `${into}-fetcher`, (own) => inTurn(own, into));
     // The server wants to create the directory.
@@ -88,16 +87,23 @@ async function carryOwnFiles(dataDirectory: string, copy: string): Promise<void>
   }
 }
 
-/** A read-only server takes the plugin only when it starts. */
-async function equip(control: Rebuilding): Promise<void> {
+/** A read-only server takes the plugin only when it starts. False if the server does not start. */
+async function equip(control: Rebuilding): Promise<boolean> {
   const { dataDirectory } = control.options;
   const isRunning = serverProcesses(dataDirectory).length > 0;
   if (isRunning) {
     const active = "plugin_name = 'clone' AND plugin_status = 'ACTIVE'";
-    if ((await ask(control, `SELECT 1 FROM information_schema.plugins WHERE ${active}`)).length > 0) return;
+    if ((await ask(control, `SELECT 1 FROM information_schema.plugins WHERE ${active}`)).length > 0) return true;
     await stop(control);
   }
-  await startServer(control, MYSQLD);
+  try {
+    await startServer(control, MYSQLD);
+    return true;
+  } catch (error) {
+    assertNotCancelled(control);
+    if (serverProcesses(dataDirectory).length > 0) throw error;
+    return false;
+  }
 }
 
 /** ER_CLONE_DONOR, and the source's own ER_CLONE_TOO_MANY_CONCURRENT_CLONES in its message. */

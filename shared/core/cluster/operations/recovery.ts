@@ -390,9 +390,9 @@ function follow(
 
 /** Whether the cause of a member's standstill is in its own data, and not in the network, a login or its disk. */
 function isBeyondStreaming(ctx: StepContext, name: MemberName): boolean {
-  const codes = (ctx.live.hosts[name]?.poll.server?.health.troubles ?? []).map(({ code }) => code);
-  if (!isHeard(ctx, name) || codes.includes("disk-full")) return false;
-  return hasLostLog(ctx, name) || codes.includes("replay-failed");
+  const codes = new Set(ctx.live.hosts[name]?.poll.server?.health.troubles.map(({ code }) => code));
+  if (!isHeard(ctx, name) || codes.has("disk-full")) return false;
+  return hasLostLog(ctx, name) || codes.has("replay-failed");
 }
 
 /** Whether no stream can bring a member back. A slow archive gets time to deliver the missing log. */
