@@ -19,7 +19,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     id: "copy-ahead",
     rule: "STANDBY-1",
     what: "a standby's own writes count as versions of its original",
-    file: STANDBY,
+    file: INSTALLATION,
     search: "past: pastAfter(source)",
     replace: "past: pastAfter({ ...source, version: source.version + 1 })",
   },

@@ -30,7 +30,7 @@ const LONG_OTHERS = [
 /** These take long, mostly waiting for a lease or a deadline to end. */
 const WAITING = [
   "test/live/{cluster/alone,postgres/archive-backlog,cluster/ordinary-faults,firewall/failover,cluster/guardian,cluster/older-data,postgres/rebuild,cluster/replicating}.test.ts",
-  "test/live/{cluster/moved-coordinator,cluster/restarted-alone,postgres/slots,cluster/problems,cluster/upgrade}.test.ts",
+  "test/live/{cluster/moved-coordinator,cluster/standby-coordinator,cluster/restarted-alone,postgres/slots,cluster/problems,cluster/upgrade}.test.ts",
   "test/live/stories/states.test.ts",
 ];
 

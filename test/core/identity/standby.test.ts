@@ -119,6 +119,16 @@ describe("the first coordinator", () => {
     expect(standingOf(first.state).number).toBeGreaterThan(standingOf(second.state).number);
   });
 
+  // Spec: ONE-1
+  test("that starts in another place supersedes nobody, and takes over only if it is needed", () => {
+    const first = paired();
+    for (const place of ["here", "another network card"]) send(first, { kind: "placed", place, random: 0 });
+    expect(standingOf(first.state)).toMatchObject({ role: "superseded", number: 0 });
+    pass(first, takeoverMs);
+    turnTo(first, MEMBERS);
+    expect(shown(first)).toBe("automatic:online");
+  });
+
   test("that returns when a takeover is due answers nobody for a moment", () => {
     const first = paired();
     pass(first, takeoverMs);

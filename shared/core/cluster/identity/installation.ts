@@ -38,13 +38,16 @@ export function isStandby({ durable: { installation, pair } }: Pick<ClusterState
 /**
  * Compares the place of this start with that of the last one. Storage that has recorded none stays where it is found.
  * A dataservice that was created again over its members takes over too: their earlier coordinator may still run.
+ * One of a pair becomes the standby instead, because the other may decide, with a newer state.
  * Spec: ONE-1
  */
 export function notePlace(ctx: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
   const { installation, restoration } = ctx.durable;
-  const isMoved = installation.place !== null && installation.place !== place && !isStandby(ctx);
+  const isMoved = installation.place !== null && installation.place !== place;
   const isRecreated = installation.number === 0 && restoration?.kind === "reporting" && restoration.ownVersion === 0;
-  if (isMoved || (isRecreated && isDeciding(ctx))) beginTakeover(ctx, { random, cause: isMoved ? "moved" : "created" });
+  if (isMoved && ctx.durable.pair?.isEnded === false) setInstallation(ctx, asCopy(ctx.durable, place));
+  else if (isMoved || (isRecreated && isDeciding(ctx)))
+    beginTakeover(ctx, { random, cause: isMoved ? "moved" : "created" });
   if (installation.place !== place) setInstallation(ctx, { place });
 }
 
@@ -92,8 +95,14 @@ export function beginTakeover(ctx: StepContext, by: { random: number; cause: Tak
   emit(ctx, { kind: "coordinator-taking-over", installation: number, cause: by.cause });
 }
 
+/** The installation of a state that is only a copy from now on. Its own writes do not count as versions of its original. */
+export function asCopy(source: DurableState, place: string | null): Installation {
+  const { number, supersededBy } = source.installation;
+  return { number, place, standing: "unconfirmed", supersededBy: supersededBy ?? number, past: pastAfter(source) };
+}
+
 /** The past of a state that leaves its installation now. One that never decided has signed no voucher. */
-export function pastAfter({ version, epoch, op, syncVersion, installation }: DurableState): Installation["past"] {
+function pastAfter({ version, epoch, op, syncVersion, installation }: DurableState): Installation["past"] {
   const { number, standing, past } = installation;
   const left = standing === "unconfirmed" ? [] : [{ number, version, orders: { epoch, op, syncVersion } }];
   return [...past, ...left].slice(-PAST_KEPT);

@@ -11,12 +11,12 @@ import { emit, type StepContext } from "../context.ts";
 import type { ClusterEvent, ClusterState, DurableState, StandbyWatch } from "../state.ts";
 import { lastVouchedFor } from "../voucher.ts";
 import {
+  asCopy,
   beginTakeover,
   electableElsewhere,
   isDeciding,
   KNOWS_INSTALLATIONS,
   noteHigherNumber,
-  pastAfter,
 } from "./installation.ts";
 
 /** A standby compares its copy every few seconds. */
@@ -40,18 +40,7 @@ export function mayCopy({ installation: { supersededBy } }: DurableState, source
 
 /** Another coordinator's state, as it is stored at `place`. It decides nothing before it has taken over. Spec: STANDBY-1 */
 export function copyOf(source: DurableState, place: string | null): DurableState {
-  const { number, supersededBy } = source.installation;
-  return {
-    ...source,
-    installation: {
-      number,
-      place,
-      standing: "unconfirmed",
-      supersededBy: supersededBy ?? number,
-      past: pastAfter(source),
-    },
-    ...(source.pair && { pair: mirrored(source.pair) }),
-  };
+  return { ...source, installation: asCopy(source, place), ...(source.pair && { pair: mirrored(source.pair) }) };
 }
 
 /** Takes in news of the other coordinator. That of an earlier pair is ignored. Spec: STANDBY-3 */
