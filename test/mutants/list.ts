@@ -1279,7 +1279,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "ALONE-4",
     what: "a member promises to the holder of an epoch that is over",
     file: MEMBER_PROMISES,
-    search: 'if (epoch < seen || epoch <= durable.attempted || epoch <= durable.released) return "epoch-superseded";',
+    search: 'if (epoch < seen || epoch <= durable.attempted || epoch < durable.released) return "epoch-superseded";',
     replace: "if (epoch < seen - seen) return null;",
   },
   {

@@ -188,7 +188,8 @@ function whyNotPromise(
   if (durable.place !== null && live.place !== null && durable.place !== live.place) return "maybe-a-copy";
   if (holder === durable.host) return "own-request";
   const seen = Math.max(durable.epochSeen, durable.promise?.epoch ?? 0);
-  if (epoch < seen || epoch <= durable.attempted || epoch <= durable.released) return "epoch-superseded";
+  // A former primary that is fenced late releases its successor's epoch too, which ends no reign.
+  if (epoch < seen || epoch <= durable.attempted || epoch < durable.released) return "epoch-superseded";
   if (phase.kind === "opening" || phase.kind === "open") return "promotion-under-way";
   if (phase.kind === "closed" && phase.queued?.command.kind === "promote") return "promotion-under-way";
   // A successor may be elected by the position of this freeze: the old primary can be promised nothing more.

@@ -295,6 +295,15 @@ describe("a promise", () => {
     expect(effects).toEqual([{ kind: "answer-promise", refusal: "own-request" }]);
   });
 
+  // Spec: G7
+  test("is given by a former primary that was fenced in its successor's epoch", () => {
+    const member = memberPhases["closed-idle"]();
+    give(member, replyWith(member, { commands: [{ ...commandOf(member, "fence"), epoch: 4 }] }));
+    expect(member.state.durable.released).toBe(4);
+    expect(refusalOf(member, 3)).toBe("epoch-superseded");
+    expect(refusalOf(member, 4)).toBeNull();
+  });
+
   // Spec: ID-13
   test("is given by nobody who was started elsewhere and not answered there", () => {
     const member = memberPhases["closed-idle"]();
