@@ -1,6 +1,7 @@
 /** A test host's own file system, in a file. It is mounted only in that host's mount namespace, and so ends with the host. */
 import { execFile, execFileSync, spawnSync, type ChildProcess } from "node:child_process";
-import { existsSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync, statfsSync } from "node:fs";
+import { freemem } from "node:os";
 import { promisify } from "node:util";
 import { until } from "../until.ts";
 
@@ -13,14 +14,24 @@ const FILL = `export LC_ALL=C; : > "$0/rest"; fallocate -l ${SIZE} "$0/large"; h
 
 const run = promisify(execFile);
 
+const PLENTY_BYTES = 12 * 2 ** 30;
+
+/** In memory if there is plenty: other work on the machine's disk would stall all hosts at once. */
+export function makeDirectoryForDisks(): string {
+  const { bavail, bsize } = statfsSync("/dev/shm");
+  return mkdtempSync(`${Math.min(freemem(), bavail * bsize) > PLENTY_BYTES ? "/dev/shm" : "/var/tmp"}/interrex-disks-`);
+}
+
 export class Disk {
+  readonly file: string;
   readonly #directory: string;
   #holder: ChildProcess | null = null;
 
-  /** Makes `directory.img` with the contents of the directory, over which it is to be mounted. */
-  constructor(directory: string) {
+  /** Makes the file with the contents of the directory, over which it is to be mounted. */
+  constructor(file: string, directory: string) {
+    this.file = file;
     this.#directory = directory;
-    execFileSync("mkfs.ext4", ["-q", "-m", "0", "-d", directory, `${directory}.img`, SIZE], LIMIT);
+    execFileSync("mkfs.ext4", ["-q", "-m", "0", "-d", directory, file, SIZE], LIMIT);
   }
 
   mountedBy(holder: ChildProcess): void {
@@ -29,8 +40,8 @@ export class Disk {
 
   async untilUnmounted(): Promise<void> {
     this.#holder = null;
-    await until(`the release of ${this.#directory}.img`, { deadlineMs: 60_000, everyMs: 100 }, async () => {
-      const { stdout } = await run("losetup", ["--associated", `${this.#directory}.img`], LIMIT);
+    await until(`the release of ${this.file}`, { deadlineMs: 60_000, everyMs: 100 }, async () => {
+      const { stdout } = await run("losetup", ["--associated", this.file], LIMIT);
       return stdout === "" ? { found: true } : { missing: stdout };
     });
   }

@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { isInstalled } from "../fetch/cache.mjs";
+import { makeDirectoryForDisks } from "./disk.ts";
 import { hostImage } from "./image.ts";
 import { ip, Machine, type Site } from "./machine.ts";
 import { Network } from "./network.ts";
@@ -40,7 +41,8 @@ export class Hosts {
     const image = hostImage();
     // An overlay needs a disk.
     const directory = mkdtempSync("/var/tmp/interrex-hosts-");
-    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups(), hasDisks };
+    const disks = hasDisks ? makeDirectoryForDisks() : null;
+    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups(), disks };
     this.network = new Network(this.#site);
     this.share = join(directory, "share");
     mkdirSync(this.share);
@@ -61,6 +63,7 @@ export class Hosts {
     await Promise.all(Object.values(this.at).map((machine) => machine.remove()));
     await this.network.stop();
     ip("netns", "del", this.#site.name);
-    rmSync(this.#site.directory, { recursive: true, force: true });
+    for (const path of [this.#site.directory, this.#site.disks])
+      if (path !== null) rmSync(path, { recursive: true, force: true });
   }
 }

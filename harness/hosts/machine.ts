@@ -30,7 +30,8 @@ export interface Site {
   image: string;
   /** Where cgroup2 is mounted. */
   cgroups: string;
-  hasDisks: boolean;
+  /** Where the hosts' own file systems are; null if they use this machine's. */
+  disks: string | null;
 }
 
 export interface Ran {
@@ -43,7 +44,7 @@ export interface Ran {
 const BOOT = `set -e
 echo $$ > "$GROUP/cgroup.procs"
 [ "$CGROUPS" = /sys/fs/cgroup ] || mount --bind "$CGROUPS" /sys/fs/cgroup
-[ ! -e "$DISK.img" ] || mount -o loop,noatime "$DISK.img" "$DISK"
+[ -z "$LOOP" ] || mount -o loop,noatime,discard "$LOOP" "$DISK"
 # Without xino, a directory on such a disk would get another inode number with each boot.
 mount -t overlay overlay -o "xino=on,lowerdir=$IMAGE,upperdir=$DISK/upper,workdir=$DISK/work" "$DISK/root"
 mkdir -p /run/systemd/nspawn
@@ -86,7 +87,7 @@ export class Machine {
       mkdirSync(dirname(path), { recursive: true, mode: 0o755 });
       writeFileSync(path, text);
     }
-    this.disk = site.hasDisks ? new Disk(this.#directory) : null;
+    this.disk = site.disks === null ? null : new Disk(join(site.disks, name), this.#directory);
   }
 
   async powerOn(): Promise<void> {
@@ -201,7 +202,7 @@ export class Machine {
       ip("-n", bridge, "link", "set", this.name, "master", "br0", "up");
       const log = openSync(join(this.#directory, "console.log"), "a");
       const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...words], {
-        env: { ...env, ...nspawn },
+        env: { ...env, ...nspawn, LOOP: this.disk?.file },
         stdio: ["ignore", log, log],
       });
       closeSync(log);

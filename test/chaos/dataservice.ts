@@ -123,7 +123,7 @@ export class Dataservice extends Installation {
   async saveEvidence(directory: string): Promise<void> {
     mkdirSync(directory, { recursive: true });
     const save = async (file: string, host: Machine, line: string) =>
-      writeFileSync(join(directory, file), (await host.run(`timeout 30 ${line}`)).output);
+      writeFileSync(join(directory, file), (await host.run(`timeout 120 ${line}`)).output);
     await Promise.all([
       save("ls.txt", this.at.mon1, "rex ls"),
       save("ls.json", this.at.mon1, "rex --json ls"),

@@ -26,7 +26,7 @@ interface Options {
   json?: true;
 }
 
-const EVIDENCE_TIMEOUT_MS = 15_000;
+const EVIDENCE_TIMEOUT_MS = 30_000;
 
 function whole(text: string): number {
   if (!/^\d{1,9}$/.test(text)) throw new InvalidArgumentError("Give a whole number, such as 3.");

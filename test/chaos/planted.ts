@@ -1,6 +1,6 @@
 /** Faults in the product that show that each check can fail. All are for PostgreSQL. */
 import { execFileSync } from "node:child_process";
-import { readFileSync, writeFileSync } from "node:fs";
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { ROOT } from "../../harness/hosts/page.ts";
 import { plant, type Patch } from "../mutants/fault.ts";
@@ -47,9 +47,15 @@ const POLLS_LEAK = {
   replace: 'require("node:fs").openSync("/dev/null"); const asked = { poll,',
 };
 
+const SPLIT_BRAIN = {
+  patches: [...COMMITS_WAIT_FOR_NOBODY, LEASE_LASTS_TOO_LONG],
+  only: ["primary:isolate"],
+  minutes: 0,
+};
+
 export const PLANTED: Record<Check, Planted> = {
-  "lost-write": { patches: COMMITS_WAIT_FOR_NOBODY, only: ["primary:isolate"], minutes: 0 },
-  "two-writers": { patches: [...COMMITS_WAIT_FOR_NOBODY, LEASE_LASTS_TOO_LONG], only: ["primary:isolate"], minutes: 0 },
+  "lost-write": SPLIT_BRAIN,
+  "two-writers": SPLIT_BRAIN,
   outage: { patches: [HANGING_PRIMARY_STAYS], only: ["primary:freeze-server"], minutes: 0 },
   "not-healed": { patches: [NOBODY_REJOINS], only: ["primary:kill-server"], minutes: 0 },
   growth: { patches: [POLLS_LEAK], only: ["standby:isolate"], minutes: 16 },
@@ -68,7 +74,11 @@ export function patched(check: Check): [file: string, text: string][] {
 
 /** Copies the checkout, and plants the fault in the copy. */
 export function plantedCopy(check: Check, directory: string): string {
-  execFileSync("cp", ["-aT", ROOT, directory], { timeout: 300_000 });
+  const packages = join(ROOT, "node_modules");
+  cpSync(ROOT, directory, { recursive: true, filter: (path) => path !== packages });
+  execFileSync("sh", ["-c", 'cp -al "$0" "$1" 2>/dev/null || cp -a "$0" "$1"', packages, directory], {
+    timeout: 300_000,
+  });
   for (const [file, text] of patched(check)) writeFileSync(join(directory, file), text);
   return directory;
 }
