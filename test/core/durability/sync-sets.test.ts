@@ -332,6 +332,18 @@ describe("a primary that is silent", () => {
     }
   });
 
+  test("stays suspected across a restart of the coordinator, until it is heard", () => {
+    const cluster = synchronous();
+    round(cluster);
+    pass(cluster, 2_000);
+    talk(cluster, "db2");
+    restartCoordinator(cluster);
+    talk(cluster, "db2");
+    expect(phaseOf(cluster)).toMatchObject({ epoch: 1, isSuspected: true });
+    talk(cluster, "db1");
+    expect(phaseOf(cluster)).toMatchObject({ epoch: 1, isSuspected: false });
+  });
+
   test("is no longer suspected when it is heard, and its replicas follow it again", () => {
     const cluster = synchronous();
     round(cluster);

@@ -209,8 +209,10 @@ export function suspect(ctx: StepContext, phase: Reigning): void {
   const { durable, live } = ctx;
   const isAsked = durable.durability === "sync";
   if (!isAsked && !phase.isSuspected) return;
+  // A restart of the coordinator is no sign of the primary's life.
+  const isStillUnheard = phase.isSuspected && live.hosts[phase.primary] === undefined;
   // A primary that has promises is alive, and only cannot reach the coordinator.
-  const isSilent = live.at >= silentFrom(ctx, phase) && promisedUntil(ctx) === null;
+  const isSilent = (isStillUnheard || live.at >= silentFrom(ctx, phase)) && promisedUntil(ctx) === null;
   if (phase.isSuspected) {
     if (isSilent && isAsked && durable.policy === "automatic") return;
     const op = nextOp(ctx);
