@@ -105,7 +105,7 @@ export class Dataservice extends Installation {
   }
 
   /** A host on which a process exits at this moment is left out. */
-  async samples(atMs: number): Promise<Sample[]> {
+  async samples(atMs: number, standbyUrl: string): Promise<Sample[]> {
     const sampleOf = async (host: Machine): Promise<Sample[]> => {
       const { status, output } = await host.run(
         this.coordinators.includes(host)
@@ -115,7 +115,9 @@ export class Dataservice extends Installation {
       if (status !== 0 || !/^\w+( \d+){4}\n$/.test(output)) return [];
       const [life = "", ...figures] = output.split(" ");
       const [rssKb = 0, descriptors = 0, stateKb = 0, diskKb = 0] = figures.map(Number);
-      return [{ kind: "sample", atMs, host: host.name, life, rssKb, descriptors, stateKb, diskKb }];
+      // A coordinator that decides has the agents' connections, so its two roles are judged apart.
+      const name = standbyUrl.includes(host.address) ? `${host.name} as standby` : host.name;
+      return [{ kind: "sample", atMs, host: name, life, rssKb, descriptors, stateKb, diskKb }];
     };
     return (await Promise.all(this.hosts.all.map(sampleOf))).flat();
   }

@@ -91,7 +91,7 @@ export class Run {
       if (found > known) await this.#saveEvidence();
       known = found;
       if (wrong !== null && !(await this.#typeRemedies(wrong))) return;
-      for (const sample of await this.#service.samples(this.#now)) this.#note(sample);
+      for (const sample of await this.#service.samples(this.#now, this.#standbyUrl)) this.#note(sample);
       if (count > 0 && this.#now >= minutes * 60_000) return;
       await this.#play(plan.next().value, random.fork(String(count)));
     }
@@ -135,9 +135,8 @@ export class Run {
   #hostOf(role: Role, random: Random): Machine {
     const { members, coordinators } = this.#service;
     const isMember = role === "primary" || role === "replica";
-    const standby = this.#status?.coordinator.standby?.url ?? "";
     const leads = (host: Machine) =>
-      isMember ? host.name === this.#lastWrite?.server : !standby.includes(host.address);
+      isMember ? host.name === this.#lastWrite?.server : !this.#standbyUrl.includes(host.address);
     const free = random.shuffled(isMember ? members : coordinators).filter((host) => !this.#struck.has(host));
     return free.find((host) => leads(host) === (role === "primary" || role === "coordinator")) ?? random.pick(free);
   }
@@ -208,6 +207,10 @@ export class Run {
 
   #pause(ms: number): Promise<void> {
     return pause(ms, undefined, { signal: this.#stopped.signal });
+  }
+
+  get #standbyUrl(): string {
+    return this.#status?.coordinator.standby?.url ?? "";
   }
 
   get #now(): number {

@@ -9,7 +9,8 @@ import { whyNoChaos } from "../chaos/dataservice.ts";
 import { readHistory } from "../chaos/history.ts";
 import { reportOf } from "../chaos/report.ts";
 
-const EPISODES = "two-crashes,coordinator-then-primary,primary:mute,primary:switch,replica:full-disk,primary:delay";
+/** The coordinator is lost first, at rest: just after a recovery its standby's copy can be outdated. */
+const EPISODES = "coordinator-then-primary,two-crashes,primary:mute,primary:switch,replica:full-disk,primary:delay";
 
 // Spec: G1, G2, L1
 test.skipIf(whyNoChaos() !== null)(
