@@ -22,7 +22,7 @@ describe("the suites", () => {
   });
 
   test.each([1, 5, 11])(
-    "run each file once, in up to three lanes, and keep apart what must be (durations %i)",
+    "run each file once, in two lanes, and keep apart what must be (durations %i)",
     async (stride) => {
       const running = new Set<Job>();
       const moments: Job[][] = [];
@@ -38,7 +38,7 @@ describe("the suites", () => {
       const count = (jobs: Job[], name: RegExp) =>
         jobs.filter(({ files }) => files.some((file) => name.test(file))).length;
       const most = (name: RegExp, among = moments) => Math.max(...among.map((jobs) => count(jobs, name)));
-      expect(most(/./)).toBe(3);
+      expect(most(/./)).toBe(2);
       expect(most(/live.(postgres.packaged|setup|stories.installed)/)).toBe(1);
       expect(most(/^test.(hosts|package)|live.*-disk/)).toBe(1);
       expect(

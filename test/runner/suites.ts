@@ -54,7 +54,7 @@ const LOCKS = {
   ],
 };
 
-const LANES = 3;
+const LANES = 2;
 /** A start of vitest costs seconds, so short files share one. */
 const LIVE_FILES_PER_JOB = 4;
 const OTHER_JOBS = 8;
