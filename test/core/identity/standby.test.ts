@@ -129,6 +129,16 @@ describe("the first coordinator", () => {
     expect(shown(first)).toBe("automatic:online");
   });
 
+  test("that hears no member refuses a router, whose newer voucher leaves the standby in AUTOMATIC", () => {
+    const first = paired();
+    const second = standbyOf(first);
+    expect(poll(first, ROUTER, { startCount: 2 }).answer.kind).toBe("reply");
+    pass(first, DEFAULT_SETTINGS.ttlMs);
+    expect(poll(first, ROUTER).answer.kind).toBe("refused");
+    turnTo(second, [ROUTER, ...MEMBERS]);
+    expect(shown(second)).toBe("automatic:online");
+  });
+
   test("that returns when a takeover is due answers nobody for a moment", () => {
     const first = paired();
     pass(first, takeoverMs);

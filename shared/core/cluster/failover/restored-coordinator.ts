@@ -105,9 +105,14 @@ export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: 
   });
 }
 
-/** What the old coordinator has told a router after a confirmed takeover concerns nobody. Spec: ONE-5 */
-function isOfLateRouter({ durable: { installation } }: StepContext, { server }: Poll, voucher: Voucher): boolean {
-  return server === null && installation.standing === "confirmed" && voucher.installation < installation.number;
+/** What the old coordinator has told a router after a confirmed takeover, or during a standby's, concerns nobody. Spec: ONE-5 */
+function isOfLateRouter({ durable: { installation, pair } }: StepContext, { server }: Poll, voucher: Voucher): boolean {
+  const isAwaitingMembers = installation.standing === "unconfirmed" && pair?.isEnded === false;
+  return (
+    server === null &&
+    (installation.standing === "confirmed" || isAwaitingMembers) &&
+    voucher.installation < installation.number
+  );
 }
 
 /**

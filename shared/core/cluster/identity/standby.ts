@@ -85,10 +85,17 @@ export function noteUnanswered(ctx: StepContext, poll: Poll): void {
  * A coordinator that returns just as its standby takes over answers nobody for a moment. One newer voucher would make the copy
  * outdated, and the policy MANUAL. Returns the state in which it refuses this poll; null if it answers. Spec: STANDBY-3
  */
-export function awaitingStandby(state: ClusterState, { unansweredMs = 0 }: Poll, at: number): ClusterState | null {
+export function awaitingStandby(
+  state: ClusterState,
+  { server, unansweredMs = 0 }: Poll,
+  at: number,
+): ClusterState | null {
   const { durable, live } = state;
   if (durable.pair?.isEnded !== false || durable.installation.standing !== "confirmed") return null;
-  const { takeoverMs } = durable.settings;
+  const { takeoverMs, pollMs, pollTimeoutMs } = durable.settings;
+  // A router that is answered would never follow the members to the standby.
+  const memberAt = Math.max(0, ...Object.keys(durable.members).map((name) => live.hosts[name]?.handledAt ?? 0));
+  if (server === null && at - memberAt > pollMs + 2 * pollTimeoutMs) return state;
   const { returnedAt } = live.standby;
   const heardAt = Math.max(...Object.values(live.hosts).map(({ handledAt }) => handledAt));
   if (returnedAt !== null && returnedAt > heardAt) return at - returnedAt < RETURN_WAIT_MS ? state : null;
