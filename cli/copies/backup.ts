@@ -1,7 +1,7 @@
 /** `rex coordinator backup` and `restore`, while the coordinator runs. */
 import { randomUUID } from "node:crypto";
 import { existsSync, realpathSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
-import type { Address } from "#shared/domain/standby.ts";
+import type { Address, Pair } from "#shared/domain/standby.ts";
 import { addressOf } from "#shared/net/way.ts";
 import type { Copy } from "#shared/protocol/copies.ts";
 import { wayOf } from "../client.ts";
@@ -11,7 +11,7 @@ import { withProgress } from "../progress.ts";
 import { reached } from "../reach.ts";
 import { type Session, writeJson } from "../session.ts";
 import { type Backup, BACKUP_FORMAT, backupText, readBackup } from "./backup-file.ts";
-import { CopyClient } from "./client.ts";
+import { accessTo, CopyClient } from "./client.ts";
 import { move } from "./move.ts";
 
 /** Spec: BACKUP-1 */
@@ -79,7 +79,10 @@ export async function restore(session: Session, path: string, { only, isMoved, i
   const here: Address = { url: addressOf(wayOf(access).url), ca: access.ca ?? null };
   if ((await target.secrets()).secret !== backup.secret) throw wrongSecret(here, path);
   if (isForced) await confirmExpert(session, "coordinator restore");
-  else if (!isMoved) await mustBeUnused(target, copies);
+  else if (!isMoved) {
+    await mustBeUnused(target, copies);
+    for (const copy of copies) await mustHaveNoPartner(session, copy, { here, token: backup.adminToken });
+  }
   const say = (line: string): void => (session.json ? undefined : session.screen.write(`${line}\n`));
   const unheard: string[] = [];
   for (const copy of copies) {
@@ -125,6 +128,27 @@ async function mustBeUnused(target: CopyClient, copies: Copy[]): Promise<void> {
       retryable: false,
     });
   }
+}
+
+/** At the address of one of a pair, the backup would supersede the other, and overwrite its newer state. */
+async function mustHaveNoPartner(
+  session: Session,
+  { dataservice, tables: { state } }: Copy,
+  { here, token }: { here: Address; token: string },
+): Promise<void> {
+  const { pair } = JSON.parse(String(state?.rows[0]?.[state.columns.indexOf("body")] ?? "{}")) as { pair?: Pair };
+  const partner = pair && [pair.own, pair.other].find(({ url }) => url !== here.url);
+  if (!partner) return;
+  const side = await new CopyClient(accessTo(partner, token), session.signal).side(dataservice).catch(() => null);
+  if (side?.pair?.isEnded !== false || side.pair.other.url !== here.url) return;
+  const remedy =
+    "make a backup there, and type `rex coordinator setup --standby FILE --apply` here; to overwrite its state, add --force";
+  throw new Failure({
+    code: "dataservice-exists",
+    detail: `${partner.url} still has '${dataservice}'`,
+    remedy,
+    retryable: false,
+  });
 }
 
 function wrongSecret({ url }: Address, path: string): Failure {

@@ -97,8 +97,10 @@ async function unheardHosts(session: Session, client: Client, name: string): Pro
   let unheard = [...members.map((member) => member.name), ...routers];
   const lacking = async (): Promise<string | null> => {
     const status = await client.status(name);
-    const heard = status.datasources.filter(({ manager }) => manager.state === "online").map(({ member }) => member);
-    unheard = unheard.filter((each) => !heard.includes(each) && !status.routers.some(({ host }) => host === each));
+    const heard = new Set(
+      status.datasources.filter(({ manager }) => manager.state === "online").map(({ member }) => member),
+    );
+    unheard = unheard.filter((each) => !heard.has(each) && !status.routers.some(({ host }) => host === each));
     return unheard.length === 0 ? null : `waiting for ${unheard.join(", ")}`;
   };
   await waitFor(session, lacking, FOLLOW_TIMEOUT_MS);

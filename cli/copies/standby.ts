@@ -25,7 +25,15 @@ export async function seedOf(
     const remedy = "a standby needs a new backup of a running coordinator, made with an address that this host reaches";
     throw error instanceof Failure ? new Failure({ ...error.parts, remedy }) : error;
   });
-  const id = nextPairId(...(await Promise.all(names.map((name) => client.side(name)))));
+  const sides = await Promise.all(names.map((name) => client.side(name)));
+  const deciding = sides.find((side) => side?.role === "superseded" && side.pair?.isEnded === false)?.pair?.other.url;
+  if (deciding !== undefined)
+    throw failure(
+      "invalid-backup",
+      `the backup was made at ${coordinator.url}, which is a standby`,
+      `make it at ${deciding}`,
+    );
+  const id = nextPairId(...sides);
   return { secret, adminToken, authority, standby: { id, other: coordinator } };
 }
 

@@ -260,6 +260,9 @@ describe("routes", () => {
       "/v1/dataservices/{s}/webhooks/{id}/deliveries",
       "/v1/dataservices/{s}/webhooks/{id}/deliveries/{n}/retry",
       "/v1/dataservices/{s}/webhooks/{id}/retry",
+      "/v1/secrets",
+      "/v1/copies/{s}",
+      "/v1/copies/{s}/pair",
       "/healthz",
       "/metrics",
     ]);
