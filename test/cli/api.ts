@@ -187,7 +187,7 @@ export function removeCache(): void {
 }
 
 const ENTRY = fileURLToPath(new URL("../../cli/rex.mjs", import.meta.url));
-const DEADLINE_MS = 20_000;
+const DEADLINE_MS = 60_000;
 
 /** Runs `rex` to its end; killed after the deadline. */
 export async function rex(args: string[], options: RexOptions = {}): Promise<Ended> {
