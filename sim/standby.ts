@@ -102,6 +102,10 @@ export class CoordinatorPair {
     const [first] = this.#both;
     for (const each of this.#both) each.start();
     this.#until("one coordinator decides, and the other has a copy", () => this.#isWhole());
+    const { scenario, checkers } = this.#ports;
+    const isUnattended = scenario.faults.every((fault) => !fault.startsWith("operator-"));
+    if (isUnattended && this.#both.some(({ stored }) => stored.durable.restoration?.kind === "unconfirmed"))
+      checkers.fail("L1", "the policy is MANUAL, although no operator's request can be lost");
     if (!isDeciding(first.stored)) first.command({ kind: "coordinator-takeover", random: 0.5 });
     this.#until("the first coordinator decides again", () => isDeciding(first.stored) && this.#isWhole());
   }

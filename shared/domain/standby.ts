@@ -16,6 +16,11 @@ export interface Pair {
   isEnded: boolean;
 }
 
+/** Whether there is a pair in which either takes over by itself. */
+export function isInForce(pair: Pair | null | undefined): pair is Pair & { isEnded: false } {
+  return pair?.isEnded === false;
+}
+
 /** The same pair, as the other coordinator stores it. */
 export function mirrored(pair: Pair): Pair {
   return { ...pair, own: pair.other, other: pair.own };

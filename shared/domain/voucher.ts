@@ -35,6 +35,8 @@ export interface Voucher {
   aside: Exclusion[];
   /** The other members whose replication an operator has stopped; absent if there are none. */
   stopped?: MemberName[] | undefined;
+  /** When an operator last changed the dataservice; absent without a standby, and if two vouchers disagree. */
+  operatedWallMs?: number | undefined;
 }
 
 type Text = [
@@ -53,6 +55,7 @@ type Text = [
   sync?: [k: number, onLoss: "block" | "degrade"] | null | "unknown",
   installation?: number,
   stopped?: MemberName[],
+  operatedWallMs?: number,
 ];
 
 /** The text that is signed. */
@@ -65,8 +68,10 @@ export function voucherText(voucher: Voucher): string {
   const words = [named("manually-failed"), named("manually-shunned")] as const;
   const said: Text = [version, epoch, mintedWallMs, op, timeline, policy, ...sets, ...words];
   const promised = sync === "unknown" ? sync : sync && ([sync.k, sync.onLoss] satisfies Text[11]);
-  if (voucher.stopped) said.push(promised, voucher.installation, voucher.stopped);
-  else if (voucher.installation > 0) said.push(promised, voucher.installation);
+  const { installation, stopped, operatedWallMs } = voucher;
+  if (operatedWallMs !== undefined) said.push(promised, installation, stopped ?? [], operatedWallMs);
+  else if (stopped) said.push(promised, installation, stopped);
+  else if (installation > 0) said.push(promised, installation);
   else if (promised !== "unknown") said.push(promised);
   return JSON.stringify(said);
 }
@@ -82,7 +87,8 @@ export function voucherOfText(text: string): Voucher {
     shunned,
     promised = "unknown",
     installation = 0,
-    stopped,
+    stopped = [],
+    operatedWallMs,
   ] = rest;
   const sync = promised === "unknown" ? promised : promised && { k: promised[0], onLoss: promised[1] };
   const aside: Exclusion[] = [
@@ -90,5 +96,6 @@ export function voucherOfText(text: string): Voucher {
     ...shunned.map((member) => ({ member, as: "manually-shunned" as const })),
   ];
   const numbers = { version, epoch, mintedWallMs, op, timeline, policyVersion, electorateVersion, syncVersion };
-  return { installation, ...numbers, policy, sync, aside, ...(stopped && { stopped }) };
+  const optional = { ...(stopped.length > 0 && { stopped }), ...(operatedWallMs !== undefined && { operatedWallMs }) };
+  return { installation, ...numbers, policy, sync, aside, ...optional };
 }

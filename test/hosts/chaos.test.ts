@@ -9,7 +9,6 @@ import { whyNoChaos } from "../chaos/dataservice.ts";
 import { readHistory } from "../chaos/history.ts";
 import { reportOf } from "../chaos/report.ts";
 
-/** The coordinator is lost first, at rest: just after a recovery its standby's copy can be outdated. */
 const EPISODES = "coordinator-then-primary,two-crashes,primary:mute,primary:switch,replica:full-disk,primary:delay";
 
 // Spec: G1, G2, L1

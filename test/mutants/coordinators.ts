@@ -40,6 +40,14 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     replace: "",
   },
   {
+    id: "lost-request-unnoticed",
+    rule: "STANDBY-5",
+    what: "a standby that lacks an operator's request continues in AUTOMATIC",
+    file: "shared/core/cluster/voucher.ts",
+    search: " && voucherOf(durable).operatedWallMs === (durable.operatedWallMs ?? 0)",
+    replace: "",
+  },
+  {
     id: "move-unnoticed",
     rule: "ONE-1",
     what: "a coordinator in another place continues deciding",

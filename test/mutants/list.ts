@@ -1321,8 +1321,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "ID-9",
     what: "a restored coordinator decides by itself before an operator has spoken",
     file: RESTORATION,
-    search: 'const policy = known.policy === "maintenance" ? "maintenance" : "manual";',
-    replace: 'const policy = known.policy === "maintenance" ? "maintenance" : "automatic";',
+    search: 'known.policy === "automatic" && !mayStayAutomatic ? "manual" : known.policy',
+    replace: "known.policy",
   },
   {
     id: "holder-of-any-epoch",

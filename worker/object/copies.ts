@@ -1,6 +1,6 @@
 /** What the object does for its standby, for a move and for a backup: it gives copies, and takes them. */
 import { isStandby } from "#shared/core/cluster/identity/installation.ts";
-import { copyOf, mayCopy, standingOf } from "#shared/core/cluster/identity/standby.ts";
+import { copyOf, mayCopy, operated, standingOf } from "#shared/core/cluster/identity/standby.ts";
 import type { DurableState } from "#shared/core/cluster/state.ts";
 import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
 import { type Answer, refuse, type Refused } from "../answer.ts";
@@ -119,7 +119,7 @@ export class Copies {
     if (source.dataservice !== copy.dataservice) throw new Error("its state is of another dataservice");
     if (purpose === "follow" && own && !mayCopy(own, source)) throw new Outdated();
     const copied = copyOf(source, place);
-    store.saveDurable(source, purpose === "follow" ? copied : restored(copied, own));
+    store.saveDurable(source, purpose === "follow" ? copied : operated(restored(copied, own), wallMs()));
   }
 }
 

@@ -337,6 +337,8 @@ export interface DurableState {
   installation: Installation;
   /** Absent if it never had a standby, and was never moved. */
   pair?: Pair;
+  /** When an operator last changed the dataservice while it had a standby. Spec: STANDBY-5 */
+  operatedWallMs?: number;
 }
 
 /** This coordinator among its copies (identity/installation.ts). */

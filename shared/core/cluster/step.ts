@@ -28,7 +28,7 @@ import {
   notePlace,
   superseded,
 } from "./identity/installation.ts";
-import { awaitingStandby, notePair, noteUnanswered, watchStandby } from "./identity/standby.ts";
+import { awaitingStandby, notePair, noteUnanswered, operated, watchStandby } from "./identity/standby.ts";
 import { noteHighestPosition } from "./identity/lost-log.ts";
 import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
@@ -54,7 +54,10 @@ type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 
 const STANDBY_FIRST = {
   kind: "refused",
-  refusal: { code: "coordinator-taking-over", detail: "this coordinator was away, and its standby may be taking over" },
+  refusal: {
+    code: "coordinator-taking-over",
+    detail: "this coordinator has heard no member for a while, and its standby may be taking over",
+  },
 } as const;
 
 /** Handles one event. Throws only if an invariant is broken: the caller then keeps the old state. Spec: POLL-2 */
@@ -179,27 +182,23 @@ function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
     case "tick":
       reconcile(ctx);
       return { kind: "none" };
-    case "settings": {
-      if (!isDeciding(ctx)) return notDeciding(ctx);
-      reconcile(ctx);
-      const answer = changeSettings(ctx, event);
-      reconcile(ctx);
-      return answer;
-    }
-    case "hosts": {
-      if (!isDeciding(ctx)) return notDeciding(ctx);
-      reconcile(ctx);
-      const answer = changeHosts(ctx, event);
-      reconcile(ctx);
-      return answer;
-    }
-    case "command": {
-      reconcile(ctx);
-      const answer = handleRequest(ctx, event.command, event);
-      reconcile(ctx);
-      return answer;
-    }
+    case "settings":
+      return isDeciding(ctx) ? operate(ctx, () => changeSettings(ctx, event)) : notDeciding(ctx);
+    case "hosts":
+      return isDeciding(ctx) ? operate(ctx, () => changeHosts(ctx, event)) : notDeciding(ctx);
+    case "command":
+      return operate(ctx, () => handleRequest(ctx, event.command, event));
   }
+}
+
+/** Carries out an operator's request. The beginning of a takeover is not marked as one: it changes nothing that a copy could lack. */
+function operate(ctx: StepContext, request: () => ClusterStep["answer"]): ClusterStep["answer"] {
+  reconcile(ctx);
+  const before = ctx.durable;
+  const answer = request();
+  if (ctx.durable !== before && isDeciding(ctx)) ctx.durable = operated(ctx.durable, ctx.live.wallMs);
+  reconcile(ctx);
+  return answer;
 }
 
 /** Members' states are updated before the succession, which depends on them, and again if that has changed anything. */

@@ -6,11 +6,13 @@
  * there was a later one.
  */
 import { isSetByOperator } from "../../domain/datasource.ts";
-import type { Poll } from "../../domain/messages.ts";
+import { paddingOf, type Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Epoch } from "../../domain/reign.ts";
+import { MAX_PROMISE_MS } from "../../domain/settings.ts";
+import { isInForce } from "../../domain/standby.ts";
 import type { Exclusion, Voucher } from "../../domain/voucher.ts";
-import type { ClusterState, DurableState } from "./state.ts";
+import type { ClusterState, DurableState, LeaseRecord } from "./state.ts";
 
 /** Whether members must report before the coordinator promotes or commands any of them. */
 export function isRestoring({ durable }: Pick<ClusterState, "durable">): boolean {
@@ -39,6 +41,7 @@ export function voucherOf(durable: DurableState): Voucher {
     sync: durable.durability === "sync" ? durable.syncPolicy : null,
     aside: exclusionsOf(durable),
     ...(stopped.length > 0 && { stopped: stopped.map(({ name }) => name) }),
+    ...(isInForce(durable.pair) && { operatedWallMs: durable.operatedWallMs ?? 0 }),
   };
   // `known` already includes this state's own summary. Only its numbers continue.
   return restoration?.kind === "reporting" ? { ...restoration.known, installation, version, op } : own;
@@ -88,6 +91,11 @@ export function isOfAnother(durable: DurableState, { epoch, mintedWallMs }: Vouc
   return own > 0 && mintedWallMs > 0 && own !== mintedWallMs;
 }
 
+/** Whether the vouchers prove that this outdated state has every request of an operator that they know. Spec: STANDBY-5 */
+export function hasEveryRequest(durable: DurableState): boolean {
+  return isInForce(durable.pair) && voucherOf(durable).operatedWallMs === (durable.operatedWallMs ?? 0);
+}
+
 /** Whether a host was admitted in the time that was lost. Its known identity may be outdated. */
 export function wasAdmittedAfterBackup({ durable }: Pick<ClusterState, "durable">, voucher: Voucher | null): boolean {
   if (voucher === null) return false;
@@ -110,6 +118,22 @@ export function isHolder({ durable }: Pick<ClusterState, "durable">, poll: Poll)
   return attempted >= known.epoch && poll.leaseRemainingMs !== null;
 }
 
+/**
+ * A holder's lease, by its own report: another coordinator may have granted a longer one than `known`. Whether a lease firewall
+ * came with it is not known, so the wait includes the fence bound.
+ */
+export function leaseReportedBy(
+  { leaseRemainingMs, fenceMs, server }: Poll,
+  known: Pick<LeaseRecord, "ttlMs" | "fenceMs">,
+): Pick<LeaseRecord, "ttlMs" | "fenceMs" | "hasLeaseDoor"> & Partial<LeaseRecord> {
+  return {
+    ttlMs: Math.max(known.ttlMs, Math.min(Math.ceil(leaseRemainingMs ?? 0), MAX_PROMISE_MS)),
+    fenceMs: Math.max(known.fenceMs, fenceMs),
+    hasLeaseDoor: false,
+    ...(server?.position && { position: server.position, ...paddingOf(server.health) }),
+  };
+}
+
 /** The last epoch in which a member's log may hold writes of its own, as reported, or as assumed for a lost state. */
 export function ownEpochOf({ durable, live }: ClusterState, name: MemberName): Epoch {
   const said = live.hosts[name]?.poll.ownEpoch ?? 0;
@@ -120,6 +144,7 @@ export function ownEpochOf({ durable, live }: ClusterState, name: MemberName): E
 export function merged(a: Voucher, b: Voucher): Voucher {
   const later = (b.installation - a.installation || b.version - a.version) > 0 ? b : a;
   const newer = b.epoch > a.epoch ? b : a;
+  const operatedWallMs = a.operatedWallMs === b.operatedWallMs ? a.operatedWallMs : undefined;
   return {
     installation: later.installation,
     version: later.version,
@@ -134,6 +159,7 @@ export function merged(a: Voucher, b: Voucher): Voucher {
     sync: later.sync,
     aside: later.aside,
     ...(later.stopped && { stopped: later.stopped }),
+    ...(operatedWallMs !== undefined && { operatedWallMs }),
   };
 }
 

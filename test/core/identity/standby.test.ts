@@ -26,6 +26,7 @@ const PAIR: Pair = {
   other: { url: "https://mon2", ca: "CA" },
   isEnded: false,
 };
+const SETTING = { kind: "settings", change: { autoRebuild: true }, by: "admin" } as const;
 const ELECTORS = ["db1", "db2", "db3"];
 
 function paired(): Cluster {
@@ -84,12 +85,44 @@ describe("the standby", () => {
     expect(shown(standby)).toBe("automatic:standby");
   });
 
-  test("continues in MANUAL if its copy lacks one version, however often it has written since", () => {
+  // Spec: STANDBY-5
+  test.each([
+    ["an agent's restart", "automatic:online", () => {}],
+    ["a shun", "manual:restored", (first: Cluster) => ask(first, { kind: "datasource-shun", member: "db3" })],
+    ["a setting", "manual:restored", (first: Cluster) => send(first, SETTING)],
+    [
+      "MAINTENANCE",
+      "maintenance:restored",
+      (first: Cluster) => ask(first, { kind: "set-policy", policy: "maintenance" }),
+    ],
+  ])("whose copy lacks %s continues as %s, however often it has written since", (_, expected, change) => {
     const first = paired();
+    ask(first, { kind: "datasource-shun", member: "db4" });
     const standby = standbyOf(first);
+    change(first);
     poll(first, "db2", { startCount: 2 });
     send(standby, { kind: "placed", place: "elsewhere", random: 0 });
     expect(shown(standby)).toBe("automatic:standby");
+    turnTo(standby, MEMBERS);
+    expect(shown(standby)).toBe(expected);
+    expect(standby.state.durable.policyVersion).toBe(first.state.durable.policyVersion + 1);
+    expect(standby.state.durable.members["db4"]?.reason.kind).toBe("manually-shunned");
+  });
+
+  test("that lacks a request continues in MANUAL although it has had a later one itself", () => {
+    const first = paired();
+    const standby = standbyOf(first);
+    send(first, SETTING);
+    poll(first, "db2");
+    ask(standby, { kind: "coordinator-takeover", random: 0 }, { force: true });
+    turnTo(standby, MEMBERS);
+    expect(shown(standby)).toBe("manual:restored");
+  });
+
+  test("that an operator calls restored continues in MANUAL", () => {
+    const standby = standbyOf(paired());
+    turnTo(standby, MEMBERS);
+    ask(standby, { kind: "coordinator-restored" });
     turnTo(standby, MEMBERS);
     expect(shown(standby)).toBe("manual:restored");
   });

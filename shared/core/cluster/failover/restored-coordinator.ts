@@ -6,14 +6,16 @@
  * While members report, the coordinator decides nothing, but extends the lease of the primary that is proved to be the
  * newest. Then it rebuilds its state from their reports: numbers above all vouchers, the current reign or no primary
  * after the last one, and the members that operators had excluded. MAINTENANCE stays; any other policy becomes MANUAL,
- * because an operator's last decision may be lost, and nothing automatic may undo it (Spec: G4).
+ * because an operator's last decision may be lost, and nothing automatic may undo it (Spec: G4). AUTOMATIC stays only
+ * at one of a pair whose copy has every request that the vouchers know.
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
-import { type Poll, paddingOf } from "../../../domain/messages.ts";
+import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Position, withoutOwn } from "../../../domain/position.ts";
 import { type Epoch, type Reign, seenOpen } from "../../../domain/reign.ts";
-import { expiryWaitMs, MAX_PROMISE_MS } from "../../../domain/settings.ts";
+import { expiryWaitMs } from "../../../domain/settings.ts";
+import { isInForce } from "../../../domain/standby.ts";
 import type { Exclusion, Voucher } from "../../../domain/voucher.ts";
 import { type Answer, refused, setAtOnce } from "../responses.ts";
 import { isHeard, livingPrimary, recordReports, streamsFrom } from "../datasources.ts";
@@ -21,11 +23,13 @@ import { adoptNewerVersion } from "../lease/electorate.ts";
 import { restartExpiryWait } from "../lease/lease.ts";
 import type { DurableState, LiveHost } from "../state.ts";
 import {
+  hasEveryRequest,
   isBeyond,
   isHolder,
   isOfAnother,
   isRestoring,
   lastVouchedFor,
+  leaseReportedBy,
   merged,
   voucherOf,
   withLearnt,
@@ -65,7 +69,7 @@ export function restoreFromMembers(ctx: StepContext): boolean {
   adoptNewerVersion(ctx);
   const names = Object.keys(ctx.durable.members);
   const haveAll = names.every((name) => hasReported(ctx, name) && isAtRest(ctx, name)) && strangers(ctx).length === 0;
-  if (haveAll) rebuildFromMembers(ctx, []);
+  if (haveAll) rebuildFromMembers(ctx, { waived: [], mayStayAutomatic: hasEveryRequest(ctx.durable) });
   return haveAll;
 }
 
@@ -101,13 +105,13 @@ export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: 
   tell();
   return setAtOnce(ctx, "coordinator-restored", () => {
     for (const name of Object.keys(durable.members)) believe(ctx, name);
-    rebuildFromMembers(ctx, silent);
+    rebuildFromMembers(ctx, { waived: silent, mayStayAutomatic: false });
   });
 }
 
 /** What the old coordinator has told a router after a confirmed takeover, or during a standby's, concerns nobody. Spec: ONE-5 */
 function isOfLateRouter({ durable: { installation, pair } }: StepContext, { server }: Poll, voucher: Voucher): boolean {
-  const isAwaitingMembers = installation.standing === "unconfirmed" && pair?.isEnded === false;
+  const isAwaitingMembers = installation.standing === "unconfirmed" && isInForce(pair);
   return (
     server === null &&
     (installation.standing === "confirmed" || isAwaitingMembers) &&
@@ -260,32 +264,14 @@ function rebuildReign(ctx: StepContext, poll: Poll): void {
     opened: true,
     isSuspected: false,
   });
-  // Leases may have been longer in the time that was lost.
-  const ttlMs = Math.max(settings.ttlMs, Math.min(Math.ceil(poll.leaseRemainingMs ?? 0), MAX_PROMISE_MS));
-  const fenceMs = Math.max(settings.fenceMs, poll.fenceMs);
   const serial = ctx.lease?.serial ?? 0;
   for (const { name, role, reason } of Object.values(ctx.durable.members)) {
     if (role === "primary" && name !== primary && !isSetByOperator(reason))
       setState(ctx, name, "shunned", { kind: "failed-over-to", to: primary });
   }
   setMember(ctx, primary, { role: "primary" });
-  const position = server?.position ?? null;
-  // Whether a lease firewall came with the lease is not known, so the wait includes the fence bound.
-  const { place } = poll;
-  const log = { position, ...paddingOf(server?.health) };
-  const { marginMs } = settings;
-  restartExpiryWait(ctx, {
-    member: primary,
-    epoch,
-    ttlMs,
-    marginMs,
-    fenceMs,
-    hasLeaseDoor: false,
-    place,
-    serial,
-    grantedWallMs: ctx.live.wallMs,
-    ...log,
-  });
+  const lease = { member: primary, epoch, marginMs: settings.marginMs, place: poll.place, serial, position: null };
+  restartExpiryWait(ctx, { ...lease, ...leaseReportedBy(poll, settings), grantedWallMs: ctx.live.wallMs });
 }
 
 /** Adds a row for every epoch up to `epoch` that this coordinator does not know. */
@@ -336,8 +322,9 @@ function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; 
   ctx.durable = { ...ctx.durable, reigns: before.map(restated) };
 }
 
-/** Rebuilds everything that can be known. Spec: ID-9 */
-function rebuildFromMembers(ctx: StepContext, waived: MemberName[]): void {
+/** Rebuilds everything that can be known. Spec: ID-9, STANDBY-5 */
+function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; mayStayAutomatic: boolean }): void {
+  const { waived, mayStayAutomatic } = how;
   const known = voucherOf(ctx.durable);
   const holder = holderFromMembers(ctx, waived);
   if (known.epoch > 0 && holder === null) vacate(ctx, known.epoch, waived);
@@ -350,11 +337,11 @@ function rebuildFromMembers(ctx: StepContext, waived: MemberName[]): void {
   for (const name of waived)
     emit(ctx, { kind: "reign-ended", epoch: known.epoch, member: name, proof: "asserted", cause: "none" });
   const policyVersion = known.policyVersion + 1;
-  const policy = known.policy === "maintenance" ? "maintenance" : "manual";
+  const policy = known.policy === "automatic" && !mayStayAutomatic ? "manual" : known.policy;
   const { electorate, syncVersion } = ctx.durable;
   ctx.durable = {
     ...ctx.durable,
-    restoration: { kind: "unconfirmed" },
+    restoration: policy === "automatic" ? null : { kind: "unconfirmed" },
     policy,
     policyVersion,
     // The lost policy may be MAINTENANCE: until a member confirms the new one, its lease has no end.

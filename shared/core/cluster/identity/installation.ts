@@ -8,14 +8,14 @@
  * heard, obey no lower one, and name it in each poll. Until all members that another coordinator could open have named
  * the new number, nothing is decided here and no lease is granted: the primary writes on promises.
  */
-import { paddingOf, type Poll } from "../../../domain/messages.ts";
+import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { MAX_PROMISE_MS } from "../../../domain/settings.ts";
+import { isInForce } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { TakeoverCause } from "../events.ts";
 import { type Answer, refused, setAtOnce, underWay } from "../responses.ts";
 import { type ClusterEvent, type ClusterState, type DurableState, freshLive, type Installation } from "../state.ts";
-import { isHolder, isRestoring } from "../voucher.ts";
+import { isHolder, isRestoring, leaseReportedBy } from "../voucher.ts";
 
 /** The protocol version from which on agents store the number of an installation. */
 export const KNOWS_INSTALLATIONS = 3;
@@ -32,7 +32,7 @@ export function isDeciding({ durable: { installation } }: Pick<ClusterState, "du
 
 /** Whether another decides, and this one takes over by itself when that is lost. */
 export function isStandby({ durable: { installation, pair } }: Pick<ClusterState, "durable">): boolean {
-  return installation.supersededBy !== null && pair?.isEnded === false;
+  return installation.supersededBy !== null && isInForce(pair);
 }
 
 /**
@@ -45,7 +45,7 @@ export function notePlace(ctx: StepContext, { place, random }: Extract<ClusterEv
   const { installation, restoration } = ctx.durable;
   const isMoved = installation.place !== null && installation.place !== place;
   const isRecreated = installation.number === 0 && restoration?.kind === "reporting" && restoration.ownVersion === 0;
-  if (isMoved && ctx.durable.pair?.isEnded === false) setInstallation(ctx, asCopy(ctx.durable, place));
+  if (isMoved && isInForce(ctx.durable.pair)) setInstallation(ctx, asCopy(ctx.durable, place));
   else if (isMoved || (isRecreated && isDeciding(ctx)))
     beginTakeover(ctx, { random, cause: isMoved ? "moved" : "created" });
   if (installation.place !== place) setInstallation(ctx, { place });
@@ -142,15 +142,7 @@ function inheritLease(ctx: StepContext): void {
   const { lease, live } = ctx;
   const poll = lease && live.hosts[lease.member]?.poll;
   if (!lease || !poll || poll.attempted !== lease.epoch || !isHolder(ctx, poll)) return;
-  const { server } = poll;
-  ctx.lease = {
-    ...lease,
-    ttlMs: Math.max(lease.ttlMs, Math.min(Math.ceil(poll.leaseRemainingMs ?? 0), MAX_PROMISE_MS)),
-    fenceMs: Math.max(lease.fenceMs, poll.fenceMs),
-    hasLeaseDoor: false,
-    grantedWallMs: live.wallMs,
-    ...(server?.position && { position: server.position, ...paddingOf(server.health) }),
-  };
+  ctx.lease = { ...lease, ...leaseReportedBy(poll, lease), grantedWallMs: live.wallMs };
 }
 
 /** The members that must still confirm the number of this installation. Spec: ONE-3 */

@@ -6,7 +6,7 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { type Coordinators, mirrored, type Standing } from "../../../domain/standby.ts";
+import { type Coordinators, isInForce, mirrored, type Standing } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { ClusterEvent, ClusterState, DurableState, StandbyWatch } from "../state.ts";
 import { lastVouchedFor } from "../voucher.ts";
@@ -65,7 +65,7 @@ export function notePair(ctx: StepContext, { pair, other }: Extract<ClusterEvent
 export function watchStandby(ctx: StepContext): void {
   const { pair } = ctx.durable;
   const { currentAt, isMissed } = ctx.live.standby;
-  if (pair?.isEnded !== false || isMissed || ctx.live.at - (currentAt ?? 0) < MISSING_AFTER_MS) return;
+  if (!isInForce(pair) || isMissed || ctx.live.at - (currentAt ?? 0) < MISSING_AFTER_MS) return;
   setWatch(ctx, { isMissed: true });
   emit(ctx, { kind: "standby-changed", url: pair.other.url, to: "missing" });
 }
@@ -81,26 +81,34 @@ export function noteUnanswered(ctx: StepContext, poll: Poll): void {
   beginTakeover(ctx, { random, cause: "unanswered" });
 }
 
-/**
- * A coordinator that returns just as its standby takes over answers nobody for a moment. One newer voucher would make the copy
- * outdated, and the policy MANUAL. Returns the state in which it refuses this poll; null if it answers. Spec: STANDBY-3
- */
-export function awaitingStandby(
-  state: ClusterState,
-  { server, unansweredMs = 0 }: Poll,
-  at: number,
-): ClusterState | null {
+/** The state in which this coordinator refuses a poll for its standby's sake; null if it answers. Spec: STANDBY-3 */
+export function awaitingStandby(state: ClusterState, poll: Poll, at: number): ClusterState | null {
+  const { pair, installation } = state.durable;
+  if (!isInForce(pair) || installation.standing !== "confirmed") return null;
+  return poll.server === null && hearsNoMember(state, at) ? state : returningFromOutage(state, poll, at);
+}
+
+/** A router that is answered then would never follow the members to the standby. */
+function hearsNoMember({ durable: { members, settings }, live }: ClusterState, at: number): boolean {
+  const memberAt = Math.max(0, ...Object.keys(members).map((name) => live.hosts[name]?.handledAt ?? 0));
+  return at - memberAt > settings.pollMs + 2 * settings.pollTimeoutMs;
+}
+
+/** One that returns just as its standby takes over answers nobody for a moment: a newer voucher would make the copy outdated. */
+function returningFromOutage(state: ClusterState, { unansweredMs = 0 }: Poll, at: number): ClusterState | null {
   const { durable, live } = state;
-  if (durable.pair?.isEnded !== false || durable.installation.standing !== "confirmed") return null;
-  const { takeoverMs, pollMs, pollTimeoutMs } = durable.settings;
-  // A router that is answered would never follow the members to the standby.
-  const memberAt = Math.max(0, ...Object.keys(durable.members).map((name) => live.hosts[name]?.handledAt ?? 0));
-  if (server === null && at - memberAt > pollMs + 2 * pollTimeoutMs) return state;
+  const { takeoverMs } = durable.settings;
   const { returnedAt } = live.standby;
   const heardAt = Math.max(...Object.values(live.hosts).map(({ handledAt }) => handledAt));
   if (returnedAt !== null && returnedAt > heardAt) return at - returnedAt < RETURN_WAIT_MS ? state : null;
   if (unansweredMs < takeoverMs || at - heardAt < takeoverMs) return null;
   return { ...state, live: { ...live, standby: { ...live.standby, returnedAt: at } } };
+}
+
+/** Marks a state as changed by an operator, so that a copy without that change can tell. Spec: STANDBY-5 */
+export function operated(durable: DurableState, wallMs: number): DurableState {
+  if (!isInForce(durable.pair)) return durable;
+  return { ...durable, operatedWallMs: Math.max(Math.floor(wallMs), (durable.operatedWallMs ?? 0) + 1) };
 }
 
 /** The hosts that poll the standby, and have had no answer from the other for `takeoverMs`. */
@@ -135,7 +143,7 @@ export interface StandbyView {
 /** The standby, as the coordinator that decides observes it; null if there is none. */
 export function standbyOf({ durable, live }: ClusterState): StandbyView | null {
   const { pair, settings } = durable;
-  if (pair?.isEnded !== false || !isDeciding({ durable })) return null;
+  if (!isInForce(pair) || !isDeciding({ durable })) return null;
   const { currentAt } = live.standby;
   const unaware = Object.values(live.hosts).filter(
     ({ poll, handledAt }) => poll.coordinatorsId !== pair.id && live.at - handledAt < settings.silentMs,
