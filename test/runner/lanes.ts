@@ -1,8 +1,9 @@
-/** Runs jobs from one queue in several lanes. */
+/** Runs jobs from one queue in two lanes. */
+
+/** One for each core of CI. */
+const LANES = 2;
 
 export interface Limits {
-  /** How many jobs may run while this one does, itself included. */
-  lanes: number;
   /** What it shares with no other running job. */
   locks: string[];
 }
@@ -25,8 +26,5 @@ export async function runInLanes<Job extends Limits>(jobs: Job[], run: (job: Job
 }
 
 function fits(job: Limits, running: Limits[]): boolean {
-  return running.every(
-    ({ lanes, locks }) =>
-      running.length < Math.min(lanes, job.lanes) && !locks.some((lock) => job.locks.includes(lock)),
-  );
+  return running.length < LANES && running.every(({ locks }) => !locks.some((lock) => job.locks.includes(lock)));
 }

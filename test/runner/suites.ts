@@ -54,7 +54,6 @@ const LOCKS = {
   ],
 };
 
-const LANES = 2;
 /** A start of vitest costs seconds, so short files share one. */
 const LIVE_FILES_PER_JOB = 4;
 const OTHER_JOBS = 8;
@@ -94,15 +93,15 @@ export interface Job extends Limits {
 }
 
 /**
- * The queue. It begins in two lanes, with the tests without servers, which give way and would starve in more. Then what keeps the cores
- * busy runs beside what mostly waits. All lanes share the rest: the files with a lock first, and the short ones last.
+ * The queue. The short suite's live tests run beside the tests without servers, which give way. Then what keeps the cores busy runs beside
+ * what mostly waits. Of the rest, the files with a lock come first, and the short ones last.
  */
 export function jobsOf({ others, live }: Suite): Job[] {
   const holders = Object.entries(LOCKS).map(([lock, patterns]) => ({ lock, held: filesOf(patterns) }));
   const jobOf = (files: string[]): Job => {
     const locks = holders.filter(({ held }) => files.some((file) => held.includes(file))).map(({ lock }) => lock);
     const isLive = files.some((file) => live.includes(file));
-    return { files, isLive, locks, lanes: isLive && !locks.includes("cores") ? LANES : 2 };
+    return { files, isLive, locks };
   };
   const left = new Set([...live, ...others]);
   const take = (files: string[]) => files.filter((file) => left.delete(file));
