@@ -36,7 +36,7 @@ import { makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { RoleHook } from "./hooks.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
-import { formatOptions, LogStream, stderrOut, logEvent } from "./process/log.ts";
+import { formatOptions, LogStream, stderrOut, logEvent, tellOfChange } from "./process/log.ts";
 import { keepUnitTidy } from "./service/control-groups.ts";
 import { ServiceLink } from "./service/link.ts";
 import { startShell } from "./shell.ts";
@@ -92,7 +92,8 @@ async function runAgent(config: AgentConfig, configPath: string): Promise<number
 async function runLogged(config: AgentConfig, configPath: string, log: Logger): Promise<number> {
   makeStateDirectory(config.state_directory);
   if (!(await lockDirectories(config, log))) return 0;
-  const onKeepFailure = tellOfChange((message) => log.error(message));
+  const tellKeepFailure = tellOfChange((message) => log.error(message));
+  const onKeepFailure = ({ message }: StateFileError) => tellKeepFailure(message);
   const file = new StateFile(config.state_directory, onKeepFailure);
   for (const { found, remedy } of config.warnings) log.warn(`${found}: ${remedy}`);
   if (!isAhead) log.info("this account may not put the agent before other processes: CAP_SYS_NICE would let it");
@@ -413,13 +414,4 @@ async function openPeerChannel(
     log,
   });
   return peers;
-}
-
-/** Reports a failure once, however often it is repeated. */
-function tellOfChange(tell: (message: string) => void): (error: Error) => void {
-  let last = "";
-  return ({ message }) => {
-    if (message !== last) tell(message);
-    last = message;
-  };
 }

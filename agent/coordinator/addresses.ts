@@ -30,6 +30,7 @@ export class Addresses {
   #stored: Known;
   /** Named by a refusal, which has no signature. So it is stored only when it has replied. */
   #referred: Address | null = null;
+  #all: readonly Address[] | null = null;
 
   constructor(config: AddressesConfig, onTrouble: (complaint: string) => void = () => {}) {
     this.#path = join(config.state_directory, "coordinators.json");
@@ -50,10 +51,9 @@ export class Addresses {
     return addresses.length > 1 ? addresses.map((address) => this.#trusted(address)) : [];
   }
 
-  /** The current one comes first. */
-  get all(): Address[] {
-    const all = [this.current, ...this.pair, this.#configured, ...(this.#referred ? [this.#referred] : [])];
-    return all.filter(({ url }, index) => all.findIndex((other) => other.url === url) === index);
+  /** The current one comes first. It is the same array until an address changes. */
+  get all(): readonly Address[] {
+    return (this.#all ??= this.#list());
   }
 
   /** Of the addresses that are on disk. */
@@ -62,14 +62,18 @@ export class Addresses {
   }
 
   refer(address: Address): void {
-    if (this.all.every(({ url }) => url !== address.url) && this.#isAllowed(address)) this.#referred = address;
+    if (this.all.some(({ url }) => url === address.url) || !this.#isAllowed(address)) return;
+    this.#referred = address;
+    this.#all = null;
   }
 
   /** `current` has replied, and has perhaps named the coordinators. Never throws. Spec: STANDBY-4 */
   learn(current: Address, named: Coordinators | undefined): void {
     const isNews = named?.addresses.every((address) => this.#isAllowed(address)) === true;
+    const isSame = !isNews && current.url === this.#known.current.url;
+    if (!isSame || this.#referred) this.#all = null;
     this.#referred = null;
-    if (!isNews && current.url === this.#known.current.url) return;
+    if (isSame) return;
     this.#known = { ...this.#known, current, ...(isNews && { named }) };
     try {
       writeDurably(this.#path, `${JSON.stringify(this.#known)}\n`);
@@ -79,6 +83,11 @@ export class Addresses {
         `${this.#path} cannot be written (${(error as NodeJS.ErrnoException).code}): make its directory writable`,
       );
     }
+  }
+
+  #list(): Address[] {
+    const all = [this.current, ...this.pair, this.#configured, ...(this.#referred ? [this.#referred] : [])];
+    return all.filter(({ url }, index) => all.findIndex((other) => other.url === url) === index);
   }
 
   /** For the configured address `ca_file` counts. */

@@ -45,6 +45,7 @@ export class CoordinatorClient {
   readonly #token: string;
   readonly #timeoutMs: number;
   readonly #agent: Agent;
+  readonly #ways = new Ways();
   #isDetoured = false;
 
   constructor(
@@ -68,16 +69,13 @@ export class CoordinatorClient {
   }
 
   /**
-   * Sends one poll, and the same poll through each of the detours. The first reply counts. Never rejects; settles
+   * Sends one poll, and the same poll through each of the detours. One reply counts. Never rejects; settles
    * within the timeout, or twice the timeout if a connection must be opened first.
    * Spec: POLL-3, ALONE-5
    */
   async poll(poll: Poll, detours: readonly Detour[] = []): Promise<PollOutcome> {
     const asked = { poll, text: JSON.stringify(poll) };
-    const { outcome, index } = await firstReply(
-      this.#pollOn(asked, null),
-      detours.map((detour) => this.#pollOn(asked, detour)),
-    );
+    const { outcome, index } = await this.#ways.choose([null, ...detours].map((way) => this.#pollOn(asked, way)));
     if (outcome.kind === "reply") this.#isDetoured = index > 0;
     return outcome;
   }
@@ -151,17 +149,42 @@ export class CoordinatorClient {
   }
 }
 
-/** The first reply, and the place of its way among all; without one the outcome of the `usual` way, whose place is 0. */
-export function firstReply(
-  usual: Promise<PollOutcome>,
-  others: readonly Promise<PollOutcome>[],
-): Promise<{ outcome: PollOutcome; index: number }> {
-  const replies = [usual, ...others].map(async (way, index) => {
-    const outcome = await way;
-    if (outcome.kind !== "reply") throw new Error(outcome.kind);
-    return { outcome, index };
-  });
-  return Promise.any(replies).catch(async () => ({ outcome: await usual, index: 0 }));
+/** What became of a poll on one of its ways, and the place of that way among all. */
+interface Arrival {
+  outcome: PollOutcome;
+  index: number;
+}
+
+/**
+ * Chooses among the ways of each poll. They may lead to different coordinators, and a near one must not keep the member from
+ * hearing a higher number: so a reply that came too late still says which installation the next poll waits for.
+ * Spec: ALONE-5, ONE-2
+ */
+export class Ways {
+  #highest = 0;
+
+  /** The first reply of the highest installation that still replies; without any reply, the outcome of the first way. */
+  async choose(ways: readonly Promise<PollOutcome>[]): Promise<Arrival> {
+    const arrivals = ways.map(async (way, index) => ({ outcome: await way, index }));
+    try {
+      return await Promise.any(arrivals.map(async (arrival) => this.#unlessOutranked(await arrival)));
+    } catch {
+      const best = (await Promise.all(arrivals)).reduce((a, b) => (rankOf(b) > rankOf(a) ? b : a));
+      this.#highest = Math.max(0, rankOf(best));
+      return best;
+    }
+  }
+
+  #unlessOutranked(arrival: Arrival): Arrival {
+    if (rankOf(arrival) < this.#highest) throw new Error("outranked");
+    this.#highest = rankOf(arrival);
+    return arrival;
+  }
+}
+
+/** The number of the installation that has replied; -1 without a reply. */
+function rankOf({ outcome }: Arrival): number {
+  return outcome.kind === "reply" ? (outcome.reply.installation?.number ?? 0) : -1;
 }
 
 function answerOf({ statusCode = 0, headers }: IncomingMessage, body: string): Answer {

@@ -5,73 +5,76 @@ import type { Poll } from "#shared/domain/messages.ts";
 import type { Address } from "#shared/domain/standby.ts";
 import type { AgentConfig } from "../config.ts";
 import type { Detour } from "../peer/channel.ts";
+import { tellOfChange } from "../process/log.ts";
 import { Addresses, configuredFor } from "./addresses.ts";
-import { CoordinatorClient, firstReply, type PollOutcome } from "./client.ts";
+import { CoordinatorClient, type PollOutcome, Ways } from "./client.ts";
+
+interface Reached {
+  address: Address;
+  client: CoordinatorClient;
+}
 
 export class CoordinatorClients {
   readonly addresses: Addresses;
   readonly #config: AgentConfig & { lookup: LookupFunction };
   readonly #log: Logger;
-  readonly #clients = new Map<string, CoordinatorClient>();
+  readonly #ways = new Ways();
+  #open: readonly Reached[] = [];
+  /** The list for which `#open` was made. */
+  #listed: readonly Address[] = [];
 
   constructor(config: AgentConfig, lookup: LookupFunction, log: Logger) {
-    let last = "";
-    this.addresses = new Addresses(config, (complaint) => {
-      if (complaint !== last) log.warn(complaint);
-      last = complaint;
-    });
+    const warn = tellOfChange((complaint) => log.warn(complaint));
+    this.addresses = new Addresses(config, warn);
     this.#config = { ...config, lookup };
     this.#log = log;
   }
 
   /** Whether the last reply came through a peer. */
   get isDetoured(): boolean {
-    return this.#clientOf(this.addresses.current).isDetoured;
+    return this.#clients()[0]?.client.isDetoured ?? false;
   }
 
-  /** The first reply counts; without one, what became of the poll at the current coordinator. Spec: STANDBY-4 */
+  /** One reply counts; without one, what became of the poll at the current coordinator. Spec: STANDBY-4 */
   async poll(poll: Poll, detours: readonly Detour[] = []): Promise<PollOutcome> {
-    const { current, all } = this.addresses;
-    const others = poll.unansweredMs === undefined ? [] : all.slice(1);
-    this.#closeAllBut(all);
-    const { outcome, index } = await firstReply(
-      this.#pollAt(current, poll, detours),
-      others.map((address) => this.#pollAt(address, poll, [])),
+    const asked = this.#clients().slice(0, poll.unansweredMs === undefined ? 1 : undefined);
+    const { outcome, index } = await this.#ways.choose(
+      asked.map(({ client }, place) => this.#pollAt(client, poll, place === 0 ? detours : [])),
     );
-    if (outcome.kind !== "reply") return outcome;
-    const replied = all[index] ?? current;
+    const replied = asked[index]?.address;
+    if (outcome.kind !== "reply" || !replied) return outcome;
     if (index > 0) this.#log.info(`polling the coordinator at ${replied.url} from now on`);
     this.addresses.learn(replied, outcome.reply.coordinators);
     return outcome;
   }
 
   close(): void {
-    this.#closeAllBut([]);
+    for (const { client } of this.#open) client.close();
   }
 
-  async #pollAt(address: Address, poll: Poll, detours: readonly Detour[]): Promise<PollOutcome> {
-    const outcome = await this.#clientOf(address).poll(poll, detours);
+  async #pollAt(client: CoordinatorClient, poll: Poll, detours: readonly Detour[]): Promise<PollOutcome> {
+    const outcome = await client.poll(poll, detours);
     if (outcome.kind === "problem" && outcome.coordinator) this.addresses.refer(outcome.coordinator);
     return outcome;
   }
 
-  #clientOf(address: Address): CoordinatorClient {
-    const client =
-      this.#clients.get(keyOf(address)) ??
-      new CoordinatorClient({ ...configuredFor(this.#config, address), timeoutMs: this.#config.poll_timeout_ms });
-    this.#clients.set(keyOf(address), client);
-    return client;
+  /** One for each known address, in their order. An address that stays known keeps its connection. */
+  #clients(): readonly Reached[] {
+    const { all } = this.addresses;
+    if (all === this.#listed) return this.#open;
+    const before = this.#open;
+    this.#listed = all;
+    this.#open = all.map(
+      (address) =>
+        before.find((each) => each.address.url === address.url && each.address.ca === address.ca) ??
+        this.#reach(address),
+    );
+    for (const each of before) if (!this.#open.includes(each)) each.client.close();
+    return this.#open;
   }
 
-  #closeAllBut(known: readonly Address[]): void {
-    for (const [key, client] of this.#clients) {
-      if (known.some((address) => keyOf(address) === key)) continue;
-      client.close();
-      this.#clients.delete(key);
-    }
+  #reach(address: Address): Reached {
+    const options = { ...configuredFor(this.#config, address), timeoutMs: this.#config.poll_timeout_ms };
+    return { address, client: new CoordinatorClient(options) };
   }
-}
-
-function keyOf({ url, ca }: Address): string {
-  return `${url} ${ca}`;
 }

@@ -103,3 +103,12 @@ export function formatOptions(format: LogFormat, host: string): LoggerOptions {
   const isForJournal = isJournal(STDERR, process.env);
   return { base: null, hooks: { streamWrite: (line) => textLine(line, isForJournal) } };
 }
+
+/** Reports a message once, however often it is repeated. */
+export function tellOfChange(tell: (message: string) => void): (message: string) => void {
+  let last = "";
+  return (message) => {
+    if (message !== last) tell(message);
+    last = message;
+  };
+}

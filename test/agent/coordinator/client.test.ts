@@ -5,7 +5,7 @@ import { afterEach, expect, test } from "vitest";
 import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
 import { routerPollOf } from "#shared/core/member/poll.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { CoordinatorClient, type PollOutcome } from "../../../agent/coordinator/client.ts";
+import { CoordinatorClient, type PollOutcome, Ways } from "../../../agent/coordinator/client.ts";
 import { answering, EMPTY_REPLY, onPoll, replyTo, signedWith } from "../reply.ts";
 
 const CLOCKS = { monoMs: 1, bootMs: 1, wallMs: 1 };
@@ -78,4 +78,23 @@ test("a problem is told with its code", async () => {
     response.writeHead(409).end(JSON.stringify({ code: "second-agent", detail: "start 1 ..." })),
   );
   expect(outcome).toEqual({ kind: "problem", status: 409, code: "second-agent", detail: "start 1 ..." });
+});
+
+// Spec: ALONE-5, ONE-2
+test("a near coordinator does not keep a poll from hearing a higher installation, nor a lost one from hearing any", async () => {
+  const replyOf = (number: number): PollOutcome => ({
+    kind: "reply",
+    reply: { ...EMPTY_REPLY, installation: { number, mac: "", decides: false } },
+  });
+  const ways = new Ways();
+  const chosen = async (far: PollOutcome) => {
+    const late = new Promise<PollOutcome>((resolve) => setImmediate(resolve, far));
+    const { index } = await ways.choose([Promise.resolve(replyOf(1)), late]);
+    await new Promise(setImmediate);
+    return index;
+  };
+  expect([await chosen(replyOf(2)), await chosen(replyOf(2))]).toEqual([0, 1]);
+  expect(await chosen({ kind: "unreachable", cause: "refused", detail: "" })).toBe(0);
+  const never = new Promise<PollOutcome>(() => {});
+  expect(await ways.choose([never, Promise.resolve(replyOf(1))])).toMatchObject({ index: 1 });
 });
