@@ -326,6 +326,9 @@ function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; 
 function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; mayStayAutomatic: boolean }): void {
   const { waived, mayStayAutomatic } = how;
   const known = voucherOf(ctx.durable);
+  const keptOut = Object.values(ctx.durable.members).filter(
+    ({ reason, isKeptOut }) => isKeptOut ?? isSetByOperator(reason),
+  );
   const holder = holderFromMembers(ctx, waived);
   if (known.epoch > 0 && holder === null) vacate(ctx, known.epoch, waived);
   for (const name of Object.keys(ctx.durable.members)) restoreMember(ctx, name, { holder, aside: known.aside });
@@ -333,6 +336,7 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
     if (known.stopped?.includes(name)) setMember(ctx, name, { replicator: "offline" });
     else if (replicator !== undefined && !isSetByOperator(reason)) setMember(ctx, name, { replicator: "starting" });
   }
+  if (mayStayAutomatic) for (const { name } of keptOut) keepOut(ctx, name);
   if (holder !== null) demoteByOperator(ctx, holder);
   for (const name of waived)
     emit(ctx, { kind: "reign-ended", epoch: known.epoch, member: name, proof: "asserted", cause: "none" });
@@ -411,9 +415,17 @@ function lastWritten({ live }: StepContext, name: MemberName): Epoch {
   return live.hosts[name]?.poll.ownEpoch ?? 0;
 }
 
-/** The member that the forgotten phase was about, for a dataservice in which none has ever written. */
+/** The member that the phase is about. */
 function subjectOf({ durable: { phase } }: StepContext): MemberName {
   return phase.kind === "collecting" || phase.kind === "vacant" ? phase.deposed : phase.primary;
+}
+
+/** A primary that an operator has failed is in no voucher once it is replaced. No request has taken it in since. Spec: REBUILD-1 */
+function keepOut(ctx: StepContext, name: MemberName): void {
+  const to = subjectOf(ctx);
+  if (name === to || isSetByOperator(member(ctx, name).reason)) return;
+  setState(ctx, name, "shunned", { kind: "failed-over-to", to });
+  setMember(ctx, name, { isKeptOut: true });
 }
 
 /** Deposes a primary that an operator had failed or shunned before the storage was restored. */
