@@ -17,6 +17,8 @@ import {
   losePower,
   promoteByHand,
   refuseAgent,
+  cutFromMembers,
+  fillDisk,
   removeLog,
   resetSync,
   restartAgentSlowly,
@@ -99,6 +101,10 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return holdReplay(ports, host, forMs);
     case "disk-stuck":
       return stickDisk(ports, host, forMs);
+    case "disk-full":
+      return fillDisk(ports, host, forMs);
+    case "cut-from-members":
+      return cutFromMembers(ports, host, forMs);
     case "log-removed":
       return removeLog(ports);
     case "log-file-ended":

@@ -49,6 +49,13 @@ export const LIVING_SERVERS = {
     faultEveryMs: 3_000,
     faults: ["postmaster-stopped", "postmaster-stopped", "agent-partition", "operator-switch", "operator-recover"],
   },
+  // The primary is heard, and its commits fail or wait: its disk is full, or no replica reaches it.
+  "blocked-commits": {
+    ...CALM,
+    settings: { ...DEFAULT_SETTINGS, pollInOperationMs: 50, budget: 1_000, stallMs: 3_000, autoRebuild: true },
+    faultEveryMs: 4_000,
+    faults: ["disk-full", "cut-from-members", "cut-from-members", "coordinator-crash", "operator-recover"],
+  },
   // Commits stop waiting for replicas behind the agent's back, shortly before their primary fails.
   "reset-settings": {
     ...CALM,

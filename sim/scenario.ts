@@ -51,6 +51,9 @@ export const STORAGE_FAULTS = ["coordinator-restore", "coordinator-disk-lost", "
 /** A person promotes a replica, resets the setting by which commits wait, or stops the postmaster alone, or the service. */
 export const HAND_FAULTS = ["promoted-by-hand", "sync-reset", "postmaster-stopped", "service-stopped"] as const;
 
+/** A member that runs and is heard cannot commit. This has a world of its own (`blocked-commits`). */
+export const COMMIT_FAULTS = ["disk-full", "cut-from-members"] as const;
+
 /** All hosts lose power at once. This has worlds of its own, because every boot takes time. */
 export const POWER_FAULTS = ["power-loss"] as const;
 
@@ -95,6 +98,7 @@ export type FaultKind =
   | (typeof REPLICATOR_FAULTS)[number]
   | (typeof FAULT_KINDS)[number]
   | (typeof STORAGE_FAULTS)[number]
+  | (typeof COMMIT_FAULTS)[number]
   | (typeof POWER_FAULTS)[number]
   | (typeof HAND_FAULTS)[number]
   | (typeof COPY_FAULTS)[number]

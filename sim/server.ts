@@ -118,6 +118,10 @@ export class Server {
   /** Since when the server has completed nothing, because its disk or the whole server hangs. */
   #stuckSinceMs: number | null = null;
   #isDiskStuck = false;
+  /** Since when its disk has no space: it writes and receives nothing, and answers as before. */
+  #fullSinceMs: number | null = null;
+  /** Since when the network has kept this replica from its upstream. */
+  #unreachedSinceMs: number | null = null;
   /** Since when the postmaster alone hangs: sessions and streams continue, and no new one begins. */
   #closedSinceMs: number | null = null;
   /** Killed while the disk hangs. Processes that wait for the disk end only when it continues. */
@@ -304,6 +308,9 @@ export class Server {
       logStart: logs.lsnText(log.start),
       paddingBytes: log.end - log.recordsEnd,
       ...(isPrimary && this.#closedSinceMs !== null && { acceptWaitMs: this.#ports.world.nowMs - this.#closedSinceMs }),
+      ...(this.#fullSinceMs !== null && { noSpaceMs: this.#ports.world.nowMs - this.#fullSinceMs }),
+      ...(this.#wantsStream &&
+        this.#unreachedSinceMs !== null && { upstreamWaitMs: this.#ports.world.nowMs - this.#unreachedSinceMs }),
       ...(this.syncResets.repairs.length > 0 && { repairs: this.syncResets.repairs }),
     };
   }
@@ -311,7 +318,13 @@ export class Server {
   #troubles(): ProblemReport[] {
     const paused = this.#heldReplay?.isPaused ? [{ code: "replay-paused", detail: "" }] : [];
     const isPrimary = this.process.kind === "running" && !this.process.inRecovery;
-    return [...(this.refusal ? [this.refusal] : []), ...paused, ...(isPrimary ? this.syncResets.troubles : [])];
+    const full = this.#fullSinceMs === null ? [] : [{ code: "disk-full", detail: "" }];
+    return [
+      ...(this.refusal ? [this.refusal] : []),
+      ...paused,
+      ...full,
+      ...(isPrimary ? this.syncResets.troubles : []),
+    ];
   }
 
   /** A probe finds the reset. The agent restores the setting, sometimes only after failed attempts. */
@@ -516,6 +529,7 @@ export class Server {
   follow(upstream: Endpoint | null): void {
     this.conninfo = upstream;
     this.stream = null;
+    this.#unreachedSinceMs = null;
     this.#connectSoon();
   }
 
@@ -530,6 +544,10 @@ export class Server {
   setClosed(isClosed: boolean): void {
     if (this.process.kind !== "running") return;
     this.#closedSinceMs = isClosed ? (this.#closedSinceMs ?? this.#ports.world.nowMs) : null;
+  }
+
+  setDiskFull(isFull: boolean): void {
+    this.#fullSinceMs = isFull ? (this.#fullSinceMs ?? this.#ports.world.nowMs) : null;
   }
 
   get #admits(): boolean {
@@ -612,7 +630,7 @@ export class Server {
   }
 
   #write(): void {
-    if (!this.accepts) return;
+    if (!this.accepts || this.#fullSinceMs !== null) return;
     const bytes = this.#ports.random.whole(0x40, 0x400);
     this.log = logs.extended(this.log, this.#isBinlog ? 1 : bytes, this.#ports.world.nowMs);
     const { end } = this.log;
@@ -637,7 +655,7 @@ export class Server {
   #receive(stream: Stream, sent: Log): void {
     if (this.stream !== stream || this.isHung || this.isAsleep || this.#isDiskStuck) return;
     stream.heardAtMs = this.#ports.world.nowMs;
-    if (sent.end <= this.log.end) return;
+    if (sent.end <= this.log.end || this.#fullSinceMs !== null) return;
     // The log that it needs next was removed while it hung.
     if (this.log.end < sent.start) return this.#lose(stream);
     this.log = sent;
@@ -710,6 +728,8 @@ export class Server {
   #connect(): void {
     if (!this.#wantsStream || !this.conninfo) return;
     const upstream = this.#ports.serverAt(this.conninfo);
+    const isUnreached = upstream !== null && !this.#reaches(upstream);
+    this.#unreachedSinceMs = isUnreached ? (this.#unreachedSinceMs ?? this.#ports.world.nowMs) : null;
     const isStill = this.isHung || this.isAsleep || this.#isDiskStuck;
     if (!upstream || isStill || !this.#mayStreamFrom(upstream)) return this.#connectSoon();
     if (this.log.end < upstream.log.start) return this.#flicker(upstream);
@@ -733,16 +753,14 @@ export class Server {
 
   /** The check that a real server makes. It compares only numbers. */
   #mayStreamFrom(upstream: Server): boolean {
-    const { network } = this.#ports;
-    if (
-      !upstream.#admits ||
-      this.#beforeOwn !== null ||
-      upstream.#beforeOwn !== null ||
-      !network.reaches(this.name, upstream.name) ||
-      !network.reaches(upstream.name, this.name)
-    )
+    if (!upstream.#admits || this.#beforeOwn !== null || upstream.#beforeOwn !== null || !this.#reaches(upstream))
       return false;
     return logs.mayContinueFrom(this.log, upstream.log);
+  }
+
+  #reaches({ name }: Server): boolean {
+    const { network } = this.#ports;
+    return network.reaches(this.name, name) && network.reaches(name, this.name);
   }
 
   /** Ends the stream if the upstream is gone or was silent for too long. Sends log that was missed meanwhile. */

@@ -100,9 +100,11 @@ export class CoordinatorPair {
    */
   settle(): void {
     const [first] = this.#both;
+    const { world, scenario, checkers } = this.#ports;
     for (const each of this.#both) each.start();
+    // A takeover that is due may still begin.
+    world.runUntil(world.nowMs + scenario.settings.takeoverMs, () => checkers.violation !== null);
     this.#until("one coordinator decides, and the other has a copy", () => this.#isWhole());
-    const { scenario, checkers } = this.#ports;
     const isUnattended = scenario.faults.every((fault) => !fault.startsWith("operator-"));
     if (isUnattended && this.#both.some(({ stored }) => stored.durable.restoration?.kind === "unconfirmed"))
       checkers.fail("L1", "the policy is MANUAL, although no operator's request can be lost");

@@ -28,6 +28,19 @@ export function stickDisk({ world, random }: FaultPorts, host: Host, forMs: numb
   if (random.chance(0.4) && host.mayBeWithoutAgent(forMs)) host.pause(forMs);
 }
 
+/** The disk of the data directory has no space left. Spec: FENCE-10 */
+export function fillDisk({ world }: FaultPorts, { server }: Host, forMs: number): void {
+  server.setDiskFull(true);
+  world.after(forMs, () => server.setDiskFull(false));
+}
+
+/** No other member reaches this one, or hears it. The coordinator and its clients still do. Spec: FENCE-9 */
+export function cutFromMembers({ random, network, hosts }: FaultPorts, { name }: Host, forMs: number): void {
+  const isDeaf = random.chance(0.5);
+  for (const other of hosts.filter((host) => host.name !== name))
+    network.block(isDeaf ? other.name : name, isDeaf ? name : other.name, forMs);
+}
+
 /** An agent is restarted on a busy machine. It observes its server only seconds later, while its lease still runs. */
 export function restartAgentSlowly({ random }: FaultPorts, host: Host): void {
   const [downMs, slowMs] = [random.between(10, 200), random.between(300, 5_000)];

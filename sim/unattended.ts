@@ -28,6 +28,8 @@ export const UNATTENDED: Partial<Scenario> = {
 
 export function restWithoutOperator(durable: DurableState, hosts: Host[]): Rest {
   const rest = restOf(durable, hosts);
+  // The limit of STANDBY-5: the copy lacks an epoch that no member remembers.
+  if (rest.kind === "needs-a-person" && rest.code === "coordinator-restored" && durable.pair) return rest;
   if (rest.kind === "needs-a-person") return { kind: "unsettled", why: `an operator is needed: ${rest.code}` };
   if (rest.kind === "unsettled" || rest.aside.length === 0) return rest;
   return { kind: "unsettled", why: `members stay out: ${rest.aside.join(", ")}` };

@@ -232,6 +232,22 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   unattended: { ...QUIET, ...UNATTENDED },
   "unattended-synchronous": { ...QUIET, ...UNATTENDED, durability: "sync", syncPolicy: { k: 1, onLoss: "block" } },
   "unattended-mariadb": { ...QUIET, ...UNATTENDED, engine: "mariadb", syncPolicy: { k: 1, onLoss: "block" } },
+  // A standby takes over amid failovers and rebuilds, often with an outdated copy.
+  "unattended-standby": {
+    ...QUIET,
+    ...UNATTENDED,
+    hasStandby: true,
+    chaosFromMs: 6_000,
+    durability: "sync",
+    syncPolicy: { k: 1, onLoss: "block" },
+    faults: [
+      "deciding-coordinator-lost",
+      "coordinators-partition",
+      "machine-reboot",
+      "server-crash",
+      "cut-from-members",
+    ],
+  },
   force: {
     ...QUIET,
     faults: ["operator-force", "operator-datasource", "operator-fail", "operator-recover", "server-crash"],
