@@ -2,7 +2,7 @@
  * Measures what a dataservice costs while nothing happens: memory and processor time of each agent and of the
  * coordinator, and the rows that the coordinator writes. `node bench/at-rest.ts [--seconds N] [--after-seconds N]`.
  */
-import { copyFileSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { copyFileSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { setTimeout as pause } from "node:timers/promises";
@@ -11,7 +11,7 @@ import { RealCluster } from "../harness/cluster.ts";
 import { preparePristine } from "../harness/pristine.ts";
 import { clearDirectory, makeTempdir } from "../harness/tempdir.ts";
 import { buildAgent } from "./build-agent.ts";
-import { childrenSeconds, processorSeconds, withDescendants } from "./load/processes.ts";
+import { childrenSeconds, processorSeconds, residentKiB, withDescendants } from "./load/processes.ts";
 
 const { values } = parseArgs({
   options: { seconds: { type: "string", default: "60" }, "after-seconds": { type: "string", default: "15" } },
@@ -68,10 +68,6 @@ function processes(): { name: string; pid: number }[] {
 /** With the `nft` that extends an agent's lease firewall. */
 function usedBy(pid: number): number {
   return processorSeconds(pid) + childrenSeconds(pid, "nft");
-}
-
-function residentKiB(pid: number): number {
-  return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? 0);
 }
 
 /** Reads from a copy: no other process may open the coordinator's own file. */

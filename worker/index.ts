@@ -12,6 +12,7 @@ import { MAX_COPY_BYTES } from "#shared/protocol/copies.ts";
 import { authenticated } from "./http/authenticate.ts";
 import { docsPage, serveStatusPage } from "./http/pages.ts";
 import type { App, Env } from "./http/env.ts";
+import { collectGarbage } from "./http/garbage.ts";
 import { refuseInput, shortened } from "./http/invalid-input.ts";
 import { shallowBody } from "./http/nesting.ts";
 import { problemOf, problemResponse, Refusal } from "./http/problems.ts";
@@ -39,6 +40,7 @@ const DOCUMENT = {
 
 const app = new OpenAPIHono<App>({ defaultHook: (result, c) => refuseInput(result, c) });
 
+app.use(collectGarbage);
 app.use(
   methodNotAllowed({
     app,

@@ -22,6 +22,8 @@ export interface Line {
   /** Called with the time that each answered poll took. */
   onPoll: (tookMs: number) => void;
   onError: (why: string) => void;
+  /** Agents poll so many times as often as they are asked to. */
+  speed?: number;
 }
 
 interface SimulatedAgent {
@@ -114,7 +116,7 @@ export class LoadedDataservice {
       const isAnswered = await this.#speak(agent);
       const hasNews = agent.member.obeyed.length > obeyed;
       // The result of a command is reported at once.
-      if (!hasNews) await this.#pauseOf(agent, isAnswered ? agent.pollMs : RETRY_MS);
+      if (!hasNews) await this.#pauseOf(agent, isAnswered ? agent.pollMs / (this.#line.speed ?? 1) : RETRY_MS);
     }
   }
 

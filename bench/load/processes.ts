@@ -12,6 +12,10 @@ export function withDescendants(pid: number): number[] {
   return [pid, ...childrenOf(pid).flatMap(withDescendants)];
 }
 
+export function residentKiB(pid: number): number {
+  return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? 0);
+}
+
 /** The processor time that a process has used so far. */
 export function processorSeconds(pid: number): number {
   return secondsAt(pid, OWN_TIMES);

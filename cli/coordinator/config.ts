@@ -17,6 +17,14 @@ export interface ServeOptions {
   logFormat?: LogFormat;
 }
 
+/** Neither limits how much the coordinator can hold. */
+const V8_FLAGS = [
+  // For worker/http/garbage.ts.
+  "--expose-gc",
+  // The room for new objects, in MB. V8 would double it again and again, over many minutes.
+  "--max-semi-space-size=4",
+];
+
 /**
  * The text of a workerd configuration, which must be beside the bundle `worker.js`. The unique keys name the objects'
  * folders, and are part of every object's id: they must never change. Secrets come from the environment, so that
@@ -39,6 +47,7 @@ const config :Workerd.Config = (
     (name = "objects", disk = (path = ${JSON.stringify(objects)}, writable = true)),
   ],
   sockets = [(name = "http", address = ${JSON.stringify(address)}, http = (), service = "main")],
+  v8Flags = ${JSON.stringify(V8_FLAGS)},
 );
 
 const main :Workerd.Worker = (

@@ -28,6 +28,7 @@ import { ServedCertificate } from "./certificate.ts";
 import { openFront, type Front } from "./front.ts";
 import { noteHttpClients } from "./http-clients.ts";
 import { complain, formatFor, logIn } from "./log.ts";
+import { staySmall } from "./memory.ts";
 import { CannotStart, capnpConfig, placeOf, textOf } from "./config.ts";
 import { secretsOf, type Secrets } from "./secrets.ts";
 import { readPair, seedFolder } from "./seeding.ts";
@@ -79,6 +80,7 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
     const open = served && ((innerPort: number) => openFront({ host, port, innerPort, certificate: served, onHttp }));
     const pair = readPair(folder, served?.ca ?? null);
     const { child, front, innerUrl } = await start(folder, { host, port, logFormat, open }, secrets);
+    staySmall();
     const { adminToken } = secrets;
     if (pair) void new StandbyLink({ pair, innerUrl, adminToken, log: logIn(logFormat), signal: ending.signal }).run();
     void signal.asked.then(() => ending.abort());
