@@ -117,7 +117,34 @@ test.each<[string, number, (minute: number) => Partial<Sample>, string]>([
     (minute) => ({ life: String(minute < 30), descriptors: minute % 30 }),
     "flat,grows,flat",
   ],
-  ["files that outlive restarts", 60, (minute) => ({ life: String(minute), stateKb: minute * 200 }), "flat,flat,grows"],
+  [
+    "files that outlive restarts",
+    60,
+    (minute) => ({ life: String(minute >> 2), stateKb: minute * 200 }),
+    "flat,flat,grows",
+  ],
+  [
+    "young processes first, and old ones later",
+    60,
+    (minute) => ({ life: String(Math.min(minute, 30)), rssKb: minute < 32 ? 60_000 : 80_000 }),
+    "flat,flat,flat",
+  ],
+  [
+    "memory that outlives restarts, as a guardian's",
+    60,
+    (minute) => ({ life: String(Math.floor(minute / 5)), rssKb: 40_000 + minute * 500 }),
+    "grows,flat,flat",
+  ],
+  [
+    "a leak of memory that restarts hide",
+    60,
+    (minute) => ({ life: String(Math.floor(minute / 20)), rssKb: 40_000 + (minute % 20) * 1_500 }),
+    "grows,flat,flat",
+  ],
+  ["only young processes", 60, (minute) => ({ life: String(minute) }), "too short,flat,flat"],
+  ["two saved rebuilds", 60, (minute) => ({ savedRebuilds: minute < 40 ? 0 : 2 }), "flat,flat,flat,flat"],
+  ["a third, until it is deleted", 60, (minute) => ({ savedRebuilds: minute === 55 ? 3 : 2 }), "flat,flat,flat,flat"],
+  ["a third that stays", 60, () => ({ savedRebuilds: 3 }), "flat,flat,flat,grows"],
   ["three minutes", 3, (minute) => ({ descriptors: minute * 100 }), "too short,too short,too short"],
 ])("resources: %s", (_, length, at, verdicts) => {
   const steady = {
@@ -127,6 +154,7 @@ test.each<[string, number, (minute: number) => Partial<Sample>, string]>([
     rssKb: 80_000,
     descriptors: 30,
     stateKb: 20,
+    savedRebuilds: 0,
     diskKb: 1,
   } as const;
   const history = whole(Array.from({ length }, (__, minute) => ({ ...steady, atMs: minute * 60_000, ...at(minute) })));

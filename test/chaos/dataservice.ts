@@ -23,14 +23,18 @@ export function outageBoundMs(): number {
   return stallMs + 2_000 + pollMs + silentHostMs + 3 * pollInOperationMs + 1_000;
 }
 
-/** Of all processes of the unit, which include guardian and workerd, but not the database server. */
+/** Of the unit's processes, which include workerd, and of the guardian in its scope. Not of the database server. */
 const measure = (unit: string, state: string) => `rss=0 fds=0
-for p in $(cat /sys/fs/cgroup/system.slice/${unit}.service/cgroup.procs); do
+for p in $(cat /sys/fs/cgroup/system.slice/{${unit}.service,interrex-guardian-*.scope}/cgroup.procs 2>/dev/null); do
   case $(readlink /proc/$p/exe) in *interrex*) ;; *) continue;; esac
-  rss=$((rss + $(awk '/VmRSS/ { print $2 }' /proc/$p/status))) fds=$((fds + $(ls /proc/$p/fd | wc -l)))
+  rss=$((rss + $(awk '/^(RssAnon|RssShmem|VmSwap):/ { kb += $2 } END { print kb }' /proc/$p/status))) fds=$((fds + $(ls /proc/$p/fd | wc -l)))
 done
 [ $rss -gt 0 ]
-echo $(systemctl show -P InvocationID ${unit}) $rss $fds $(du -sk ${state}/ | cut -f1) $(df --output=used / | tail -1)`;
+saved=$(cat ${state}/diverged/automatic-rebuilds.json 2>/dev/null | awk -F'"' '$2 == "incarnation" { of = $4 } $2 == "path" { print $4, of }' |
+  while read -r path of; do [ ! -e $path ] || echo $path $of; done)
+kb=$(du -sk $(echo "$saved" | awk 'NF { print "--exclude=" $1 }') ${state}/ | cut -f1)
+rebuilds=$(echo "$saved" | awk 'NF && !seen[$2]++' | wc -l)
+echo $(systemctl show -P InvocationID ${unit}) $rss $fds $kb $rebuilds $(df --output=used / | tail -1)`;
 
 /** What this machine lacks for a run; null if nothing. */
 export function whyNoChaos(): string | null {
@@ -112,12 +116,12 @@ export class Dataservice extends Installation {
           ? measure("interrex-coordinator", "/var/lib/interrex-coordinator")
           : measure("interrex-agent", "/var/lib/interrex"),
       );
-      if (status !== 0 || !/^\w+( \d+){4}\n$/.test(output)) return [];
+      if (status !== 0 || !/^\w+( \d+){5}\n$/.test(output)) return [];
       const [life = "", ...figures] = output.split(" ");
-      const [rssKb = 0, descriptors = 0, stateKb = 0, diskKb = 0] = figures.map(Number);
+      const [rssKb = 0, descriptors = 0, stateKb = 0, savedRebuilds = 0, diskKb = 0] = figures.map(Number);
       // A coordinator that decides has the agents' connections, so its two roles are judged apart.
       const name = standbyUrl.includes(host.address) ? `${host.name} as standby` : host.name;
-      return [{ kind: "sample", atMs, host: name, life, rssKb, descriptors, stateKb, diskKb }];
+      return [{ kind: "sample", atMs, host: name, life, rssKb, descriptors, stateKb, savedRebuilds, diskKb }];
     };
     return (await Promise.all(this.hosts.all.map(sampleOf))).flat();
   }

@@ -19,9 +19,13 @@ export interface Sample {
   host: string;
   /** Tells the starts of the agent or coordinator apart. */
   life: string;
+  /** Without the pages of the programs' files, which the kernel loads and drops as it likes, and with what is swapped out. */
   rssKb: number;
   descriptors: number;
+  /** Without what automatic rebuilds have saved. */
   stateKb: number;
+  /** Of how many automatic rebuilds the host has saved data. */
+  savedRebuilds: number;
   /** All that its host's disk holds. */
   diskKb: number;
 }

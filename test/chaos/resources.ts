@@ -5,17 +5,22 @@ import type { Sample } from "./history.ts";
 /** In less time, warming up cannot be told from a leak. */
 export const MIN_SPAN_MS = 15 * 60_000;
 const MIN_SAMPLES = 8;
+/** A process has reached its working size by then: it collects its garbage once a minute. */
+const WARM_MS = 2 * 60_000;
+/** The default of `keep_rebuilds`. */
+const KEPT_REBUILDS = 2;
 
-/** How much each may grow and still be flat. */
-const TOLERATED = {
-  rssKb: (early: number) => early * 0.2,
-  descriptors: () => 10,
-  stateKb: () => 4_096,
+/** The most that each may reach, if it was `early` before. */
+const LIMITS = {
+  rssKb: (early: number) => early + Math.max(early * 0.2, 10_240),
+  descriptors: (early: number) => early + 10,
+  stateKb: (early: number) => early + 4_096,
+  savedRebuilds: () => KEPT_REBUILDS,
 };
 
 export interface Trend {
   host: string;
-  resource: keyof typeof TOLERATED;
+  resource: keyof typeof LIMITS;
   /** The median of each quarter of the samples. */
   quarters: number[];
   longestLifeMs: number;
@@ -27,16 +32,24 @@ export function trendsOf(samples: readonly Sample[]): Trend[] {
   return [...new Set(samples.map(({ host }) => host))].toSorted().flatMap((host) => {
     const all = samples.filter((sample) => sample.host === host);
     const lives = [...new Set(all.map(({ life }) => life))].map((life) => all.filter((sample) => sample.life === life));
-    const judged = [all, ...lives].filter((series) => spanOf(series) >= MIN_SPAN_MS && series.length >= MIN_SAMPLES);
-    return (Object.keys(TOLERATED) as Trend["resource"][]).map((resource) => {
+    const hasSaved = all.some(({ savedRebuilds }) => savedRebuilds > 0);
+    const resources = (Object.keys(LIMITS) as Trend["resource"][]).filter(
+      (each) => each !== "savedRebuilds" || hasSaved,
+    );
+    return resources.map((resource) => {
+      // A young process is not like an old one, and chance decides in which quarter it is.
+      const alike = resource === "rssKb" ? all.filter((sample) => ageOf(sample, samples) >= WARM_MS) : all;
+      const judged = [alike, ...lives].filter(
+        (series) => spanOf(series) >= MIN_SPAN_MS && series.length >= MIN_SAMPLES,
+      );
       const growing = judged
         .map((series) => quartersOf(series, resource))
-        .find(([, early = 0, , late = 0]) => late - early > TOLERATED[resource](early));
+        .find(([, early = 0, , late = 0]) => late > LIMITS[resource](early));
       const verdict = judged.length === 0 ? "too short" : growing ? "grows" : "flat";
       return {
         host,
         resource,
-        quarters: growing ?? quartersOf(all, resource),
+        quarters: growing ?? quartersOf(judged[0] ?? all, resource),
         longestLifeMs: Math.max(...lives.map(spanOf)),
         verdict,
       };
@@ -47,6 +60,11 @@ export function trendsOf(samples: readonly Sample[]): Trend[] {
 function quartersOf(series: Sample[], resource: Trend["resource"]): number[] {
   const [values, size] = [series.map((sample) => sample[resource]), series.length / 4];
   return [0, 1, 2, 3].map((index) => median(values.slice(Math.floor(index * size), Math.ceil((index + 1) * size))));
+}
+
+/** Since its process was first sampled. */
+function ageOf({ life, atMs }: Sample, samples: readonly Sample[]): number {
+  return atMs - (samples.find((first) => first.life === life)?.atMs ?? atMs);
 }
 
 function spanOf(series: Sample[]): number {
