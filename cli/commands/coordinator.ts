@@ -1,4 +1,5 @@
 /** What an operator tells a coordinator that was restored or copied. */
+import { awaitTakeover } from "../copies/takeover.ts";
 import { carryOut, FORCE, forceOf } from "../order.ts";
 import { ORDINARY, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
@@ -25,6 +26,8 @@ export const RESTORED: CommandSpec = {
   },
 };
 
+const BEGUN = "this coordinator takes over: `ls` names the members that it waits for";
+
 /** Makes this coordinator the one that members obey. */
 export const TAKEOVER: CommandSpec = {
   ...ORDINARY,
@@ -34,16 +37,19 @@ export const TAKEOVER: CommandSpec = {
     "It decides nothing until the primary and every possible successor have confirmed it. The primary writes on meanwhile.",
     "A coordinator that is started on another host, or in another folder, does this by itself.",
     "So does a standby when the coordinator is lost. Typed at the standby, it exchanges the roles of the two.",
+    "The command ends when this coordinator decides. It fails after --wait seconds, and the takeover continues.",
     "With force it waits for nobody: you vouch that no other coordinator of this dataservice runs.",
   ],
   example: "takeover",
-  options: [FORCE],
+  options: [FORCE, { flags: "--detach", summary: "only begin it, as when agents must still be given this address" }],
   isExpert: true,
   run: async (call, session) => {
     expectNoOperands(call, TAKEOVER);
     const command = { command: "coordinator-takeover", ...forceOf(call, session) } as const;
     const pinned = { ...session.settings(), isPinned: true } as const;
-    await carryOut({ ...session, settings: () => pinned }, { words: "takeover", command });
-    if (!session.json) session.screen.write("this coordinator takes over: `ls` names the members that it waits for\n");
+    const here = { ...session, settings: () => pinned };
+    await carryOut(here, { words: "takeover", command });
+    const outcome = call.options["detach"] === true ? BEGUN : await awaitTakeover(here);
+    if (!session.json) session.screen.write(`${outcome}\n`);
   },
 };

@@ -45,6 +45,12 @@ export async function readBackup(path: string): Promise<Backup> {
   return backup;
 }
 
+/** Whether a file is empty or a backup, of whatever version. False if it cannot be read. */
+export async function isReplaceable(path: string): Promise<boolean> {
+  const bytes = await readAll(path).catch(() => null);
+  return bytes !== null && (bytes.length === 0 || typeof jsonOf(bytes)?.interrexBackup === "number");
+}
+
 /** Null if there is too much. */
 async function readAll(path: string): Promise<Buffer | null> {
   const chunks: Buffer[] = [];

@@ -10,7 +10,7 @@ import { confirmExpert } from "../order.ts";
 import { withProgress } from "../progress.ts";
 import { reached } from "../reach.ts";
 import { type Session, writeJson } from "../session.ts";
-import { type Backup, BACKUP_FORMAT, backupText, readBackup } from "./backup-file.ts";
+import { type Backup, BACKUP_FORMAT, backupText, isReplaceable, readBackup } from "./backup-file.ts";
 import { accessTo, CopyClient } from "./client.ts";
 import { move } from "./move.ts";
 
@@ -18,6 +18,7 @@ import { move } from "./move.ts";
 export async function backUp(session: Session, path: string): Promise<void> {
   if (path === "-" && session.screen.isTerminal)
     throw failure("usage", "a backup holds secrets, and standard output is a terminal", "name a file, or use a pipe");
+  if (path !== "-") await mustBeReplaceable(path);
   const backup = await withProgress(session, "copying", collect(session));
   const text = backupText(backup);
   if (path === "-") return session.screen.write(text);
@@ -43,12 +44,21 @@ async function collect(session: Session): Promise<Backup> {
   return { interrexBackup: BACKUP_FORMAT, ...head, adminToken: settings.token ?? "", ...secrets, dataservices };
 }
 
+async function mustBeReplaceable(path: string): Promise<void> {
+  if (!existsSync(path)) return;
+  if (!statSync(path).isFile())
+    throw failure("usage", `${path} is no regular file`, "name one, or give - for standard output");
+  if (!(await isReplaceable(path)))
+    throw failure(
+      "usage",
+      `${path} exists, and cannot be read as an earlier backup`,
+      "name another file, or delete that one first",
+    );
+}
+
 /** An earlier backup stays until the new one is complete. */
 function writeSecretly(typed: string, text: string): void {
-  const isThere = existsSync(typed);
-  if (isThere && !statSync(typed).isFile())
-    throw failure("usage", `${typed} is no regular file`, "name one, or give - for standard output");
-  const path = isThere ? realpathSync(typed) : typed;
+  const path = existsSync(typed) ? realpathSync(typed) : typed;
   const temporary = `${path}.${randomUUID()}`;
   try {
     writeFileSync(temporary, text, { mode: 0o600, flag: "wx", flush: true });

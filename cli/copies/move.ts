@@ -10,7 +10,7 @@ import type { Session } from "../session.ts";
 import type { Backup } from "./backup-file.ts";
 import { accessTo, CopyClient } from "./client.ts";
 import { exchange, nextPairId, sidesOf } from "./exchange.ts";
-import { standbyLacks, WAIT_TIMEOUT_MS, waitFor } from "./waiting.ts";
+import { standbyLacks, unconfirmedBy, WAIT_TIMEOUT_MS, waitFor } from "./waiting.ts";
 
 const FOLLOW_TIMEOUT_MS = 10_000;
 
@@ -69,11 +69,14 @@ export async function move(session: Session, { name, backup, here, access }: Mov
     await atNew.command(name, { command: "coordinator-takeover" });
   }
   sides = await sidesOf(clients, name);
+  // Once the old coordinator has taken over again, the new one no longer says for whom it has waited.
+  let awaited = "the members";
   const undecided = await waitFor(
     session,
     async () => {
+      awaited = unconfirmedBy(await atNew.status(name)) ?? awaited;
       await round();
-      return [sides.own?.role, sides.other?.role].includes("deciding") ? null : "the members have not confirmed it";
+      return [sides.own?.role, sides.other?.role].includes("deciding") ? null : `it is not confirmed by ${awaited}`;
     },
     takeoverMs + WAIT_TIMEOUT_MS,
   );
@@ -81,12 +84,12 @@ export async function move(session: Session, { name, backup, here, access }: Mov
     throw failure(
       "not-in-time",
       `the move of '${name}' has begun, but ${undecided}`,
-      "`rex ls` names them; then type this again",
+      `let the agents there reach ${here.url}; then type this again`,
     );
   if (sides.own?.role !== "deciding")
     await giveUp(
-      `not all members reach ${here.url}`,
-      "check that address from their hosts, and their firewalls and proxies",
+      `${awaited} did not reach ${here.url}`,
+      "check that the agents there run, and that no firewall or proxy keeps them from that address; then type this again",
     );
   await end();
   return unheardHosts(session, atNew, name);

@@ -1,5 +1,6 @@
 /** Waits for coordinators and agents to do their part. */
 import { setTimeout as delay } from "node:timers/promises";
+import { listed } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { startProgress } from "../progress.ts";
 import type { Session } from "../session.ts";
@@ -22,6 +23,13 @@ export async function waitFor(
   } finally {
     progress.stop();
   }
+}
+
+/** The members that have not confirmed a takeover; null if none is under way. */
+export function unconfirmedBy({ coordinator, problems = [] }: Status): string | null {
+  if (coordinator.standing !== "taking-over") return null;
+  const awaited = problems.find(({ code }) => code === "coordinator-taking-over")?.facts?.["awaited"];
+  return Array.isArray(awaited) && awaited.length > 0 ? listed(awaited) : "the members";
 }
 
 /** What keeps the standby from taking over when it is needed; null if nothing does. */

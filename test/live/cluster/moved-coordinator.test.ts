@@ -69,7 +69,7 @@ test("one of the two decides, and clients write on in the same epoch", async ({ 
   await writers.more(50);
 
   // And then for the move.
-  expect((await atCopy("takeover", "--yes")).status).toBe(0);
+  expect((await atCopy("takeover", "--yes", "--detach")).status).toBe(0);
   for (const name of ["db2", "db3"]) {
     await cluster.host(name).reachCoordinatorAt(copy.url);
     await untilShown(copy, `${name} is heard`, ({ datasources }) =>

@@ -1,0 +1,45 @@
+/** Follows an operator's takeover, which goes on after the operation that begins it. */
+import type { Status } from "#shared/protocol/api.ts";
+import { Failure, failure } from "../failure.ts";
+import { clientOf, serviceOf, type Session } from "../session.ts";
+import { unconfirmedBy, waitFor } from "./waiting.ts";
+
+const OUTCOMES: Record<Status["coordinator"]["state"], string> = {
+  online: "this coordinator decides now",
+  restoring: "this coordinator has taken over with an outdated state: `ls` names the members that must report first",
+  restored: "this coordinator decides now, and its state was outdated: `ls` says what to check",
+};
+
+/** Returns a sentence when the coordinator has taken over. Throws a Failure if it has given way again, or the time is over. */
+export async function awaitTakeover(session: Session): Promise<string> {
+  const [client, service, { followMs }] = [clientOf(session), serviceOf(session), session.settings()];
+  let coordinator: Status["coordinator"] | undefined;
+  let awaited = "the members";
+  const lacking = async (): Promise<string | null> => {
+    try {
+      const status = await client.status(service);
+      ({ coordinator } = status);
+      awaited = unconfirmedBy(status) ?? awaited;
+      if (coordinator.standing !== "taking-over") return null;
+    } catch (error) {
+      if (session.signal.aborted)
+        throw failure("interrupted", "the takeover continues without this console", "see it with `rex ls`");
+      if (!(error instanceof Failure && error.parts.retryable)) throw error;
+    }
+    return `waiting for ${awaited}`;
+  };
+  const remedy = "check that the agents there run, and have and reach this coordinator's address";
+  if ((await waitFor(session, lacking, followMs)) !== null || !coordinator)
+    throw failure(
+      "not-in-time",
+      `the takeover was not confirmed by ${awaited} within ${followMs / 1_000} s; it continues`,
+      `${remedy}. If these members are lost and no other coordinator runs: \`rex takeover --force\``,
+    );
+  if (coordinator.standing)
+    throw failure(
+      "operation-failed",
+      `the takeover was not confirmed by ${awaited}, and another coordinator has taken over since`,
+      `${remedy}; then type this again`,
+    );
+  return OUTCOMES[coordinator.state];
+}
