@@ -4,6 +4,7 @@ import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { fetchBy, mayFollow, urlOf, wayTo, type Way } from "#shared/net/way.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
+import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { checkEnd, failing, warning, well } from "../engine/check-result.ts";
@@ -54,15 +55,15 @@ export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAn
   return { checks: [...checks, ...standby], view };
 }
 
-/** A standby that one member does not reach never takes over. */
+/** A standby that one member does not reach never takes over. That stops neither this agent nor a failover, so it is a warning. */
 async function checkStandby(config: AgentConfig): Promise<EngineCheck> {
-  const [name, url] = ["standby coordinator", config.coordinator];
+  const [name, url] = [STANDBY_CHECK, config.coordinator];
   const remedy = "start it, and let this host reach its port";
   try {
     const { status } = await ask(wayTo(url, config), "healthz");
-    return status === 200 ? well(name, `${url} answers`) : failing(name, `${url} answers ${status}`, remedy);
+    return status === 200 ? well(name, `${url} answers`) : warning(name, `${url} answers ${status}`, remedy);
   } catch (error) {
-    return failing(name, `${url}: ${reasonOf(error).found}`, remedy);
+    return warning(name, `${url}: ${reasonOf(error).found}`, remedy);
   }
 }
 

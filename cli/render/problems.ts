@@ -1,6 +1,6 @@
 /** The problems and their remedies, below the status screen. */
 import type { Status } from "#shared/protocol/api.ts";
-import type { Readiness } from "#shared/protocol/readiness.ts";
+import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { plain } from "./text.ts";
 
 type Problem = NonNullable<Status["problems"]>[number];
@@ -55,8 +55,11 @@ export function renderReadiness(
   width: number,
 ): string {
   const ready = `${plain(dataservice)} is ready for a failover. ${plain(detail)}`;
+  const isUnreached = warnings.some(({ check }) => check === STANDBY_CHECK);
   const second =
-    standby === undefined ? [] : [`If the coordinator fails, its standby at ${plain(standby)} takes over.`];
+    standby === undefined || isUnreached
+      ? []
+      : [`If the coordinator fails, its standby at ${plain(standby)} takes over.`];
   const verdict = findings.length === 0 ? [ready, ...second] : linesOf(findings, width);
   return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
 }

@@ -64,3 +64,6 @@ export const zCheckReport = z.strictObject({
 });
 
 export type Readiness = z.infer<typeof zReadiness>;
+
+/** The line of a host's check that says whether it reaches the standby coordinator. */
+export const STANDBY_CHECK = "standby coordinator";

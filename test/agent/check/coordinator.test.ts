@@ -1,18 +1,19 @@
 /** What `--check` makes of a coordinator's answers, and of none. */
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import { createServer as createSecureServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { wayTo } from "#shared/net/way.ts";
 import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { agentChecks, showChecks } from "../../../agent/check/check.ts";
 import { checkCertificate } from "../../../agent/check/coordinator.ts";
 import { readConfig, type AgentConfig } from "../../../agent/config.ts";
+import { Addresses } from "../../../agent/coordinator/addresses.ts";
 import type { EngineCheck } from "../../../agent/engine/engine.ts";
 import { EXPIRED, GOOD } from "../certificates.ts";
 
@@ -174,4 +175,22 @@ ok    a: fine
 
 1 FAIL (stops a failover, or the agent), 1 WARN (hurts one), 1 ok
 `);
+});
+
+test("a standby that does not answer is a warning", async () => {
+  answer = { status: 200, body: view(Date.now()) };
+  const standby = createServer(({ socket }) => socket.destroy()).listen(0, "127.0.0.1");
+  await once(standby, "listening");
+  const config = configured();
+  onTestFinished(() => {
+    standby.close();
+    rmSync(config.state_directory, { recursive: true });
+  });
+  const [own, other] = [coordinator, standby].map((server) => ({
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    ca: null,
+  }));
+  mkdirSync(config.state_directory, { recursive: true });
+  new Addresses(config).learn(own!, { id: 1, addresses: [own!, other!] });
+  expect(await checked("standby coordinator", config)).toMatchObject({ level: "warning" });
 });
