@@ -12,8 +12,18 @@ const HANGING = new Set(["commits-wait", "commit-stalled", "own-standby-names", 
 /** Problems of a primary that is gone or going, and that a failover solves by itself. */
 const PASSING = new Set(["failover-under-way", "primary-opening", "primary-ending"]);
 
+/** A coordinator that does not decide does not know whether clients can write. */
+const UNDECIDED: Record<NonNullable<Status["coordinator"]["standing"]>, Verdict> = {
+  "taking-over": { tone: "busy", headline: "This coordinator is taking over" },
+  standby: { tone: "busy", headline: "This is the standby coordinator" },
+  superseded: { tone: "bad", headline: "Another coordinator decides" },
+};
+
 export function verdictOf(status: Status): Verdict {
   const { primary, dataservice, operation, problems = [] } = status;
+  if (problems.some(({ code }) => code === "standby-waits"))
+    return { tone: "bad", headline: "The standby cannot take over: writes may have stopped" };
+  if (status.coordinator.standing) return UNDECIDED[status.coordinator.standing];
   if (!status.founded) return { tone: "busy", headline: `${dataservice} has not started yet` };
   if (problems.some(({ code }) => code === "no-member-heard"))
     return { tone: "bad", headline: "The coordinator hears no member" };

@@ -26,10 +26,11 @@ export const PLAIN_LS: LsOptions = {
 
 /** The whole screen, ending in a newline. */
 export function renderLs(status: Status, options: LsOptions): string {
-  const { name, state, standby } = status.coordinator;
+  const { name, state, url, standby } = status.coordinator;
   const boxes = status.datasources.map((datasource) => renderDatasource(datasource, status.dataservice, options));
   return [
     `COORDINATOR[${plain(name)}:${status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
+    url === undefined ? "" : `DECIDING[${plain(url)}]\n`,
     standby ? `STANDBY[${plain(standby.url)}:${standby.state.toUpperCase()}]\n` : "",
     `\nROUTERS:\n`,
     lines(box([status.routers.map(routerRow)], options.width)),
@@ -40,6 +41,7 @@ export function renderLs(status: Status, options: LsOptions): string {
 
 /** One datasource's box, ending in a newline. */
 export function renderDatasource(datasource: DatasourceStatus, dataservice: string, options: LsOptions): string {
+  if (datasource.isUnknown) return renderUnknown(datasource, options);
   const reason = reasonRow(datasource, dataservice);
   const word = datasource.status.toUpperCase();
   const rows = [
@@ -49,6 +51,11 @@ export function renderDatasource(datasource: DatasourceStatus, dataservice: stri
   ];
   const text = lines(box([rows, componentRows(datasource)], options.width));
   return text.replace(`|STATUS [${word}]`, `|STATUS [${options.paint(datasource.status, word)}]`);
+}
+
+function renderUnknown({ member, role }: DatasourceStatus, { width }: LsOptions): string {
+  const rows = [`${member}(${roleWord(role)}:UNKNOWN)`, "STATUS [UNKNOWN]", "REASON[NOT HEARD BY THIS COORDINATOR]"];
+  return lines(box([rows], width));
 }
 
 function routerRow(router: Status["routers"][number]): string {

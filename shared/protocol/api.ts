@@ -189,6 +189,8 @@ export const zStatus = z.strictObject({
     state: z.enum(["online", "restoring", "restored"]),
     /** Only while it decides nothing because of a copy of it. `state` is `restoring` then. */
     standing: z.enum(["taking-over", "superseded", "standby"]).optional(),
+    /** Its own address. Only with `standby`. */
+    url: z.string().optional(),
     /** Only if it decides, and has one. `online`: that has a current copy. `unknownTo`: hosts that lack its address. */
     standby: z
       .strictObject({ url: z.string(), state: z.enum(["online", "missing"]), unknownTo: z.array(zName) })
@@ -227,6 +229,8 @@ export const zStatus = z.strictObject({
       /** The reason's exact code; `reason` uses only those of the first release. Missing from an older coordinator. */
       cause: z.string().optional(),
       status: z.enum(["ok", "diminished", "warn", "critical", "shunned"]),
+      /** A coordinator that does not decide does not hear this member: `state` is only what it has stored. */
+      isUnknown: z.literal(true).optional(),
       /** Since when the member is in this state, by the coordinator's wall clock. */
       sinceWallMs: z.number(),
       position: zPosition.nullable(),

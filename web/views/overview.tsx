@@ -58,7 +58,7 @@ function rowOf(name: string, status: Answers[string]): Verdict & { name: string;
   if (typeof status !== "object") return { name, tone: "busy", headline: status ?? "Loading…", summary: "" };
   const { datasources, policy, durability, problems = [] } = status;
   const { tone, headline } = verdictOf(status);
-  const online = datasources.filter(({ state }) => state === "online").length;
+  const online = datasources.filter(({ state, isUnknown }) => state === "online" && !isUnknown).length;
   const summary = `${online} of ${datasources.length} members online, ${policy}, ${durability.mode}. ${problems[0]?.detail ?? ""}`;
   return { name, tone: tone === "good" && problems.length > 0 ? "busy" : tone, headline, summary };
 }

@@ -61,6 +61,7 @@ function Connectors({ routers }: Pick<Status, "routers">) {
 function Member({ datasource, status, ask }: TopologyProps & { datasource: DatasourceStatus }) {
   const { member, state } = datasource;
   const reason = reasonOf(datasource);
+  if (datasource.isUnknown) return <UnknownMember member={member} />;
   const orders = ask ? memberOrders(member, status) : [];
   return (
     <article class={`card member ${member === status.primary ? "primary" : ""}`} aria-label={member}>
@@ -86,6 +87,18 @@ function Member({ datasource, status, ask }: TopologyProps & { datasource: Datas
           ))}
         </div>
       )}
+    </article>
+  );
+}
+
+function UnknownMember({ member }: { member: string }) {
+  return (
+    <article class="card member" aria-label={member}>
+      <header>
+        <h3>{member}</h3>
+        <span class="state warn">UNKNOWN</span>
+        <p class="soft">Not heard by this coordinator</p>
+      </header>
     </article>
   );
 }

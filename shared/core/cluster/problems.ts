@@ -34,7 +34,10 @@ import { MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
 export function problemsOf(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
   const refused = refusedProblems(state);
   const undecided = installationProblem(state) ?? isolationProblem(state);
-  if (undecided) return [undecided, ...refused.filter(({ code }) => code !== undecided.code)];
+  // A superseded coordinator refuses every agent, and none of them is at fault.
+  const isSuperseded = state.durable.installation.supersededBy !== null;
+  if (undecided)
+    return [undecided, ...refused.filter(({ code }) => !isSuperseded || code !== "coordinator-superseded")];
   const primary = livingPrimary(state);
   const durability = durabilityProblem(state);
   const ofPrimary = primary === null ? [] : serverProblems(state, primary);

@@ -39,6 +39,8 @@ export interface DatasourceView {
   /** The exact reason, even if it was added after the first release. */
   cause: string;
   status: StatusWord;
+  /** A coordinator that does not decide does not hear it. `state` is then only what was stored. */
+  isUnknown?: true;
   sinceWallMs: number;
   position: Position | null;
   progress: number | null;
@@ -94,6 +96,8 @@ export interface CoordinatorView {
   state: "online" | "restoring" | "restored";
   /** The exact state, if it was added after the second release. `state` is `restoring` then. */
   standing?: "taking-over" | "superseded" | "standby";
+  /** Its own address, if it has a standby. */
+  url?: string;
   standby?: StandbyView;
   generation: number;
 }
@@ -135,6 +139,7 @@ export function statusOf(
   const { durable, live } = state;
   const { operation, phase } = durable;
   const standby = standbyOf(state);
+  const heard = pollsHeard(state);
   return {
     dataservice: durable.dataservice,
     wallMs: live.wallMs,
@@ -147,7 +152,7 @@ export function statusOf(
       name: coordinatorName,
       ...coordinatorState(state),
       generation: live.generation,
-      ...(standby && { standby }),
+      ...(standby && durable.pair && { url: durable.pair.own.url, standby }),
     },
     lease: leaseView(state),
     durability: durabilityView(state),
@@ -157,8 +162,8 @@ export function statusOf(
       step: durable.plan?.step.kind ?? durable.durabilityChange?.step.kind ?? phase.kind,
       ...copyOf(state),
     },
-    datasources: Object.values(durable.members).map((record) => datasourceView(state, record)),
-    routers: routerViews(state),
+    datasources: Object.values(durable.members).map((record) => datasourceView(state, record, heard)),
+    routers: routerViews(state, heard),
     problems: problemsOf(state, failures),
   };
 }
@@ -204,11 +209,21 @@ function coordinatorState(state: ClusterState): Pick<CoordinatorView, "state" | 
   return { state: restoration.kind === "reporting" ? "restoring" : "restored" };
 }
 
-function datasourceView(state: ClusterState, stored: MemberRecord): DatasourceView {
+type Heard = Pick<LiveHost, "poll" | "handledAt" | "issued">;
+
+/** The last poll of each host. A standby refuses polls, and keeps them apart from those on which decisions rest. */
+function pollsHeard({ durable, live }: ClusterState): Record<HostName, Heard> {
+  if (durable.installation.supersededBy === null) return live.hosts;
+  return Object.fromEntries(
+    Object.entries(live.standby.polls).map(([host, { poll, at }]) => [host, { poll, handledAt: at, issued: [] }]),
+  );
+}
+
+function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record<HostName, Heard>): DatasourceView {
   const record = asSeenNow(state, stored);
-  const host = state.live.hosts[record.name];
+  const host = heard[record.name];
   const server = host?.poll.server ?? null;
-  const isHeard = host !== undefined && !hasManagerStopped(state, record);
+  const isHeard = host !== undefined && !hasManagerStopped(state, host);
   const isMaintained = state.durable.policy === "maintenance";
   const report = isHeard && server?.report.state === "running" ? server.report : null;
   const replicator = replicatorView(record, isHeard ? server : null, isOldPrimary(state, record));
@@ -220,6 +235,7 @@ function datasourceView(state: ClusterState, stored: MemberRecord): DatasourceVi
     reason: publishedReason(record.reason),
     cause: record.reason.kind,
     status: statusWord(record, isMaintained || (isHeard && replicator.state !== "offline" && dataserver === "online")),
+    ...(!isHeard && !isDeciding(state) && { isUnknown: true }),
     sinceWallMs: record.sinceWallMs,
     position: server?.position ?? null,
     progress: server?.applied ?? (server?.position ? positionNumber(server.position) : null),
@@ -230,13 +246,13 @@ function datasourceView(state: ClusterState, stored: MemberRecord): DatasourceVi
     manager: { state: isHeard ? "online" : "stopped" },
     replicator: { ...replicator, ...orderOf(state, record) },
     dataserver: { state: dataserver, engine: engineOf(state, record.name), version: server?.engineVersion ?? "" },
-    connections: connectionsOf(state, record.name),
+    connections: connectionsOf(heard, record.name),
     tags: [],
   };
 }
 
 /** The agent names the newest nonce that it had when it began to look. Spec: REPLICATOR-3 */
-function observedAfter({ issued, poll }: LiveHost): number | null {
+function observedAfter({ issued, poll }: Heard): number | null {
   return issued.find(({ nonce }) => nonce === poll.server?.lookedAfter)?.wallMs ?? null;
 }
 
@@ -247,22 +263,23 @@ function orderOf(state: ClusterState, { name, replicator }: MemberRecord): Pick<
 
 /**
  * Whoever looks may be the first for hours to ask a coordinator that no agent reaches. Its step judges no silence by that
- * (STATE-8), and the answer must not call a replica ONLINE that was not heard since.
+ * (STATE-8), and the answer must not call a replica ONLINE that was not heard since. Members do not report to a coordinator that does not
+ * decide, so their silence says nothing there.
  * Spec: STATE-3
  */
 function asSeenNow(state: ClusterState, record: MemberRecord): MemberRecord {
   const { policy, phase, settings } = state.durable;
   const isClaimed =
     record.role === "replica" && record.state === "online" && policy !== "maintenance" && phase.kind !== "founding";
-  if (!isClaimed || state.live.at - heardAt(state, record.name) < settings.silentMs) return record;
+  if (!isClaimed || !isDeciding(state) || state.live.at - heardAt(state, record.name) < settings.silentMs)
+    return record;
   return { ...record, state: "failed", reason: { kind: "manager-stopped" } };
 }
 
-function hasManagerStopped(state: ClusterState, record: MemberRecord): boolean {
-  const host = state.live.hosts[record.name];
+function hasManagerStopped(state: ClusterState, host: Heard): boolean {
   const { settings } = state.durable;
   const patience = Math.min(settings.silentMs, expiryWaitMs(settings, settings));
-  return !host || state.live.at - host.handledAt >= patience;
+  return state.live.at - host.handledAt >= patience;
 }
 
 /** Whether a member is a former primary: it still has that role, but another member reigns, or none does. */
@@ -321,8 +338,8 @@ function statusWord(record: MemberRecord, isWhole: boolean): StatusWord {
   }
 }
 
-function connectionsOf(state: ClusterState, member: MemberName): { created: number; active: number } {
-  const targets = Object.values(state.live.hosts)
+function connectionsOf(heard: Record<HostName, Heard>, member: MemberName): { created: number; active: number } {
+  const targets = Object.values(heard)
     .flatMap((host) => host.poll.connector?.targets ?? [])
     .filter((target) => target.member === member);
   return {
@@ -331,8 +348,8 @@ function connectionsOf(state: ClusterState, member: MemberName): { created: numb
   };
 }
 
-function routerViews(state: ClusterState): RouterView[] {
-  return Object.entries(state.live.hosts)
+function routerViews(state: ClusterState, heard: Record<HostName, Heard>): RouterView[] {
+  return Object.entries(heard)
     .flatMap(([host, { poll, handledAt }]): RouterView[] => {
       if (!poll.connector) return [];
       const { pid, created, active, targets } = poll.connector;

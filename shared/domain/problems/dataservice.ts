@@ -67,6 +67,13 @@ export const BOOTSTRAP_PROBLEMS = {
 
 const coordinator = rowsWith({ awaited: ["db3"] as readonly string[] });
 const standby = rowsWith({ url: "https://mon2:8787", hosts: ["db3"] as readonly string[] });
+const atStandby = rowsWith({
+  url: "https://mon1:8787",
+  ownUrl: "https://mon2:8787",
+  hosts: ["db3"] as readonly string[],
+});
+
+const FORCE_TAKEOVER = say`If that coordinator and these members are lost, make sure that they stay down, and type ${rex("takeover --force")}.`;
 
 export const COORDINATOR_PROBLEMS = {
   "coordinator-taking-over": coordinator({
@@ -82,17 +89,26 @@ export const COORDINATOR_PROBLEMS = {
       say`Give every agent the address of the other, and stop this one. To keep this one instead, type ${rex("takeover")}.`,
     note: "Members obey only the newer one, so there is no split brain.",
   }),
-  "coordinator-standby": standby({
-    detail: ({ url }) => `This is the standby of ${url}. It hears no member, and shows only its copy of the state.`,
+  "coordinator-standby": atStandby({
+    detail: ({ url }) => `This is the standby of ${url}. It hears only members that get no answer from there.`,
     note: "It takes over by itself when the members get no answer from the other.",
   }),
-  "standby-waits": standby({
+  "standby-waits": atStandby({
     detail: ({ url, hosts }) =>
       `Agents get no answer from ${url}. This standby takes over when it hears the same from ${listed(hosts)}.`,
-    remedy: () =>
-      say`Bring either back. If both are lost, make sure that they stay down, and type ${rex("takeover --force")}.`,
+    remedy: ({ url, ownUrl, hosts }) =>
+      say`Bring ${url} back, or let ${listed(hosts)} reach ${ownUrl}: start the host and its agent, or, if they run, open the way that \`rex agent --check\` there finds closed. ${FORCE_TAKEOVER}`,
     note: "Otherwise the other coordinator could still promote that member. Writes may have stopped.",
   }),
+  "standby-removed": standby(
+    {
+      detail: ({ url }) =>
+        `This coordinator is no longer a standby of ${url}. It gets no copies and never takes over, so what it shows is outdated.`,
+      remedy: ({ url }) => `Use ${url}, and stop this one: \`systemctl disable --now interrex-coordinator\`.`,
+      note: "After `remove-standby` or a move. While it runs, it refers agents that were away to the other.",
+    },
+    { url: "https://mon1:8787" },
+  ),
   "standby-missing": standby({
     detail: ({ url }) => `The standby coordinator at ${url} has no current copy of the state.`,
     remedy: () =>

@@ -43,7 +43,9 @@ test("the standby takes over, fails over, and is followed by the first", async (
   onTestFinished(() => second.end());
   await second.start();
   await untilShown(first, "the standby is known", hasStandby);
-  expect(await typed(second, "ls")).toContain(`:AUTOMATIC:ONLINE]\nSTANDBY[${second.url}:ONLINE]\n`);
+  expect(await typed(second, "ls")).toContain(
+    `:AUTOMATIC:ONLINE]\nDECIDING[${first.url}]\nSTANDBY[${second.url}:ONLINE]\n`,
+  );
   const token = (await typed(second, "token", "create", "operator")).trim();
   await until("the token is copied", { deadlineMs: 60_000, everyMs: 50 }, async () =>
     (await clientAt(second).tokens(DATASERVICE)).some(({ id }) => token.includes(id))

@@ -16,13 +16,17 @@ import type { ClusterState } from "../state.ts";
 /** The problem of a coordinator that does not decide. It hides all others: what it knows may be outdated. */
 export function installationProblem(state: ClusterState): Problem | null {
   if (isDeciding(state)) return null;
-  if (isStandby(state)) {
-    const facts = { url: state.durable.pair?.other.url ?? "", hosts: awaitedByStandby(state) };
+  const { pair, installation } = state.durable;
+  if (pair && isStandby(state)) {
+    const facts = { url: pair.other.url, ownUrl: pair.own.url, hosts: awaitedByStandby(state) };
     const isNeeded = Object.keys(unansweredHosts(state)).length > 0 && facts.hosts.length > 0;
     return problemOf(COORDINATOR_PROBLEMS, isNeeded ? "standby-waits" : "coordinator-standby", facts);
   }
-  return state.durable.installation.supersededBy === null
-    ? problemOf(COORDINATOR_PROBLEMS, "coordinator-taking-over", { awaited: awaitedMembers(state) })
+  if (installation.supersededBy === null)
+    return problemOf(COORDINATOR_PROBLEMS, "coordinator-taking-over", { awaited: awaitedMembers(state) });
+  // One that has decided until it was superseded holds no copy, and may have had a standby long ago.
+  return pair && installation.standing === "unconfirmed"
+    ? problemOf(COORDINATOR_PROBLEMS, "standby-removed", { url: pair.other.url, hosts: [] })
     : problemOf(COORDINATOR_PROBLEMS, "coordinator-superseded", { awaited: [] });
 }
 
