@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import first from "../fixtures/released/1/api.json" with { type: "json" };
 import second from "../fixtures/released/2/api.json" with { type: "json" };
 import { eventLine, type LoggedEvent } from "../../worker/object/events.ts";
+import { newsOf } from "../../worker/webhooks/news.ts";
 
 test("every recorded event has a whole sentence", () => {
   const recorded = [first, second].flatMap(({ dataservices }) =>
@@ -13,4 +14,13 @@ test("every recorded event has a whole sentence", () => {
   );
   expect(texts.length).toBeGreaterThan(100);
   expect(texts.filter((text = "") => !text.endsWith(".") || /undefined|null|NaN|\[object/.test(text))).toEqual([]);
+});
+
+test.each([
+  [{}, true],
+  [{ isUnacknowledged: true }, false],
+] as const)("a successor that lacks log with %o alarms: %s", (more, isAlarm) => {
+  const event = { kind: "possible-loss", op: 3, member: "db2", bytes: 96, ...more } as const;
+  expect(eventLine({ id: 1, wallMs: 1, event }).text?.includes("may be lost")).toBe(isAlarm);
+  expect(newsOf({ id: 1, event, dataservice: "alpha" }, null)[0] !== null).toBe(isAlarm);
 });

@@ -88,6 +88,7 @@ export class EventPrinter {
 }
 
 function levelOf(event: LoggedEvent): LogLevel | null {
+  if (event.kind === "possible-loss" && event.isUnacknowledged) return null;
   if (ERRORS.has(event.kind)) return "error";
   if (event.kind === "standby-changed" && event.to === "missing") return "warn";
   if (event.kind === "failover-started" && event.cause === "switch") return null;

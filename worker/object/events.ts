@@ -103,7 +103,8 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "most-advanced": ["primary", (e) => `${e.member} is the most advanced replica.`, INTERNAL],
   "possible-loss": [
     "primary",
-    (e) => `${e.member} lacks ${amount(e)} of what the last primary wrote: writes may be lost.`,
+    (e) =>
+      `${e.member} lacks ${amount(e)} of what the last primary wrote${e.isUnacknowledged ? ". Commits were synchronous, so no client was told that this was committed" : ": writes may be lost"}.`,
   ],
   "primary-suspected": ["primary", (e) => `${e.member} is silent, so replicas stop acknowledging its commits.`],
   "suspicion-over": ["primary", (e) => `${e.member} reports again, and stays the primary.`],

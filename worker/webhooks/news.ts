@@ -79,8 +79,10 @@ const NOTES: Notes = {
     `${s} lacks writes of ${member} that clients may have seen committed. They stay saved on its host at least until you type \`datasource ${member} acknowledge\`.`,
   "recovery-completed": ({ member }, s) => `${member} is back in ${s}.`,
   "switch-completed": ({ member }, s) => `The primary of ${s} was moved to ${member}.`,
-  "possible-loss": ({ member, bytes, unit = "bytes" }, s) =>
-    `${member} lacks ${bytes} ${unit} written by the last primary of ${s}: writes may be lost.`,
+  "possible-loss": ({ member, bytes, unit = "bytes", isUnacknowledged }, s) =>
+    isUnacknowledged
+      ? null
+      : `${member} lacks ${bytes} ${unit} written by the last primary of ${s}: writes may be lost.`,
   "sync-degraded": ({ available, k, onLoss }, s) =>
     `Only ${available} instead of ${k} replicas acknowledge the commits of ${s}.${onLoss === "block" ? " Commits wait." : ""}`,
   "durability-broken": ({ member, detail }, s) => `Commits of ${s} do not wait as promised: on ${member}, ${detail}.`,

@@ -171,7 +171,7 @@ export type LogEvent =
     }
   | { kind: "candidate-passed-over"; op: number; member: MemberName; why: Ineligible }
   | { kind: "candidate-chosen"; op: number; member: MemberName; lsn: Lsn; timeline: number }
-  | ({ kind: "possible-loss"; op: number; member: MemberName } & LogAmount)
+  | ({ kind: "possible-loss"; op: number; member: MemberName; isUnacknowledged?: true } & LogAmount)
   /** A primary's server gets a new sync set, uses it, and that set is the only one that a failover has to ask about. */
   | { kind: "sync-set-told"; member: MemberName; version: number; k: number; members: MemberName[] }
   | { kind: "sync-set-taken"; member: MemberName; version: number }
@@ -183,8 +183,8 @@ export type LogEvent =
   /** The primary's commits did not wait as promised; they do again, and enough replicas hold those of the gap. */
   | { kind: "durability-broken"; member: MemberName; code: string; detail: string }
   | { kind: "durability-regained"; member: MemberName }
-  /** The winner may lack commits that `deposed` has acknowledged during such a gap. */
-  | { kind: "commits-unprotected"; op: number; member: MemberName; deposed: MemberName }
+  /** The winner may lack commits that `deposed` has acknowledged during such a gap. Without `op` if that was learnt after the election. */
+  | { kind: "commits-unprotected"; op?: number; member: MemberName; deposed: MemberName }
   /** The open server of `deposed` did not answer its agent for its last `forMs`: a gap in that time would be unknown. */
   | { kind: "durability-unobserved"; op: number; member: MemberName; deposed: MemberName; forMs: number }
   /** The durability is being changed; `k` members are to acknowledge. */

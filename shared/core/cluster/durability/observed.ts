@@ -5,9 +5,11 @@
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
+import type { Reign } from "../../../domain/reign.ts";
 import { emit, identity, setIdentity, type StepContext } from "../context.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
 import type { ClusterState, LiveHost, PhaseOf, SyncGap } from "../state.ts";
+import { ownEpochOf } from "../voucher.ts";
 import { holdersOf } from "./sync-sets.ts";
 
 /** The first protocol version whose agents compare their servers with the conditions. */
@@ -80,14 +82,28 @@ export function noteRepairs(ctx: StepContext, { host: member, startCount, server
     setIdentity(ctx, member, { repaired: { startCount, seq } });
   }
   const { durability, phase, syncGap } = ctx.durable;
-  if (durability !== "sync" || phase.kind === "founding") return;
-  // A primary that was cut off reports its gap only after its reign has ended.
-  if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return;
-  const trouble = server.health.troubles.find(breaksDurability);
-  const cause = trouble ?? repairs.find(breaksDurability);
-  if (!cause || (syncGap?.until === null && syncGap.epoch === phase.epoch)) return;
+  const cause = server.health.troubles.find(breaksDurability) ?? repairs.find(breaksDurability);
+  if (!cause || phase.kind === "founding") return;
+  // A primary that was cut off reports its gap only after its reign has ended, or even after the election.
+  if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return noteLateGap(ctx, member);
+  if (durability !== "sync" || (syncGap?.until === null && syncGap.epoch === phase.epoch)) return;
   if (!syncGap) emit(ctx, { kind: "durability-broken", member, code: cause.code, detail: cause.detail });
   setGap(ctx, { member, epoch: phase.epoch, until: null });
+}
+
+/** The election after a former primary has counted on commits that may not have waited. Spec: WATCH-4 */
+function noteLateGap(ctx: StepContext, deposed: MemberName): void {
+  const { members, reigns } = ctx.durable;
+  if (members[deposed]?.role !== "primary") return;
+  const own = ownEpochOf(ctx, deposed);
+  const next = reigns.filter(
+    ({ epoch, parent, member, isLossless }) => isLossless && member !== deposed && parent <= own && epoch > own,
+  );
+  const successor = next.at(-1);
+  if (!successor) return;
+  const withdrawn = ({ isLossless: _, ...reign }: Reign): Reign => reign;
+  ctx.durable = { ...ctx.durable, reigns: reigns.map((reign) => (next.includes(reign) ? withdrawn(reign) : reign)) };
+  emit(ctx, { kind: "commits-unprotected", member: successor.member, deposed });
 }
 
 /**

@@ -322,7 +322,11 @@ function electWinner(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candi
   );
   if (missing.length > 0) emit(ctx, { kind: "read-quorum-overridden", op, member: winner.member, missing }, op);
   const lost = logLost(ctx, winner, { candidates, deposed: phase.deposed });
-  if (lost > 0) emit(ctx, { kind: "possible-loss", op, member: winner.member, ...amountOf(winner.position, lost) }, op);
+  const loss = {
+    ...amountOf(winner.position, lost),
+    ...(keepsAcknowledged(ctx, phase) && { isUnacknowledged: true as const }),
+  };
+  if (lost > 0) emit(ctx, { kind: "possible-loss", op, member: winner.member, ...loss }, op);
   // With sync sets in force the missing log was never acknowledged, so no limit applies.
   const isLimited = !phase.byOperator && !isProtected(ctx);
   if (isBeyondLimit(ctx, winner.position, lost) && isLimited) {
@@ -349,8 +353,13 @@ function succeed(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberN
     op: phase.op,
     how: "promote",
     proof: phase.proof,
-    isLossless: phase.cause === "switch" || (isProtected(ctx) && !goesOnUnread(phase) && phase.proof !== "asserted"),
+    isLossless: phase.cause === "switch" || keepsAcknowledged(ctx, phase),
   });
+}
+
+/** Whether sync sets ensure that the winner has every acknowledged commit. */
+function keepsAcknowledged(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
+  return isProtected(ctx) && !goesOnUnread(phase) && phase.proof !== "asserted";
 }
 
 /** The epoch whose log the winner continues. Spec: CHOOSE-2 */
