@@ -23,6 +23,8 @@ export type MemberFacts = typeof MEMBER & {
   isRepairable?: boolean;
   /** Set if `auto_rebuild` applies to it. */
   autoRebuild?: RebuildObstacle | "due";
+  /** Set if its agent is silent, and this setting takes it up when that reports again. */
+  onReturn?: "auto_rejoin" | "auto_rebuild";
   /** What is left of the pause before its next automatic recovery. */
   nextAttemptMs?: number;
 };
@@ -47,17 +49,28 @@ function nextAttempt({ nextAttemptMs }: MemberFacts): string {
   return nextAttemptMs === undefined ? "" : `, with the next attempt in ${Math.ceil(nextAttemptMs / 1_000)} s`;
 }
 
+const ON_RETURN = {
+  auto_rejoin: "Start its agent. It is then brought back by itself, unless it needs a rebuild.",
+  auto_rebuild:
+    "Start its agent. It is then brought back by itself, by a rebuild if it needs one and its host allows that.",
+};
+
 /** What `auto_rebuild` does about a member, and else what to type. */
 function unlessAutomatic(facts: MemberFacts, command: Remedy, manual: Remedy): Remedy {
-  const { autoRebuild } = facts;
+  const { autoRebuild, onReturn } = facts;
+  if (onReturn === "auto_rebuild") return say`${ON_RETURN[onReturn]}`;
   if (autoRebuild === undefined) return manual;
+  if (autoRebuild === "primary-unwell" || autoRebuild === "another-copy")
+    return say`It is rebuilt automatically, but not while ${OBSTACLES[autoRebuild]}.`;
   if (autoRebuild === "due") return say`It is rebuilt automatically${nextAttempt(facts)}; ${command} does it at once.`;
   return say`It is not rebuilt automatically while ${OBSTACLES[autoRebuild]}. ${manual}`;
 }
 
 /** How a member that needs no new data comes back. */
 function recovery(facts: MemberFacts) {
-  const { member, recovery: how } = facts;
+  const { member, recovery: how, autoRebuild = "due", onReturn } = facts;
+  if (onReturn) return ON_RETURN[onReturn];
+  if (how === "automatic" && autoRebuild !== "due") return rebuild(facts);
   const command = recover(member);
   return {
     impossible: "",
@@ -157,7 +170,10 @@ export const STATES = {
   "log-lost": state({
     detail: ({ member, log }) =>
       `The data directory of ${member} is an older copy: it lacks part of the ${log} that its server had.`,
-    remedy: ({ member }) => say`Put the newer directory back, or type ${recover(member)} once there is a primary.`,
+    remedy: (facts) =>
+      facts.autoRebuild === "due" || facts.onReturn === "auto_rebuild"
+        ? recovery(facts)
+        : say`Put the newer directory back, or type ${recover(facts.member)} once there is a primary.`,
     note: "It may lack commits that it had acknowledged, so it is not elected. A replica catches up by itself if the primary has what it lacks. The last primary is shown as SHUNNED.",
   }),
   "manually-failed": state({
@@ -203,6 +219,11 @@ const RECOVERY_CAUSES: Readonly<Record<string, string>> = {
 
 export function recoveryCause(code: string): string {
   return RECOVERY_CAUSES[code] ?? code;
+}
+
+function whereSaved(saved: readonly string[], losses: number): string {
+  const unfinished = "On its host, automatic-rebuilds.json in keep_directory lists what is saved so far.";
+  return [...saved.map((how) => `It was rebuilt by ${how}.`), ...(saved.length < losses ? [unfinished] : [])].join(" ");
 }
 
 const replica = rowsWith({ member: "db2" });
@@ -276,11 +297,18 @@ export const MEMBER_PROBLEMS = {
     },
     note: "The member stays out.",
   }),
-  "writes-lost": rowsWith({ member: "db1", losses: ["568 bytes at 2026-03-14T02:10:07Z"] as readonly string[] })({
+  "writes-lost": rowsWith({
+    member: "db1",
+    losses: ["568 bytes at 2026-03-14T02:10:07Z"] as readonly string[],
+    /** What its agent has said of each finished rebuild, with the paths. */
+    saved: [
+      "pg_rewind; the WAL beyond 0/17A0BA8 is kept in /var/lib/interrex/diverged/20260314T021007113Z-2-0-17A0BA8",
+    ] as readonly string[],
+  })({
     detail: ({ member, losses }) =>
       `${member} had writes that the primary lacks, and clients may have seen them committed. An automatic rebuild found ${listed(losses)}.`,
-    remedy: ({ member }) =>
-      say`They are saved on its host: automatic-rebuilds.json in its keep_directory says where. Take what you need, then type ${rex(`datasource ${member} acknowledge`)}.`,
+    remedy: ({ member, losses, saved }) =>
+      say`${whereSaved(saved, losses.length)} Take what you need, then type ${rex(`datasource ${member} acknowledge`)}.`,
     note: "It lasts until you acknowledge it, and until then the saved data is not deleted.",
   }),
   "connector-offline": rowsWith({ host: "app1" })({

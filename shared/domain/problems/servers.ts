@@ -13,8 +13,10 @@ const SERVER = {
   names: [] as readonly string[],
   advice: "",
 };
-export type ServerFacts = typeof SERVER;
-const server = rowsWith(SERVER);
+/** `auto_rebuild` deals with it. */
+type Automatic = { isAutomatic?: boolean };
+export type ServerFacts = typeof SERVER & Automatic;
+const server = rowsWith<ServerFacts>(SERVER);
 const MARIADB = { engine: "MariaDB", log: "binary log" };
 
 const hasWal = ({ log }: ServerFacts): boolean => log === "WAL";
@@ -120,7 +122,10 @@ export const SERVER_PROBLEMS = {
   "slot-let-go": server({
     detail: ({ member, said }) =>
       `${member} has dropped the replication slot of a member that is away or far behind: ${said}`,
-    remedy: () => say`Once it is back, ${rex("recover")} lets it follow again, by a rebuild if need be.`,
+    remedy: ({ isAutomatic }) =>
+      isAutomatic === true
+        ? "Once it is back, it is rebuilt automatically if it needs that and its host allows it."
+        : say`Once it is back, ${rex("recover")} lets it follow again, by a rebuild if need be.`,
     note: "That member must probably be rebuilt.",
   }),
   "slot-refused": server({
@@ -231,12 +236,14 @@ const ERRANT = {
 };
 
 export const ERRANT_PROBLEMS = {
-  "errant-transactions": rowsWith(ERRANT)({
+  "errant-transactions": rowsWith<typeof ERRANT & Automatic>(ERRANT)({
     detail: ({ member, primary, count, unread, range, gtids, statements }) => {
       const some = gtids.map((gtid, index) => ({ gtid, statement: statements[index] ?? "" }));
       return `${member} has what ${primary} lacks, ${errantText({ count, unread, gtids: range, listed: some })}.`;
     },
-    remedy: ({ member, isHarmless, isRepairable }) => {
+    remedy: ({ member, isHarmless, isRepairable, isAutomatic }) => {
+      if (isRepairable && isAutomatic === true)
+        return "No data was changed: it is repaired automatically, without a copy.";
       if (isRepairable)
         return say`No data was changed: ${rex(`datasource ${member} recover`)} repairs it without a copy.`;
       return `${isHarmless ? "No data was changed, but it" : "Its data may differ, so it"} needs a copy. That keeps its binary log, and prints how to read these transactions.`;

@@ -174,6 +174,9 @@ const DIVERGED = `This server's log had diverged: the primary of that time has n
 Nothing has been merged. Decide whether you need anything of it.`;
 const TOO_OLD = `The server had written nothing that the primary lacks: its log was only too old, because the primary had removed
 what came next. So there may be no segments here.`;
+const RETENTION = `An automatic rebuild has saved this. If \`rex ls\` reports lost writes for it, it stays at least until you acknowledge them.
+Otherwise it stays while it belongs to the newest automatic rebuilds of this host: the last server.keep_rebuilds, or only
+the last one if the disk lacks room. Rename it to keep it for good.`;
 
 function readme(
   { fork, end, isTooOld, dataDirectory, saving }: LogToKeep,
@@ -201,6 +204,6 @@ To read it, with the pg_waldump of the server's own major version:
 
 The files records-of-timeline-*.txt, if there are any, hold the output of that command, up to ${LISTED_RECORDS} records. An error
 in their last line is normal: there the log ends. The server's configuration files are in configuration/.
-${saving ? "Later automatic rebuilds delete this directory (server.keep_rebuilds): rename it to keep it." : "Delete this directory when nobody needs it any more: Interrex never does."}
+${saving ? RETENTION : "Delete this directory when nobody needs it any more: Interrex never does."}
 `;
 }

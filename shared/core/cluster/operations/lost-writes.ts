@@ -21,6 +21,18 @@ export function noteLostWrites(ctx: StepContext, name: MemberName, amount: LogAm
   emit(ctx, { kind: "writes-lost", member: name, amount });
 }
 
+/** Keeps what agents say of finished rebuilds, because it names the saved data. A copy may have outlived its operation. */
+export function noteSavedWrites(ctx: StepContext): void {
+  for (const { name, lostWrites } of Object.values(ctx.durable.members)) {
+    const command = ctx.durable.commands[name];
+    if (!lostWrites || !command || !("automatic" in command)) continue;
+    const result = ctx.live.hosts[name]?.poll.results.find(({ id }) => id === command.id);
+    const loss = lostWrites.find(({ incarnation }) => incarnation === command.automatic?.incarnation);
+    if (result?.outcome !== "done" || result.detail === "" || !loss || loss.saved !== undefined) continue;
+    setMember(ctx, name, { lostWrites: lostWrites.with(lostWrites.indexOf(loss), { ...loss, saved: result.detail }) });
+  }
+}
+
 function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || errantOf(ctx, name)?.isRepairable === true) return false;

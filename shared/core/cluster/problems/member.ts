@@ -41,14 +41,18 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
   const { log, rebuildSetting } = factsOfEngine(state, member);
   const recovery = recoveryOf(state, record);
   const nextAttemptMs = Math.ceil(pauseLeftMs(state, member));
+  const { autoRebuild } = state.durable.settings;
+  const isAutomatic = returnsByItself(state, record);
+  const isWaitingForPrimary = isAutomatic && primary === null && !hasDuplicateAgent(state, member);
   return {
     member,
     primary,
     successor: reason.kind === "failed-over-to" ? reason.to : null,
     recovery,
     ...(recovery === "automatic" && nextAttemptMs > 0 && { nextAttemptMs }),
-    ...(recovery === "automatic" &&
-      state.durable.settings.autoRebuild && { autoRebuild: knownObstacle(state, member) ?? "due" }),
+    ...(autoRebuild && recovery === "automatic" && { autoRebuild: knownObstacle(state, member) ?? "due" }),
+    ...(autoRebuild && isWaitingForPrimary && { autoRebuild: knownObstacle(state, member) ?? "primary-unwell" }),
+    ...(isAutomatic && recovery === "needs-agent" && { onReturn: autoRebuild ? "auto_rebuild" : "auto_rejoin" }),
     server: serverOf(state, record),
     agent: isHeard(state, member) ? "reporting" : hasReported(state, member) ? "silent" : "new",
     isReplicating: primary !== null && streamsFrom(state, member, primary),
@@ -60,12 +64,22 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
 }
 
 function recoveryOf(state: ClusterState, record: MemberRecord): MemberFacts["recovery"] {
-  const { settings, policy } = state.durable;
   if (livingPrimary(state) === null || hasDuplicateAgent(state, record.name)) return "impossible";
   if (!isHeard(state, record.name)) return "needs-agent";
-  // What an operator has excluded, or a recovery has left OFFLINE, does not come back by itself.
-  const isAutomatic = (settings.autoRejoin || settings.autoRebuild) && policy === "automatic" && !isKeptOut(record);
-  return isAutomatic && record.state !== "offline" ? "automatic" : "manual";
+  return returnsByItself(state, record) ? "automatic" : "manual";
+}
+
+/** What an operator has excluded does not, nor what a recovery has left OFFLINE and undamaged. */
+function returnsByItself({ durable: { settings, policy }, live }: ClusterState, record: MemberRecord): boolean {
+  if (policy !== "automatic" || isKeptOut(record)) return false;
+  if (record.state !== "offline") return settings.autoRejoin || settings.autoRebuild;
+  return settings.autoRebuild && live.hosts[record.name]?.poll.server?.isDamaged === true;
+}
+
+/** Whether `auto_rebuild` will deal with a member, so that nobody has to. */
+export function isRebuildDue(state: ClusterState, name: MemberName): boolean {
+  const record = state.durable.members[name];
+  return record !== undefined && memberFacts(state, record).autoRebuild === "due";
 }
 
 function serverOf({ durable, live }: ClusterState, { name, role }: MemberRecord): MemberFacts["server"] {
@@ -128,7 +142,11 @@ export function lostWritesProblem({ name: member, lostWrites }: MemberRecord): P
     const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`;
     return `${amount ? `${amount.bytes} ${amount.unit ?? "bytes"}` : "an unknown amount"} at ${time}`;
   });
-  return problemOf(MEMBER_PROBLEMS, "writes-lost", { member, losses });
+  return problemOf(MEMBER_PROBLEMS, "writes-lost", {
+    member,
+    losses,
+    saved: lostWrites.flatMap(({ saved }) => saved ?? []),
+  });
 }
 
 export function refusedProblems(state: ClusterState): Problem[] {

@@ -12,6 +12,7 @@ import { factsOfEngine, withNames } from "../engines.ts";
 import { errantOf } from "../errant.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
 import type { ClusterState } from "../state.ts";
+import { isRebuildDue } from "./member.ts";
 
 /** A commit that takes longer is reported as stalled. It normally takes milliseconds. */
 const COMMIT_MS = 2_000;
@@ -41,7 +42,15 @@ function errantProblems(state: ClusterState, member: MemberName): Problem[] {
   if (errant === null) return [];
   const { listed, gtids: range, ...rest } = errant;
   const [gtids, statements] = [listed.map(({ gtid }) => gtid), listed.map(({ statement }) => statement)];
-  return [problemOf(ERRANT_PROBLEMS, "errant-transactions", { member, ...rest, range, gtids, statements })];
+  const facts = {
+    member,
+    ...rest,
+    range,
+    gtids,
+    statements,
+    ...(isRebuildDue(state, member) && { isAutomatic: true }),
+  };
+  return [problemOf(ERRANT_PROBLEMS, "errant-transactions", facts)];
 }
 
 function matters(state: ClusterState, member: MemberName, trouble: ProblemReport): boolean {
@@ -60,7 +69,9 @@ function matters(state: ClusterState, member: MemberName, trouble: ProblemReport
 function reportedProblem(state: ClusterState, member: MemberName, trouble: ProblemReport): Problem {
   const { code, detail: said, names, remedy: advice = "" } = withNames(trouble);
   const { title: engine, log } = factsOfEngine(state, member);
-  const facts = { member, isPrimary: livingPrimary(state) === member, engine, log, said, names, advice };
+  const { policy, settings } = state.durable;
+  const automatic = code === "slot-let-go" && policy === "automatic" && settings.autoRebuild && { isAutomatic: true };
+  const facts = { member, isPrimary: livingPrimary(state) === member, engine, log, said, names, advice, ...automatic };
   const rows = Object.hasOwn(SERVER_PROBLEMS, code)
     ? SERVER_PROBLEMS
     : { [code]: { ...AS_REPORTED, note: "", example: {} } };
