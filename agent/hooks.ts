@@ -22,15 +22,24 @@ const MAX_LOGGED_CHARS = 2_000;
  */
 const LAUNCHER = 'exec 3<&0 </dev/null; ( (read -r _ <&3; kill -KILL 0) & ); exec "$@" 3<&-';
 
-/** A replica stays one during its promotion, and while a probe is unanswered. */
-function roleOf(state: MemberState, clocks: Clocks, before: Role): Role {
+/**
+ * A replica stays one while its role is undecided. A new agent waits for the decision too, unless its member follows nobody: that
+ * may be a former primary whose hook has not run yet.
+ */
+export function roleOf(state: MemberState, clocks: Clocks, before: Role): Role {
   const { kind } = state.phase;
   if (kind === "observing") return "unknown";
   if (checkPrimary(state, clocks).isOk) return "primary";
-  const isUndecided = kind === "opening" || (kind === "closed" && state.live.view.report.state === "unresponsive");
-  if (isUndecided && before === "replica") return before;
+  const isAwaited = before === "unknown" && (kind === "opening" || state.durable.upstream !== null);
+  if (isUndecided(state) && (before === "replica" || isAwaited)) return before;
   const isFollowing = before === "replica" || receiverOf(state).state !== "none";
   return isFollowing && whyNoStandby(state) === null ? "replica" : "none";
+}
+
+/** Whether the server is being opened or pointed at a primary, or has left a probe unanswered. */
+function isUndecided({ phase, live }: MemberState): boolean {
+  if (phase.kind !== "closed") return phase.kind === "opening";
+  return phase.running?.kind === "follow" || live.view.report.state === "unresponsive";
 }
 
 /** Spec: ROLE-1 */

@@ -4,8 +4,10 @@ import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { UNSEEN } from "#shared/core/member/state.ts";
 import { checkHook } from "../../agent/check/hooks.ts";
-import { RoleHook } from "../../agent/hooks.ts";
+import { RoleHook, roleOf } from "../../agent/hooks.ts";
 import { makeTempdir, processesIn } from "../../harness/tempdir.ts";
+import { clocksAt, STOPPED } from "../core/builders.ts";
+import { finished, give, type Member, memberPhases, observed } from "../core/member-events.ts";
 
 const WAIT = { timeout: 20_000 };
 
@@ -21,6 +23,18 @@ function hookOf(script: string, timeout_ms = 60_000) {
   const failure = () => hook.withFailure(UNSEEN).health.troubles[0]?.detail;
   return { directory, program, hook, outputs, failure };
 }
+
+test("the first run waits while the role is undecided, but not on a host that may have been the primary", () => {
+  const firstRole = ({ state, atMs }: Member) => roleOf(state, clocksAt(atMs), "unknown");
+  expect(firstRole(memberPhases.opening())).toBe("unknown");
+  const [replica, alone] = [memberPhases["closed-busy"](), memberPhases["closed-idle"]()];
+  expect(firstRole(replica)).toBe("unknown");
+  give(replica, finished(replica, true));
+  for (const member of [replica, alone]) give(member, observed(member, { state: "unresponsive" }));
+  expect([replica, alone].map(firstRole)).toEqual(["unknown", "none"]);
+  give(replica, observed(replica, STOPPED));
+  expect(firstRole(replica)).toBe("none");
+});
 
 test("a hook gets the facts, no secret and no input", async () => {
   vi.stubEnv("PGPASSWORD", "secret");

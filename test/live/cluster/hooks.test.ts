@@ -24,7 +24,8 @@ test("hanging hooks delay neither a lease nor a failover, end with their agent, 
   const members = ["db1", "db2", "db3"];
   const pathOf = (name: string, file = "") => join(cluster.host(name).plan.directory, "hook", file);
   const rolesOf = (name: string) => readFileSync(pathOf(name, "roles"), "utf8").trim().split("\n");
-  await cluster.rex(["set", "policy", "maintenance"]);
+  await cluster.untilOnline();
+  expect(await cluster.rex(["set", "policy", "maintenance"])).toMatchObject({ status: 0 });
   for (const name of members) {
     mkdirSync(pathOf(name));
     writeFileSync(pathOf(name, "run"), SCRIPT, { mode: 0o755 });
