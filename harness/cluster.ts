@@ -240,11 +240,16 @@ export class RealCluster {
     });
   }
 
-  /** Waits until a failover needs only the replicas that acknowledge now; in asynchronous mode that is so at once. */
+  /**
+   * Waits until a failover needs only the replicas that acknowledge now; in asynchronous mode that is so at once. A new primary's first
+   * set names its predecessor, and stays until a replica is ONLINE.
+   */
   untilSettled(deadlineMs = ONLINE_MS): Promise<Status> {
-    return this.#untilStatus("a settled sync set", deadlineMs, (status) =>
-      status.durability.settled ? { found: status } : { missing: JSON.stringify(status.durability) },
-    );
+    return this.#untilStatus("a settled sync set", deadlineMs, (status) => {
+      const { durability, datasources } = status;
+      const away = datasources.filter(({ member, state }) => state !== "online" && durability.members.includes(member));
+      return durability.settled && away.length === 0 ? { found: status } : { missing: JSON.stringify(durability) };
+    });
   }
 
   /** Waits until all but the excused are ONLINE: a primary, replicas that stream from it, and the connector. */
