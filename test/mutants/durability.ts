@@ -43,8 +43,8 @@ export const DURABILITY_FAULTS: readonly Fault[] = [
     rule: "WATCH-4",
     what: "a gap that a primary reports after the end of its reign is not noted",
     file: OBSERVED,
-    search: 'if (durability !== "sync" || phase.kind === "founding") return;',
-    replace: 'if (durability !== "sync" || phase.kind !== "reigning") return;',
+    search: 'if (!cause || phase.kind === "founding") return;',
+    replace: 'if (!cause || phase.kind !== "reigning") return;',
   },
   {
     id: "unprotected-untold",

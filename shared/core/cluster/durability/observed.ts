@@ -82,7 +82,8 @@ export function noteRepairs(ctx: StepContext, { host: member, startCount, server
     setIdentity(ctx, member, { repaired: { startCount, seq } });
   }
   const { durability, phase, syncGap } = ctx.durable;
-  const cause = server.health.troubles.find(breaksDurability) ?? repairs.find(breaksDurability);
+  const trouble = server.health.troubles.find(breaksDurability);
+  const cause = trouble ?? repairs.find(breaksDurability);
   if (!cause || phase.kind === "founding") return;
   // A primary that was cut off reports its gap only after its reign has ended, or even after the election.
   if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return noteLateGap(ctx, member);
@@ -101,7 +102,10 @@ function noteLateGap(ctx: StepContext, deposed: MemberName): void {
   );
   const successor = next.at(-1);
   if (!successor) return;
-  const withdrawn = ({ isLossless: _, ...reign }: Reign): Reign => reign;
+  const withdrawn = (reign: Reign): Reign => {
+    const { isLossless: _, ...rest } = reign;
+    return rest;
+  };
   ctx.durable = { ...ctx.durable, reigns: reigns.map((reign) => (next.includes(reign) ? withdrawn(reign) : reign)) };
   emit(ctx, { kind: "commits-unprotected", member: successor.member, deposed });
 }
