@@ -303,17 +303,16 @@ describe("datasource", () => {
 });
 
 describe("switch and recover", () => {
-  it("follow their operation, at 25 ms to begin with", async () => {
+  it("follow their operation by requests that wait for its end", async () => {
     const lines = ["SET POLICY: AUTOMATIC => MAINTENANCE", "SWITCH TO 'db3@alpha' WAS SUCCESSFUL"];
     const running = operation("running", lines.slice(0, 1), { kind: "switch" });
-    api.operation = [...Array.from({ length: 20 }, () => running), operation("succeeded", lines, { kind: "switch" })];
-    const askedMs: number[] = [];
-    api.override = () => void askedMs.push(performance.now());
+    api.operation = [running, running, operation("succeeded", lines, { kind: "switch" })];
     expect(await run(["switch", "to", "db3"])).toEqual({ status: 0, out: `${lines.join("\n")}\n`, err: "" });
-    // Each question follows the answer before it: at the later pace none could come sooner than 100 ms after another.
-    const gapsMs = askedMs.slice(1).map((nowMs, index) => nowMs - (askedMs[index] ?? 0));
-    expect(Math.min(...gapsMs)).toBeLessThan(90);
-    expect(api.requests[0]).toBe('POST /v1/dataservices/alpha/commands {"command":"switch","to":"db3"}');
+    expect(api.requests).toEqual([
+      'POST /v1/dataservices/alpha/commands {"command":"switch","to":"db3"}',
+      "GET /v1/dataservices/alpha/operations/7?waitMs=250",
+      "GET /v1/dataservices/alpha/operations/7?waitMs=250",
+    ]);
   });
 
   it("end with the failure's code and what to do", async () => {
