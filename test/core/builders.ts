@@ -207,6 +207,7 @@ export function send(
   event:
     | { kind: "tick" }
     | Omit<Extract<ClusterEvent, { kind: "command" }>, "at" | "wallMs">
+    | Omit<Extract<ClusterEvent, { kind: "settings" }>, "at" | "wallMs">
     | Omit<Extract<ClusterEvent, { kind: "placed" }>, "at" | "wallMs">
     | Omit<Extract<ClusterEvent, { kind: "paired" }>, "at" | "wallMs">
     | { kind: "poll"; poll: Poll; installation?: number },

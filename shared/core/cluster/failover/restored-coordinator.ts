@@ -270,7 +270,8 @@ function rebuildReign(ctx: StepContext, poll: Poll): void {
       setState(ctx, name, "shunned", { kind: "failed-over-to", to: primary });
   }
   setMember(ctx, primary, { role: "primary" });
-  const lease = { member: primary, epoch, marginMs: settings.marginMs, place: poll.place, serial, position: null };
+  const { marginMs } = settings;
+  const lease = { member: primary, epoch, marginMs, place: poll.place, serial, position: null, paddingBytes: 0 };
   restartExpiryWait(ctx, { ...lease, ...leaseReportedBy(poll, settings), grantedWallMs: ctx.live.wallMs });
 }
 
