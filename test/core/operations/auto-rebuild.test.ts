@@ -4,14 +4,17 @@ import { livingPrimary } from "#shared/core/cluster/datasources.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
 import { MAX_HELD, type RebuildMethod } from "#shared/domain/auto-rebuild.ts";
-import { type Command, NOTHING_SAID } from "#shared/domain/messages.ts";
+import { type Command, NOTHING_SAID, type Repair } from "#shared/domain/messages.ts";
 import {
   ask,
   type Cluster,
   MEMBERS,
   pass,
   phaseOf,
+  poll,
   type PollPatch,
+  position,
+  releasedPatch,
   runningCluster,
   setDurable,
   STOPPED,
@@ -28,7 +31,7 @@ import {
   say,
   serverOf,
 } from "../living.ts";
-import { round, synchronous, talk } from "../synchronous.ts";
+import { endStreams, round, synchronous, talk } from "../synchronous.ts";
 
 function allow(cluster: Cluster, method: RebuildMethod = "clone"): Cluster {
   for (const host of MEMBERS) say(cluster, host, { protocol: 3, rebuild: { method, hasData: true } });
@@ -41,8 +44,8 @@ function diverged(end = (cluster: Cluster): unknown => killServer(cluster, "db1"
   const cluster = runningCluster();
   end(cluster);
   liveUntil(cluster, () => livingPrimary(cluster.state) === "db2");
-  const { position } = serverOf(cluster, "db1");
-  say(cluster, "db1", { server: { position: position && { ...position, lsn: further(position.lsn, 0x1000) } } });
+  const own = serverOf(cluster, "db1").position;
+  say(cluster, "db1", { server: { position: own && { ...own, lsn: further(own.lsn, 0x1000) } } });
   live(cluster, 500);
   return cluster;
 }
@@ -72,6 +75,20 @@ describe("a member", () => {
     live(cluster, 2_000);
     expect(told.commands.filter(({ command }) => isCopy(command))).toEqual([]);
     expect(problemOf(cluster, "db1")?.remedy).toContain(why);
+  });
+
+  test.each([
+    ["with writes of its own", diverged],
+    ["without", runningCluster],
+  ])("whose host is lost %s needs no command, and `ls` names none", (_, failed) => {
+    const cluster = failed();
+    live(cluster, 20_000, { silent: ["db1"] });
+    expect(problemOf(cluster, "db1")?.remedy).toMatch(/type `datasource db1 recover`/i);
+    expect(problemOf(allow(cluster), "db1")).toMatchObject({
+      remedy: expect.stringContaining("by itself"),
+      commands: [],
+    });
+    liveUntil(cluster, isOnline(cluster, "db1"));
   });
 
   test("that an operator has failed as the primary stays out until it is recovered", () => {
@@ -128,7 +145,10 @@ test("one member is copied at a time, however long it takes", () => {
   for (const host of ["db3", "db4"]) say(cluster, host, DAMAGED);
   live(cluster, 65_000, ENDLESS);
   expect([givenTo(told, "db3"), givenTo(told, "db4")]).toEqual([["provision"], []]);
-  expect(problemOf(cluster, "db4")?.remedy).toContain("another member is being rebuilt");
+  expect(problemOf(cluster, "db4")).toMatchObject({
+    remedy: expect.stringContaining("another member is being rebuilt"),
+    commands: [],
+  });
 });
 
 // Spec: REBUILD-3
@@ -177,6 +197,39 @@ describe("lost writes", () => {
     expect(refusalOf(ask(cluster, ACKNOWLEDGE))).toBe("accepted");
     expect(problemOf(cluster, "db1")).toBeUndefined();
     expect(refusalOf(ask(cluster, ACKNOWLEDGE))).toBe("wrong-state");
+  });
+
+  test.each([false, true])("name where they are saved, also if the copy has outlived its operation: %s", (isLeft) => {
+    const cluster = allow(diverged());
+    const remedy = () => problemsOf(cluster.state).find(({ code }) => code === "writes-lost")?.remedy;
+    live(cluster, 1_000, ENDLESS);
+    if (isLeft) ask(cluster, { kind: "datasource-shun", member: "db4" });
+    expect(remedy()).toContain("automatic-rebuilds.json");
+    const { id, op } = cluster.state.durable.commands["db1"]!;
+    const detail = "pg_rewind; the WAL is kept in /kept/1";
+    say(cluster, "db1", { results: [{ id, op, outcome: "done", code: "", value: "next", detail }] });
+    live(cluster, 100);
+    restartCoordinator(cluster);
+    live(cluster, 100);
+    expect(remedy()).toMatch(/^It was rebuilt by pg_rewind; the WAL is kept in \/kept\/1\. Take/);
+  });
+
+  // Spec: WATCH-4
+  test.each([0, 1])("follow a synchronous failover if the old primary reports %i gaps after it", (gaps) => {
+    const cluster = synchronous();
+    round(cluster);
+    const told = listen(cluster);
+    poll(cluster, "db1", releasedPatch(1));
+    poll(cluster, "db1", { server: { position: position("0/3001000") } });
+    endStreams(cluster);
+    liveUntil(cluster, () => livingPrimary(cluster.state) === "db2");
+    expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes: 0x1000, isUnacknowledged: true }]);
+    const repair: Repair = { seq: 1, code: "standby-names-changed", detail: "", breaks: ["G2"], gapMs: 800 };
+    say(cluster, "db1", { server: { health: { ...NOTHING_SAID, repairs: [repair].slice(0, gaps) } } });
+    liveUntil(allow(cluster), isOnline(cluster, "db1"));
+    expect(givenTo(told, "db1")).toContain("rebuild");
+    expect(reasonsOf(told, "commits-unprotected")).toHaveLength(gaps);
+    expect(problemsOf(cluster.state).filter(({ code }) => code === "writes-lost")).toHaveLength(gaps);
   });
 
   test("stop further rebuilds when too many are held", () => {
