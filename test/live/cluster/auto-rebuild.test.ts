@@ -12,15 +12,29 @@ import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 
 const SOON = { deadlineMs: 120_000, everyMs: 100 };
-const HANGS_MS = 1_500;
 const stages: Stage[] = [];
 
 afterAll(async () => {
   for (const stage of stages) await stage.end();
 });
 
-function ask({ database, connectorPort: port }: RealCluster, sql: string, deadlineMs = SOON.deadlineMs) {
+function ask({ database, connectorPort: port }: RealCluster, sql: string) {
+  const { deadlineMs } = SOON;
   return withClient(database, { port, deadlineMs }, async (client) => (await client.query(sql)).rows);
+}
+
+/** Returns when the primary lists the commit as waiting. On MySQL only the first of a group names what it waits for. */
+async function insertHanging(cluster: RealCluster, n: number): Promise<{ outcome: Promise<string> }> {
+  const sql = `insert into direct(n) values (${n})`;
+  const outcome = ask(cluster, sql).then(() => "committed", String);
+  const waiting =
+    cluster.database === POSTGRES
+      ? `select 1 from pg_stat_activity where query = '${sql}' and wait_event = 'SyncRep'`
+      : `select 1 from information_schema.processlist where info = '${sql}' and state regexp 'semi-sync ACK|handler commit'`;
+  await until(`the commit of ${n} waits`, SOON, async () =>
+    (await ask(cluster, waiting)).length > 0 ? { found: true } : { missing: "it is not listed" },
+  );
+  return { outcome };
 }
 
 /** Returns the member that has crashed. Its agent stays away until it is replaced, so nobody fetches the end of its log. */
@@ -30,8 +44,9 @@ async function crashWithOwnCommit(cluster: RealCluster, n: number): Promise<stri
   const host = cluster.host(primary ?? "");
   await ask(cluster, `insert into direct(n) values (${n})`);
   await Promise.all(replicas.map((each) => each.crash()));
-  await expect(ask(cluster, `insert into direct(n) values (${-n})`, HANGS_MS)).rejects.toThrow(/./);
+  const { outcome } = await insertHanging(cluster, -n);
   await host.crash();
+  expect(await outcome).not.toBe("committed");
   await Promise.all(replicas.map((each) => each.startAgent()));
   await cluster.untilPrimary({ afterEpoch: epoch });
   await host.startAgent();
@@ -56,7 +71,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     onTestFinished(() => clients.abandon());
     await clients.start();
     const crashed = [await crashWithOwnCommit(cluster, 1), await crashWithOwnCommit(cluster, 2)];
-    const hanging = ask(cluster, "insert into direct(n) values (3)").then(() => "committed", String);
+    const { outcome: hanging } = await insertHanging(cluster, 3);
     await until("two diverged members, and commits that wait", SOON, async () => {
       const { problems = [] } = await cluster.status();
       const diverged = problems.filter(({ facts }) => facts?.["hasDiverged"] === true);
