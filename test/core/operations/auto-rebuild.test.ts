@@ -1,6 +1,7 @@
 /** Rebuilds without an operator. */
 import { describe, expect, test } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { copyOf } from "#shared/core/cluster/identity/standby.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
 import { MAX_HELD, type RebuildMethod } from "#shared/domain/auto-rebuild.ts";
@@ -16,6 +17,7 @@ import {
   position,
   releasedPatch,
   runningCluster,
+  send,
   setDurable,
   STOPPED,
 } from "../builders.ts";
@@ -100,6 +102,24 @@ describe("a member", () => {
     liveUntil(cluster, isOnline(cluster, "db1"));
     expect(cluster.state.durable.members["db1"]).not.toHaveProperty("isKeptOut");
     expect(told.commands.filter(({ command }) => "automatic" in command)).toEqual([]);
+  });
+
+  // Spec: STANDBY-5
+  test("that an operator has failed stays out at a standby whose copy is from before the failover", () => {
+    const address = { url: "https://mon1", ca: null };
+    let copy = runningCluster().state;
+    const cluster = diverged((each) => {
+      send(allow(each), { kind: "paired", pair: { id: 1, own: address, other: address, isEnded: false }, other: null });
+      ask(each, { kind: "datasource-fail", member: "db1" });
+      copy = { ...each.state, durable: copyOf(each.state.durable, null) };
+    });
+    cluster.state = copy;
+    restartCoordinator(cluster);
+    ask(cluster, { kind: "coordinator-takeover", random: 0 });
+    const told = listen(cluster);
+    live(cluster, 5_000);
+    expect(cluster.state.durable).toMatchObject({ policy: "automatic", restoration: null, phase: { primary: "db2" } });
+    expect([cluster.state.durable.members["db1"]?.state, givenTo(told, "db1")]).toEqual(["shunned", []]);
   });
 
   test.each([
