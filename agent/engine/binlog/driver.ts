@@ -70,8 +70,11 @@ const END_COMMITS = 1 / 2;
 /** How long the stop may make no progress. A busy replica may take long to write its tables. */
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
 
-/** How long a replica waits before it looks again whether it may acknowledge, and how long the change may take. */
-const REVIEW_MS = { firstPause: 500, longestPause: 30_000, change: 10_000, look: 20 };
+/**
+ * How long a replica waits before it looks again whether it may acknowledge, and how long its trial login and the change may take.
+ * Commits may wait meanwhile. A login needs many round trips, on a link that may be slow or lose packets.
+ */
+const REVIEW_MS = { firstPause: 500, longestPause: 8_000, login: 10_000, change: 10_000, look: 20 };
 
 /** The time for the restoration of a condition. A failover may have to wait for it. */
 const RESTORE_MS = 3_000;
@@ -109,6 +112,7 @@ class BinlogDriver implements Driver {
   #tail: LogTail | null = null;
   #nextReview = new Deadline(0);
   #reviewPauseMs = REVIEW_MS.firstPause;
+  #isTryingLogin = false;
   /** Set from the moment at which the agent ends a sound stream to change its login, until the next one runs. */
   #newStream: { wait: Deadline; isStarted: boolean } | null = null;
   /** The members whose acknowledgements count. */
@@ -242,6 +246,7 @@ class BinlogDriver implements Driver {
   }
 
   async follow(task: Task, upstream: Endpoint): Promise<void> {
+    this.#reviewPauseMs = REVIEW_MS.firstPause;
     await this.#follow(this.#controlOf(task), upstream, await this.#loginAt(upstream));
   }
 
@@ -491,14 +496,14 @@ class BinlogDriver implements Driver {
   }
 
   /** The login with which to stream from `upstream`: the member's own account, if that is to acknowledge and lets it in. */
-  #loginAt(upstream: Endpoint): Promise<Login> {
+  #loginAt(upstream: Endpoint, timeoutMs?: number): Promise<Login> {
     const { dataDirectory, replicationUser, applicationName } = this.#options;
     const common = this.#remote(upstream);
     const own = this.#remote(
       upstream,
       acknowledgerOf(replicationUser, applicationName, this.#dialect.semiSync.longestUser),
     );
-    return tryLogins(readMetadata(dataDirectory).awaited === 0 ? [common] : [own, common]);
+    return tryLogins(readMetadata(dataDirectory).awaited === 0 ? [common] : [own, common], timeoutMs);
   }
 
   /** Changes the login with which the replica streams, when its upstream refuses it, or has begun to count on the replica. */
@@ -510,10 +515,12 @@ class BinlogDriver implements Driver {
     const isDue = isRefused || (isCommon && readMetadata(dataDirectory).awaited > 0);
     // A change waits until all is applied that was received, and no failover may wait for that.
     const isAtRest = this.#supervisor.isAtRest && observation.latencyMs === 0;
-    if (!isDue || !isAtRest || !this.#nextReview.isOver) return;
+    if (!isDue || !isAtRest || !this.#nextReview.isOver || this.#isTryingLogin) return;
     this.#reviewPauseMs = Math.min(2 * this.#reviewPauseMs, REVIEW_MS.longestPause);
     this.#nextReview = new Deadline(this.#reviewPauseMs);
-    const next = await this.#loginAt(upstream).catch(() => null);
+    this.#isTryingLogin = true;
+    const next = await this.#loginAt(upstream, REVIEW_MS.login).catch(() => null);
+    this.#isTryingLogin = false;
     if (next === null || this.#supervisor.isClosed) return;
     if (next.user === login?.user && (!isRefused || next.trial === "refused")) return;
     await this.#exclusively(REVIEW_MS.change, async (control) => {

@@ -11,6 +11,7 @@ import {
 } from "../connection/connection.ts";
 import { commonAccountOf } from "./acknowledgers.ts";
 
+/** A failover may be waiting for the trial. */
 const LOGIN_TIMEOUT_MS = 1_000;
 /** MySQL treats an account that does not exist as one with a plugin chosen at random, which may not be loaded. */
 export const PLUGIN_NOT_LOADED = 1_524;
@@ -26,16 +27,19 @@ export interface Login {
 }
 
 /** Tries each target in turn. Returns the first login that is accepted, or else the last. Rejects if the password file cannot be read. */
-export async function tryLogins([target, ...others]: [ConnectionTarget, ...ConnectionTarget[]]): Promise<Login> {
-  const login = await tryLogin(target);
+export async function tryLogins(
+  [target, ...others]: [ConnectionTarget, ...ConnectionTarget[]],
+  timeoutMs = LOGIN_TIMEOUT_MS,
+): Promise<Login> {
+  const login = await tryLogin(target, timeoutMs);
   const [next, ...rest] = others;
-  return login.trial === "accepted" || next === undefined ? login : tryLogins([next, ...rest]);
+  return login.trial === "accepted" || next === undefined ? login : tryLogins([next, ...rest], timeoutMs);
 }
 
-async function tryLogin(target: ConnectionTarget): Promise<Login> {
+async function tryLogin(target: ConnectionTarget, timeoutMs: number): Promise<Login> {
   const connection = new ServerConnection(target);
   try {
-    await within(connection.connect(), LOGIN_TIMEOUT_MS, "the upstream");
+    await within(connection.connect(), timeoutMs, "the upstream");
     return { user: target.user, password: connection.password, trial: "accepted" };
   } catch (error) {
     const trial = LOGIN_REFUSED.has(codeOf(error)) ? "refused" : "unknown";
