@@ -66,6 +66,9 @@ export const BOOTSTRAP_PROBLEMS = {
 };
 
 const coordinator = rowsWith({ awaited: ["db3"] as readonly string[] });
+const outdated = rowsWith({ awaited: ["db3"] as readonly string[], hasPair: false as boolean });
+const whyOutdated = (hasPair: boolean): string =>
+  hasPair ? "This coordinator's copy of the state was outdated" : "The coordinator's storage was restored";
 const standby = rowsWith({ url: "https://mon2:8787", hosts: ["db3"] as readonly string[] });
 const atStandby = rowsWith({
   url: "https://mon1:8787",
@@ -127,19 +130,20 @@ export const COORDINATOR_PROBLEMS = {
       "Check the network of the coordinator's host first, then whether the members' hosts and agents run. Force nothing before you know.",
     note: "Members that reach each other keep their primary. If it fails, nobody replaces it. Other problems are shown again when a member is heard.",
   }),
-  "coordinator-restoring": coordinator({
-    detail: ({ awaited }) =>
-      `The coordinator's storage was restored: it decides nothing before every member has reported.${awaited.length === 0 ? "" : ` It waits for ${listed(awaited)}.`}`,
+  "coordinator-restoring": outdated({
+    detail: ({ awaited, hasPair }) =>
+      `${whyOutdated(hasPair)}: it decides nothing before every member has reported.${awaited.length === 0 ? "" : ` It waits for ${listed(awaited)}.`}`,
     remedy: ({ awaited }) =>
       awaited.length === 0
         ? ""
         : say`Start the agent there. If no server can be running there, type ${rex("restored --force")}.`,
     note: "The primary keeps writing. If it fails, nobody replaces it.",
   }),
-  "coordinator-restored": coordinator({
-    detail: () => "The coordinator's storage was restored: the last requests of operators may be lost.",
-    remedy: () => say`Check every member's state, then type ${rex("set policy automatic")}.`,
-    note: "The policy is MANUAL, so there is no automatic failover. A `fail` or `shun` may be missing.",
+  "coordinator-restored": outdated({
+    detail: ({ hasPair }) => `${whyOutdated(hasPair)}: the last requests of operators may be lost.`,
+    remedy: () =>
+      say`Check every member's state, \`settings\` and \`token ls\`, then type ${rex("set policy automatic")}.`,
+    note: "The policy is MANUAL, so there is no automatic failover. A `fail` or `shun` may be missing. A standby that took over says that its copy was outdated.",
   }),
 };
 
@@ -225,11 +229,17 @@ const UNCHECKED = {
 
 /** What does no harm while the primary serves, and would hurt a failover. */
 export const RISKS = {
-  "promises-in-use": rowsWith({ primary: "db1", members: ["db2"] as readonly string[], forS: 4 })({
-    detail: ({ primary, members, forS }) =>
-      `The agent of ${primary} did not reach the coordinator a moment ago: ${listed(members)} cannot replace ${primary} within the next ${forS} s.`,
-    remedy: ({ primary }) => `If this happens again, check the network between ${primary} and the coordinator.`,
-    note: "A failover waits until the members' promises have expired (ALONE-4).",
+  "promises-in-use": rowsWith({
+    primary: "db1",
+    members: ["db2"] as readonly string[],
+    forS: 4,
+    isAfterTakeover: false as boolean,
+  })({
+    detail: ({ primary, members, forS, isAfterTakeover }) =>
+      `${isAfterTakeover ? "This coordinator took over" : `The agent of ${primary} did not reach the coordinator`} a moment ago: ${listed(members)} cannot replace ${primary} within the next ${forS} s.`,
+    remedy: ({ primary, isAfterTakeover }) =>
+      isAfterTakeover ? "" : `If this happens again, check the network between ${primary} and the coordinator.`,
+    note: "A failover waits until the members' promises have expired (ALONE-4). Just after a takeover it names that as the cause, and ends by itself.",
   }),
   "replay-late": rowsWith({ member: "db2", log: "WAL" })({
     detail: ({ member, log }) =>

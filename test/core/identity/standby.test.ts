@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { copyOf, mayCopy, standingOf } from "#shared/core/cluster/identity/standby.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { risksOf } from "#shared/core/cluster/problems/risks.ts";
 import { freshLive } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -117,6 +118,31 @@ describe("the standby", () => {
     ask(standby, { kind: "coordinator-takeover", random: 0 }, { force: true });
     turnTo(standby, MEMBERS);
     expect(shown(standby)).toBe("manual:restored");
+  });
+
+  test("that lacks a setting says that its copy was outdated, and where to look", () => {
+    const first = paired();
+    const standby = standbyOf(first);
+    send(first, SETTING);
+    poll(first, "db2");
+    turnTo(standby, MEMBERS);
+    expect(problemsOf(standby.state).find(({ code }) => code === "coordinator-restored")).toMatchObject({
+      detail: expect.stringContaining("copy of the state was outdated"),
+      remedy: expect.stringContaining("`settings` and `token ls`"),
+      commands: ["set policy automatic"],
+    });
+  });
+
+  test("blames the network only for promises that were given after its takeover", () => {
+    const standby = standbyOf(paired());
+    turnTo(standby, MEMBERS);
+    const risk = () => {
+      poll(standby, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs: 6_000 }] });
+      return risksOf(standby.state).find(({ code }) => code === "promises-in-use");
+    };
+    expect(risk()).toMatchObject({ detail: expect.stringContaining("took over a moment ago"), remedy: "" });
+    passWithout(standby, 30_000, []);
+    expect(risk()?.remedy).toContain("check the network");
   });
 
   test("that an operator calls restored continues in MANUAL", () => {

@@ -59,12 +59,13 @@ export function bootstrapProblem(state: ClusterState): Problem | null {
 }
 
 export function restorationProblem(state: ClusterState): Problem | null {
-  const { restoration, members } = state.durable;
+  const { restoration, members, pair } = state.durable;
   if (restoration === null) return null;
+  const hasPair = pair !== undefined;
   if (restoration.kind === "unconfirmed")
-    return problemOf(COORDINATOR_PROBLEMS, "coordinator-restored", { awaited: [] });
+    return problemOf(COORDINATOR_PROBLEMS, "coordinator-restored", { awaited: [], hasPair });
   const awaited = Object.keys(members).filter((name) => !isHeard(state, name));
-  return problemOf(COORDINATOR_PROBLEMS, "coordinator-restoring", { awaited });
+  return problemOf(COORDINATOR_PROBLEMS, "coordinator-restoring", { awaited, hasPair });
 }
 
 /** A router that has never reported to this instance is not even on the screen. */

@@ -1,6 +1,6 @@
 /** What does no harm while the primary serves, and would hurt a failover. `validate` prints it below the problems. */
 import type { MemberName } from "../../../domain/names.ts";
-import { findConflicts } from "../../../domain/settings.ts";
+import { expiryWaitMs, findConflicts } from "../../../domain/settings.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
 import { candidatesOf, eligibleMembers } from "../failover/candidates.ts";
 import { promisedUntil } from "../lease/promises.ts";
@@ -34,7 +34,13 @@ function promisesRisk(state: ClusterState, primary: MemberName): Problem | null 
     (name) => (state.live.hosts[name]?.poll.promises ?? []).length > 0,
   );
   const forS = Math.ceil((until - state.live.at) / 1_000);
-  return problemOf(RISKS, "promises-in-use", { primary, members: names, forS });
+  const isAfterTakeover = isFromTakeover(state, until);
+  return problemOf(RISKS, "promises-in-use", { primary, members: names, forS, isAfterTakeover });
+}
+
+/** Whether promises that end at `until` were given no later than a lease after a takeover, at whose end `at` is 0. */
+function isFromTakeover({ durable, lease, live }: ClusterState, until: number): boolean {
+  return live.originAt > 0 && lease !== null && until <= lease.ttlMs + expiryWaitMs(lease, durable.settings);
 }
 
 function lateReplays(state: ClusterState, primary: MemberName): Problem[] {
