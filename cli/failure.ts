@@ -90,7 +90,7 @@ export const REMEDIES: Record<ErrorCode, string> = {
     "give every member's agent this coordinator's address; `rex ls` names those that are missing",
   "coordinator-superseded": "give --url the address of the other coordinator; to keep this one instead: `rex takeover`",
   "coordinator-standby":
-    "if that does not answer, this one takes over within seconds; `rex ls` shows what it waits for",
+    "if that does not answer, `rex ls` shows whether this one waits for a member, and what to type then",
   "wrong-secret":
     "give it the backup's secret first. On a new host: `rex coordinator setup --from FILE --apply`. On Cloudflare: `jq -r .secret FILE | npx wrangler secret put SECRET`, which voids the tokens of other dataservices there",
   "too-many-tokens": "revoke one first: `rex token ls`, `rex token revoke ID`",

@@ -1,6 +1,6 @@
 /** What a command works with: the coordinator's settings, the screen, and the modes that are switched on. */
 import { createClient, type Client } from "./client.ts";
-import { Failure } from "./failure.ts";
+import { Failure, failure } from "./failure.ts";
 import type { Settings } from "./settings.ts";
 
 /** The terminal or pipe in front of the operator. */
@@ -78,7 +78,13 @@ export async function onlyService(session: Session): Promise<string> {
   if (url === null || token === null) throw new NoService();
   const known = await clientOf(session).dataservices();
   const [only, second] = known;
-  if (only === undefined || second !== undefined) throw new NoService(known);
+  if (only === undefined)
+    throw failure(
+      "usage",
+      "this coordinator has no dataservice",
+      "make one with `rex create`, or bring back those of a backup with `rex coordinator restore FILE`",
+    );
+  if (second !== undefined) throw new NoService(known);
   return only;
 }
 

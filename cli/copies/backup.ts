@@ -1,7 +1,7 @@
 /** `rex coordinator backup` and `restore`, while the coordinator runs. */
 import { randomUUID } from "node:crypto";
 import { existsSync, realpathSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
-import type { Address, Pair } from "#shared/domain/standby.ts";
+import { type Address, isInForce, type Pair } from "#shared/domain/standby.ts";
 import { addressOf } from "#shared/net/way.ts";
 import type { Copy } from "#shared/protocol/copies.ts";
 import { wayOf } from "../client.ts";
@@ -95,10 +95,18 @@ export async function restore(session: Session, path: string, { only, isMoved, i
   }
   const say = (line: string): void => (session.json ? undefined : session.screen.write(`${line}\n`));
   const unheard: string[] = [];
+  const withoutStandby: string[] = [];
   for (const copy of copies) {
     const name = copy.dataservice;
     if (isMoved) unheard.push(...(await move(session, { name, backup, here, access })));
-    else await withProgress(session, `restoring ${name}`, target.take(copy, isForced ? "replace" : "restore"));
+    else {
+      const side = await withProgress(
+        session,
+        `restoring ${name}`,
+        target.take(copy, isForced ? "replace" : "restore"),
+      );
+      if (isInForce(pairIn(copy)) && !isInForce(side.pair)) withoutStandby.push(name);
+    }
     say(isMoved ? `${name} has moved to ${here.url}.` : `${name} is restored, as it was at ${backup.madeAt}.`);
   }
   say(
@@ -106,6 +114,10 @@ export async function restore(session: Session, path: string, { only, isMoved, i
       ? "Give that address to your consoles and your monitoring."
       : "The coordinator decides once the members poll it: `rex ls` names those that are missing.",
   );
+  if (withoutStandby.length > 0)
+    say(
+      `The standby coordinator of ${withoutStandby.join(", ")} is not restored. Set one up again: make a new backup here, and type \`rex coordinator setup --standby FILE --apply\` on its host.`,
+    );
   if (unheard.length > 0)
     say(
       `Not heard there yet: ${unheard.join(", ")}. Keep the old coordinator running until they are, or correct their agent.toml.`,
@@ -140,13 +152,18 @@ async function mustBeUnused(target: CopyClient, copies: Copy[]): Promise<void> {
   }
 }
 
+function pairIn({ tables: { state } }: Copy): Pair | undefined {
+  return (JSON.parse(String(state?.rows[0]?.[state.columns.indexOf("body")] ?? "{}")) as { pair?: Pair }).pair;
+}
+
 /** At the address of one of a pair, the backup would supersede the other, and overwrite its newer state. */
 async function mustHaveNoPartner(
   session: Session,
-  { dataservice, tables: { state } }: Copy,
+  copy: Copy,
   { here, token }: { here: Address; token: string },
 ): Promise<void> {
-  const { pair } = JSON.parse(String(state?.rows[0]?.[state.columns.indexOf("body")] ?? "{}")) as { pair?: Pair };
+  const { dataservice } = copy;
+  const pair = pairIn(copy);
   const partner = pair && [pair.own, pair.other].find(({ url }) => url !== here.url);
   if (!partner) return;
   const side = await new CopyClient(accessTo(partner, token), session.signal).side(dataservice).catch(() => null);

@@ -91,6 +91,11 @@ test("after `cd ..`, `ls` lists the dataservices, and no command guesses one", a
   expect({ exit, prompt }).toEqual({ exit: 1, prompt: "[LOGICAL] / > " });
 });
 
+test("a coordinator without a dataservice says so, and how to get one", async () => {
+  const { said } = await run("cd ..; switch", () => Response.json({ dataservices: [], deleted: [] }));
+  expect(said).toMatch(/has no dataservice.*rex create.*rex coordinator restore/s);
+});
+
 test("`services` shows an operator the dataservice of the token", async () => {
   const { asked } = await run("services", twoServices, "rex_operator_beta_k1_sesame");
   expect(asked).toEqual(["/v1/dataservices/beta"]);

@@ -122,6 +122,18 @@ test("a restore at the address of a lost coordinator is refused while its standb
   expect(await restore()).toEqual(saying(0, "alpha is restored"));
 });
 
+test("a restore says that the backup's standby must be set up again, unless one is left", async () => {
+  const [here, gone] = [await coordinator(), await coordinator()];
+  const pair = pairOf(here, gone);
+  const said = async (held?: Pair) => (await typed(here, "coordinator", "restore", backupAt(here, held))).said;
+  expect(await said(pair)).toContain("The standby coordinator of alpha is not restored. Set one up again");
+  expect(await said()).not.toContain("standby");
+  expect(await said({ ...pair, isEnded: true })).not.toContain("standby");
+  const answer = here.override;
+  here.override = (request) => (request.startsWith("PUT") ? ok(side("taking-over", pair)) : answer?.(request));
+  expect(await said(pair)).not.toContain("standby");
+});
+
 test("no standby is set up from a backup that was made at a standby", async () => {
   const [first, standby] = [await coordinator(), await coordinator()];
   first.side = side("deciding", pairOf(first, standby));
