@@ -17,7 +17,7 @@ import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { lockData } from "../../../state/lock.ts";
 import type { Copying, Fault } from "../../engine.ts";
-import { cloneVariables, copiedIn } from "./clone-command.ts";
+import { CLONE_COMMAND, cloneVariables, copiedIn } from "./clone-command.ts";
 import { codeOf } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { lastOutput } from "../../../os/programs.ts";
@@ -126,12 +126,13 @@ export async function clone(control: Clone): Promise<string> {
     throw new Refusal(FAILED, `${(error as Error).message}: ${remedyOf(error, directories)}`);
   }
   await removeEmptyDirectories(directories.parts);
+  const how = control.command === CLONE_COMMAND ? "pg_basebackup" : "clone_command";
   if (isNew) {
     await rm(directories.old, { recursive: true, force: true });
-    return "clone_command";
+    return how;
   }
   const outside = directories.parts.map(({ now }) => now).join(", ");
-  return `clone_command; the data directory before it is ${directories.old}${outside && `, with ${outside}`}`;
+  return `${how}; the data directory before it is ${directories.old}${outside && `, with ${outside}`}`;
 }
 
 /** Whether a data directory holds no data, but at most what the agent has written there. */
