@@ -99,7 +99,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         connector: connectorReport(),
         peer: ports.peers?.endpoint ?? null,
         hostOrder: service?.order,
-        rebuild: ports.rebuilds?.method,
+        rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
         coordinatorsId: ports.coordinatorsId?.(),
       }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),

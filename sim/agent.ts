@@ -200,7 +200,7 @@ export class Agent {
         connector: null,
         peer: { host: `${name}.example`, port: 7_432 },
         hostOrder: this.#host.service?.order,
-        rebuild: "clone",
+        rebuild: { method: "clone" },
         coordinatorsId: this.#ports.coordinator.pair?.idAt(name),
       }),
       poll: (poll, isAlone, then) => {

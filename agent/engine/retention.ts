@@ -8,14 +8,21 @@ import { rm, statfs } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import type { Logger } from "pino";
 import * as z from "zod";
-import type { AutomaticRebuild } from "#shared/domain/auto-rebuild.ts";
+import { type AutomaticRebuild, MAX_REPORTED, type SavedLoss } from "#shared/domain/auto-rebuild.ts";
 import { makeDirectory, readIfThere, sizeOf, writeDurably } from "../os/files.ts";
 import type { EngineOutcome, Saving } from "./engine.ts";
 import { Refusal } from "./refusal.ts";
 
 const LIST = "automatic-rebuilds.json";
 /** Oldest first. All attempts to rebuild one incarnation count as one rebuild. */
-const zList = z.array(z.object({ incarnation: z.string(), path: z.string().regex(/^\/.*\d{8}T\d{9}Z[^/]*$/) }));
+const zList = z.array(
+  z.object({
+    incarnation: z.string().max(64),
+    path: z.string().regex(/^\/.*\d{8}T\d{9}Z[^/]*$/),
+    /** Set from when it is known to hold lost writes, until the coordinator says that they are acknowledged. */
+    lostWallMs: z.int().min(0).max(MAX_REPORTED.wallMs).optional(),
+  }),
+);
 type Entry = z.infer<typeof zList>[number];
 
 /** WAL, binary logs and relay logs, of which a copy brings little. */
@@ -37,9 +44,12 @@ export class Retention {
   readonly #options: RetentionOptions;
   /** The deletion after the last rebuild. The member does not wait for it. Never rejects. */
   pruning: Promise<void> = Promise.resolve();
+  /** For the polls, which must not wait for a disk. Undefined if there are none. Spec: REBUILD-4 */
+  losses: SavedLoss[] | undefined;
 
   constructor(options: RetentionOptions) {
     this.#options = options;
+    this.losses = lossesIn(this.#present());
   }
 
   async during(order: AutomaticRebuild, rebuild: (saving: Saving) => Promise<EngineOutcome>): Promise<EngineOutcome> {
@@ -48,6 +58,7 @@ export class Retention {
       enter: (path) => this.#enter(order, path, entered),
       makeRoom: (data) => this.#makeRoom(order, data),
     });
+    this.losses = lossesIn(this.#present());
     if (outcome.ok) this.pruning = this.pruning.then(() => this.#prune(order, this.#options.count, []));
     return outcome;
   }
@@ -57,9 +68,11 @@ export class Retention {
     const { incarnation } = order;
     makeDirectory(keepDirectory);
     await this.#lackingBytes(order, keepDirectory, 0);
-    const entries = this.#read().filter((entry) => entered.has(entry.path) || existsSync(entry.path));
+    const before = this.#read().filter((entry) => entered.has(entry.path) || existsSync(entry.path));
+    const entries = [...before, { incarnation, path }].map((entry) => marked(entry, order));
     entered.add(path);
-    writeDurably(join(keepDirectory, LIST), JSON.stringify([...entries, { incarnation, path }], null, 2));
+    writeDurably(join(keepDirectory, LIST), JSON.stringify(entries, null, 2));
+    this.losses = lossesIn(entries);
   }
 
   async #makeRoom(order: AutomaticRebuild, data: string): Promise<void> {
@@ -82,15 +95,12 @@ export class Retention {
     return lacking();
   }
 
-  async #prune({ held }: AutomaticRebuild, count: number, unfinished: readonly string[]): Promise<void> {
+  async #prune(order: AutomaticRebuild, count: number, unfinished: readonly string[]): Promise<void> {
     const { log, partsOf } = this.#options;
-    const entries = this.#read().filter(
-      ({ incarnation, path }) => !unfinished.includes(incarnation) && existsSync(path),
-    );
+    const entries = this.#present().filter(({ incarnation }) => !unfinished.includes(incarnation));
     const newest = [...new Set(entries.map(({ incarnation }) => incarnation))].slice(-count);
-    const kept = new Set([...newest, ...held]);
-    for (const { incarnation, path } of entries) {
-      if (kept.has(incarnation)) continue;
+    for (const { incarnation, path, lostWallMs } of entries.map((entry) => marked(entry, order))) {
+      if (newest.includes(incarnation) || lostWallMs !== undefined) continue;
       try {
         if (!this.#isInItsPlace(path)) continue;
         for (const each of [...partsOf(path), path]) await rm(each, { recursive: true, force: true });
@@ -109,6 +119,10 @@ export class Retention {
     return former === dataDirectory || former === realpathSync(dataDirectory);
   }
 
+  #present(): Entry[] {
+    return this.#read().filter(({ path }) => existsSync(path));
+  }
+
   #read(): Entry[] {
     const path = join(this.#options.keepDirectory, LIST);
     try {
@@ -118,4 +132,21 @@ export class Retention {
       return [];
     }
   }
+}
+
+function marked({ lostWallMs, ...entry }: Entry, { held, acknowledged }: AutomaticRebuild): Entry {
+  const isLost =
+    held.includes(entry.incarnation) || (lostWallMs !== undefined && !acknowledged.includes(entry.incarnation));
+  return isLost ? { ...entry, lostWallMs: lostWallMs ?? Date.now() } : entry;
+}
+
+function lossesIn(entries: readonly Entry[]): SavedLoss[] | undefined {
+  const losses = new Map<string, SavedLoss>();
+  for (const { incarnation, path, lostWallMs } of entries) {
+    if (lostWallMs === undefined) continue;
+    const loss = losses.get(incarnation) ?? { incarnation, wallMs: lostWallMs, paths: [] };
+    if (loss.paths.length < MAX_REPORTED.paths) loss.paths.push(path.slice(0, MAX_REPORTED.pathChars));
+    losses.set(incarnation, loss);
+  }
+  return losses.size > 0 ? [...losses.values()].slice(-MAX_REPORTED.losses) : undefined;
 }

@@ -5,7 +5,7 @@
  * Every time in a reply is a duration that the agent counts from sending the poll. Clock times of different hosts are
  * never compared.
  */
-import type { AutomaticRebuild, RebuildMethod } from "./auto-rebuild.ts";
+import type { AutomaticRebuild, RebuildReport } from "./auto-rebuild.ts";
 import type { Coordinators } from "./standby.ts";
 import type { SessionMoves } from "./kept-sessions.ts";
 import type { Clocks } from "./clocks.ts";
@@ -305,8 +305,8 @@ export interface Poll {
   coordinatorsId?: number | undefined;
   /** `stop` stands until the next start or boot, `start` until the server runs. Protocol version 3. */
   hostOrder?: HostOrder | undefined;
-  /** What its host allows, and whether its data directory holds anything. Protocol version 3. */
-  rebuild?: { method: RebuildMethod; hasData: boolean } | undefined;
+  /** Protocol version 3. */
+  rebuild?: RebuildReport | undefined;
 }
 
 /** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */

@@ -18,7 +18,7 @@
  *   A reply says that a member has diverged (`Divergence`), and its polls name its errant transactions (`Errant`).
  *   A route names the target of a switch and the epoch that it inherits, and a poll the sessions that move (`SessionMoves`).
  *   A result names open transactions (`Transactions`), and `prepare` says what to do about them (`TransactionOrder`).
- *   A poll says which rebuilds its host allows (`Poll.rebuild`), and a command that no operator asked for one (`AutomaticRebuild`).
+ *   A poll says which rebuilds its host allows and what it holds (`RebuildReport`), and a command that no operator asked for one (`AutomaticRebuild`).
  */
 export const PROTOCOL_VERSION = 3;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -5,6 +5,7 @@
  * never compared.
  */
 import * as z from "zod";
+import { MAX_REPORTED } from "../domain/auto-rebuild.ts";
 import { MAX_ERRANT } from "../domain/errant.ts";
 import {
   GUARANTEES,
@@ -194,6 +195,18 @@ export const zAddress = z.strictObject({
 });
 export const zCoordinators = z.strictObject({ id: zCount, addresses: z.array(zAddress).max(2) });
 
+const zSavedLoss = z.strictObject({
+  incarnation: z.string().max(64),
+  wallMs: zCount.max(MAX_REPORTED.wallMs),
+  paths: z.array(z.string().max(MAX_REPORTED.pathChars)).max(MAX_REPORTED.paths),
+});
+
+const zRebuildReport = z.strictObject({
+  method: z.enum(["refuse", "rewind", "clone"]),
+  hasData: z.boolean(),
+  losses: z.array(zSavedLoss).max(MAX_REPORTED.losses).optional(),
+});
+
 export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });
 
 /** Spec: TOKEN-3 */
@@ -285,12 +298,14 @@ export const zPoll = z.strictObject({
   coordinatorsId: zCount.optional(),
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
-  rebuild: z.strictObject({ method: z.enum(["refuse", "rewind", "clone"]), hasData: z.boolean() }).optional(),
+  rebuild: zRebuildReport.optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
 
-const zAutomatic = z.strictObject({ incarnation: z.string(), held: z.array(z.string()) }).optional();
+const zAutomatic = z
+  .strictObject({ incarnation: z.string(), held: z.array(z.string()), acknowledged: z.array(z.string()) })
+  .optional();
 
 const zCommandHead = { id: zId, op: zCount, epoch: zCount, deadlineMs: zCount };
 

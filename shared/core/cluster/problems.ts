@@ -55,7 +55,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     ),
     ...refused,
     ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
-    ...Object.values(state.durable.members).map(lostWritesProblem),
+    ...Object.values(state.durable.members).map((record) => lostWritesProblem(state, record)),
     ...connectorProblems(state),
     standbyProblem(state),
   ].filter((problem) => problem !== null);

@@ -1,5 +1,5 @@
 /** What a host reports in one poll. */
-import type { RebuildMethod } from "../../domain/auto-rebuild.ts";
+import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import {
   type ConnectorReport,
@@ -25,7 +25,7 @@ interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId"> {
   /** The address of this agent's peer channel. */
   peer: Endpoint | null;
   hostOrder?: HostOrder | undefined;
-  rebuild?: RebuildMethod | undefined;
+  rebuild?: Omit<RebuildReport, "hasData"> | undefined;
 }
 
 /** The poll of a host that has only a connector: the same head, no server. */
@@ -64,7 +64,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
       health: healthOf(state),
     },
     results: live.results,
-    ...(sending.rebuild && { rebuild: { method: sending.rebuild, hasData: live.view.isEmpty !== true } }),
+    ...(sending.rebuild && { rebuild: { ...sending.rebuild, hasData: live.view.isEmpty !== true } }),
     ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
   };
 }

@@ -1,5 +1,5 @@
 /** What the agent's shell needs of its host: real in `agent/shell.ts`, simulated in `sim/agent.ts`. */
-import type { RebuildMethod } from "../../domain/auto-rebuild.ts";
+import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Poll, PromiseRequest, Reply } from "../../domain/messages.ts";
 import type {
@@ -55,7 +55,7 @@ export interface ShellPorts {
 
   /** What a poll reports besides the member's state. */
   aboutHost: () => Pick<Poll, "connector" | "peer" | "hostOrder" | "coordinatorsId"> & {
-    rebuild?: RebuildMethod | undefined;
+    rebuild?: Omit<RebuildReport, "hasData"> | undefined;
   };
   /**
    * Sends a poll: with `unansweredMs` to every known coordinator, and with `isAlone` also through peers. The first reply counts;

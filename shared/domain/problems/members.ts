@@ -221,9 +221,10 @@ export function recoveryCause(code: string): string {
   return RECOVERY_CAUSES[code] ?? code;
 }
 
-function whereSaved(saved: readonly string[], losses: number): string {
-  const unfinished = "On its host, automatic-rebuilds.json in keep_directory lists what is saved so far.";
-  return [...saved.map((how) => `It was rebuilt by ${how}.`), ...(saved.length < losses ? [unfinished] : [])].join(" ");
+function whereSaved(saved: readonly string[]): string {
+  return saved.length > 0
+    ? `On its host they are saved in ${listed(saved)}.`
+    : "Its agent names no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted.";
 }
 
 const replica = rowsWith({ member: "db2" });
@@ -300,15 +301,13 @@ export const MEMBER_PROBLEMS = {
   "writes-lost": rowsWith({
     member: "db1",
     losses: ["568 bytes at 2026-03-14T02:10:07Z"] as readonly string[],
-    /** What its agent has said of each finished rebuild, with the paths. */
-    saved: [
-      "pg_rewind; the WAL beyond 0/17A0BA8 is kept in /var/lib/interrex/diverged/20260314T021007113Z-2-0-17A0BA8",
-    ] as readonly string[],
+    /** The paths that its agent reports. */
+    saved: ["/var/lib/interrex/diverged/20260314T021007113Z-2-0-17A0BA8"] as readonly string[],
   })({
     detail: ({ member, losses }) =>
       `${member} had writes that the primary lacks, and clients may have seen them committed. An automatic rebuild found ${listed(losses)}.`,
-    remedy: ({ member, losses, saved }) =>
-      say`${whereSaved(saved, losses.length)} Take what you need, then type ${rex(`datasource ${member} acknowledge`)}.`,
+    remedy: ({ member, saved }) =>
+      say`${whereSaved(saved)} Take what you need, then type ${rex(`datasource ${member} acknowledge`)}.`,
     note: "It lasts until you acknowledge it, and until then the saved data is not deleted.",
   }),
   "connector-offline": rowsWith({ host: "app1" })({

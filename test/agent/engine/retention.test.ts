@@ -28,22 +28,29 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(home, { recursive: true }));
 
-/** Each by an agent that has just started. */
-async function rebuild(n: number, { held = [] as string[], incarnation = `${n}`, path = old(n) } = {}): Promise<void> {
-  const retention = new Retention({
+const started = () =>
+  new Retention({
     dataDirectory: at("data"),
     keepDirectory: at("kept"),
     count: 2,
     partsOf: (each) => partsOfOld(each, at("data")),
     log: pino({ enabled: false }),
   });
-  await retention.during({ incarnation, held }, async ({ enter, makeRoom }) => {
+
+/** Each by an agent that has just started. */
+async function rebuild(
+  n: number,
+  { held = [] as string[], acknowledged = [] as string[], incarnation = `${n}`, path = old(n) } = {},
+): Promise<Retention> {
+  const retention = started();
+  await retention.during({ incarnation, held, acknowledged }, async ({ enter, makeRoom }) => {
     await makeRoom(at("data"));
     await enter(path);
     mkdirSync(path);
     return { ok: true };
   });
   await retention.pruning;
+  return retention;
 }
 
 test("the newest stay, and so does an operator's", async () => {
@@ -52,10 +59,12 @@ test("the newest stay, and so does an operator's", async () => {
   expect(left()).toEqual([1, 4, 5]);
 });
 
-test("lost writes stay until they are acknowledged", async () => {
-  for (const n of [1, 2, 3, 4]) await rebuild(n, { held: ["1"] });
-  expect(left()).toEqual([1, 3, 4]);
-  await rebuild(5);
+test("lost writes stay until they are acknowledged, and are reported, also if the coordinator has forgotten them", async () => {
+  const losses = [{ incarnation: "1", wallMs: expect.any(Number), paths: [old(1)] }];
+  expect((await rebuild(1, { held: ["1"] })).losses).toEqual(losses);
+  for (const n of [2, 3, 4]) await rebuild(n);
+  expect([left(), started().losses]).toEqual([[1, 3, 4], losses]);
+  expect((await rebuild(5, { acknowledged: ["1"] })).losses).toBeUndefined();
   expect(left()).toEqual([4, 5]);
 });
 

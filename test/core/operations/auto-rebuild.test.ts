@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
 import { copyOf } from "#shared/core/cluster/identity/standby.ts";
+import { automaticRebuildOf } from "#shared/core/cluster/operations/auto-rebuild.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
 import { MAX_HELD, type RebuildMethod } from "#shared/domain/auto-rebuild.ts";
@@ -219,19 +220,23 @@ describe("lost writes", () => {
     expect(refusalOf(ask(cluster, ACKNOWLEDGE))).toBe("wrong-state");
   });
 
-  test.each([false, true])("name where they are saved, also if the copy has outlived its operation: %s", (isLeft) => {
+  test("are learnt from their host by a coordinator that has forgotten them, until they are acknowledged", () => {
     const cluster = allow(diverged());
-    const remedy = () => problemsOf(cluster.state).find(({ code }) => code === "writes-lost")?.remedy;
-    live(cluster, 1_000, ENDLESS);
-    if (isLeft) ask(cluster, { kind: "datasource-shun", member: "db4" });
-    expect(remedy()).toContain("automatic-rebuilds.json");
-    const { id, op } = cluster.state.durable.commands["db1"]!;
-    const detail = "pg_rewind; the WAL is kept in /kept/1";
-    say(cluster, "db1", { results: [{ id, op, outcome: "done", code: "", value: "next", detail }] });
-    live(cluster, 100);
-    restartCoordinator(cluster);
-    live(cluster, 100);
-    expect(remedy()).toMatch(/^It was rebuilt by pg_rewind; the WAL is kept in \/kept\/1\. Take/);
+    liveUntil(cluster, isOnline(cluster, "db1"));
+    ask(cluster, ACKNOWLEDGE);
+    const told = listen(cluster);
+    const losses = [{ incarnation: "earlier", wallMs: 0, paths: ["/kept/1", "/data.old"] }];
+    say(cluster, "db1", { rebuild: { method: "clone", hasData: true, losses } });
+    live(cluster, 500);
+    expect(problemOf(cluster, "db1")?.remedy).toContain("saved in /kept/1 and /data.old.");
+    expect(automaticRebuildOf(cluster.state, "db1").held).toEqual(["earlier"]);
+    ask(cluster, ACKNOWLEDGE);
+    live(cluster, 500);
+    expect([problemOf(cluster, "db1"), reasonsOf(told, "writes-lost").length]).toEqual([undefined, 1]);
+    expect(automaticRebuildOf(cluster.state, "db1")).toMatchObject({
+      held: [],
+      acknowledged: [expect.any(String), "earlier"],
+    });
   });
 
   // Spec: WATCH-4

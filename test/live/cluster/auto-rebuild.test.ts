@@ -99,3 +99,38 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     expect(await cluster.end()).toEqual([]);
   },
 );
+
+test(
+  "an asynchronous loss names its saved data, also at a coordinator from before it",
+  { timeout: 400_000 },
+  async () => {
+    const stage = await Stage.open(() => {}, POSTGRES);
+    stages.push(stage);
+    const cluster = await stage.cluster({ create: { settings: { autoRebuild: true, bootWaitMs: 1_000 } } });
+    const { epoch } = await cluster.untilOnline();
+    const backup = join(cluster.directory, "backup.json");
+    expect(await cluster.rex(["coordinator", "backup", backup])).toMatchObject({ status: 0 });
+    const [primary, ...replicas] = [cluster.host("db1"), cluster.host("db2"), cluster.host("db3")];
+    await Promise.all(replicas.map((each) => each.crash()));
+    await ask(cluster, POSTGRES.sql.createDirect);
+    await primary.crash();
+    await Promise.all(replicas.map((each) => each.startAgent()));
+    await cluster.untilPrimary({ afterEpoch: epoch });
+    await primary.startAgent();
+    await cluster.untilOnline();
+    const saved = async () =>
+      (await cluster.status()).problems?.find(({ code }) => code === "writes-lost")?.facts?.["saved"];
+    const paths = await saved();
+    expect(paths).toContainEqual(expect.stringContaining(".diverged-"));
+    expect((paths as string[]).filter((path) => !existsSync(path))).toEqual([]);
+
+    expect(await cluster.rex(["coordinator", "restore", backup, "--force", "--yes"])).toMatchObject({ status: 0 });
+    await until("the loss, at the restored coordinator", SOON, async () =>
+      (await saved()) ? { found: true } : { missing: "it" },
+    );
+    expect(await saved()).toEqual(paths);
+    expect(await cluster.rex(["datasource", "db1", "acknowledge"])).toMatchObject({ status: 0 });
+    expect(await saved()).toBeUndefined();
+    expect(await cluster.end()).toEqual([]);
+  },
+);

@@ -48,8 +48,9 @@ function isIntact({ live }: ClusterState, name: MemberName): boolean {
 
 /** Spec: REBUILD-5 */
 export function automaticRebuildOf({ durable }: ClusterState, name: MemberName): AutomaticRebuild {
-  const held = (durable.members[name]?.lostWrites ?? []).map(({ incarnation }) => incarnation);
-  return { incarnation: durable.identities[name]?.incarnation ?? "", held };
+  const { lostWrites = [], acknowledgedLosses: acknowledged = [] } = durable.members[name] ?? {};
+  const held = lostWrites.map(({ incarnation }) => incarnation);
+  return { incarnation: durable.identities[name]?.incarnation ?? "", held, acknowledged };
 }
 
 /**

@@ -3,6 +3,7 @@
  * operator acknowledges them, because the member is ONLINE again before anybody has looked.
  * Spec: REBUILD-4
  */
+import { MAX_REPORTED } from "../../../domain/auto-rebuild.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type LogAmount, wentThrough } from "../../../domain/position.ts";
 import { ancestry } from "../../../domain/reign.ts";
@@ -10,27 +11,33 @@ import { emit, identity, member, setMember, type StepContext } from "../context.
 import { hasDiverged } from "../datasources.ts";
 import { errantOf } from "../errant.ts";
 import { type Answer, refused, setAtOnce } from "../responses.ts";
+import type { MemberRecord } from "../state.ts";
 import { ownEpochOf } from "../voucher.ts";
+
+type Loss = NonNullable<MemberRecord["lostWrites"]>[number];
 
 /** Called before the rebuild is commanded. `amount` is null if the member's log cannot be compared with the primary's. */
 export function noteLostWrites(ctx: StepContext, name: MemberName, amount: LogAmount | null): void {
-  const { lostWrites = [] } = member(ctx, name);
   const incarnation = identity(ctx, name).incarnation ?? "";
-  if (lostWrites.some((loss) => loss.incarnation === incarnation) || !mayHoldCommits(ctx, name)) return;
-  setMember(ctx, name, { lostWrites: [...lostWrites, { incarnation, amount, wallMs: ctx.live.wallMs }] });
-  emit(ctx, { kind: "writes-lost", member: name, amount });
+  if (mayHoldCommits(ctx, name)) addLoss(ctx, name, { incarnation, amount, wallMs: ctx.live.wallMs });
 }
 
-/** Keeps what agents say of finished rebuilds, because it names the saved data. A copy may have outlived its operation. */
-export function noteSavedWrites(ctx: StepContext): void {
-  for (const { name, lostWrites } of Object.values(ctx.durable.members)) {
-    const command = ctx.durable.commands[name];
-    if (!lostWrites || !command || !("automatic" in command)) continue;
-    const result = ctx.live.hosts[name]?.poll.results.find(({ id }) => id === command.id);
-    const loss = lostWrites.find(({ incarnation }) => incarnation === command.automatic?.incarnation);
-    if (result?.outcome !== "done" || result.detail === "" || !loss || loss.saved !== undefined) continue;
-    setMember(ctx, name, { lostWrites: lostWrites.with(lostWrites.indexOf(loss), { ...loss, saved: result.detail }) });
+/** A restored coordinator, or a standby with an outdated copy, learns of losses from the hosts that hold them. */
+export function noteHeldLosses(ctx: StepContext): void {
+  for (const { name, acknowledgedLosses = [] } of Object.values(ctx.durable.members)) {
+    for (const { incarnation, wallMs } of ctx.live.hosts[name]?.poll.rebuild?.losses ?? []) {
+      const hasRoom = (member(ctx, name).lostWrites?.length ?? 0) < MAX_REPORTED.losses;
+      if (hasRoom && !acknowledgedLosses.includes(incarnation))
+        addLoss(ctx, name, { incarnation, amount: null, wallMs });
+    }
   }
+}
+
+function addLoss(ctx: StepContext, name: MemberName, loss: Loss): void {
+  const { lostWrites = [] } = member(ctx, name);
+  if (lostWrites.some(({ incarnation }) => incarnation === loss.incarnation)) return;
+  setMember(ctx, name, { lostWrites: [...lostWrites, loss] });
+  emit(ctx, { kind: "writes-lost", member: name, amount: loss.amount });
 }
 
 function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
@@ -55,6 +62,8 @@ export function acknowledgeLostWrites(ctx: StepContext, name: MemberName, tell: 
   tell();
   return setAtOnce(ctx, "datasource-acknowledge", (op) => {
     ctx.durable = { ...ctx.durable, members: { ...ctx.durable.members, [name]: record } };
+    const all = [...(record.acknowledgedLosses ?? []), ...lostWrites.map(({ incarnation }) => incarnation)];
+    setMember(ctx, name, { acknowledgedLosses: all.slice(-2 * MAX_REPORTED.losses) });
     const entry = { kind: "loss-acknowledged", op, member: name } as const;
     // Another operation may be under way, whose transcript this is no part of.
     emit(ctx, entry);

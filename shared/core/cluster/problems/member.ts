@@ -136,16 +136,19 @@ export function recoveryProblem(
 }
 
 /** Spec: REBUILD-4 */
-export function lostWritesProblem({ name: member, lostWrites }: MemberRecord): Problem | null {
+export function lostWritesProblem({ live }: ClusterState, { name: member, lostWrites }: MemberRecord): Problem | null {
   if (!lostWrites) return null;
   const losses = lostWrites.map(({ amount, wallMs }) => {
     const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`;
-    return `${amount ? `${amount.bytes} ${amount.unit ?? "bytes"}` : "an unknown amount"} at ${time}`;
+    const unit = (amount?.unit ?? "bytes").slice(0, amount?.bytes === 1 ? -1 : undefined);
+    return `${amount ? `${amount.bytes} ${unit}` : "an unknown amount"} at ${time}`;
   });
+  const held = live.hosts[member]?.poll.rebuild?.losses ?? [];
+  const pathsOf = (incarnation: string) => held.find((loss) => loss.incarnation === incarnation)?.paths ?? [];
   return problemOf(MEMBER_PROBLEMS, "writes-lost", {
     member,
     losses,
-    saved: lostWrites.flatMap(({ saved }) => saved ?? []),
+    saved: lostWrites.flatMap(({ incarnation }) => pathsOf(incarnation)),
   });
 }
 
