@@ -22,6 +22,8 @@ const WITHOUT_CONNECTOR = ["--no-turbofan", ...OPTIMISE_LATE];
  * when much is done at once: in a failover, where it costs 50 ms of the processor.
  */
 const COLLECT_EVERY_MS = 60_000;
+/** Alone, a connector has no failover to prepare for, and its sessions wait for each collection. Without any it grows for half an hour. */
+const CONNECTOR_COLLECTS_EVERY_MS = 300_000;
 
 /**
  * Keeps the process small from now on. To be called after the start, which it would slow down. Compiled code is only
@@ -33,6 +35,5 @@ export function staySmall({ hasConnector, hasServer }: { hasConnector: boolean; 
   // The flag gives the function only to contexts that are made after it.
   const collect = runInNewContext("gc") as () => void;
   collect();
-  // Alone, a connector has no failover to prepare for, and its sessions would wait for the collection.
-  if (hasServer) setInterval(collect, COLLECT_EVERY_MS).unref();
+  setInterval(collect, hasServer ? COLLECT_EVERY_MS : CONNECTOR_COLLECTS_EVERY_MS).unref();
 }
