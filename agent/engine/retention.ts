@@ -98,9 +98,9 @@ export class Retention {
   async #prune(order: AutomaticRebuild, count: number, unfinished: readonly string[]): Promise<void> {
     const { log, partsOf } = this.#options;
     const entries = this.#present().filter(({ incarnation }) => !unfinished.includes(incarnation));
-    const newest = [...new Set(entries.map(({ incarnation }) => incarnation))].slice(-count);
+    const newest = new Set([...new Set(entries.map(({ incarnation }) => incarnation))].slice(-count));
     for (const { incarnation, path, lostWallMs } of entries.map((entry) => marked(entry, order))) {
-      if (newest.includes(incarnation) || lostWallMs !== undefined) continue;
+      if (newest.has(incarnation) || lostWallMs !== undefined) continue;
       try {
         if (!this.#isInItsPlace(path)) continue;
         for (const each of [...partsOf(path), path]) await rm(each, { recursive: true, force: true });

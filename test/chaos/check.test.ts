@@ -141,6 +141,12 @@ test.each<[string, number, (minute: number) => Partial<Sample>, string]>([
     (minute) => ({ life: String(Math.floor(minute / 20)), rssKb: 40_000 + (minute % 20) * 1_500 }),
     "grows,flat,flat",
   ],
+  [
+    "a standby that keeps the memory of its time as the coordinator",
+    60,
+    (minute) => ({ host: minute === 30 ? "mon2" : "mon2 as standby", rssKb: minute < 30 ? 75_000 : 95_000 }),
+    "flat,too short,too short,flat,flat,flat",
+  ],
   ["only young processes", 60, (minute) => ({ life: String(minute) }), "too short,flat,flat"],
   ["two saved rebuilds", 60, (minute) => ({ savedRebuilds: minute < 40 ? 0 : 2 }), "flat,flat,flat,flat"],
   ["a third, until it is deleted", 60, (minute) => ({ savedRebuilds: minute === 55 ? 3 : 2 }), "flat,flat,flat,flat"],

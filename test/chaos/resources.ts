@@ -30,13 +30,16 @@ export interface Trend {
 /** A restart hides a leak, so each process that has lived long enough is also judged alone. */
 export function trendsOf(samples: readonly Sample[]): Trend[] {
   return [...new Set(samples.map(({ host }) => host))].toSorted().flatMap((host) => {
-    const all = samples.filter((sample) => sample.host === host);
-    const lives = [...new Set(all.map(({ life }) => life))].map((life) => all.filter((sample) => sample.life === life));
-    const hasSaved = all.some(({ savedRebuilds }) => savedRebuilds > 0);
+    const hasSaved = samples.some((sample) => sample.host === host && sample.savedRebuilds > 0);
     const resources = (Object.keys(LIMITS) as Trend["resource"][]).filter(
       (each) => each !== "savedRebuilds" || hasSaved,
     );
-    return resources.map((resource) => {
+    return resources.flatMap((resource): Trend | [] => {
+      const all = (resource === "rssKb" ? byPeakRole(samples) : samples).filter((sample) => sample.host === host);
+      if (all.length === 0) return [];
+      const lives = [...new Set(all.map(({ life }) => life))].map((life) =>
+        all.filter((sample) => sample.life === life),
+      );
       // A young process is not like an old one, and chance decides in which quarter it is.
       const alike = resource === "rssKb" ? all.filter((sample) => ageOf(sample, samples) >= WARM_MS) : all;
       const judged = [alike, ...lives].filter(
@@ -54,6 +57,15 @@ export function trendsOf(samples: readonly Sample[]): Trend[] {
         verdict,
       };
     });
+  });
+}
+
+/** workerd keeps the memory that it has needed to decide, so a standby that has decided since its start counts as deciding. */
+function byPeakRole(samples: readonly Sample[]): Sample[] {
+  const deciding = new Map<string, string>();
+  return samples.map((sample) => {
+    if (!sample.host.endsWith(" as standby")) deciding.set(sample.life, sample.host);
+    return { ...sample, host: deciding.get(sample.life) ?? sample.host };
   });
 }
 

@@ -66,7 +66,7 @@ export const BOOTSTRAP_PROBLEMS = {
 };
 
 const coordinator = rowsWith({ awaited: ["db3"] as readonly string[] });
-const outdated = rowsWith({ awaited: ["db3"] as readonly string[], hasPair: false as boolean });
+const outdated = rowsWith<{ awaited: readonly string[]; hasPair: boolean }>({ awaited: ["db3"], hasPair: false });
 const whyOutdated = (hasPair: boolean): string =>
   hasPair ? "This coordinator's copy of the state was outdated" : "The coordinator's storage was restored";
 const standby = rowsWith({ url: "https://mon2:8787", hosts: ["db3"] as readonly string[] });
@@ -229,11 +229,11 @@ const UNCHECKED = {
 
 /** What does no harm while the primary serves, and would hurt a failover. */
 export const RISKS = {
-  "promises-in-use": rowsWith({
+  "promises-in-use": rowsWith<{ primary: string; members: readonly string[]; forS: number; isAfterTakeover: boolean }>({
     primary: "db1",
-    members: ["db2"] as readonly string[],
+    members: ["db2"],
     forS: 4,
-    isAfterTakeover: false as boolean,
+    isAfterTakeover: false,
   })({
     detail: ({ primary, members, forS, isAfterTakeover }) =>
       `${isAfterTakeover ? "This coordinator took over" : `The agent of ${primary} did not reach the coordinator`} a moment ago: ${listed(members)} cannot replace ${primary} within the next ${forS} s.`,
