@@ -37,6 +37,7 @@ const COPIED_FOR_TESTS = [
   "test/agent",
   "test/live",
   "test/tsconfig.json",
+  "packaging/tsconfig.json",
   "web/tsconfig.json",
 ];
 const FINDINGS = join(ROOT, "test", "mutants", "findings.json");
