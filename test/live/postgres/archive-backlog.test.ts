@@ -54,6 +54,9 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     // As when the primary dies while it sends the padding of its last segment.
     rmSync(join(wal, "archive_status", `${written.at(-1)}.done`), { force: true });
     writeFileSync(join(archive, "go"), "");
+    // As on a busy host, where the session that holds the WAL comes later than the first checkpoint would.
+    await cluster.sql(successor, "ALTER SYSTEM SET pre_auth_delay = 1");
+    await cluster.sql(successor, "SELECT pg_reload_conf()");
     mustBeOk(await successor.engine.promote(3, STEP_MS));
     const missing = () => written.filter((file) => !existsSync(join(archive, file)));
     await cluster.eventually("each segment is archived or gone", () =>

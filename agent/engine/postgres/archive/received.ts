@@ -127,8 +127,8 @@ function receivedSegments(dataDirectory: string): Segment[] {
 // Keeps the log of a standby that is being promoted, until it is known what of it the archive lacks. PostgreSQL itself
 // begins a checkpoint right after a promotion, which deletes all log that counts as archived.
 
-/** Clients wait for the promotion. On a busy disk the slot is made while the server opens. */
-const TIMEOUT_MS = 20;
+/** Clients wait for the promotion. But a slot that comes after the first checkpoint has begun holds nothing of the last primary's. */
+const TIMEOUT_MS = 2_000;
 const HOLD_MS = 5_000;
 /** No member's slot has such a name (`slotOf`). */
 const SLOT = "log_for_archive";
@@ -141,5 +141,5 @@ export async function holdLog(connection: ServerConnection): Promise<void> {
   const held = connection
     .askWithin(`SELECT pg_create_physical_replication_slot('${SLOT}', true, true)`, HOLD_MS)
     .catch(() => {});
-  await Promise.race([held, pause(TIMEOUT_MS)]);
+  await Promise.race([held, pause(TIMEOUT_MS, undefined, { ref: false })]);
 }
