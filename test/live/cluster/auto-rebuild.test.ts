@@ -87,7 +87,11 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     await ask(cluster, "insert into direct(n) values (4)");
     expect((await ask(cluster, "select n from direct order by n")).map(({ n }) => Number(n))).toEqual([1, 2, 3, 4]);
     const { events } = await cluster.client.events(DATASERVICE, 0);
-    expect(events.filter(({ kind }) => ["durability-broken", "recovery-failed"].includes(kind))).toEqual([]);
+    expect(events.filter(({ kind }) => kind === "durability-broken")).toEqual([]);
+    // Before that, `auto_rejoin` may start a server whose log is not read yet, and rightly give it up.
+    const allowedAt = events.findIndex(({ kind }) => kind === "setting-changed");
+    expect(allowedAt).toBeGreaterThan(0);
+    expect(events.slice(allowedAt).filter(({ kind }) => kind === "recovery-failed")).toEqual([]);
     await clients.stop();
     const present = await clients.present();
     expect([...clients.kept.acks, ...clients.perWrite.acks].filter(({ n }) => !present.has(n))).toEqual([]);
