@@ -15,6 +15,7 @@ import type { DataserviceName, HostName, MemberName } from "./names.ts";
 import type { EngineName, Lsn, Position } from "./position.ts";
 import type { Epoch, ProofKind } from "./reign.ts";
 import type { TransactionOrder, Transactions } from "./transactions.ts";
+import type { BackupReport } from "./backup.ts";
 
 /** Where clients and replicas reach a server. */
 export interface Endpoint {
@@ -307,6 +308,8 @@ export interface Poll {
   hostOrder?: HostOrder | undefined;
   /** Protocol version 3. */
   rebuild?: RebuildReport | undefined;
+  /** Protocol version 3. */
+  backup?: BackupReport | undefined;
 }
 
 /** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */
@@ -365,8 +368,14 @@ export type Command =
   /**
    * Rebuild the data directory as a copy of `upstream`, whatever it holds. What it held is kept beside it. Leaves the
    * server stopped. Until it is done, the value is that of `copyProgressValue` (`shared/domain/copy-progress.ts`).
+   * With `fromBackup` the host's newest backup is restored instead; only an agent that reports `canRestore` gets that.
    */
-  | ({ kind: "provision"; upstream: Upstream; automatic?: AutomaticRebuild | undefined } & CommandHead)
+  | ({
+      kind: "provision";
+      upstream: Upstream;
+      fromBackup?: true | undefined;
+      automatic?: AutomaticRebuild | undefined;
+    } & CommandHead)
   /** Stop a read-only server in good order, and start it again. */
   | ({ kind: "restart" } & CommandHead)
   /** End the copy that a `provision` or `rebuild` is making. Done when no copy is being made any more. */
@@ -485,6 +494,8 @@ export interface Reply {
   connector?: ConnectorOrders | undefined;
   /** The id of the check that the agent is to run (`host-check.ts`); without it, it runs none. Protocol version 3. */
   check?: string | undefined;
+  /** The id of the backup that the host is to make; without it, it makes none. Protocol version 3. */
+  backup?: string | undefined;
   /** Answers the host's order `stop`: no switch is to be waited for. Protocol version 3. */
   mayStop?: true | undefined;
   /** The hosts to nudge if this poll has brought news: those that hold up the operation, or must react at once. */

@@ -21,6 +21,7 @@ import {
 import { MAX_TRANSACTIONS } from "../domain/transactions.ts";
 import { NAME_PATTERN, NAME_RULE } from "../domain/names.ts";
 import { MAX_FENCE_MS, MAX_PROMISE_MS } from "../domain/settings.ts";
+import { BACKUP_TOOLS, MAX_BACKUP_TEXT } from "../domain/backup.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
 const zCount = z.int().min(0);
@@ -207,6 +208,25 @@ const zRebuildReport = z.strictObject({
   losses: z.array(zSavedLoss).max(MAX_REPORTED.losses).optional(),
 });
 
+const zBackupId = z.string().min(1).max(MAX_BACKUP_TEXT.id);
+const zBackupReport = z.strictObject({
+  tool: z.enum(BACKUP_TOOLS),
+  needsPrimary: z.boolean(),
+  canRestore: z.boolean(),
+  due: zBackupId.optional(),
+  run: z
+    .strictObject({
+      id: zBackupId,
+      state: z.enum(["running", "done", "failed"]),
+      bytes: zCount.nullable(),
+      totalBytes: zCount.nullable(),
+      label: z.string().max(MAX_BACKUP_TEXT.label),
+      code: z.string().max(MAX_BACKUP_TEXT.code),
+      detail: z.string().max(MAX_BACKUP_TEXT.detail),
+    })
+    .optional(),
+});
+
 export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });
 
 /** Spec: TOKEN-3 */
@@ -299,6 +319,7 @@ export const zPoll = z.strictObject({
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
   rebuild: zRebuildReport.optional(),
+  backup: zBackupReport.optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
@@ -356,7 +377,13 @@ export const zCommand = z.discriminatedUnion("kind", [
   /** Start a stopped server, read-only. */
   z.strictObject({ kind: z.literal("start"), ...zCommandHead }),
   /** Rebuild the data directory as a copy of `upstream`; protocol version 2, as the two below. */
-  z.strictObject({ kind: z.literal("provision"), ...zCommandHead, upstream: zUpstream, automatic: zAutomatic }),
+  z.strictObject({
+    kind: z.literal("provision"),
+    ...zCommandHead,
+    upstream: zUpstream,
+    automatic: zAutomatic,
+    fromBackup: z.literal(true).optional(),
+  }),
   /** Stop a read-only server in good order, and start it again. */
   z.strictObject({ kind: z.literal("restart"), ...zCommandHead }),
   /** End the copy under way. */
@@ -441,6 +468,8 @@ export const zReply = z.strictObject({
     .optional(),
   /** The id of the check of its host that the agent is to run; protocol version 3. */
   check: zId.optional(),
+  /** The id of the backup that the host is to make; protocol version 3. */
+  backup: zBackupId.optional(),
   /** Answers the host's order `stop`: no switch is to be waited for; protocol version 3. */
   mayStop: z.literal(true).optional(),
   /** The hosts to nudge if the poll brought news; the other agents that can be reached; and the key that all share. */
