@@ -58,6 +58,7 @@ import { addressOf, wayTo, type Way } from "#shared/net/way.ts";
 import { Failure, failure, REMEDIES } from "./failure.ts";
 import { fetchDeciding } from "./reach.ts";
 import type { Settings } from "./settings.ts";
+import { type Backup, zBackup, zBackups } from "#shared/protocol/backups.ts";
 
 /** The settings that a request needs. */
 export type Access = Pick<Settings, "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs">;
@@ -87,6 +88,10 @@ export interface Client {
   settings(service: string): Promise<SettingsInForce>;
   /** Returns all settings that are then in force. */
   changeSettings(service: string, change: SettingsChange): Promise<SettingsInForce>;
+  /** Newest first. */
+  backups(service: string): Promise<Backup[]>;
+  beginBackup(service: string, spec: { member?: string }): Promise<Backup>;
+  cancelBackup(service: string): Promise<Backup>;
   hosts(service: string): Promise<Hosts>;
   /** The token of the new host's agent is in this answer and nowhere else. */
   addMember(service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded>;
@@ -141,6 +146,9 @@ export function createClient(settings: Access, signal: AbortSignal): Client {
     changeSettings: async (name, change) =>
       checked(zSettingsInForce, await ask({ method: "PATCH", path: `${service(name)}/settings`, body: change })),
     create: async (dataservice) => checked(zCreated, await post("/v1/dataservices", dataservice)),
+    backups: async (name) => checked(zBackups, await get(`${service(name)}/backups`)).backups,
+    beginBackup: async (name, spec) => checked(zBackup, await post(`${service(name)}/backups`, spec)),
+    cancelBackup: async (name) => checked(zBackup, await post(`${service(name)}/backups/cancel`, {})),
     hosts: async (name) => checked(zHosts, await get(`${service(name)}/hosts`)),
     addMember: async (name, member) => checked(zHostAdded, await post(`${service(name)}/members`, member)),
     changeMember: async (name, member, change) =>

@@ -17,6 +17,7 @@ export type LocalCode =
   | "interrupted"
   | "not-carried"
   | "invalid-backup"
+  | "backup-failed"
   | "not-installed";
 
 export interface FailureParts {
@@ -155,7 +156,8 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "rebuild-failed": "its data directory is unusable now: `datasource MEMBER provision` copies another member",
   "does-not-stream": "the member's error log says why; what it lacks may be gone from the primary",
   "some-not-recovered": "the lines above say which, and why; `rex datasource MEMBER recover` tries one again",
-  "provision-failed": "its data directory is as it was; the lines above say why. `from MEMBER` copies another member",
+  "provision-failed":
+    "its data directory is as it was; the lines above say why. `datasource MEMBER provision from OTHER` copies another member",
   cancelled: "an operator has cancelled it",
   "not-in-time": "recover it again; `rex events` shows which step took too long",
 };

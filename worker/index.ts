@@ -27,6 +27,7 @@ import { serveSettings } from "./http/routes/settings.ts";
 import { serveHosts } from "./http/routes/hosts.ts";
 import { serveTokens } from "./http/routes/tokens.ts";
 import { serveWebhooks } from "./http/routes/webhooks.ts";
+import { serveBackups } from "./http/routes/backups.ts";
 
 export { Coordinator } from "./object/coordinator.ts";
 export { Registry } from "./object/registry.ts";
@@ -78,6 +79,7 @@ serveSettings(app);
 serveHistory(app);
 serveEventStream(app);
 serveHosts(app);
+serveBackups(app);
 serveTokens(app);
 serveWebhooks(app);
 serveCopies(app);

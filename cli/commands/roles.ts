@@ -1,8 +1,10 @@
 /** The operations on the whole dataservice: switch, failover, recover, restart, cancel. */
 import { carryOut, FORCE, forceOf } from "../order.ts";
 import { ORDINARY, type CommandSpec, usageOf, type Call } from "./command.ts";
-import { usageFailure } from "../failure.ts";
+import { Failure, usageFailure } from "../failure.ts";
 import { parseName, expectNoOperands } from "./operands.ts";
+import { fetchStatus } from "../status.ts";
+import { cancelBackup } from "./backups.ts";
 
 /** Moves the primary to another member as planned. */
 export const SWITCH: CommandSpec = {
@@ -109,15 +111,25 @@ export const RESTART: CommandSpec = {
 export const CANCEL: CommandSpec = {
   ...ORDINARY,
   name: "cancel",
+  operands: "[backup]",
   summary: "end the operation under way, if it can still be undone",
   details: [
     "A switch is undone up to the moment at which the old primary is stopped.",
     "A provision ends its copy, and the old data directory stays as it is. A recovery or restart goes no further.",
+    "If there is no operation, or with `backup`, the backup under way is ended.",
   ],
   example: "cancel",
+  next: (before) => (before.length === 0 ? ["backup"] : []),
   run: async (call, session) => {
+    if (call.operands.join(" ") === "backup") return cancelBackup(session);
     expectNoOperands(call, CANCEL);
     const command = { command: "cancel" } as const;
-    await carryOut(session, { words: "cancel", command, wanted: "cancelled" });
+    try {
+      await carryOut(session, { words: "cancel", command, wanted: "cancelled" });
+    } catch (error) {
+      const isIdle = error instanceof Failure && error.parts.code === "wrong-state";
+      if (!isIdle || !(await fetchStatus(session)).backups?.runningOn) throw error;
+      await cancelBackup(session);
+    }
   },
 };

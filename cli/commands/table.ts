@@ -25,6 +25,7 @@ import { TOKEN } from "./token.ts";
 import { notCarried, WORDS_NOT_CARRIED } from "./unsupported.ts";
 import { WATCH } from "./watch.ts";
 import { WEBHOOK } from "./webhook.ts";
+import { BACKUP, BACKUPS } from "./backups.ts";
 
 /** In the order of the help text. */
 export const COMMANDS: readonly CommandSpec[] = [
@@ -48,6 +49,8 @@ export const COMMANDS: readonly CommandSpec[] = [
   DATASOURCE,
   REPLICATOR,
   RESTART,
+  BACKUP,
+  BACKUPS,
   CANCEL,
   SET,
   SETTINGS,

@@ -1,8 +1,6 @@
 /** Commands that operators know from other consoles and that this version lacks, and what to use instead. */
 import { failure, type Failure } from "../failure.ts";
 
-const OWN_TOOLS = "use the database's own tools";
-
 const COPY = "`datasource MEMBER provision` copies another member";
 
 const INSTEAD: Record<string, string> = {
@@ -30,12 +28,9 @@ const INSTEAD: Record<string, string> = {
   logical: "every session is in logical mode; `exit` leaves expert mode with the session",
   physical: "there is no mode for single processes: use the host's service manager",
   admin: "there is nothing to administer in the console: use the coordinator's API",
-  backup: OWN_TOOLS,
-  restore: OWN_TOOLS,
+  restore: "say of whom: `datasource MEMBER restore`. For an earlier time, see docs/operate/point-in-time.md",
   "datasource drop": "`member remove NAME`",
   "datasource set": "`member set NAME priority N`",
-  "datasource backup": OWN_TOOLS,
-  "datasource restore": OWN_TOOLS,
 };
 
 /** The Failure for a known command that is not supported; null for every other word. */

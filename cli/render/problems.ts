@@ -2,6 +2,7 @@
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { plain } from "./text.ts";
+import { timeText } from "#shared/domain/copy-progress.ts";
 
 type Problem = NonNullable<Status["problems"]>[number];
 
@@ -51,7 +52,7 @@ export function renderOutlook({ detail, remedy, members }: Outlook, width: numbe
 
 /** The findings, or that there are none, and then the warnings. */
 export function renderReadiness(
-  { dataservice, detail, findings, standby, warnings = [] }: Readiness,
+  { dataservice, detail, findings, standby, backups, warnings = [] }: Readiness,
   width: number,
 ): string {
   const ready = `${plain(dataservice)} is ready for a failover. ${plain(detail)}`;
@@ -61,6 +62,7 @@ export function renderReadiness(
       ? []
       : [`If the coordinator fails, its standby at ${plain(standby)} takes over.`];
   const verdict = findings.length === 0 ? [ready, ...second] : linesOf(findings, width);
+  if (typeof backups?.ageMs === "number") verdict.push(`The last good backup is ${timeText(backups.ageMs)} old.`);
   return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
 }
 

@@ -36,3 +36,24 @@ export interface BackupReport {
   due?: string | undefined;
   run?: BackupRun | undefined;
 }
+
+/** What the coordinator keeps of a backup. */
+export interface BackupRecord extends Omit<BackupRun, "id" | "totalBytes"> {
+  id: number;
+  member: string;
+  epoch: number;
+  tool: BackupTool;
+  /** Who asked for it, or `schedule`. */
+  by: string;
+  startedWallMs: number;
+  endedWallMs: number | null;
+}
+
+export interface BackupSummary {
+  /** Since the last good backup began; null if there is none. */
+  ageMs: number | null;
+  maxAgeMs: number;
+  runningOn: string | null;
+  /** Whether the last one has failed. One that an operator has cancelled is left out. */
+  hasFailed: boolean;
+}

@@ -77,6 +77,12 @@ export const OPERATOR_COMMANDS = {
       "replaces its data directory by a copy of the least busy replica, or of the member after `from`. With force also if synchronous commits would wait meanwhile, or its agent has lost its state file",
     listedAs: "datasource-recover",
   },
+  "datasource-restore": {
+    takes: ["member", "force"],
+    summary:
+      "replaces a replica's data directory by the newest backup that its host finds; it then catches up. Force as with `provision`",
+    listedAs: "datasource-recover",
+  },
   "datasource-restart": {
     takes: ["member"],
     summary: "restarts the server of a replica, for settings or a minor version",

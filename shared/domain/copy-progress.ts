@@ -43,7 +43,7 @@ function unitOf(size: number): [unit: string, bytes: number] {
   return size >= 1e9 ? ["GB", 1e9] : ["MB", 1e6];
 }
 
-function timeText(ms: number): string {
+export function timeText(ms: number): string {
   const seconds = Math.round(ms / 1_000);
   if (seconds < 90) return `${seconds} s`;
   const minutes = Math.round(seconds / 60);

@@ -180,6 +180,13 @@ const ROWS = {
     anyTime: true,
     meaning: "the window of the budget",
   },
+  maxBackupAgeMs: {
+    type: "duration",
+    default: 26 * 3_600_000,
+    max: 366 * 86_400_000,
+    anyTime: true,
+    meaning: "how old the last good backup may be before `validate` and the alerts warn; 0: any age",
+  },
 } satisfies Record<string, SettingRow>;
 
 export type Settings = { [Key in keyof typeof ROWS]: ValueOf<(typeof ROWS)[Key]["type"]> };

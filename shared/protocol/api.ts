@@ -3,6 +3,7 @@ import * as z from "zod";
 import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domain/settings.ts";
 import { zEndpoint, zName, zPosition } from "./wire.ts";
 import { type CommandName, OPERATOR_COMMANDS } from "../domain/commands.ts";
+import { zBackupSummary } from "./backups.ts";
 
 const MAX_MS = 86_400_000;
 
@@ -273,6 +274,8 @@ export const zStatus = z.strictObject({
   ),
   /** The problems and their remedies, the most urgent first. Missing from an older coordinator. */
   problems: z.array(zProblemLine).optional(),
+  /** Only once a host names a backup tool. */
+  backups: zBackupSummary.optional(),
 });
 
 const zPolicy = z.enum(["automatic", "manual", "maintenance"]);

@@ -3,6 +3,7 @@ import * as z from "zod";
 import { MAX_CHECK } from "../domain/host-check.ts";
 import { zName } from "./wire.ts";
 import { zProblemLine } from "./api.ts";
+import { zBackupSummary } from "./backups.ts";
 
 const zFinding = zProblemLine.extend({
   /** With the code `host-check`: the name of that line in `rex agent --check`. */
@@ -15,6 +16,8 @@ export const zReadiness = z.strictObject({
   ready: z.boolean(),
   /** The address of the standby coordinator, if there is one. */
   standby: z.string().optional(),
+  /** Only once a host names a backup tool. */
+  backups: zBackupSummary.optional(),
   /** Who would take over by itself if the primary failed now; null if nobody would. `code` then says why. */
   successor: zName.nullable(),
   code: z.string(),

@@ -57,6 +57,7 @@ export type TranscriptEvent =
       kind: "provision-started";
       member: MemberName;
       source: MemberName;
+      fromBackup?: true;
       own: ({ fork: LogPoint; end: Lsn } & LogAmount) | null;
     }
   | { kind: "server-restarting"; member: MemberName }
@@ -236,9 +237,11 @@ const WORDS: Words = {
   "role-changed": ({ member, from, to }, { dataservice: s }) => [
     `SETTING THE ROLE OF DATASOURCE '${member}@${s}' FROM '${ROLES[from]}' TO '${ROLES[to]}'`,
   ],
-  "provision-started": ({ member, source, own }, { dataservice: s }) => [
+  "provision-started": ({ member, source, own, fromBackup }, { dataservice: s }) => [
     ...(own === null ? [] : [`${leftTheLog(member, own, s)}. ITS OLD DATA DIRECTORY KEEPS THEM`]),
-    `PROVISIONING '${member}@${s}' FROM '${source}@${s}'`,
+    fromBackup
+      ? `RESTORING '${member}@${s}' FROM THE NEWEST BACKUP`
+      : `PROVISIONING '${member}@${s}' FROM '${source}@${s}'`,
   ],
   "loss-acknowledged": ({ member }, { dataservice: s }) => [`THE LOST WRITES OF '${member}@${s}' ARE ACKNOWLEDGED`],
   "server-restarting": ({ member }, { dataservice: s }) => [`RESTARTING THE DATA SERVER OF '${member}@${s}'`],
@@ -278,6 +281,7 @@ function leftTheLog(
 /** What the operation does to each of its members. */
 function deedOf({ operation }: TranscriptContext): string {
   if (operation === "datasource-provision") return "PROVISION";
+  if (operation === "datasource-restore") return "RESTORE";
   return operation === "restart" || operation === "datasource-restart" ? "RESTART" : "RECOVERY";
 }
 
@@ -286,7 +290,7 @@ const RECOVERY_REMEDIES: Record<string, string> = {
   "manager-stopped": "start its agent, then recover it again",
   "server-does-not-start": "its server's error log says why",
   "rebuild-failed": "its data directory is unusable now: provision it",
-  "provision-failed": "its data directory is as it was: provision it again, perhaps from another member",
+  "provision-failed": "its data directory is as it was: try again, or provision it from another member",
   "not-in-time": "recover it again",
 };
 

@@ -6,6 +6,7 @@ import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
 import { agentVersions } from "#shared/protocol/versions.ts";
 import type { Backlog } from "../webhooks/outbox.ts";
+import type { BackupSummary } from "#shared/domain/backup.ts";
 
 /** What is known of a dataservice; `measured` is null when its object did not answer. */
 export interface MeasuredDataservice {
@@ -155,6 +156,16 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("last_failover_timestamp_seconds", "When the last failover was completed.", ({ measures }) =>
     one(inSeconds(measures.failoverTimes.last?.wallMs ?? null)),
   ),
+  ...ofBackups([
+    ["age_seconds", "Since the last good backup began; +Inf without one.", ({ ageMs }) => (ageMs ?? Infinity) / 1_000],
+    [
+      "max_age_seconds",
+      "The setting max_backup_age; +Inf if it is 0.",
+      ({ maxAgeMs }) => (maxAgeMs || Infinity) / 1_000,
+    ],
+    ["running", "Whether a backup is under way.", ({ runningOn }) => runningOn !== null],
+    ["failed", "Whether the last backup has failed.", ({ hasFailed }) => hasFailed],
+  ]),
   gauge("webhook_deliveries", "Events that wait for webhooks, and those that were given up.", ({ webhooks }) => [
     { labels: { state: "pending" }, value: webhooks.pending },
     { labels: { state: "dead" }, value: webhooks.dead },
@@ -166,6 +177,15 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
 
 function gauge(name: string, help: string, read: Read): Metric<MeasuredDataservice> {
   return metric("gauge", name, help, read);
+}
+
+/** Missing until a host names a backup tool. */
+function ofBackups(
+  rows: [name: string, help: string, read: (backups: BackupSummary) => number | boolean][],
+): Metric<MeasuredDataservice>[] {
+  return rows.map(([name, help, read]) =>
+    gauge(`backup_${name}`, help, ({ status }) => (status.backups ? one(read(status.backups)) : [])),
+  );
 }
 
 function counter(name: string, help: string, read: Read): Metric<MeasuredDataservice> {

@@ -74,6 +74,9 @@ import { Samples } from "./samples.ts";
 import { Store } from "./store.ts";
 import { type StoredEvent, withoutOrigin } from "./events.ts";
 import { AgentVersions } from "./versions.ts";
+import type { BackupRequest } from "#shared/core/cluster/backups.ts";
+import { backupList } from "#shared/core/cluster/problems/backups.ts";
+import type { Backup } from "#shared/protocol/backups.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */
@@ -97,6 +100,7 @@ export type ChangeName =
   | "command"
   | "changeSettings"
   | "changeHosts"
+  | "requestBackup"
   | "createToken"
   | "revokeToken"
   | "createWebhook"
@@ -318,6 +322,21 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const by = this.#rights.nameOf(caller);
     const options = { dataservice: found.value, store: this.#store, macs: this.#macs, clock: this.#clock, by };
     return changeHosts(options, change);
+  }
+
+  backups(caller: Caller): Answer<Backup[]> {
+    const found = this.#find(caller, "read");
+    const done = found.ok ? found.value.step({ kind: "tick" }) : found;
+    return done.ok ? { ok: true, value: backupList(done.value.state) } : done;
+  }
+
+  /** Begins a backup, or cancels the one under way, and returns it. */
+  requestBackup(caller: Caller, request: BackupRequest): Answer<Backup> {
+    const found = this.#find(caller, "command");
+    const done = found.ok ? found.value.step({ kind: "backup", request, by: this.#rights.nameOf(caller) }) : found;
+    if (!done.ok) return done;
+    const [value] = backupList(done.value.state);
+    return value ? { ok: true, value } : refuse("internal", "a backup was accepted, and is not listed");
   }
 
   /** A page of the operations, newest first. */

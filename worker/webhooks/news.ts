@@ -74,7 +74,10 @@ const NOTES: Notes = {
       ? `${member}, a replica of ${s}, has failed: ${WHY[reason.kind]}.`
       : null,
   "recovery-rebuilding": ({ member }, s) => `${member} of ${s} is being rebuilt. What only it has is saved first.`,
-  "provision-started": ({ member, source }, s) => `${member} of ${s} is being rebuilt as a copy of ${source}.`,
+  "provision-started": ({ member, source, fromBackup }, s) =>
+    `${member} of ${s} is being rebuilt ${fromBackup ? "from a backup" : `as a copy of ${source}`}.`,
+  "backup-failed": ({ member, code }, s) =>
+    code === "cancelled" ? null : `A backup of ${s} on ${member} has failed (${code}): \`backups\` says why.`,
   "writes-lost": ({ member }, s) =>
     `${s} lacks writes of ${member} that clients may have seen committed. They stay saved on its host at least until you type \`datasource ${member} acknowledge\`.`,
   "recovery-completed": ({ member }, s) => `${member} is back in ${s}.`,

@@ -222,7 +222,9 @@ function isPlannedWith({ durable: { plan } }: StepContext, name: MemberName): bo
 /** Whether an operator's restart or provision stops the member's server, and starts it again. */
 function isReplacedByPlan({ durable: { operation, plan } }: StepContext, name: MemberName): boolean {
   if (plan?.kind !== "recover" || plan.member !== name) return false;
-  return plan.restart !== undefined || operation?.kind === "datasource-provision";
+  return (
+    plan.restart !== undefined || operation?.kind === "datasource-provision" || operation?.kind === "datasource-restore"
+  );
 }
 
 /**

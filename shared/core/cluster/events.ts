@@ -11,6 +11,7 @@ import type { Epoch, ProofKind } from "../../domain/reign.ts";
 import type { TransactionFate, Transactions } from "../../domain/transactions.ts";
 import type { HostChanged } from "./hosts.ts";
 import type { SettingChanged } from "./settings.ts";
+import type { BackupChanged } from "./backups.ts";
 
 /** Why a reign is being ended, or has ended by itself. */
 export type FailoverCause =
@@ -114,6 +115,7 @@ export type TakeoverCause = "moved" | "created" | "operator" | "unanswered";
 export type LogEvent =
   | SettingChanged
   | HostChanged
+  | BackupChanged
   | { kind: "coordinator-started"; generation: number }
   /** It has taken a new number, and waits for members to confirm it. */
   | { kind: "coordinator-taking-over"; installation: number; cause: TakeoverCause }
@@ -263,6 +265,7 @@ export type LogEvent =
       op: number;
       member: MemberName;
       source: MemberName;
+      fromBackup?: true;
       own: ({ fork: LogPoint; end: Lsn } & LogAmount) | null;
     }
   | { kind: "server-restarting"; op: number; member: MemberName }

@@ -8,6 +8,8 @@ import { type CheckedProblem, checkedOf, type CheckedView } from "./problems/hos
 import type { FailedRecovery } from "./problems/member.ts";
 import { risksOf } from "./problems/risks.ts";
 import type { ClusterState } from "./state.ts";
+import type { BackupSummary } from "../../domain/backup.ts";
+import { backupSummary, backupWarnings } from "./problems/backups.ts";
 
 export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
   dataservice: string;
@@ -15,6 +17,7 @@ export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedVi
   ready: boolean;
   /** The address of the standby coordinator, if there is one. */
   standby?: string;
+  backups?: BackupSummary;
   /** The present problems and risks, the most urgent first, and what fails the hosts' checks. */
   findings: CheckedProblem[];
 }
@@ -40,6 +43,8 @@ export function readinessOf(
     ...outlook,
     findings,
     ...checked,
+    warnings: [...backupWarnings(state), ...checked.warnings],
+    ...backupSummary(state),
     ...(standby && { standby: standby.url }),
   };
 }

@@ -20,6 +20,7 @@ import type { HostsEvent } from "./hosts.ts";
 import { type FailoverTimes, NO_FAILOVERS } from "./failover-times.ts";
 import type { SettingsEvent } from "./settings.ts";
 import type { DatasourceCommand } from "../../domain/commands.ts";
+import type { BackupEvent, Backups } from "./backups.ts";
 
 /** The proofs that can end a reign. */
 export type EndProof = Exclude<ProofKind, "founded">;
@@ -152,8 +153,8 @@ export type RecoverStep =
   | { kind: "rebuilding"; fork: LogPoint; automatic?: AutomaticRebuild }
   /** It follows, and must apply what the primary had at the start. `until` is null in plans of an earlier version. */
   | { kind: "following"; until: Position | null; isRebuilt: boolean }
-  /** Its data directory is rebuilt, as a copy of `source`. */
-  | { kind: "provisioning"; source: MemberName; automatic?: AutomaticRebuild }
+  /** Its data directory is rebuilt, as a copy of `source` or from a backup. */
+  | { kind: "provisioning"; source: MemberName; fromBackup?: true; automatic?: AutomaticRebuild }
   /** Its server is stopped in good order, and started again. */
   | { kind: "restarting" }
   /** An operator has cancelled the copy that the member is making. */
@@ -341,6 +342,8 @@ export interface DurableState {
   pair?: Pair;
   /** When an operator last changed the dataservice while it had a standby. Spec: STANDBY-5 */
   operatedWallMs?: number;
+  /** Absent until a backup is asked for. */
+  backups?: Backups;
 }
 
 /** This coordinator among its copies (identity/installation.ts). */
@@ -563,6 +566,7 @@ export type ClusterEvent =
   | { kind: "tick"; at: number; wallMs: number }
   | SettingsEvent
   | HostsEvent
+  | BackupEvent
   /** `by` names who asked, for the event log. `force` overrides those guards that say so. */
   | { kind: "command"; at: number; wallMs: number; command: OperatorRequest; by: string; force: boolean };
 
@@ -581,13 +585,14 @@ export type OperatorRequest =
   | { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined }
   /** Rebuilds a member's data directory, as a copy of `from`; null for the least busy replica. */
   | { kind: "datasource-provision"; member: MemberName; from: MemberName | null }
+  | { kind: "datasource-restore"; member: MemberName }
   | { kind: "replicator-offline" | "replicator-online"; member: MemberName }
   /** Restarts the servers of all replicas, one after the other, and then the primary's. */
   | { kind: "restart"; onlyPending: boolean }
   /** Ends the operation under way, if it can still be undone. */
   | { kind: "cancel" };
 
-export type DatasourceRequest = Exclude<DatasourceCommand, "datasource-provision">;
+export type DatasourceRequest = Exclude<DatasourceCommand, "datasource-provision" | "datasource-restore">;
 
 /** What is noted of an agent whose polls are refused. */
 export interface RefusedAgent {

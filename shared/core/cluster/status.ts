@@ -30,6 +30,8 @@ import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
 import { type Doubt, doubtOf } from "./durability/observed.ts";
 import { askedFor, syncState } from "./durability/sync-sets.ts";
 import type { Problem } from "../../domain/problems/declare.ts";
+import type { BackupSummary } from "../../domain/backup.ts";
+import { backupSummary } from "./problems/backups.ts";
 
 export interface DatasourceView {
   member: MemberName;
@@ -88,6 +90,7 @@ export interface DataserviceView {
   datasources: DatasourceView[];
   routers: RouterView[];
   problems: Problem[];
+  backups?: BackupSummary;
 }
 
 export interface CoordinatorView {
@@ -165,6 +168,7 @@ export function statusOf(
     datasources: Object.values(durable.members).map((record) => datasourceView(state, record, heard)),
     routers: routerViews(state, heard),
     problems: problemsOf(state, failures),
+    ...backupSummary(state),
   };
 }
 

@@ -49,6 +49,7 @@ import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
 import { receivedBy } from "./failover/inquiry.ts";
 import { advance } from "./failover/phases.ts";
 import { emit, newContext, identity, setIdentity, type StepContext } from "./context.ts";
+import { advanceBackups, noteBackups, requestBackup } from "./backups.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 
@@ -186,6 +187,10 @@ function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
       return isDeciding(ctx) ? operate(ctx, () => changeSettings(ctx, event)) : notDeciding(ctx);
     case "hosts":
       return isDeciding(ctx) ? operate(ctx, () => changeHosts(ctx, event)) : notDeciding(ctx);
+    case "backup":
+      if (!isDeciding(ctx)) return notDeciding(ctx);
+      reconcile(ctx);
+      return requestBackup(ctx, event);
     case "command":
       return operate(ctx, () => handleRequest(ctx, event.command, event));
   }
@@ -211,6 +216,7 @@ function reconcile(ctx: StepContext): void {
   const before = ctx.durable;
   advance(ctx);
   if (ctx.durable !== before) observeDatasources(ctx);
+  advanceBackups(ctx);
 }
 
 /** A refused poll can reveal a duplicate agent. A single poll of a replaced start may just be a late packet. */
@@ -276,6 +282,7 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
   noteVoucher(ctx, poll, voucher);
   emitRefusedLogin(ctx, poll, known?.poll);
   noteRepairs(ctx, poll);
+  if (isDeciding(ctx)) noteBackups(ctx, poll);
 }
 
 /** Notes that the coordinator was out of reach: before this poll no agent was heard for longer than any lease. */

@@ -181,6 +181,8 @@ const CANNOT_FOLLOW = {
   code: "does-not-stream",
   detail: "its server runs again and cannot follow the primary: recover it",
 } as const;
+export const CANNOT_RESTORE =
+  "its `agent.toml` names no tool that restores a backup: docs/operate/backups.md shows how";
 const CANCELLED = { code: "cancelled", detail: "" } as const;
 
 /** Spec: RECOVER-1 */
@@ -279,6 +281,8 @@ function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   if (poll && isOldAgent(poll)) {
     return fail(ctx, plan, { code: "provision-failed", detail: AGENT_TOO_OLD });
   }
+  if (poll && "fromBackup" in plan.step && !poll.backup?.canRestore)
+    return fail(ctx, plan, { code: "provision-failed", detail: CANNOT_RESTORE });
   const result = resultOf(ctx, name, { kind: "provision", op });
   if (!isOver(result)) return awaitAgent(ctx, plan, waited);
   if (result.outcome === "done") {

@@ -64,7 +64,7 @@ const NEWER: ReadonlySet<Goal["kind"]> = new Set(["provision", "restart", "cance
 type Goal =
   | { kind: "adopt" | "reopen" | "start" | "restart" | "cancel" }
   | { kind: "prepare"; transactions?: TransactionOrder }
-  | { kind: "provision"; upstream: Upstream; automatic?: AutomaticRebuild }
+  | { kind: "provision"; upstream: Upstream; fromBackup?: true; automatic?: AutomaticRebuild }
   | { kind: "fence"; patienceMs: number }
   | { kind: "shut"; drainMs: number; heir: MemberName }
   | { kind: "ask-upstream"; upstream: Upstream }
@@ -179,7 +179,10 @@ function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, ser
     case "provisioning": {
       const source = upstreamAt(ctx, plan.step.source);
       const isTold = isOver(resultOf(ctx, name, { kind: "provision", op: plan.op }));
-      return source && !isTold ? { kind: "provision", upstream: source, ...automatic } : null;
+      const { fromBackup } = plan.step;
+      return source && !isTold
+        ? { kind: "provision", upstream: source, ...automatic, ...(fromBackup && { fromBackup }) }
+        : null;
     }
     case "restarting":
       return isOver(resultOf(ctx, name, { kind: "restart", op: plan.op })) ? null : { kind: "restart" };

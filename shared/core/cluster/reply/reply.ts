@@ -27,6 +27,7 @@ import { isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
 import { syncFor } from "../durability/sync-sets.ts";
 import { member, setHost, type StepContext } from "../context.ts";
+import { backupOrder } from "../backups.ts";
 
 /** Builds the reply. With a lease or a command in it, it may leave only after a write to the storage. Spec: POLL-8 */
 export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
@@ -62,6 +63,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
     ...(coordinators && { coordinators }),
     routes: poll.connector && decides ? routesOf(ctx, writers, poll) : [],
     ...(orders && { connector: orders }),
+    ...backupOrder(ctx, poll),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
     call,
     peers: peersOf(ctx, poll.host),

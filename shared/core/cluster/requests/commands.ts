@@ -46,6 +46,7 @@ const NEEDS_SERVER: ReadonlySet<OperatorRequest["kind"]> = new Set([
   "datasource-recover",
   "datasource-restart",
   "datasource-provision",
+  "datasource-restore",
 ]);
 
 /** Carries out an operator's command, or refuses it. Spec: POLICY-6 */
@@ -98,6 +99,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
     case "datasource-acknowledge":
       return datasource(ctx, request, { force, tell });
     case "datasource-provision":
+    case "datasource-restore":
       return provision(ctx, request, { force, tell });
     case "replicator-offline":
       return stopReplicator(ctx, request.member, { force, tell });

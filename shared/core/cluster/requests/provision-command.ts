@@ -1,4 +1,4 @@
-/** The operator's command to rebuild a member's data directory. */
+/** The operator's commands to rebuild a member's data directory, from another member or from a backup. */
 import type { MemberName } from "../../../domain/names.ts";
 import { factsOfEngine } from "../engines.ts";
 import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
@@ -6,17 +6,19 @@ import { isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
 import { refuseFewer } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
 import { copyInto, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
-import { ownLog } from "../operations/recovery.ts";
+import { CANNOT_RESTORE, ownLog } from "../operations/recovery.ts";
 import { dataAgeMs } from "../replication.ts";
 import type { ClusterState, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
 
-/** Spec: PROVISION-1 */
+/** Spec: PROVISION-1, BACKUP-3 */
 export function provision(
   ctx: StepContext,
-  { member: name, from }: Extract<OperatorRequest, { kind: "datasource-provision" }>,
+  request: Extract<OperatorRequest, { kind: "datasource-provision" | "datasource-restore" }>,
   { force, tell }: CommandOptions,
 ): Answer {
+  const { member: name } = request;
+  const restoring = request.kind === "datasource-restore" && { fromBackup: true as const };
   const { dataservice } = ctx.durable;
   const primary = livingPrimary(ctx);
   if (primary === null) return noPrimary(ctx);
@@ -35,6 +37,8 @@ export function provision(
   if (poll && isHeard(ctx, name) && isOldAgent(poll)) {
     return refused("not-supported", `'${name}@${dataservice}' cannot do it: ${AGENT_TOO_OLD}`);
   }
+  if (restoring && isHeard(ctx, name) && !poll?.backup?.canRestore)
+    return refused("wrong-state", `'${name}@${dataservice}' cannot do it: ${CANNOT_RESTORE}`);
   const copy = copyInto(ctx, name);
   if (copy !== null) {
     return refused(
@@ -44,16 +48,17 @@ export function provision(
   }
   const waiting = force || member(ctx, name).state !== "online" ? null : refuseFewer(ctx, name);
   if (waiting) return waiting;
+  const from = request.kind === "datasource-restore" ? primary : request.from;
   const obstacle = from === null ? null : whyNoSource(ctx, from, { name, primary });
   if (obstacle !== null) return refused("target-not-eligible", obstacle);
   tell();
   const op = nextOp(ctx);
-  beginOperation(ctx, op, "datasource-provision", true);
+  beginOperation(ctx, op, request.kind, true);
   const source = from ?? leastBusy(ctx, name, primary);
-  emit(ctx, { kind: "provision-started", op, member: name, source, own: ownLog(ctx, name, primary) }, op);
+  emit(ctx, { kind: "provision-started", op, member: name, source, ...restoring, own: ownLog(ctx, name, primary) }, op);
   // Its old server continues until the copy is whole. No clients are sent to a server that is about to be replaced.
   if (member(ctx, name).state === "online") setState(ctx, name, "offline", { kind: "none" });
-  const step = { kind: "provisioning", source } as const;
+  const step = { kind: "provisioning", source, ...restoring } as const;
   const none = { waiting: [], recovered: [], failed: [] };
   setPlan(ctx, { kind: "recover", op, member: name, step, isWhole: false, ...none });
   if (force) setIdentity(ctx, name, { readmitOp: op });

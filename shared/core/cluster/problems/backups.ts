@@ -1,0 +1,47 @@
+/** What people and monitoring are told of backups. */
+import type { BackupRecord, BackupSummary } from "../../../domain/backup.ts";
+import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
+import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { backupsOf, runOf } from "../backups.ts";
+import type { ClusterState } from "../state.ts";
+
+/** Newest first, with the progress of the one under way. */
+export function backupList(state: ClusterState): (BackupRecord & { totalBytes: number | null })[] {
+  const withProgress = (record: BackupRecord) => {
+    const run = record.state === "running" ? runOf(state, record) : null;
+    return { ...record, bytes: run?.bytes ?? record.bytes, totalBytes: run?.totalBytes ?? null };
+  };
+  return backupsOf(state).records.map(withProgress);
+}
+
+/** Nothing for a dataservice whose hosts have no backup tool, and never made a backup. */
+export function backupSummary(state: ClusterState): { backups: BackupSummary } | undefined {
+  const { records } = backupsOf(state);
+  if (records.length === 0 && !Object.values(state.live.hosts).some(({ poll }) => poll.backup)) return undefined;
+  const good = records.find((record) => record.state === "done");
+  return {
+    backups: {
+      ageMs: good ? Math.max(0, state.live.wallMs - good.startedWallMs) : null,
+      maxAgeMs: state.durable.settings.maxBackupAgeMs,
+      runningOn: records.find((record) => record.state === "running")?.member ?? null,
+      hasFailed: lastFailure(state) !== null,
+    },
+  };
+}
+
+function lastFailure(state: ClusterState): BackupRecord | null {
+  const last = backupsOf(state).records.find((record) => record.state !== "running" && record.code !== "cancelled");
+  return last?.state === "failed" ? last : null;
+}
+
+/** They would not hurt a failover, so `validate` only warns. */
+export function backupWarnings(state: ClusterState): Problem[] {
+  const { ageMs = null, maxAgeMs = 0 } = backupSummary(state)?.backups ?? {};
+  const failed = lastFailure(state);
+  return [
+    ...(failed ? [problemOf(BACKUP_WARNINGS, "backup-failed", { member: failed.member, said: failed.detail })] : []),
+    ...(maxAgeMs > 0 && (ageMs ?? Infinity) > maxAgeMs
+      ? [problemOf(BACKUP_WARNINGS, "backup-old", { ageMs, maxAgeMs })]
+      : []),
+  ];
+}
