@@ -234,7 +234,7 @@ export class RealCluster {
   /** Waits until a primary lives in an epoch after `afterEpoch`. */
   untilPrimary({ afterEpoch, deadlineMs = ONLINE_MS }: { afterEpoch: number; deadlineMs?: number }): Promise<Status> {
     return this.#untilStatus("a primary", deadlineMs, (status) => {
-      if (status.primary === null) return { missing: "there is none" };
+      if (status.primary === null) return { missing: `there is none: ${pictureOf(status)}` };
       if (status.epoch <= afterEpoch) return { missing: `it is still '${status.primary}' of epoch ${status.epoch}` };
       return { found: status };
     });
@@ -257,6 +257,15 @@ export class RealCluster {
     return this.#untilStatus("the whole dataservice ONLINE", deadlineMs, (status) => {
       const missing = missingOf(status, excused(status));
       return missing.length === 0 ? { found: status } : { missing: missing.join("; ") };
+    });
+  }
+
+  /** Waits until the members' running agents act by the policy in force. `set policy` returns before they have heard of it. */
+  untilPolicyIsKnown(): Promise<Status> {
+    return this.#untilStatus("agents that know the policy", ONLINE_MS, (status) => {
+      const members = [...this.hosts.values()].filter((host) => host.plan.server && host.isAgentRunning);
+      const late = members.find((host) => host.storedPolicy !== status.policy);
+      return late ? { missing: `${late.name} has ${late.storedPolicy}` } : { found: status };
     });
   }
 
@@ -319,6 +328,13 @@ async function createDataservice(
     settings: { budget: BUDGET, ...create.settings },
   });
   return new Map(tokens.map(({ host, token }) => [host, token]));
+}
+
+function pictureOf({ policy, datasources, problems = [] }: Status): string {
+  const members = datasources.map(
+    ({ member, state, reason, dataserver }) => `${member} ${state}(${reason.kind}), its server ${dataserver.state}`,
+  );
+  return [policy, ...members, ...problems.map(({ code }) => code)].join("; ");
 }
 
 function missingOf(status: Status, except: readonly string[]): string[] {

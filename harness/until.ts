@@ -5,6 +5,9 @@ import { gatherEvidence } from "./evidence.ts";
 /** A wait that runs out is a failure and is never repeated, so a busy machine alone must not make it run out. */
 const SHORTEST_DEADLINE_MS = 60_000;
 
+/** Bound now, because some tests put the clock forward. */
+const nowMs = performance.now.bind(performance);
+
 /** What one look found: the thing itself, or in words what is still missing. */
 export type Look<T> = { found: T } | { missing: string };
 
@@ -24,11 +27,11 @@ class WaitRanOut extends Error {
 /** Looks until it is there. Throws WaitRanOut when the deadline has passed. */
 export async function until<T>(what: string, limits: Limits, look: () => Promise<Look<T>> | Look<T>): Promise<T> {
   const deadlineMs = limits.isExact ? limits.deadlineMs : Math.max(limits.deadlineMs, SHORTEST_DEADLINE_MS);
-  const end = performance.now() + deadlineMs;
+  const end = nowMs() + deadlineMs;
   for (;;) {
     const seen = await look();
     if ("found" in seen) return seen.found;
-    if (performance.now() >= end)
+    if (nowMs() >= end)
       throw new WaitRanOut(`${what}: not within ${deadlineMs / 1_000} s: ${seen.missing}${await gatherEvidence()}`);
     await pause(limits.everyMs);
   }

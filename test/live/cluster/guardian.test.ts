@@ -193,10 +193,7 @@ test("in MAINTENANCE no time ends it", async () => {
   const { host } = await primary();
   const { status, stderr } = await cluster.rex(["set", "policy", "maintenance"]);
   expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
-  await until("the agent has confirmed the policy", { deadlineMs: ONLINE_MS, everyMs: 20 }, () => {
-    const { policy } = JSON.parse(readFileSync(stateFile(host, "state.json"), "utf8")) as { policy: string };
-    return policy === "maintenance" ? { found: true } : { missing: `it knows of ${policy}` };
-  });
+  await cluster.untilPolicyIsKnown();
   const postmaster = postmasterOf(host);
   host.killAgent();
   await pause(LEASE_MS * 2);

@@ -8,7 +8,6 @@ import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { expect, vi } from "vitest";
 import { BIN_VARIABLE } from "../../../harness/binaries.ts";
-import type { RealCluster } from "../../../harness/cluster.ts";
 import { demoAccount, type Account, type RealMember } from "../../../harness/postgres.ts";
 import { withSession } from "../../../harness/session.ts";
 import { until } from "../../../harness/until.ts";
@@ -69,7 +68,7 @@ test(
       });
     expect(await count()).toBe(1);
     await rex("set", "policy", "maintenance");
-    await untilPolicyIsKnown(cluster);
+    await cluster.untilPolicyIsKnown();
 
     const primary = cluster.host("db1");
     const member = primary.plan.server?.member as RealMember;
@@ -132,11 +131,3 @@ test(
     expect(existsSync(join(member.dataDirectory, "PG_VERSION"))).toBe(true);
   },
 );
-
-/** Until then the primary's agent would still act as in AUTOMATIC. */
-function untilPolicyIsKnown(cluster: RealCluster): Promise<boolean> {
-  return until("the policy", LOOK, async () => {
-    const { policy } = await cluster.status();
-    return policy === "maintenance" ? { found: true } : { missing: policy };
-  });
-}

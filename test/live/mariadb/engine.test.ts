@@ -536,7 +536,8 @@ test("a switch ends a long transaction, a global lock, and writers who may write
   await eventually("writes", async () => acknowledged > 5);
   const backup = await connect(0);
   const locked = backup.query("FLUSH TABLES WITH READ LOCK").catch(() => {});
-  expect(await engineOf(0).prepareStop(STEP_MS)).toEqual({ ok: true });
+  // It also names the transactions that are a second old by now.
+  expect(await engineOf(0).prepareStop(STEP_MS)).toMatchObject({ ok: true });
   const block = await engineOf(0).blockSessions({ drainMs: 300, successor: "db2", deadlineMs: STEP_MS });
   expect(block).toMatchObject({ ok: true });
   expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });

@@ -81,8 +81,11 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     await keep();
     expect(await isVacuumed(second)).toBe(false);
     const nowMs = performance.now.bind(performance);
-    vi.spyOn(performance, "now").mockImplementation(() => nowMs() + HOUR_MS);
+    let skippedMs = 0;
+    vi.spyOn(performance, "now").mockImplementation(() => nowMs() + skippedMs);
     await until("no dead rows", LOOK, async () => {
+      // The time counts from the round that first sees the slot unused, and `keepLog` waits for no round.
+      skippedMs += HOUR_MS;
       await keep();
       return (await isVacuumed(second)) ? { found: true } : { missing: JSON.stringify(await slotOf(second)) };
     });
