@@ -48,6 +48,7 @@ import {
   type MemberChange,
   type MemberConfiguration,
   type zMemberToAdd,
+  type zSiteChange,
 } from "#shared/protocol/hosts.ts";
 import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import { zReadiness, type Readiness } from "#shared/protocol/readiness.ts";
@@ -97,7 +98,8 @@ export interface Client {
   addMember(service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded>;
   changeMember(service: string, member: string, change: MemberChange): Promise<MemberConfiguration>;
   removeMember(service: string, member: string, isForced: boolean): Promise<void>;
-  addRouter(service: string, host: string): Promise<HostAdded>;
+  changeSite(service: string, change: z.input<typeof zSiteChange>): Promise<void>;
+  addRouter(service: string, host: string, site?: string): Promise<HostAdded>;
   removeRouter(service: string, host: string): Promise<void>;
   orderConnector(service: string, host: string, order: ConnectorOrder): Promise<void>;
   tokens(service: string): Promise<TokenLine[]>;
@@ -158,7 +160,9 @@ export function createClient(settings: Access, signal: AbortSignal): Client {
       ),
     removeMember: (name, member, isForced) =>
       remove(`${service(name)}/members/${member}${isForced ? "?force=true" : ""}`),
-    addRouter: async (name, host) => checked(zHostAdded, await post(`${service(name)}/routers`, { name: host })),
+    changeSite: async (name, body) => void (await ask({ method: "PATCH", path: `${service(name)}/sites`, body })),
+    addRouter: async (name, host, site) =>
+      checked(zHostAdded, await post(`${service(name)}/routers`, { name: host, site })),
     removeRouter: (name, host) => remove(`${service(name)}/routers/${host}`),
     orderConnector: async (name, host, order) =>
       void checked(

@@ -84,6 +84,8 @@ export const REMEDIES: Record<ErrorCode, string> = {
   "operation-under-way": "`rex operations` shows it, and `rex cancel` ends it if it can still be undone",
   "no-candidate": "see `rex ls` for the states and `rex events` for why each member was refused",
   "target-not-eligible": "`rex ls` shows the members and their states",
+  "proof-awaited": "try again in a few seconds",
+  "loss-not-accepted": "add --accept-loss, if that is what you mean",
   "needs-force": "`set force true` first, or --force, if that is what you mean",
   "coordinator-restoring":
     "wait until every member's agent has reported; for one that never will: `set force true`, `restored`",
@@ -114,6 +116,8 @@ export function operationRemedy(code: string, op: number): string {
 /** A code does not say whether a primary serves now. The transcript of a failed switch does. */
 const OPERATION_REMEDIES: Record<string, string> = {
   "no-candidate": REMEDIES["no-candidate"],
+  "no-candidate-in-site": "`rex why` says what keeps each member, and which site could take over",
+  "loss-not-accepted": "more would be lost than was stated: type it again without --accept-loss to see how much",
   "promotion-failed":
     "see its server's error log, and `rex ls`: another member may have taken over; if not, `rex failover`",
   "candidates-diverged":

@@ -68,6 +68,6 @@ export async function confirmExpert(session: Session, what: string): Promise<voi
   if (!isYes(answer)) throw failure("not-confirmed", `'${what}' was not carried out`, "");
 }
 
-function isYes(answer: string | null): boolean {
+export function isYes(answer: string | null): boolean {
   return ["y", "yes"].includes((answer ?? "").trim().toLowerCase());
 }

@@ -102,6 +102,30 @@ groups:
           summary: "{{ $labels.dataservice }} would not fail over by itself"
           description: "Its policy is manual or maintenance. `set policy automatic` ends that."
 
+      - alert: InterrexSiteOut
+        expr: interrex_site_members_online == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No member of {{ $labels.dataservice }} in site {{ $labels.site }} is ONLINE"
+          description: "The site, or the link to it, is down. `ls` says what to type."
+
+      - alert: InterrexBackupOld
+        expr: interrex_backup_age_seconds > interrex_backup_max_age_seconds
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.dataservice }} has no recent backup"
+          description: "`backups` shows the last ones, and `backup` makes one."
+
+      - alert: InterrexBackupFailed
+        expr: interrex_backup_failed == 1 unless interrex_backup_running == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last backup of {{ $labels.dataservice }} has failed"
+          description: "`backups` says why."
+
       - alert: InterrexWebhooksWait
         expr: time() - interrex_webhook_oldest_pending_timestamp_seconds > 900
         labels: { severity: warning }

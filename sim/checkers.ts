@@ -15,10 +15,12 @@ import type { Scenario } from "./scenario.ts";
 import type { Server, Write } from "./server.ts";
 import { UndoneSwitches } from "./undone-switches.ts";
 import type { World } from "./world.ts";
+import { SiteChecker } from "./site-checker.ts";
 
 export interface Violation {
   rule:
     | "tail"
+    | "site"
     | "policy"
     | "switch"
     | "elected"
@@ -71,6 +73,7 @@ export class Checkers {
   #servers = new Map<string, Server>();
   readonly #undone = new UndoneSwitches((what) => this.fail("switch", what));
   readonly gaps = new ReportedGaps(this.#servers, (what) => this.fail("G2", what));
+  readonly #sites = new SiteChecker(this.#servers, (what) => this.fail("site", what));
   #answered = new WeakSet<ReplyBody>();
   /** The furthest log position that each agent had stored when its data directory was replaced by an older copy. */
   #putBack = new Map<string, Position>();
@@ -104,6 +107,7 @@ export class Checkers {
   acknowledged(host: Host, write: Write): void {
     if (!write.isGuarded || this.#promised === "async" || !host.isManaged || host.server.isByHand) return;
     this.#kept.push(write);
+    this.#sites.acknowledged(host.server, write);
     const { attempted } = host.disk.synced;
     const { epoch, by } = this.#lastAcknowledged;
     if (attempted >= epoch) this.#lastAcknowledged = { epoch: attempted, by: host.server };
@@ -338,6 +342,7 @@ export class Checkers {
   /** G3 and G4 at the coordinator's storage. Spec: ID-8, RECOVER-4, STATE-1 */
   persisted(before: DurableState, result: ClusterStep, isCommand: boolean): void {
     const after = result.state.durable;
+    this.#sites.persisted(before, result);
     if (after.epoch < before.epoch || after.op < before.op || after.version < before.version) {
       this.fail("G3", `the storage went back from ${before.epoch}/${before.op} to ${after.epoch}/${after.op}`);
     }

@@ -7,6 +7,7 @@
  */
 import {
   bootstrapState,
+  NEW_IDENTITY,
   type ClusterEvent,
   type ClusterState,
   type ClusterStep,
@@ -99,6 +100,7 @@ export class Coordinator {
       wallMs: this.clock.read(),
       isRestored,
     });
+    for (const { name, site } of members) if (site) durable.identities[name] = { ...NEW_IDENTITY, site };
     return { ...durable, installation: { ...durable.installation, place: this.#place } };
   }
 

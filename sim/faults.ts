@@ -28,6 +28,7 @@ import {
 import { stopService } from "./services.ts";
 import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
+import { cutSiteOff, loseSite, moveToSite } from "./sites.ts";
 
 export interface FaultPorts {
   world: World;
@@ -215,6 +216,12 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return upgrade(ports);
     case "operator-cancel":
       return coordinator.command({ kind: "cancel" });
+    case "site-lost":
+      return loseSite(ports, host);
+    case "site-cut-off":
+      return cutSiteOff(ports, host);
+    case "operator-site":
+      return moveToSite(ports);
     case "weather":
       network.weather = weatherOf(random);
       return;

@@ -17,6 +17,7 @@ import { Server, type Write } from "./server.ts";
 import { restWithoutOperator } from "./unattended.ts";
 import { CoordinatorPair } from "./standby.ts";
 import { World } from "./world.ts";
+import { leaveLostSite, withSites } from "./sites.ts";
 
 /** How long the world may take to come to rest after the last fault. */
 const HEALING_MS = 180_000;
@@ -60,7 +61,7 @@ export interface Alterations {
 
 /** Runs one seed to its end, or to the first violation. */
 export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: altered = {} }: Alterations = {}): Outcome {
-  const stage = setStage({ ...scenarioOf(seed), ...altered }, machines);
+  const stage = setStage(withSites({ ...scenarioOf(seed), ...altered }), machines);
   const { world, checkers, scenario } = stage;
   const isBroken = (): boolean => checkers.violation !== null;
   world.chaos = scenario.chaosFromMs === 0;
@@ -256,6 +257,7 @@ function operate(stage: Stage, isLate: boolean): void {
   startReplicators(stage);
   takeOver(stage, isLate);
   if (isLate) endReignOfCopy(stage);
+  if (isLate) leaveLostSite(stage);
   if (isLate) nameFirstPrimary(stage);
   if (isLate) recoverCancelled(stage);
   // A member whose agent is refused never reports. After a while an operator continues without it.

@@ -94,7 +94,11 @@ export const SETTINGS_FAULTS = ["operator-settings", "operator-timing"] as const
 /** An operator stops and starts the replication of members. This has a world of its own (`stopped-replicators`). */
 export const REPLICATOR_FAULTS = ["operator-replicator"] as const;
 
+/** Whole sites fail, and operators move between them. They have worlds of their own (`sites.ts`). */
+export const SITE_FAULTS = ["site-lost", "site-cut-off", "operator-site"] as const;
+
 export type FaultKind =
+  | (typeof SITE_FAULTS)[number]
   | (typeof REPLICATOR_FAULTS)[number]
   | (typeof FAULT_KINDS)[number]
   | (typeof STORAGE_FAULTS)[number]
@@ -112,7 +116,11 @@ export type FaultKind =
 
 export interface Scenario {
   seed: number;
-  members: { name: string; priority: number }[];
+  members: { name: string; priority: number; site?: string }[];
+  /** The seed spreads the members over two or three sites, and chooses the settings for them. */
+  hasSites?: true;
+  /** Absent for a third place. */
+  coordinatorSite?: string;
   /** Whether the first primary serves already. Otherwise it is read-only like the others. */
   primaryServes: boolean;
   settings: Settings;

@@ -9,6 +9,7 @@ import { LIVING_SERVERS } from "./living-servers.ts";
 import { FAIR_WEATHER } from "./network.ts";
 import type { Scenario } from "./scenario.ts";
 import { UNATTENDED } from "./unattended.ts";
+import { SITES } from "./sites.ts";
 
 /** The world that the seed itself determines. */
 export const OWN_WORLD = "as-the-seed-says";
@@ -248,6 +249,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
       "cut-from-members",
     ],
   },
+  sites: { ...QUIET, ...SITES },
   force: {
     ...QUIET,
     faults: ["operator-force", "operator-datasource", "operator-fail", "operator-recover", "server-crash"],

@@ -21,7 +21,15 @@ export function orderOf(words: string, status: Status): Order | null {
     failoverTo(status, member),
     ...VERBS.map((verb) => datasourceOrder(member, verb, status)),
   ]);
-  const all = [switchTo(status), failoverTo(status), recoverAll(status), ...POLICIES.map(setPolicy), ...ofMembers];
+  const ofSites = (status.sites ?? []).flatMap(({ name }) => [switchToSite(status, name), failoverToSite(name)]);
+  const all = [
+    ...ofSites,
+    switchTo(status),
+    failoverTo(status),
+    recoverAll(status),
+    ...POLICIES.map(setPolicy),
+    ...ofMembers,
+  ];
   return all.find((order) => order.words === words) ?? null;
 }
 
@@ -57,7 +65,12 @@ export function isMoving({ operation }: Status): boolean {
 export function serviceOrders(status: Status): Order[] {
   if (!status.founded || isMoving(status)) return [];
   const isAnyOut = status.datasources.some(({ state }) => state === "failed" || state === "shunned");
-  return [status.primary === null ? failoverTo(status) : switchTo(status), ...(isAnyOut ? [recoverAll(status)] : [])];
+  const passive = (status.sites ?? []).filter(({ isActive, members }) => !isActive && members.length > 0);
+  return [
+    status.primary === null ? failoverTo(status) : switchTo(status),
+    ...passive.map(({ name }) => (status.primary === null ? failoverToSite(name) : switchToSite(status, name))),
+    ...(isAnyOut ? [recoverAll(status)] : []),
+  ];
 }
 
 export const POLICIES = ["automatic", "manual", "maintenance"] as const satisfies Policy[];
@@ -71,6 +84,28 @@ function switchTo({ primary }: Status, to?: string): Order {
       `${to ?? "The replica with the most data"} becomes the primary, and ${primary ?? "the old one"} a replica. No write is lost.`,
       "Clients wait meanwhile, for a fraction of a second as a rule. Open sessions are ended once, so applications must connect again.",
       "If it cannot be done in time, everything stays as it is.",
+    ],
+  };
+}
+
+function switchToSite(status: Status, site: string): Order {
+  const { effects } = switchTo(status, `A replica in ${site}`);
+  return {
+    words: `switch to site ${site}`,
+    command: { command: "switch", site },
+    label: `Move to site ${site}`,
+    effects,
+  };
+}
+
+function failoverToSite(site: string): Order {
+  return {
+    words: `failover to site ${site}`,
+    command: { command: "failover", site },
+    label: `Fail over to site ${site}`,
+    effects: [
+      `The replica in ${site} with the most data becomes the primary.`,
+      "If that could lose an acknowledged write, it is refused, and says how much. Only the console can accept a loss.",
     ],
   };
 }

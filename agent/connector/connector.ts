@@ -188,9 +188,10 @@ export class Connector {
   }
 
   /** Carries out what operators have ordered. The sessions on a replica that is drained continue. Spec: ROUTER-1, ROUTER-2 */
-  obey({ order, draining }: ConnectorOrders): void {
+  obey({ order, draining, remote }: ConnectorOrders): void {
     this.setEnabled(order === "online");
     if (order === "offline") for (const listener of this.#listeners()) listener.endSessions();
+    this.#readOnly?.setRemote(new Set(remote));
     this.#readOnly?.drain(new Set(draining));
   }
 

@@ -197,6 +197,10 @@ export class Listener<State, AnyRoute extends Route> {
     if (!isEnabled) for (const connection of this.#connections) connection.stopWaiting();
   }
 
+  setRemote(members: ReadonlySet<MemberName>): void {
+    this.#spread.remote = members;
+  }
+
   /** Sends no new sessions to these members. Open ones continue. */
   drain(members: ReadonlySet<MemberName>): void {
     const isSame = members.size === this.#drained.size && [...members].every((member) => this.#drained.has(member));

@@ -20,6 +20,8 @@ const LATELY_MS = 2_000;
 const UNUSED: Load = { connections: 0, turn: 0, failedMs: Number.NEGATIVE_INFINITY };
 
 export class Spread {
+  /** The members in other sites. They come after those that serve in this one. Spec: SITE-5 */
+  remote: ReadonlySet<MemberName> = new Set();
   readonly #loads = new Map<MemberName, Load>();
   #turn = 0;
 
@@ -55,6 +57,7 @@ export class Spread {
     return (
       Number(a.isFallback ?? false) - Number(b.isFallback ?? false) ||
       hasFailed(left) - hasFailed(right) ||
+      Number(this.remote.has(a.target.member)) - Number(this.remote.has(b.target.member)) ||
       left.connections - right.connections ||
       left.turn - right.turn
     );

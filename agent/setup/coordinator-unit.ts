@@ -16,6 +16,7 @@ export interface Served {
   host: string;
   tls?: TlsOptions | undefined;
   logFormat?: string | undefined;
+  site?: string | undefined;
 }
 
 const HEAD = [
@@ -53,7 +54,7 @@ const SANDBOX = [
 ];
 
 /** The arguments of `rex`. */
-export function coordinatorWords({ port, host, tls, logFormat }: Served, files = tls?.files): string[] {
+export function coordinatorWords({ port, host, tls, logFormat, site }: Served, files = tls?.files): string[] {
   return [
     ["coordinator", "--data", COORDINATOR_STATE],
     tls ? ["--tls"] : [],
@@ -61,19 +62,20 @@ export function coordinatorWords({ port, host, tls, logFormat }: Served, files =
     tls && !files && tls.names.length > 0 ? ["--tls-name", tls.names.join(",")] : [],
     tls?.servesHttp ? ["--http", "on"] : [],
     logFormat === undefined ? [] : ["--log-format", logFormat],
+    site === undefined ? [] : ["--site", site],
     ["--port", String(port), "--host", host],
   ].flat();
 }
 
 /** systemd creates an account for it, and a directory that belongs to that account. */
 export function coordinatorUnit(host: Host, served: Served): string {
-  const { port, tls, logFormat } = served;
+  const { port, tls, logFormat, site } = served;
   // Only with this may an account other than root listen there.
   const rights = port < FIRST_OPEN_PORT ? "CAP_NET_BIND_SERVICE" : "";
   const words = coordinatorWords(served, tls?.files && COPIES);
   return text([
     ...HEAD,
-    ...(tls || logFormat ? [KEPT + JSON.stringify({ tls, logFormat })] : []),
+    ...(tls || logFormat || site ? [KEPT + JSON.stringify({ tls, logFormat, site })] : []),
     "[Unit]",
     "Description=Interrex coordinator",
     `Wants=network-online.target${tls?.files ? ` ${RENEWAL_PATH}` : ""}`,

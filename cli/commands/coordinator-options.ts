@@ -5,6 +5,7 @@ import type { TlsOptions } from "#shared/net/served.ts";
 import { failure } from "../failure.ts";
 import type { Call, OptionSpec } from "./command.ts";
 import { optionText, parseValue } from "./operands.ts";
+import { siteOption } from "./site.ts";
 
 export const USUAL_ADDRESS = { port: 8787, host: "127.0.0.1" };
 const LOG_FORMATS = ["text", "json", "off"] as const;
@@ -25,6 +26,7 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
     summary: "on or off: whether the port also serves plain http, while hosts move to https",
   },
   { flags: "--log-format <format>", summary: "events on standard error: text (default), json or off" },
+  { flags: "--site <name>", summary: "the site that it runs in, for `validate`" },
   { flags: "--from <file>", summary: "take the secrets and the CA of this backup, before a restore" },
   { flags: "--standby <file>", summary: "be the standby of the coordinator at which this backup was made" },
   { flags: "--move", summary: "restore: take the agents over from the coordinator that still runs" },
@@ -36,6 +38,7 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
 export interface TypedOptions {
   port?: number;
   host?: string;
+  site?: string;
   tls?: Partial<TlsOptions>;
   logFormat?: (typeof LOG_FORMATS)[number];
 }
@@ -54,6 +57,7 @@ export function parseCoordinator(call: Call): TypedOptions {
     ...(host !== undefined && { host }),
     ...((call.options["tls"] === true || Object.keys(tls).length > 0) && { tls }),
     ...(logFormat && { logFormat }),
+    ...siteOption(call),
   };
 }
 

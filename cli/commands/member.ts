@@ -7,15 +7,16 @@ import { FORCE, forceOf } from "../order.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { optionText, parseValue, parseName, parsePairs } from "./operands.ts";
+import { setSite, SITE_OPTION, siteOption } from "./site.ts";
 
 const MAX_PRIORITY = 1_000;
-const SETTABLE = ["priority", "never-primary"] as const;
+const SETTABLE = ["priority", "never-primary", "site"] as const;
 
 /** Who belongs to the dataservice, while it runs. */
 export const MEMBER: CommandSpec = {
   ...ORDINARY,
   name: "member",
-  operands: "{ls | add NAME | remove NAME | set NAME {priority N | never-primary {on|off}}}",
+  operands: "{ls | add NAME | remove NAME | set NAME {priority N | never-primary {on|off} | site SITE}}",
   summary: "add and remove members while the dataservice runs, and say which may become the primary",
   details: [
     "`add` writes the token of the new host's agent to standard output, this once. With --join it writes a line for",
@@ -28,6 +29,7 @@ export const MEMBER: CommandSpec = {
   options: [
     { flags: "--priority <n>", summary: "with `add`: its priority" },
     { flags: "--never-primary", summary: "with `add`: it is never to be the primary" },
+    SITE_OPTION,
     { ...JOIN, summary: `with \`add\`: ${JOIN.summary}` },
     FORCE,
   ],
@@ -49,6 +51,7 @@ export const MEMBER: CommandSpec = {
       throw usageFailure("--priority and --never-primary belong to `member add`", usageOf(MEMBER));
     }
     if (deed !== "add" && call.options["join"]) throw usageFailure("--join belongs to `member add`", usageOf(MEMBER));
+    if (deed !== "add" && call.options["site"]) throw usageFailure("--site belongs to `member add`", usageOf(MEMBER));
     if (deed === "ls" && name === undefined) return list(session);
     if (deed === "add" && name !== undefined && more.length === 0)
       return add(session, call, parseName(name, "the member"));
@@ -56,6 +59,7 @@ export const MEMBER: CommandSpec = {
       return remove(session, parseName(name, "the member"), forceOf(call, session).force === true);
     const [pair, ...others] = parsePairs(more) ?? [];
     if (deed === "set" && name !== undefined && pair && others.length === 0) {
+      if (pair[0].toLowerCase() === "site") return setSite(session, pair[1], [name]);
       return change(session, parseName(name, "the member"), parseChange(pair));
     }
     throw usageFailure(`'${["member", ...call.operands].join(" ")}' is not understood`, usageOf(MEMBER));
@@ -92,6 +96,7 @@ async function add(session: Session, call: Call, name: string): Promise<void> {
   const member = {
     name,
     neverPrimary: call.options["neverPrimary"] === true,
+    ...siteOption(call),
     ...(priority === undefined ? {} : { priority: parsePriority(priority) }),
   };
   const dataservice = serviceOf(session);

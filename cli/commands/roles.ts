@@ -5,12 +5,13 @@ import { Failure, usageFailure } from "../failure.ts";
 import { parseName, expectNoOperands } from "./operands.ts";
 import { fetchStatus } from "../status.ts";
 import { cancelBackup } from "./backups.ts";
+import { failOver } from "../failover.ts";
 
 /** Moves the primary to another member as planned. */
 export const SWITCH: CommandSpec = {
   ...ORDINARY,
   name: "switch",
-  operands: "[to MEMBER]",
+  operands: "[to MEMBER | to site SITE]",
   summary: "move the primary to a replica, losing nothing",
   details: [
     "Without a target the most caught-up replica takes over. Clients that connect meanwhile wait and see no error.",
@@ -32,28 +33,35 @@ export const SWITCH: CommandSpec = {
 export const FAILOVER: CommandSpec = {
   ...ORDINARY,
   name: "failover",
-  operands: "[to MEMBER]",
+  operands: "[to MEMBER | to site SITE]",
   summary: "promote a replica in place of a FAILED primary",
   details: [
     "Without a target the most advanced eligible replica is promoted; a named one first fetches what it lacks.",
     "Not needed in AUTOMATIC. A primary that is well is moved with `switch`.",
     "With force a primary that nobody can hear is taken for dead on your word, without waiting for its lease to end.",
+    "A failover to another site first says what it may lose, unless that is nothing.",
   ],
   example: "failover to db2",
-  options: [FORCE],
+  options: [FORCE, { flags: "--accept-loss", summary: "continue although acknowledged writes may be lost" }],
   isExpert: true,
   next: nextTarget,
   run: async (call, session) => {
     const to = parseTarget(call, FAILOVER);
-    const command = { command: "failover", ...to, ...forceOf(call, session) } as const;
-    await carryOut(session, { words: "failover", command });
+    const acceptLoss = call.options["acceptLoss"] === true;
+    await failOver(session, {
+      command: "failover",
+      ...to,
+      ...forceOf(call, session),
+      ...(acceptLoss && { acceptLoss }),
+    });
   },
 };
 
-/** The member that the operator named; empty if the coordinator chooses. */
-export function parseTarget({ operands }: Call, spec: CommandSpec): { to?: string } {
+/** The member or site that the operator named; empty if the coordinator chooses. */
+export function parseTarget({ operands }: Call, spec: CommandSpec): { to?: string; site?: string } {
   if (operands.length === 0) return {};
-  const [to, member] = operands;
+  const [to, member, site = ""] = operands;
+  if (operands.length === 3 && to === "to" && member === "site") return { site: parseName(site, "the site") };
   if (operands.length !== 2 || to !== "to" || member === undefined) {
     throw usageFailure(`'${operands.join(" ")}' is not understood after '${spec.name}'`, usageOf(spec));
   }

@@ -8,6 +8,7 @@ import { renderHostAdded } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";
+import { SITE_OPTION, siteOption } from "./site.ts";
 
 const ORDERS = ["online", "offline", "drain"] as const;
 /** A connector hears of an order within a second or two, unless its agent is cut off. */
@@ -27,11 +28,12 @@ export const ROUTER: CommandSpec = {
     "`add` writes the token of the new host's agent to standard output, this once.",
   ],
   example: "router app1 drain",
-  options: [{ ...JOIN, summary: `with \`add\`: ${JOIN.summary}` }],
+  options: [SITE_OPTION, { ...JOIN, summary: `with \`add\`: ${JOIN.summary}` }],
   next: (before) => (before.length === 0 ? ["ls", "add", "remove"] : before.length === 1 ? ORDERS : []),
   run: (call, session) => {
     const [deed, name, ...more] = call.operands;
     if (deed !== "add" && call.options["join"]) throw usageFailure("--join belongs to `router add`", usageOf(ROUTER));
+    if (deed !== "add" && call.options["site"]) throw usageFailure("--site belongs to `router add`", usageOf(ROUTER));
     if (deed === "ls" && name === undefined) return list(session);
     if (deed === "add" && name !== undefined && more.length === 0)
       return add(session, call, parseName(name, "the host"));
@@ -56,7 +58,11 @@ async function list(session: Session): Promise<void> {
 async function add(session: Session, call: Call, name: string): Promise<void> {
   const dataservice = serviceOf(session);
   const joiner = await joinerOf(call, session);
-  const added = await withProgress(session, `adding ${name}`, clientOf(session).addRouter(dataservice, name));
+  const added = await withProgress(
+    session,
+    `adding ${name}`,
+    clientOf(session).addRouter(dataservice, name, siteOption(call).site),
+  );
   const join = joiner?.({ dataservice, host: name, token: added.token });
   showAgentToken(session, added, { join, remark: renderHostAdded(name) });
 }

@@ -94,6 +94,11 @@ function keyOf(name: string): keyof Settings | null {
 function settingOf(name: string, text: string): [keyof Settings, Value] {
   // `ttl 5s` is clear. `ttl 5` is not.
   const key = keyOf(name) ?? (/\d ?[a-z]+$/i.test(text) ? (keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`)) : null);
+  const choices = key && SETTINGS[key].choices;
+  if (choices) {
+    if (choices.includes(text.toLowerCase())) return [key, text.toLowerCase()];
+    throw failure("usage", `${typedName(key)} is '${text}'`, `give one of ${choices.join(", ")}`);
+  }
   if (key !== null) return [key, parseValue(SETTINGS[key].type, text, typedName(key))];
   const duration = keyOf(`${name}_ms`);
   if (duration !== null)

@@ -26,6 +26,7 @@ import { notCarried, WORDS_NOT_CARRIED } from "./unsupported.ts";
 import { WATCH } from "./watch.ts";
 import { WEBHOOK } from "./webhook.ts";
 import { BACKUP, BACKUPS } from "./backups.ts";
+import { SITE } from "./site.ts";
 
 /** In the order of the help text. */
 export const COMMANDS: readonly CommandSpec[] = [
@@ -38,6 +39,7 @@ export const COMMANDS: readonly CommandSpec[] = [
   MEMBERS,
   MEMBER,
   ROUTER,
+  SITE,
   PING,
   SHOW,
   SERVICES,

@@ -15,6 +15,8 @@ export interface ServeOptions {
   /** Lets webhooks use plain HTTP and private addresses. */
   allowInsecureWebhooks: boolean;
   logFormat?: LogFormat;
+  /** A name, and so safe in the configuration. */
+  site?: string;
 }
 
 /** Neither limits how much the coordinator can hold. */
@@ -35,7 +37,15 @@ const V8_FLAGS = [
  * The configuration also limits which addresses the coordinator can reach. workerd checks the address that a name
  * resolves to; the Worker sees only the name. Spec: HOOK-3
  */
-export function capnpConfig({ host, port, objects, place, allowInsecureWebhooks, logFormat }: ServeOptions): string {
+export function capnpConfig({
+  host,
+  port,
+  objects,
+  place,
+  allowInsecureWebhooks,
+  logFormat,
+  site = "",
+}: ServeOptions): string {
   const reachable = allowInsecureWebhooks ? '["public", "private"]' : '["public"]';
   const address = hostAndPort(host, port);
   return `using Workerd = import "/workerd/workerd.capnp";
@@ -59,6 +69,7 @@ const main :Workerd.Worker = (
     (name = "COORDINATOR_NAME", text = "coordinator"),
     (name = "PLACE", text = "${place}"),
     (name = "ALLOW_INSECURE_WEBHOOKS", text = "${allowInsecureWebhooks}"),
+    (name = "SITE", text = "${site}"),
     (name = "LOG_FORMAT", text = "${logFormat ?? "off"}"),
     (name = "ADMIN_TOKEN", fromEnvironment = "REX_ADMIN_TOKEN"),
     (name = "AUTHORITY", fromEnvironment = "COORDINATOR_CA"),

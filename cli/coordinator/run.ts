@@ -53,6 +53,7 @@ export interface CoordinatorOptions {
   /** Without it only plain http is served. */
   tls?: Partial<TlsOptions>;
   logFormat?: LogFormat;
+  site?: string;
   seed?: Seed | undefined;
 }
 
@@ -79,7 +80,11 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
     const onHttp = servesHttp ? noteHttpClients(folder) : null;
     const open = served && ((innerPort: number) => openFront({ host, port, innerPort, certificate: served, onHttp }));
     const pair = readPair(folder, served?.ca ?? null);
-    const { child, front, innerUrl } = await start(folder, { host, port, logFormat, open }, secrets);
+    const { child, front, innerUrl } = await start(
+      folder,
+      { host, port, logFormat, site: options.site ?? "", open },
+      secrets,
+    );
     staySmall();
     const { adminToken } = secrets;
     if (pair) void new StandbyLink({ pair, innerUrl, adminToken, log: logIn(logFormat), signal: ending.signal }).run();
@@ -115,11 +120,17 @@ async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOpt
 /** Spec: ID-8 */
 async function start(
   folder: string,
-  { host, port, logFormat, open }: { host: string; port: number; logFormat: LogFormat; open: OpenFront | null },
+  {
+    host,
+    port,
+    logFormat,
+    site,
+    open,
+  }: { site: string; host: string; port: number; logFormat: LogFormat; open: OpenFront | null },
   secrets: Secrets,
 ): Promise<{ child: ChildProcess; front: Front | undefined; innerUrl: string }> {
   const inner = open ? { host: "127.0.0.1", port: 0 } : { host, port };
-  const { child, port: innerPort } = await serveFromScratch(folder, { ...inner, logFormat }, secrets);
+  const { child, port: innerPort } = await serveFromScratch(folder, { ...inner, logFormat, site }, secrets);
   const innerUrl = `http://${hostAndPort(inner.host, innerPort)}`;
   let url = innerUrl;
   let front: Front | undefined;
@@ -156,7 +167,7 @@ async function mustAnswer(url: string): Promise<void> {
 /** Starts workerd with its configuration and the bundle in a temporary folder: it reads both only at its start. */
 async function serveFromScratch(
   folder: string,
-  at: { host: string; port: number; logFormat: LogFormat },
+  at: { host: string; port: number; logFormat: LogFormat; site: string },
   secrets: Secrets,
 ): Promise<Serving> {
   const scratch = mkdtempSync(join(tmpdir(), "rex-coordinator-"));

@@ -32,6 +32,7 @@ export function renderLs(status: Status, options: LsOptions): string {
     `COORDINATOR[${plain(name)}:${status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
     url === undefined ? "" : `DECIDING[${plain(url)}]\n`,
     standby ? `STANDBY[${plain(standby.url)}:${standby.state.toUpperCase()}]\n` : "",
+    status.sites ? `\nSITES:\n${lines(box([status.sites.map(siteRow)], options.width))}` : "",
     `\nROUTERS:\n`,
     lines(box([status.routers.map(routerRow)], options.width)),
     `\nDATASOURCES:\n`,
@@ -56,6 +57,14 @@ export function renderDatasource(datasource: DatasourceStatus, dataservice: stri
 function renderUnknown({ member, role }: DatasourceStatus, { width }: LsOptions): string {
   const rows = [`${member}(${roleWord(role)}:UNKNOWN)`, "STATUS [UNKNOWN]", "REASON[NOT HEARD BY THIS COORDINATOR]"];
   return lines(box([rows], width));
+}
+
+/** `east(ACTIVE, members=db1 db2, routers=app1)` */
+export function siteRow({ name, isActive, members, routers }: NonNullable<Status["sites"]>[number]): string {
+  const hosts = Object.entries({ members, routers }).flatMap(([kind, names]) =>
+    names.length > 0 ? `${kind}=${names.join(" ")}` : [],
+  );
+  return `${name}(${[isActive ? "ACTIVE" : "PASSIVE", ...hosts].join(", ")})`;
 }
 
 function routerRow(router: Status["routers"][number]): string {

@@ -8,7 +8,7 @@ import { hostImage } from "./image.ts";
 import { ip, Machine, type Site } from "./machine.ts";
 import { Network } from "./network.ts";
 
-const NAMES = ["mon1", "db1", "db2", "db3", "app1", "mon2"] as const;
+const NAMES = ["mon1", "db1", "db2", "db3", "app1", "mon2", "db4"] as const;
 export type HostName = (typeof NAMES)[number];
 
 /** Why this machine cannot have such hosts; null if it can. */
@@ -27,6 +27,15 @@ function cgroups(): string {
   }
 }
 
+export interface HostOptions {
+  /** With mon2. */
+  hasStandby?: boolean;
+  /** With db4. */
+  hasFourth?: boolean;
+  /** Each host has a file system of its own, which can fail. */
+  hasDisks?: boolean;
+}
+
 export class Hosts {
   /** Every host sees this directory as /share. */
   readonly share: string;
@@ -36,8 +45,7 @@ export class Hosts {
   readonly network: Network;
   readonly #site: Site;
 
-  /** `hasStandby`: with mon2. `hasDisks`: each host has a file system of its own, which can fail. */
-  constructor({ hasStandby = false, hasDisks = false } = {}) {
+  constructor({ hasStandby = false, hasFourth = false, hasDisks = false }: HostOptions = {}) {
     const image = hostImage();
     // An overlay needs a disk.
     const directory = mkdtempSync("/var/tmp/interrex-hosts-");
@@ -49,7 +57,9 @@ export class Hosts {
     chmodSync(this.share, 0o755);
     const machines = NAMES.map((name, index) => [name, new Machine(this.#site, name, `10.77.0.${10 + index}`)]);
     this.at = Object.fromEntries(machines) as Record<HostName, Machine>;
-    this.all = Object.values(this.at).filter(({ name }) => hasStandby || name !== "mon2");
+    this.all = Object.values(this.at).filter(
+      ({ name }) => (hasStandby || name !== "mon2") && (hasFourth || name !== "db4"),
+    );
     ip("netns", "add", this.#site.name);
     ip("-n", this.#site.name, "link", "add", "br0", "up", "type", "bridge");
   }

@@ -43,6 +43,7 @@ export class Installation {
           const said = await this.at[host].type(command, this.joinLineOf(host));
           (this.typed[host] ??= []).push(command);
           if (command.startsWith("rex create")) this.lines = said;
+          if (command.startsWith("rex member add db4")) this.lines += `\ndb4 ${/^\S{40,}$/m.exec(said)?.[0]}`;
           output += said;
         }
       };
@@ -50,6 +51,13 @@ export class Installation {
       else await Promise.all(hosts.map(typeAll));
     }
     return output;
+  }
+
+  /** Types on db4 what an installation page has for db3. */
+  async followOnFourth(page: string): Promise<void> {
+    const blocks = ["2.", "3."].flatMap((step) => blocksOf(page, step)).filter(({ hosts }) => hosts.includes("db3"));
+    for (const command of blocks.flatMap(({ commands }) => commands))
+      await this.at.db4.type(command, this.joinLineOf("db4"));
   }
 
   joinLineOf(host: string): string {

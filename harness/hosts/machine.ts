@@ -59,6 +59,8 @@ export function ip(...words: string[]): string {
 export class Machine {
   readonly name: string;
   readonly address: string;
+  /** The bridge that it is plugged into, also after a power-off. */
+  bridge = "br0";
   /** Its network namespace, which each boot makes anew. */
   readonly namespace: string;
   readonly disk: Disk | null;
@@ -199,7 +201,7 @@ export class Machine {
         "netns",
         this.namespace,
       );
-      ip("-n", bridge, "link", "set", this.name, "master", "br0", "up");
+      ip("-n", bridge, "link", "set", this.name, "master", this.bridge, "up");
       const log = openSync(join(this.#directory, "console.log"), "a");
       const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...words], {
         env: { ...env, ...nspawn, LOOP: this.disk?.file },

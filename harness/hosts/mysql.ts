@@ -40,12 +40,12 @@ END
 systemctl enable --now mysql`;
 
 /** Starts an empty server on each database host. */
-export async function installMysql({ share, at }: Hosts): Promise<void> {
+export async function installMysql({ share, all }: Hosts): Promise<void> {
   const prefix = dirname(mysqlDirectory());
   if (!existsSync(join(prefix, "conda-meta")))
     throw new Error(`the MySQL in ${prefix} is not conda-forge's, which brings its libraries: set ${MYSQL_VARIABLE}`);
   await promisify(execFile)("cp", ["-a", prefix, join(share, "mysql")], { timeout: 300_000 });
-  await Promise.all([at.db1, at.db2, at.db3].map((host) => host.type(INSTALL)));
+  await Promise.all(all.filter(({ name }) => name.startsWith("db")).map((host) => host.type(INSTALL)));
 }
 
 /** Runs statements as root. That build has no client. */

@@ -29,8 +29,8 @@ export class Network {
     return () => nft(`delete ${table}`);
   }
 
-  /** Delays both directions of one host at a time, with jitter. By VDE, because not every kernel has netem. */
-  async delay({ name }: Machine, ms: number): Promise<() => Promise<void>> {
+  /** Delays both directions between one group of hosts and all others, with jitter. By VDE, because not every kernel has netem. */
+  async delay(hosts: Machine[], ms: number, jitterMs = Math.round(ms / 4)): Promise<() => Promise<void>> {
     const at = (line: string) => ip("-n", this.#site.name, ...line.split(" "));
     const socket = join(mkdtempSync(join(this.#site.directory, "vde-")), "hub");
     at("link add slow up type bridge");
@@ -41,14 +41,20 @@ export class Network {
     const look = { deadlineMs: 60_000, everyMs: 50 };
     this.#start("vde_switch", "--hub", "--tap", "near", "--sock", socket);
     await until("vde_switch", look, () => (existsSync(join(socket, "ctl")) ? { found: true } : { missing: socket }));
-    this.#start("wirefilter", "-v", `${socket}:tap://far`, "-d", `${ms}+${Math.round(ms / 4)}`);
+    this.#start("wirefilter", "-v", `${socket}:tap://far`, "-d", `${ms}+${jitterMs}`);
     await until("wirefilter", look, () => {
       const link = at("link show far");
       return link.includes("LOWER_UP") ? { found: true } : { missing: link };
     });
-    at(`link set ${name} master slow`);
+    const plug = (bridge: string): void => {
+      for (const host of hosts) {
+        host.bridge = bridge;
+        at(`link set ${host.name} master ${bridge}`);
+      }
+    };
+    plug("slow");
     return async () => {
-      at(`link set ${name} master br0`);
+      plug("br0");
       await this.stop();
       for (const link of ["near", "far", "slow"]) at(`link del ${link}`);
     };

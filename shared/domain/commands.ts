@@ -16,6 +16,8 @@ export interface CommandRow {
     | "drainMs"
     | "onlyPending"
     | "noKill"
+    | "site"
+    | "acceptLoss"
   )[];
   summary: string;
   /** Whether the console asks for confirmation. */
@@ -25,9 +27,9 @@ export interface CommandRow {
 }
 
 export const OPERATOR_COMMANDS = {
-  switch: { takes: ["to", "noKill"], summary: "moves the primary to a replica, losing nothing" },
+  switch: { takes: ["to", "site", "noKill"], summary: "moves the primary to a replica, losing nothing" },
   failover: {
-    takes: ["to", "force"],
+    takes: ["to", "site", "force", "acceptLoss"],
     summary: "promotes a replica in place of a FAILED primary. With force you assert that a silent primary is dead",
     isExpert: true,
   },

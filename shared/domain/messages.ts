@@ -464,6 +464,8 @@ export interface ConnectorOrders {
   order: ConnectorOrder;
   /** Replicas that get no new sessions. The list of readers still names them, so that open sessions continue. */
   draining: MemberName[];
+  /** Members in other sites, which get readers only if no other replica can serve them; protocol version 3. */
+  remote?: MemberName[] | undefined;
 }
 
 export interface Reply {

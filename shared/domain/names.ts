@@ -17,6 +17,8 @@ export type DataserviceName = string;
 export type MemberName = string;
 /** A host that an agent may speak for: a member, or a host that carries only a connector. */
 export type HostName = string;
+/** A data centre, region or availability zone. */
+export type SiteName = string;
 
 /** Whether `text` may name a dataservice, a member or a router host. */
 export function isName(text: string): boolean {

@@ -180,6 +180,19 @@ const ROWS = {
     anyTime: true,
     meaning: "the window of the budget",
   },
+  siteFailover: {
+    type: "string",
+    default: "manual",
+    choices: ["manual", "automatic"],
+    anyTime: true,
+    meaning: "manual or automatic: whether a failover may leave the primary's site without an operator",
+  },
+  syncSite: {
+    type: "string",
+    default: "any",
+    choices: ["any", "local", "remote"],
+    meaning: "any, local or remote: which replicas acknowledge synchronous commits, seen from the primary's site",
+  },
   maxBackupAgeMs: {
     type: "duration",
     default: 26 * 3_600_000,

@@ -276,6 +276,10 @@ export const zStatus = z.strictObject({
   problems: z.array(zProblemLine).optional(),
   /** Only once a host names a backup tool. */
   backups: zBackupSummary.optional(),
+  /** Only if a host has a site. The active one is that of the present or last primary. */
+  sites: z
+    .array(z.strictObject({ name: zName, isActive: z.boolean(), members: z.array(zName), routers: z.array(zName) }))
+    .optional(),
 });
 
 const zPolicy = z.enum(["automatic", "manual", "maintenance"]);
@@ -289,6 +293,8 @@ export const zDurabilityChange = z.strictObject({ durability: zDurability, sync:
 const zFields = zDurabilityChange.extend({
   member: zName,
   to: zName.optional(),
+  site: zName.optional().describe("instead of `to`: the best member of this site"),
+  acceptLoss: z.boolean().optional().describe("acknowledged writes may be lost; unlike force it asserts nothing"),
   from: zName.optional(),
   force: z.boolean().default(false),
   policy: zPolicy,

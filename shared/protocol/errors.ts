@@ -34,6 +34,8 @@ export const ERRORS = {
   "no-candidate": { status: 409, retryable: true, title: "No member can be promoted" },
   "target-not-eligible": { status: 409, retryable: false, title: "The named member cannot be promoted" },
   "needs-force": { status: 409, retryable: false, title: "This needs the operator's explicit force" },
+  "proof-awaited": { status: 409, retryable: true, title: "It is not proved yet that the primary has stopped" },
+  "loss-not-accepted": { status: 409, retryable: false, title: "The failover may lose acknowledged writes" },
   "coordinator-restoring": { status: 409, retryable: true, title: "The coordinator was restored to the past" },
   "coordinator-taking-over": { status: 409, retryable: true, title: "Members have not confirmed this coordinator yet" },
   "coordinator-superseded": { status: 409, retryable: false, title: "Another coordinator has taken over" },

@@ -11,6 +11,7 @@ export const zMemberToAdd = z.strictObject({
   priority: zPriority.default(100),
   /** It replicates and can be read from, and is never made the primary. */
   neverPrimary: z.boolean().default(false),
+  site: zName.optional(),
 });
 
 /** `PATCH /v1/dataservices/{s}/members/{m}`: what is left out stays as it is. */
@@ -30,7 +31,10 @@ export const zMemberConfiguration = z.strictObject({
 export const zHosts = z.strictObject({ members: z.array(zMemberConfiguration), routers: z.array(zName) });
 
 /** `POST /v1/dataservices/{s}/routers` */
-export const zRouterToAdd = z.strictObject({ name: zName });
+export const zRouterToAdd = z.strictObject({ name: zName, site: zName.optional() });
+
+/** `PATCH /v1/dataservices/{s}/sites`: puts members and routers into a site, or with null into none. */
+export const zSiteChange = z.strictObject({ site: zName.nullable(), hosts: z.array(zName).min(1).max(200) });
 
 /**
  * `PATCH /v1/dataservices/{s}/routers/{r}`: the connector of any host. `drain` refuses new clients, `offline` also ends

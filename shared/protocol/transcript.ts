@@ -17,6 +17,7 @@ export type TranscriptEvent =
   | { kind: "operation-locked" | "operation-unlocked"; policy: string }
   | { kind: "savepoint-created"; op: number; operation: string; wallMs: number }
   | { kind: "failover-started"; deposed: MemberName; cause: string }
+  | { kind: "site-failover"; site: string; deposed: MemberName; proof: string; mayLose: boolean }
   | { kind: "primary-fencing"; member: MemberName; cause: string }
   | { kind: "upstream-asked"; member: MemberName; answer: string }
   | { kind: "candidate-position"; member: MemberName; lsn: Lsn; applied: number | null; latencyMs: number | null }
@@ -103,6 +104,12 @@ const WORDS: Words = {
     `Savepoint ${operation}_${op}(cluster=${s}, source=${coordinator}, created=${savepointTime(wallMs)}) created`,
   ],
   "failover-started": (reason, telling) => failoverStarted(reason, telling),
+  "site-failover": ({ site, deposed, proof, mayLose }, { dataservice: s }) => [
+    `FAILOVER TO SITE '${site}'. '${deposed}@${s}' CAN COMMIT NOTHING ANY MORE: ${PROOFS[proof] ?? spelled(proof)}`,
+    mayLose
+      ? "THE OPERATOR ACCEPTS THAT ACKNOWLEDGED WRITES MAY BE LOST"
+      : "NOBODY IS PROMOTED WHO LACKS AN ACKNOWLEDGED WRITE",
+  ],
   // An operator's own command has already said so.
   "primary-fencing": ({ member, cause }, { dataservice: s }) =>
     cause.startsWith("operator-") ? [] : [`FENCING '${member}@${s}': ${spelled(cause)}`],
@@ -292,6 +299,13 @@ const RECOVERY_REMEDIES: Record<string, string> = {
   "rebuild-failed": "its data directory is unusable now: provision it",
   "provision-failed": "its data directory is as it was: try again, or provision it from another member",
   "not-in-time": "recover it again",
+};
+
+const PROOFS: Record<string, string> = {
+  released: "ITS AGENT HAS SEEN ITS SERVER STOP",
+  expired: "ITS LEASE HAS EXPIRED",
+  revoked: "ITS SLAVES NO LONGER ACKNOWLEDGE",
+  asserted: "THE OPERATOR SAYS SO, WITHOUT A PROOF",
 };
 
 const ROLES: Record<Role, string> = { primary: "master", replica: "slave" };

@@ -464,7 +464,11 @@ export const zReply = z.strictObject({
   routes: z.array(zRoute).max(16),
   /** What operators have ordered for the host's connector; protocol version 2. */
   connector: z
-    .strictObject({ order: z.enum(["online", "drain", "offline"]), draining: z.array(zName).max(100) })
+    .strictObject({
+      order: z.enum(["online", "drain", "offline"]),
+      draining: z.array(zName).max(100),
+      remote: z.array(zName).max(100).optional(),
+    })
     .optional(),
   /** The id of the check of its host that the agent is to run; protocol version 3. */
   check: zId.optional(),

@@ -15,6 +15,8 @@ import type { Sample } from "./history.ts";
 /** All hosts share one busy machine. The budget would delay nearly every failover, by up to a minute. */
 const SETTINGS = { autoRebuild: true, collectMs: 3_000, budget: 1_000 };
 
+const LINK_ROUND_TRIP_MS = 40;
+
 /** L1's longest case, a server that hangs and survives SIGKILL, and then the connector's attempt to connect. */
 export function outageBoundMs(): number {
   const settings = { ...DEFAULT_SETTINGS, ...SETTINGS };
@@ -44,12 +46,14 @@ export function whyNoChaos(): string | null {
 
 export class Dataservice extends Installation {
   readonly engine: EngineName;
+  readonly sites = { east: [this.at.db1, this.at.db2], west: [this.at.db3, this.at.db4] };
+  readonly hasSites = this.hosts.all.includes(this.at.db4);
   readonly members = [this.at.db1, this.at.db2, this.at.db3];
   readonly coordinators = [this.at.mon1, this.at.mon2];
   #hasStandby = false;
 
-  constructor(engine: EngineName) {
-    super(new Hosts({ hasStandby: true, hasDisks: true }));
+  constructor(engine: EngineName, hasSites = false) {
+    super(new Hosts({ hasStandby: true, hasFourth: hasSites, hasDisks: true }));
     this.engine = engine;
   }
 
@@ -57,13 +61,13 @@ export class Dataservice extends Installation {
     const { mon1, mon2, db1, app1 } = this.at;
     await this.follow("install/postgresql.md", "1.");
     const page = `install/${this.engine === "postgres" ? "postgresql" : "mariadb"}.md`;
+    const setUp = (host: Machine) =>
+      host.type(
+        "apt-get install ./interrex_*.deb </dev/null; rex agent setup --join --apply",
+        this.joinLineOf(host.name),
+      );
     if (this.engine === "mysql") {
       await installMysql(this.hosts);
-      const setUp = (host: Machine) =>
-        host.type(
-          "apt-get install ./interrex_*.deb </dev/null; rex agent setup --join --apply",
-          this.joinLineOf(host.name),
-        );
       await Promise.all(this.members.map(setUp));
       await setUp(app1);
     } else await this.follow(page, "2.");
@@ -71,6 +75,14 @@ export class Dataservice extends Installation {
     if (this.engine !== "mysql") await this.follow(page, "3.");
     else
       await administer(db1, "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 'secret'; GRANT ALL ON app.* TO app");
+    if (this.hasSites) {
+      await this.follow("operate/sites.md", "Name");
+      await (this.engine === "mysql" ? setUp(this.at.db4) : this.followOnFourth(page));
+      this.members.push(this.at.db4);
+      await this.#untilWell();
+      await this.rex("set sync_site remote");
+      await this.hosts.network.delay([...this.sites.west, app1], LINK_ROUND_TRIP_MS / 2, 0);
+    }
     if (this.engine === "postgres") await this.#allowCopies();
     await this.rex(
       `set ${Object.entries(SETTINGS)
@@ -87,6 +99,12 @@ export class Dataservice extends Installation {
     await this.#untilWell();
     // The image's dpkg syncs nothing.
     await Promise.all(this.hosts.all.map((host) => host.type("sync -f /")));
+  }
+
+  /** The members in a member's site, and the name of the other. */
+  siteOf(host: Machine): { inside: Machine[]; other: "east" | "west" } {
+    const { east, west } = this.sites;
+    return east.includes(host) ? { inside: east, other: "west" } : { inside: west, other: "east" };
   }
 
   /** `wrong` is empty if all members are ONLINE, nothing is under way, and `ls` names no problem. */

@@ -22,8 +22,9 @@ const signal = (host: Machine, { members }: Dataservice, name: string) =>
     `systemctl kill -s ${name} ${members.includes(host) ? "--kill-whom=main interrex-agent" : "interrex-coordinator"}`,
   );
 
-function cut({ hosts: { network } }: Dataservice, host: Machine, others: Machine[], how = {}): Repair {
-  const repairs = [network.drop([host], others, how), network.drop(others, [host], how)];
+function cut({ hosts: { network } }: Dataservice, side: Machine | Machine[], others: Machine[], how = {}): Repair {
+  const hosts = [side].flat();
+  const repairs = [network.drop(hosts, others, how), network.drop(others, hosts, how)];
   return () => repairs.forEach((repair) => repair());
 }
 
@@ -62,7 +63,7 @@ export const FAULTS = {
   mute: (host, service) => service.hosts.network.drop([host], peersOf(host, service)),
   "no-calls-out": (host, service) => service.hosts.network.drop([host], peersOf(host, service), { ports: PORTS }),
   "no-calls-in": (host, service) => service.hosts.network.drop(peersOf(host, service), [host], { ports: PORTS }),
-  delay: (host, { hosts }, random) => hosts.network.delay(host, random.whole(20, 200)),
+  delay: (host, { hosts }, random) => hosts.network.delay([host], random.whole(20, 200)),
   loss: (host, service, random) => cut(service, host, service.hosts.all, { percent: random.whole(2, 20) }),
   "full-disk": async ({ disk }) => {
     await disk!.setFull(true);
@@ -73,6 +74,20 @@ export const FAULTS = {
     return () => disk!.setStalled(false);
   },
   switch: (_, { at }) => command(at.mon1, "rex switch"),
+  "cut-sites": (_, service) => cut(service, service.sites.east, service.sites.west),
+  "isolate-site": (host, service) => {
+    const { inside, other } = service.siteOf(host);
+    return cut(service, inside, [...service.sites[other], ...service.coordinators]);
+  },
+  "power-off-site": async (host, service) => {
+    const { inside } = service.siteOf(host);
+    await Promise.all(inside.map((each) => each.powerOff()));
+    return () => Promise.all(inside.map((each) => each.powerOn()));
+  },
+  "switch-site": (host, service) => command(service.at.mon1, `rex switch to site ${service.siteOf(host).other}`),
+  /** It accepts no loss, and asserts nothing. */
+  "failover-site": (_, { at }) =>
+    command(at.mon1, `rex --yes failover to site $(rex site ls | sed -n 's/(PASSIVE.*//p')`),
   /** As docs/operate/upgrades.md has it. The packages are the same, and setup restarts what they have replaced. */
   upgrade: async (_, service) => {
     const { coordinators, members, at } = service;

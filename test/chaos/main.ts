@@ -24,6 +24,7 @@ interface Options {
   check?: string;
   plant?: Check;
   json?: true;
+  sites?: true;
 }
 
 const EVIDENCE_TIMEOUT_MS = 30_000;
@@ -34,7 +35,9 @@ function whole(text: string): number {
 }
 
 function episodes(text: string): string[] {
-  const unknown = text.split(",").find((name) => !EPISODES.includes(name));
+  const unknown = text
+    .split(",")
+    .find((name) => !(process.argv.includes("--sites") ? SITE_EPISODES : EPISODES).includes(name));
   if (unknown !== undefined) throw new InvalidArgumentError(`There is no episode '${unknown}': --help lists them.`);
   return text.split(",");
 }
@@ -52,12 +55,13 @@ const options = new Command("npm run chaos --")
   .option("--minutes <n>", "no episode but the first begins later", whole, 3)
   .addOption(new Option("--seed <n>", "decides the faults").argParser(whole).default(randomInt(1_000_000), "random"))
   .option("--only <episodes>", `these in turn, with commas between: ${EPISODES.join(", ")}`, episodes)
+  .option("--sites", `four members in two sites, 40 ms apart, with these episodes: ${SITE_EPISODES.join(", ")}`)
   .option("--out <directory>", "an empty one, for history and evidence (default: a new one in /var/tmp)", typedPath)
   .option("--check <history>", "run nothing, and check the history.jsonl of an earlier run", typedPath)
   .addOption(
     new Option("--plant <check>", "run a product with a fault that must fail this check")
       .choices(Object.keys(PLANTED))
-      .conflicts(["engine", "minutes", "seed", "only", "check"]),
+      .conflicts(["engine", "minutes", "seed", "only", "check", "sites"]),
   )
   .option("--json", "print the report as JSON")
   .exitOverride(({ exitCode }) => process.exit(exitCode === 0 ? 0 : 2))
@@ -91,7 +95,7 @@ async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]
   // A reader that has gone must not prevent the clean-up.
   process.stderr.on("error", () => {});
   say(`${engine}, seed ${seed}. History and evidence: ${out}\nMaking the packages, and booting the hosts ...`);
-  const service = new Dataservice(engine);
+  const service = new Dataservice(engine, rest.sites);
   let run: Run | null = null;
   try {
     await Promise.race([

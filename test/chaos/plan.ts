@@ -47,7 +47,7 @@ const OF_MEMBERS = [
 /** A fault up to this length ends on time, often in the middle of a failover. A longer one lasts until clients write. */
 export const MAX_BRIEF_MS = 8_000;
 
-function episodesOf(random: Random): Episode[] {
+function episodesOf(random: Random, hasSites: boolean): Episode[] {
   const step = (fault: FaultName, role: Role, more: Partial<Step> = {}): Step => {
     const lastsMs = random.chance(0.25) ? random.whole(1_000, MAX_BRIEF_MS) : random.whole(15_000, 30_000);
     return { fault, role, afterMs: 0, lastsMs, ...more };
@@ -55,6 +55,26 @@ function episodesOf(random: Random): Episode[] {
   const singles = (role: Role, faults: readonly FaultName[]) =>
     faults.map((fault) => ({ name: `${role}:${fault}`, steps: [step(fault, role)] }));
   const beyond = { isBeyondL1: true };
+  if (hasSites) {
+    const givenUp = (fault: FaultName) => [
+      step(fault, "primary", { lastsMs: 30_000 }),
+      step("failover-site", "coordinator", { afterMs: random.whole(5_000, 15_000) }),
+    ];
+    return [
+      { name: "site-lost", steps: givenUp("power-off-site") },
+      { name: "site-cut-off", steps: givenUp("isolate-site") },
+      { name: "site-returns", steps: [step("power-off-site", "primary", beyond)] },
+      { name: "link-breaks", steps: [step("cut-sites", "replica", beyond)] },
+      {
+        name: "crash-without-link",
+        steps: [
+          step("cut-sites", "replica", beyond),
+          step("kill-server", "primary", { afterMs: random.whole(0, 5_000), ...beyond }),
+        ],
+      },
+      ...singles("primary", ["switch-site", "kill-server", "power-off"]),
+    ];
+  }
   const overlapping = {
     "two-crashes": [
       step("power-off", "primary", { lastsMs: 15_000 }),
@@ -92,13 +112,15 @@ function episodesOf(random: Random): Episode[] {
   ];
 }
 
-export const EPISODES = episodesOf(seededRandom(0)).map(({ name }) => name);
+const namesOf = (hasSites: boolean): string[] => episodesOf(seededRandom(0), hasSites).map(({ name }) => name);
+export const EPISODES = namesOf(false);
+export const SITE_EPISODES = namesOf(true);
 
 /** Without end: those that are `named`, in their order, or else all, shuffled for each round. */
-export function* planOf(seed: number, named?: readonly string[]): Generator<Episode, never> {
+export function* planOf(seed: number, named?: readonly string[], hasSites = false): Generator<Episode, never> {
   const random = seededRandom(seed);
   for (let round = 0; ; round += 1) {
-    const all = episodesOf(random);
+    const all = episodesOf(random, hasSites);
     const pick = (name: string) => all.filter((episode) => episode.name === name);
     const shuffled = random.shuffled(all.filter(({ name }) => name !== "upgrade"));
     // Once and early: it restarts everything, and would hide a leak.

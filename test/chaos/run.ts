@@ -82,7 +82,7 @@ export class Run {
 
   async #playAll(): Promise<void> {
     const { seed, only, minutes } = this.#options;
-    const [plan, random] = [planOf(seed, only), seededRandom(seed)];
+    const [plan, random] = [planOf(seed, only, this.#service.hasSites), seededRandom(seed)];
     for (let count = 0, known = violationsOf(this.history).length; ; count += 1) {
       const wrong = await this.#awaitHealing();
       if (wrong !== null) this.#note({ kind: "person", atMs: this.#now, why: wrong });

@@ -98,6 +98,8 @@ describe("an operation that failed", () => {
   /** Every code there is, complete by type. */
   const CODES: Record<AbortCode | SwitchFailure | RecoverFailure, true> = {
     "no-candidate": true,
+    "no-candidate-in-site": true,
+    "loss-not-accepted": true,
     "promotion-failed": true,
     "candidates-diverged": true,
     "loss-exceeds-limit": true,

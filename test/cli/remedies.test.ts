@@ -41,6 +41,7 @@ import {
 } from "../core/builders.ts";
 import { failing, further, killServer, live, liveUntil, say, serverOf, type Fault } from "../core/living.ts";
 import { round, synchronous } from "../core/synchronous.ts";
+import { EAST, nameSites, setSite, WEST } from "../core/placed.ts";
 
 afterEach(() => vi.unstubAllGlobals());
 
@@ -87,7 +88,9 @@ async function type({ cluster, fault }: Scene, line: string): Promise<void> {
   const { path, body } = await requestOf(cluster, line);
   const [, list, name] = /\/(members|routers)\/(\w+)$/.exec(path) ?? [];
   let answer: ClusterStep["answer"];
-  if (list === undefined) {
+  if (path.endsWith("/settings")) {
+    ({ answer } = send(cluster, { kind: "settings", change: body, by: "operator" }));
+  } else if (list === undefined) {
     const command = zOperatorCommand.parse(body);
     const usual = { to: null, from: null, sync: null, random: 0.5 };
     const request = { ...usual, ...command, kind: command.command } as OperatorRequest;
@@ -257,7 +260,38 @@ interface Case {
   withinMs?: number;
 }
 
+async function syncAcrossSites(scene: Scene): Promise<void> {
+  nameSites(scene.cluster);
+  await type(scene, "set sync_site remote");
+  await type(scene, "set durability sync");
+}
+
 const CASES: Case[] = [
+  {
+    code: "no-candidate-in-site",
+    typed: ["failover to site west"],
+    provoke: async (scene) => {
+      await syncAcrossSites(scene);
+      scene.fault = { silent: EAST };
+    },
+  },
+  {
+    code: "commits-wait",
+    typed: ["set sync_site local"],
+    provoke: async (scene) => {
+      await syncAcrossSites(scene);
+      scene.fault = { silent: WEST };
+    },
+  },
+  {
+    code: "no-candidate-in-site",
+    by: "validate",
+    typed: ["set site_failover automatic"],
+    provoke: ({ cluster }) => {
+      nameSites(cluster);
+      setSite(cluster, "west", ["db2"]);
+    },
+  },
   {
     code: "manually-failed",
     typed: ["datasource db3 recover"],
@@ -662,7 +696,7 @@ test.each(CASES)("$code: $typed", async (one) => {
   const scene: Scene = { cluster: runningCluster(), fault: {}, failures: [] };
   for (const host of [...MEMBERS, ROUTER]) say(scene.cluster, host, { protocol: 2 });
   live(scene.cluster, 3_000);
-  provoke(scene);
+  await provoke(scene);
   const { cluster } = scene;
   const isPrinted = () => typed.every((line) => remedyOf(scene, one)?.includes(`\`${line}\``));
   liveUntil(cluster, isPrinted, scene.fault);

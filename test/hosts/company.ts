@@ -2,7 +2,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { Hosts, type HostName } from "../../harness/hosts/hosts.ts";
+import { Hosts, type HostName, type HostOptions } from "../../harness/hosts/hosts.ts";
 import { Installation } from "../../harness/hosts/installation.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { until } from "../../harness/until.ts";
@@ -19,8 +19,8 @@ export class Company extends Installation {
   #writer: ChildProcess | null = null;
   readonly #rows: { id: number; atMs: number }[] = [];
 
-  constructor(engine: Engine) {
-    super(new Hosts());
+  constructor(engine: Engine, options: HostOptions = {}) {
+    super(new Hosts(options));
     this.engine = engine;
   }
 
@@ -89,6 +89,11 @@ export class Company extends Installation {
     process.stdout.write(
       `${this.engine}, ${what}: longest pause ${Math.max(...pauses)} ms, 0 of ${rows.length} rows lost\n`,
     );
+  }
+
+  /** After a loss that was accepted. */
+  forgetRows(): void {
+    this.#rows.length = 0;
   }
 
   async #untilWrites(): Promise<void> {

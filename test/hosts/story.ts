@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { whyNoHosts } from "../../harness/hosts/hosts.ts";
+import { type HostOptions, whyNoHosts } from "../../harness/hosts/hosts.ts";
 import { PATIENT } from "../live/support/patience.ts";
 import { Company, type Engine } from "./company.ts";
 import { ROOT } from "../../harness/hosts/page.ts";
@@ -19,7 +19,12 @@ const ENGINES = {
 };
 
 /** Declares tests that share five hosts. Once the dataservice does not settle, the others are skipped. */
-export function onHosts(title: string, engine: Engine, declare: (company: () => Company) => void): void {
+export function onHosts(
+  title: string,
+  engine: Engine,
+  declare: (company: () => Company) => void,
+  options: HostOptions = {},
+): void {
   const why = whyNoHosts();
   describe.skipIf(why !== null)(`${title}${why === null ? "" : ` (no test hosts: ${why})`}`, () => {
     let company: Company;
@@ -28,7 +33,7 @@ export function onHosts(title: string, engine: Engine, declare: (company: () => 
       // In a process of its own, so that this one keeps answering.
       const image = [join(ROOT, "scripts/run.mjs"), join(ROOT, "harness/hosts/make-image.ts")];
       await promisify(execFile)(process.execPath, image, { maxBuffer: 2 ** 26 });
-      company = new Company(engine);
+      company = new Company(engine, options);
       await company.powerOn();
     }, 1_200_000);
     afterAll(() => company?.remove());

@@ -20,6 +20,7 @@ import { renderCommandHelp } from "../../cli/render/help.ts";
 import { reasonText } from "../../cli/render/reason.ts";
 import { EVENTS } from "../../worker/object/events.ts";
 import { ROOT } from "../runner/suites.ts";
+import { BACKUP_WARNINGS, SITE_PROBLEMS } from "#shared/domain/problems/disasters.ts";
 
 const code = (text: string): string => `\`${text}\``;
 
@@ -45,6 +46,8 @@ function stateOnScreen(cause: string): string {
 
 const FOR_SETUP = new Set(["create", "member", "token", "webhook", "agent", "coordinator", "restored", "takeover"]);
 
+const FOR_RECOVERY = new Set(["datasource", "replicator", "site", "backup", "backups"]);
+
 function commands(specs: CommandSpec[]): string {
   const sections = specs.map(
     (spec) =>
@@ -63,7 +66,8 @@ function keys(schema: z.ZodObject): string {
 }
 
 const PARTS: Record<string, () => string> = {
-  commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name))),
+  commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name) && !FOR_RECOVERY.has(name))),
+  "commands-recovery": () => commands(COMMANDS.filter(({ name }) => FOR_RECOVERY.has(name))),
   "commands-setup": () => commands(COMMANDS.filter(({ name }) => FOR_SETUP.has(name))),
   settings: () =>
     table(
@@ -93,6 +97,8 @@ const PARTS: Record<string, () => string> = {
   bootstrap: () => problems(BOOTSTRAP_PROBLEMS),
   forecasts: () => problems(FORECASTS),
   risks: () => problems(RISKS),
+  sites: () => problems(SITE_PROBLEMS),
+  backups: () => problems(BACKUP_WARNINGS),
   events: () => {
     const kinds = (topic: string, isInternal: boolean) =>
       Object.entries(EVENTS).flatMap(([kind, row]) =>

@@ -66,7 +66,7 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
   "server/defaults.ts": [MARIADB, 1],
   "mariadb/accounts.ts": [[...MARIADB, ...CONDITIONS], 1],
   "mysql/conditions.ts": [CONDITIONS, 3],
-  "problems/dataservice.ts": [CORE, 7],
+  "problems/dataservice.ts": [CORE, 8],
   "problems/members.ts": [[...CORE, "test/hosts/story.ts"], 12],
   "problems/obstacles.ts": [CORE, 7],
   "problems/servers.ts": [
@@ -86,7 +86,7 @@ const TYPED: Record<string, [tests: string[], lines: number]> = {
     ],
     14,
   ],
-  "problems/primary.ts": [CORE, 11],
+  "problems/primary.ts": [CORE, 13],
 };
 
 /** Why not, and a piece of each line that this is true of. */

@@ -195,3 +195,36 @@ tests:
             exp_annotations:
               summary: Webhooks of alpha do not arrive
               description: The oldest event has waited for 20m 0s.
+
+  - name: a site is out, and backups fail
+    interval: 1m
+    input_series:
+      - { series: 'interrex_site_members_online{dataservice="alpha",site="west"}', values: 0x30 }
+      - { series: 'interrex_site_members_online{dataservice="alpha",site="east"}', values: 2x30 }
+      - { series: 'interrex_backup_age_seconds{dataservice="alpha"}', values: 93600+60x30 }
+      - { series: 'interrex_backup_max_age_seconds{dataservice="alpha"}', values: 93600x30 }
+      - { series: 'interrex_backup_failed{dataservice="alpha"}', values: 1x30 }
+      - { series: 'interrex_backup_running{dataservice="alpha"}', values: 0x20 1x10 }
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: InterrexSiteOut
+        exp_alerts:
+          - exp_labels: { severity: critical, dataservice: alpha, site: west }
+            exp_annotations:
+              summary: No member of alpha in site west is ONLINE
+              description: "The site, or the link to it, is down. `ls` says what to type."
+      - eval_time: 20m
+        alertname: InterrexBackupOld
+        exp_alerts:
+          - exp_labels: { severity: warning, dataservice: alpha }
+            exp_annotations:
+              summary: alpha has no recent backup
+              description: "`backups` shows the last ones, and `backup` makes one."
+      - eval_time: 18m
+        alertname: InterrexBackupFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, dataservice: alpha }
+            exp_annotations:
+              summary: The last backup of alpha has failed
+              description: "`backups` says why."
+      - { eval_time: 25m, alertname: InterrexBackupFailed, exp_alerts: [] }

@@ -7,7 +7,7 @@ import { METRICS as OF_COORDINATOR } from "../../worker/http/metrics.ts";
 
 const ROOT = new URL("../../", import.meta.url);
 const read = (path: string): string => readFileSync(new URL(path, ROOT), "utf8");
-const PAGE = read("docs/operate/monitoring.md");
+const PAGE = read("docs/operate/monitoring.md") + read("docs/reference/metrics.md");
 const NAMES = new Set([...OF_COORDINATOR, ...OF_AGENTS].map(({ name }) => name));
 
 /** What stands between backticks in the first cells of a section's tables. */

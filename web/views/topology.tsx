@@ -17,7 +17,7 @@ export function Topology({ status, ask }: TopologyProps) {
     <section aria-labelledby="members">
       <h2 id="members">Members</h2>
       <div class={`map ${routers.length === 0 ? "" : "with-clients"} ${top ? "" : "headless"}`}>
-        {routers.length === 0 ? null : <Connectors routers={routers} />}
+        {routers.length === 0 ? null : <Connectors status={status} />}
         <div class="leader">
           {top ? (
             <Member datasource={top} status={status} ask={ask} />
@@ -41,14 +41,20 @@ export function Topology({ status, ask }: TopologyProps) {
 
 const CONNECTOR_WORDS = { online: "online", offline: "not reporting", "on-hold": "lets clients wait" };
 
-function Connectors({ routers }: Pick<Status, "routers">) {
+/** ` in east`, or nothing. */
+function inSite({ sites }: Status, host: string): string {
+  const site = sites?.find(({ members, routers }) => members.includes(host) || routers.includes(host));
+  return site ? ` in ${site.name}` : "";
+}
+
+function Connectors({ status }: { status: Status }) {
   return (
     <div class="card clients">
       <h3>Connectors</h3>
       <ul>
-        {routers.map(({ name, host, state, active }) => (
+        {status.routers.map(({ name, host, state, active }) => (
           <li key={name}>
-            <b>{host}</b>
+            <b>{host + inSite(status, host)}</b>
             <span class={`state ${state}`}>{CONNECTOR_WORDS[state]}</span>
             <span class="soft">{counted(active, "session")}</span>
           </li>
@@ -66,7 +72,7 @@ function Member({ datasource, status, ask }: TopologyProps & { datasource: Datas
   return (
     <article class={`card member ${member === status.primary ? "primary" : ""}`} aria-label={member}>
       <header>
-        <h3>{member}</h3>
+        <h3>{member + inSite(status, member)}</h3>
         <span class={`state ${datasource.status}`}>{state.toUpperCase()}</span>
         <p class="soft">{[roleOf(datasource, status), ...(reason === null ? [] : [reason])].join(": ")}</p>
       </header>

@@ -1,4 +1,4 @@
-/** The coordinator's metrics: each with its name, its help, and where its samples come from. docs/operate/monitoring.md lists them. */
+/** The coordinator's metrics: each with its name, its help, and where its samples come from. docs/reference/metrics.md lists them. */
 import type { Measures } from "#shared/core/cluster/measures.ts";
 import { FAILOVER_STEPS } from "#shared/core/cluster/failover-times.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
@@ -155,6 +155,22 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   }),
   gauge("last_failover_timestamp_seconds", "When the last failover was completed.", ({ measures }) =>
     one(inSeconds(measures.failoverTimes.last?.wallMs ?? null)),
+  ),
+  gauge("site_active", "1 for the site of the present or last primary.", ({ status: { sites = [] } }) =>
+    sites.map(({ name, isActive }) => ({ labels: { site: name }, value: Number(isActive) })),
+  ),
+  gauge("site_members_online", "How many members of the site are ONLINE.", ({ status: { sites = [], datasources } }) =>
+    sites
+      .filter(({ members }) => members.length > 0)
+      .map(({ name, members }) => ({
+        labels: { site: name },
+        value: datasources.filter(({ member, state }) => members.includes(member) && state === "online").length,
+      })),
+  ),
+  gauge("host_site_info", "1, with the site of each member and router that has one.", ({ status: { sites = [] } }) =>
+    sites.flatMap(({ name, members, routers }) =>
+      members.concat(routers).map((host) => ({ labels: { host, site: name }, value: 1 })),
+    ),
   ),
   ...ofBackups([
     ["age_seconds", "Since the last good backup began; +Inf without one.", ({ ageMs }) => (ageMs ?? Infinity) / 1_000],

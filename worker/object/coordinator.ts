@@ -85,6 +85,8 @@ export interface CoordinatorEnv {
   COORDINATOR_NAME: string;
   /** Tells a self-hosted coordinator from its copies. Cloudflare makes none. */
   PLACE?: string;
+  /** The site of a self-hosted coordinator; empty if nobody has named it. */
+  SITE?: string;
   /** "true" lets webhooks use plain HTTP and private addresses. */
   ALLOW_INSECURE_WEBHOOKS?: string;
   /** How a self-hosted coordinator logs events. */
@@ -272,7 +274,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
-    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), this.#checks) };
+    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), this.#checks, this.env.SITE) };
   }
 
   /** Has every host checked again. `readiness` shows when they have reported. */

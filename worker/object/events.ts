@@ -95,6 +95,10 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "promise-missing": ["primary", (e) => `${e.member} had to stop writing: ${e.detail}.`],
   "failover-started": ["primary", (e) => `${fallOf(e)}. A successor is being chosen.`],
+  "site-failover": [
+    "primary",
+    (e) => `An operator fails over to site ${e.site}${e.mayLose ? ", and accepts that writes may be lost" : ""}.`,
+  ],
   "primary-fencing": ["primary", (e) => `${e.member} is being fenced (${words(e.cause)}).`],
   "positions-collecting": ["primary", (e) => `The candidates are ${listed(e.candidates)}.`, INTERNAL],
   "candidate-position": ["primary", (e) => `${e.member} is at ${e.lsn} on timeline ${e.timeline}.`, INTERNAL],
@@ -270,6 +274,10 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     (e) => `${who(e)} set ${e.member} to priority ${e.priority}, never-primary ${e.neverPrimary ? "on" : "off"}.`,
   ],
   "member-removed": ["operators", (e) => `${who(e)} removed the member ${e.member}.`],
+  "site-changed": [
+    "operators",
+    (e) => `${who(e)} put ${listed(e.hosts)} into ${e.site === null ? "no site" : `site ${e.site}`}.`,
+  ],
   "router-added": ["operators", (e) => `${who(e)} added the router ${e.host}.`],
   "router-removed": ["operators", (e) => `${who(e)} removed the router ${e.host}.`],
   "connector-ordered": ["operators", (e) => `${who(e)} gave the command \`router ${e.host} ${e.order}\`.`],

@@ -35,6 +35,8 @@ function syncOf({ durability, sync }: DurabilityChange): SyncPolicy | null {
 
 /** Why a command contradicts itself; null if it does not. */
 export function refuseCommand(command: OperatorCommand): Refused | null {
+  if ("site" in command && command.site !== undefined && command.to !== undefined)
+    return refuse("invalid-request", "to, site: both are given: name a member or a site");
   if (command.command !== "set-durability" || command.durability === "sync" || command.sync === undefined) return null;
   return refuse("invalid-request", "sync: it means nothing with durability 'async': leave it out, or ask for 'sync'");
 }

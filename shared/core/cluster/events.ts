@@ -51,6 +51,10 @@ export type DuplicateEvidence = "nonce" | "clock" | "state" | "place" | "start";
 /** Why a failover could not finish. */
 export type AbortCode =
   | "no-candidate"
+  /** Only members in other sites could take over. */
+  | "no-candidate-in-site"
+  /** A failover to a site would lose more than its operator was told. */
+  | "loss-not-accepted"
   | "promotion-failed"
   | "candidates-diverged"
   | "loss-exceeds-limit"
@@ -159,6 +163,8 @@ export type LogEvent =
   | { kind: "login-refused"; member: MemberName; detail: string; remedy: string }
   | { kind: "datasource-changed"; member: MemberName; role: Role; from: State; to: State; reason: StateReason }
   | { kind: "failover-started"; op: number; epoch: Epoch; deposed: MemberName; cause: FailoverCause }
+  /** An operator's failover to `site`. With `mayLose` the operator has accepted that acknowledged commits may be lost. */
+  | { kind: "site-failover"; op: number; site: string; deposed: MemberName; proof: ProofKind; mayLose: boolean }
   | { kind: "primary-fencing"; op: number; epoch: Epoch; member: MemberName; cause: FailoverCause }
   | { kind: "positions-collecting"; op: number; mode: "natural" | "explicit"; candidates: MemberName[] }
   | {

@@ -6,7 +6,7 @@
  * server stays read-only.
  */
 import type { ConnectorOrder } from "../../domain/messages.ts";
-import { isKnownToFirstAgents, type HostName, type MemberName } from "../../domain/names.ts";
+import { isKnownToFirstAgents, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
 import { emit, member, setIdentity, setMember, type StepContext } from "./context.ts";
 import { refuseFewer } from "./durability/too-few.ts";
 import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
@@ -22,12 +22,15 @@ export const MAX_MEMBERS = 15;
 export const MAX_ROUTERS = 100;
 
 export type HostChange =
-  | { kind: "add-member"; name: MemberName; priority: number; neverPrimary: boolean }
+  | { kind: "add-member"; name: MemberName; priority: number; neverPrimary: boolean; site?: SiteName | undefined }
   /** `force`: also a former primary that may still accept writes. */
   | { kind: "remove-member"; name: MemberName; force?: boolean | undefined }
   /** What is left out stays as it is. */
   | { kind: "set-member"; name: MemberName; priority?: number | undefined; neverPrimary?: boolean | undefined }
-  | { kind: "add-router" | "remove-router"; name: HostName }
+  | { kind: "add-router"; name: HostName; site?: SiteName | undefined }
+  | { kind: "remove-router"; name: HostName }
+  /** Null takes the hosts out of their sites. */
+  | { kind: "set-site"; hosts: HostName[]; site: SiteName | null }
   /** For the connector of any host. */
   | { kind: "order-connector"; name: HostName; order: ConnectorOrder };
 
@@ -44,6 +47,7 @@ export type HostChanged =
   | { kind: "member-added" | "member-changed"; member: MemberName; priority: number; neverPrimary: boolean; by: string }
   | { kind: "member-removed"; member: MemberName; by: string }
   | { kind: "router-added" | "router-removed"; host: HostName; by: string }
+  | { kind: "site-changed"; hosts: HostName[]; site: SiteName | null; by: string }
   | { kind: "connector-ordered"; host: HostName; order: ConnectorOrder; by: string };
 
 const DONE: Answer = { kind: "none" };
@@ -63,15 +67,35 @@ export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "
     case "set-member":
       return changeMember(ctx, change, by);
     case "add-router":
-      return addRouter(ctx, change.name, by);
+      return addRouter(ctx, change, by);
+    case "set-site":
+      return setSite(ctx, change, by);
     case "remove-router":
       return removeRouter(ctx, change.name, by);
   }
 }
 
+function setSite(
+  ctx: StepContext,
+  { hosts, site = null }: { hosts: HostName[]; site: SiteName | null | undefined },
+  by: string,
+): Answer {
+  const { dataservice, identities } = ctx.durable;
+  const unknown = hosts.find((host) => !Object.hasOwn(identities, host));
+  if (unknown !== undefined)
+    return refused(
+      "unknown-member",
+      `'${unknown}' is no host of '${dataservice}': its hosts are ${Object.keys(identities).join(", ")}`,
+    );
+  const moved = [...new Set(hosts)].filter((host) => (identities[host]?.site ?? null) !== site);
+  for (const host of moved) setIdentity(ctx, host, { site: site ?? undefined });
+  if (moved.length > 0) emit(ctx, { kind: "site-changed", hosts: moved, site, by });
+  return DONE;
+}
+
 function addMember(
   ctx: StepContext,
-  { name, priority, neverPrimary }: Extract<HostChange, { kind: "add-member" }>,
+  { name, priority, neverPrimary, site }: Extract<HostChange, { kind: "add-member" }>,
   by: string,
 ): Answer {
   const { members } = ctx.durable;
@@ -99,7 +123,7 @@ function addMember(
     ctx.durable = { ...ctx.durable, electorate: { ...electorate, members: [...electorate.members, name] } };
   }
   emit(ctx, { kind: "member-added", member: name, priority, neverPrimary, by });
-  return DONE;
+  return setSite(ctx, { hosts: [name], site }, by);
 }
 
 /**
@@ -182,7 +206,7 @@ function changeMember(
   return DONE;
 }
 
-function addRouter(ctx: StepContext, name: HostName, by: string): Answer {
+function addRouter(ctx: StepContext, { name, site }: Extract<HostChange, { kind: "add-router" }>, by: string): Answer {
   const { dataservice, identities, members } = ctx.durable;
   const unfit = refuseName(ctx, name);
   if (unfit) return unfit;
@@ -191,7 +215,7 @@ function addRouter(ctx: StepContext, name: HostName, by: string): Answer {
   }
   ctx.durable = { ...ctx.durable, identities: { ...identities, [name]: NEW_IDENTITY } };
   emit(ctx, { kind: "router-added", host: name, by });
-  return DONE;
+  return setSite(ctx, { hosts: [name], site }, by);
 }
 
 function removeRouter(ctx: StepContext, name: HostName, by: string): Answer {

@@ -28,6 +28,7 @@ import type { ClusterState, PhaseOf } from "./state.ts";
 import { type Problem, problemOf } from "../../domain/problems/declare.ts";
 import { FORECASTS, SHUN_ONE } from "../../domain/problems/dataservice.ts";
 import { engineOf } from "./engines.ts";
+import { mayWin, siteOf } from "./sites.ts";
 
 export interface MemberOutlook {
   member: MemberName;
@@ -67,7 +68,9 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
   const fall: Fall = isOver ? phase : { epoch: phase.epoch, deposed: phase.primary };
   const search = isOver ? phase : fall;
   const candidates = candidatesNow(state, search, fall);
-  const choice = choose(candidates);
+  // Who may win first fetches what a member in another site has more.
+  const winners = candidates.filter(({ member }) => mayWin(state, member, phase.kind === "collecting" ? phase : {}));
+  const choice = choose(winners);
   const best = choice.kind === "chosen" ? choice.winner : null;
   const obstacle = isOver ? successionProblem(state) : obstacleTo(state, fall, candidates);
   return {
@@ -81,6 +84,7 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
         return { member: name, verdict: "primary", code: "", detail: `${name} is the primary.`, remedy: "" };
       }
       const candidate = candidates.find(({ member }) => member === name);
+      if (candidate && !winners.includes(candidate)) return inOtherSite(name, siteOf(state, name), isOver);
       if (candidate) return best ? electable(candidate, best) : undecided(name);
       return excluded(state, { name, why: ineligible(state, search, name) }, problems);
     }),
@@ -119,6 +123,7 @@ function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candid
     problemOf(FORECASTS, code, { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayMs });
   const choice = choose(candidates);
   if (choice.kind === "none") return forecast("no-candidate");
+  if (!candidates.some(({ member }) => mayWin(state, member))) return forecast("no-candidate-in-site");
   if (whyNobodySucceeds(state, "server-died") !== null) return forecast("not-automatic");
   const names = candidates.map(({ member }) => member);
   const unread = [...new Set(missingQuorums(state, names).flatMap(({ missing }) => missing))];
@@ -139,6 +144,12 @@ function electable(candidate: Candidate, winner: Candidate): MemberOutlook {
   return { member, verdict: "candidate", code: "", detail, remedy: "" };
 }
 
+function inOtherSite(member: MemberName, site: string | undefined, isOver: boolean): MemberOutlook {
+  const detail = `${member} does not take over by itself: it is in another site, ${site}.`;
+  const remedy = `To move there, type \`${isOver ? "failover" : "switch"} to site ${site}\`.`;
+  return { member, verdict: "excluded", code: "other-site", detail, remedy };
+}
+
 function undecided(member: MemberName): MemberOutlook {
   const detail = `${member} cannot take over by itself: others hold different transactions.`;
   return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: SHUN_ONE };
@@ -154,6 +165,8 @@ function reasonFor(winner: Candidate, other: Candidate): string {
       return "it was the primary last";
     case "late":
       return `${other.member} has more to apply before it can open`;
+    case "site":
+      return "it is in the active site";
     case "priority":
       return `its priority is ${winner.priority}, that of ${other.member} ${other.priority}`;
     case "name":

@@ -26,6 +26,7 @@ import { successionProblem } from "./problems/succession.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
 import { type Problem, problemOf } from "../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
+import { syncSiteProblem } from "./problems/sites.ts";
 
 /**
  * All present problems, the most urgent first: what keeps clients from writing, then those of each member.
@@ -56,6 +57,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     ...refused,
     ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
     ...Object.values(state.durable.members).map((record) => lostWritesProblem(state, record)),
+    syncSiteProblem(state),
     ...connectorProblems(state),
     standbyProblem(state),
   ].filter((problem) => problem !== null);

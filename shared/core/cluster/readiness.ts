@@ -10,6 +10,7 @@ import { risksOf } from "./problems/risks.ts";
 import type { ClusterState } from "./state.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary, backupWarnings } from "./problems/backups.ts";
+import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
 
 export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
   dataservice: string;
@@ -27,6 +28,7 @@ export function readinessOf(
   state: ClusterState,
   failures: readonly FailedRecovery[] = [],
   checks: HostChecks = NO_CHECKS,
+  coordinatorSite: CoordinatorSite = null,
 ): ReadinessView {
   const problems = problemsOf(state, failures);
   const { obstacle, ...outlook } = outlookOf(state, problems);
@@ -35,7 +37,8 @@ export function readinessOf(
     obstacle !== null && livingPrimary(state) !== null && !problems.some(({ code }) => code === obstacle.code);
   const known = [...problems, ...(isNews ? [obstacle] : []), ...risksOf(state)];
   const { failures: failed, ...checked } = checkedOf(state, checks, known);
-  const findings = [...known, ...failed];
+  const placement = placementOf(state, coordinatorSite);
+  const findings = [...known, ...placement.findings, ...failed];
   const standby = standbyOf(state);
   return {
     dataservice: state.durable.dataservice,
@@ -43,7 +46,7 @@ export function readinessOf(
     ...outlook,
     findings,
     ...checked,
-    warnings: [...backupWarnings(state), ...checked.warnings],
+    warnings: [...placement.warnings, ...backupWarnings(state), ...checked.warnings],
     ...backupSummary(state),
     ...(standby && { standby: standby.url }),
   };

@@ -9,7 +9,7 @@ import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
 import type { Command, ConnectorOrder, Endpoint, LogPoint, Peer, Poll, Reply, SyncSet } from "../../domain/messages.ts";
-import type { DataserviceName, HostName, MemberName } from "../../domain/names.ts";
+import type { DataserviceName, HostName, MemberName, SiteName } from "../../domain/names.ts";
 import type { EngineName, LogAmount, Position } from "../../domain/position.ts";
 import type { Epoch, ProofKind, Reign } from "../../domain/reign.ts";
 import type { Settings } from "../../domain/settings.ts";
@@ -38,6 +38,12 @@ export type Salvage =
   | { kind: "none" }
   /** `winner` fetches this much, up to `until`, from the dead server's agent. */
   | ({ kind: "fetching"; winner: MemberName; from: Peer; until: LogPoint } & LogAmount);
+
+/** An operator's failover to a site. `acceptedLoss`: how much log the winner may be known to lack; null if no commit may be lost. */
+export interface SiteOrder {
+  site: SiteName;
+  acceptedLoss: number | null;
+}
 
 /** The phase of the dataservice. Each one carries only its own fields. */
 export type Phase =
@@ -77,6 +83,7 @@ export type Phase =
       isForced: boolean;
       /** The operator continues without some members that may have acknowledged. What only they hold is lost. */
       mayLose: boolean;
+      toSite?: SiteOrder;
     }
   /** The reign of `epoch` is over by `proof`, but no member can or may take over. */
   | {
@@ -208,6 +215,7 @@ export interface Identity {
   protocol: number;
   /** The last repair of its agent that was logged; absent before the first. */
   repaired?: { startCount: number; seq: number };
+  site?: SiteName | undefined;
 }
 
 export interface SyncPolicy {
@@ -344,6 +352,8 @@ export interface DurableState {
   operatedWallMs?: number;
   /** Absent until a backup is asked for. */
   backups?: Backups;
+  /** From a failover that has left a site, until replicas outside the new one stream again. Spec: SITE-4 */
+  isSiteLost?: true;
 }
 
 /** This coordinator among its copies (identity/installation.ts). */
@@ -571,8 +581,8 @@ export type ClusterEvent =
   | { kind: "command"; at: number; wallMs: number; command: OperatorRequest; by: string; force: boolean };
 
 export type OperatorRequest =
-  | { kind: "failover"; to: MemberName | null }
-  | { kind: "switch"; to: MemberName | null; noKill?: boolean | undefined }
+  | { kind: "failover"; to: MemberName | null; site?: SiteName | undefined; acceptLoss?: boolean | undefined }
+  | { kind: "switch"; to: MemberName | null; site?: SiteName | undefined; noKill?: boolean | undefined }
   | { kind: "recover" }
   /** The operator says that the storage was restored, or ends the wait for members that have not reported. */
   | { kind: "coordinator-restored" }
@@ -622,6 +632,8 @@ export interface Refusal {
     | "no-candidate"
     | "target-not-eligible"
     | "needs-force"
+    | "proof-awaited"
+    | "loss-not-accepted"
     | "coordinator-restoring"
     | "coordinator-taking-over"
     | "coordinator-superseded"

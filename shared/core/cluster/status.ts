@@ -32,6 +32,7 @@ import { askedFor, syncState } from "./durability/sync-sets.ts";
 import type { Problem } from "../../domain/problems/declare.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary } from "./problems/backups.ts";
+import { type SiteView, siteViews } from "./problems/sites.ts";
 
 export interface DatasourceView {
   member: MemberName;
@@ -91,6 +92,7 @@ export interface DataserviceView {
   routers: RouterView[];
   problems: Problem[];
   backups?: BackupSummary;
+  sites?: SiteView[];
 }
 
 export interface CoordinatorView {
@@ -169,6 +171,7 @@ export function statusOf(
     routers: routerViews(state, heard),
     problems: problemsOf(state, failures),
     ...backupSummary(state),
+    ...siteViews(state),
   };
 }
 

@@ -169,6 +169,12 @@ export const FORECASTS = {
     remedy: () => say`${rex("why")} says what keeps each.`,
     note: "A failure of the primary would be an outage.",
   }),
+  "no-candidate-in-site": forecast({
+    detail: (facts) => `${nobody(facts)} by itself: no other member in its site can.`,
+    remedy: () =>
+      say`Add or recover a member there. To let failovers leave the site, type ${rex("set site_failover automatic")}.`,
+    note: "A crashed server is started again. A lost host needs an operator.",
+  }),
   "not-automatic": forecast({
     detail: (facts) => `${nobody(facts)} by itself: the policy is ${facts.policy.toUpperCase()}.`,
     remedy: () => say`Type ${rex("set policy automatic")}.`,

@@ -1,6 +1,65 @@
 /** What would make a disaster worse: badly placed hosts, and missing backups. */
 import { timeText } from "../copy-progress.ts";
-import { rex, rowsWith, say } from "./declare.ts";
+import { listed, rex, rowsWith, say } from "./declare.ts";
+
+const inSite = rowsWith({ site: "east" });
+const TO_THIRD_PLACE = "Move the coordinator to a third place, such as Cloudflare";
+
+export const SITE_PROBLEMS = {
+  "site-missing": rowsWith({ members: ["db4"] as readonly string[] })({
+    detail: ({ members }) =>
+      `No site is set for ${listed(members)}, so a failover may go there from any site, and from there to any.`,
+    remedy: ({ members }) => `Type \`site set SITE ${members.join(",")}\`.`,
+    note: "Such a member never counts as remote.",
+  }),
+  "sync-site-unmet": rowsWith({ primary: "db3", syncSite: "remote", members: ["db4"] as readonly string[] })({
+    detail: ({ primary, syncSite, members }) =>
+      `sync_site is ${syncSite}, but ${listed(members)} may acknowledge the commits of ${primary}${syncSite === "remote" ? ": they may be lost with its site" : ", across the link"}.`,
+    remedy: ({ syncSite }) =>
+      `It ends when enough replicas in ${syncSite === "remote" ? "another" : "the same"} site are ONLINE: recover or add them.`,
+    note: "`ls` shows it too. After a failover to another site, with `degrade`, or if the sites have too few members.",
+  }),
+  "sync-site-unused": rowsWith({ syncSite: "remote" })({
+    detail: ({ syncSite }) => `sync_site is ${syncSite}, but commits are asynchronous, and wait for no site.`,
+    remedy: () => say`Type ${rex("set durability sync")}, or ${rex("set sync_site any")}.`,
+    note: "The loss of the active site can lose acknowledged writes.",
+  }),
+  "sync-in-one-site": rowsWith({ site: "east", isChosen: false as boolean })({
+    detail: ({ site }) =>
+      `A commit can be acknowledged within site ${site}, and be lost with it. A failover to another site then needs an operator.`,
+    remedy: ({ isChosen }) =>
+      say`To have commits wait for another site, type ${rex("set sync_site remote")}.${isChosen ? "" : say` To accept the risk, type ${rex("set sync_site local")}.`}`,
+    note: "Only a warning with `sync_site local` and `site_failover manual`.",
+  }),
+  "too-few-outside-site": rowsWith({ site: "east", k: 1 })({
+    detail: ({ site, k }) =>
+      `If site ${site} is lost, the next primary has too few replicas for sync ${k}, and its commits wait.`,
+    remedy: ({ site }) =>
+      `Add a member outside ${site}, or be ready to type \`set durability async\` after the failover.`,
+    note: "Only a warning with `site_failover manual`.",
+  }),
+  "coordinator-in-passive-site": inSite(
+    {
+      detail: ({ site }) =>
+        `The coordinator is in site ${site}, and the primary is not. If that site or the link to it fails, the primary stops writing.`,
+      remedy: () => `${TO_THIRD_PLACE}, or let a standby in the active site take over.`,
+      note: "Only a warning with `site_failover automatic`.",
+    },
+    { site: "west" },
+  ),
+  "coordinator-in-active-site": inSite({
+    detail: ({ site }) =>
+      `The coordinator is in the active site, ${site}. If that is lost, nothing proves that it has stopped: an operator must assert that.`,
+    remedy: () => `${TO_THIRD_PLACE}, or keep a standby in another site.`,
+    note: "Only a warning with `site_failover manual`.",
+  }),
+  "coordinator-site-unknown": rowsWith({})({
+    detail: () => "The coordinator's site is unknown, so its placement was not checked.",
+    remedy: () =>
+      "Run `rex coordinator setup --site NAME --apply` on its host. For a third place give a name that no member has.",
+    note: "A warning, on a self-hosted coordinator.",
+  }),
+};
 
 const BACKUP = rex("backup");
 

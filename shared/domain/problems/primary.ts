@@ -49,6 +49,9 @@ const OUTAGE = {
   awaited: ["db3"] as readonly string[],
   /** `db2 (its server is down)`, for each member. */
   obstacles: ["db2 (its server is down)"] as readonly string[],
+  /** The active site, and the others in which a member could take over. */
+  site: "east" as string | null,
+  otherSites: ["west"] as readonly string[],
   bootWaitMs: 120_000,
   lossLimit: 1_048_576,
   lossUnit: "bytes",
@@ -80,6 +83,14 @@ const NOT_THE_TARGET = outage({
   note: "Without a name, `failover` chooses the member with the most data.",
 });
 
+function leaveSite({ site, otherSites }: Outage) {
+  const [first, ...more] = otherSites.map((other) => rex(`failover to site ${other}`));
+  const back = `To stay in site ${site}, bring one of its members back.`;
+  return first
+    ? say`${back} To leave it, type ${more.reduce((all, next) => say`${all} or ${next}`, first)}: that asks before it loses anything.`
+    : back;
+}
+
 /** By the code with which the failover was aborted. */
 export const OUTAGES = {
   "no-candidate": outage({
@@ -87,6 +98,17 @@ export const OUTAGES = {
     remedy: ({ deposed }) =>
       say`${rex("why")} shows the remedy for each. To open ${deposed} again, type ${recover(deposed)}. To make another member the primary with what it holds, type \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`,
     note: "Bringing back the last primary loses nothing. In AUTOMATIC any member that can replace it ends the outage too. Use force only if all others are gone for good.",
+  }),
+  "no-candidate-in-site": outage({
+    detail: ({ deposed, site }) =>
+      `${deposed} can commit nothing any more, and no member in its site, ${site}, can take over.`,
+    remedy: leaveSite,
+    note: "With `site_failover manual`. In AUTOMATIC the outage also ends when the site returns.",
+  }),
+  "loss-not-accepted": outage({
+    detail: () => "The failover to another site would have lost more than was stated.",
+    remedy: leaveSite,
+    note: "A member has failed or reported meanwhile. The command states the loss again.",
   }),
   "members-awaited": outage({
     detail: ({ awaited, bootWaitMs }) =>
@@ -205,6 +227,8 @@ const SYNC = {
   members: ["db2", "db3"] as readonly string[],
   streaming: [] as readonly string[],
   missing: ["db2", "db3"] as readonly string[],
+  /** The value of sync_site with which other replicas would acknowledge; null if there is none. */
+  otherSyncSite: null as string | null,
 };
 
 export const PRIMARY_PROBLEMS = {
@@ -240,8 +264,10 @@ export const PRIMARY_PROBLEMS = {
   "commits-wait": rowsWith(SYNC)({
     detail: ({ k, members, streaming }) =>
       `Each commit waits for ${k} of ${listed(members)}, and ${streaming.length === 0 ? "none of them" : `only ${listed(streaming)}`} is seen to replicate.`,
-    remedy: ({ missing }) =>
-      say`Bring ${listed(missing)} back. To let writers continue unprotected, type ${rex("set durability async")}.`,
+    remedy: ({ missing, otherSyncSite }) =>
+      otherSyncSite
+        ? say`Bring ${listed(missing)} back. To let the other replicas acknowledge instead, type ${rex(`set sync_site ${otherSyncSite}`)}.`
+        : say`Bring ${listed(missing)} back. To let writers continue unprotected, type ${rex("set durability async")}.`,
     note: "**Writers hang.** Nothing is lost.",
   }),
   "sync-degraded": rowsWith(SYNC)(

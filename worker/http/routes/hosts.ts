@@ -9,6 +9,7 @@ import {
   zMemberConfiguration,
   zMemberToAdd,
   zRouterToAdd,
+  zSiteChange,
 } from "#shared/protocol/hosts.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
@@ -103,7 +104,25 @@ const removeRouter = createRoute({
   responses: { 200: json(zHostRemoved, "Removed"), ...refused },
 });
 
+const changeSite = createRoute({
+  operationId: "changeSite",
+  method: "patch",
+  path: "/v1/dataservices/{s}/sites",
+  summary: "Put hosts into a site",
+  description: "`sites` in the status of the dataservice shows all.",
+  security: SECURITY,
+  request: { headers: zRepeatable, params: zPath, body: body(zSiteChange) },
+  responses: { 200: json(zSiteChange, "Changed"), ...refused },
+});
+
 export function serveHosts(app: OpenAPIHono<App>): void {
+  app.openapi(changeSite, async (c) => {
+    const { s } = c.req.valid("param");
+    const given = c.req.valid("json");
+    valueOf(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "set-site", ...given }));
+    return c.json(given, 200);
+  });
+
   app.openapi(listHosts, async (c) => {
     const { s } = c.req.valid("param");
     const hosts = valueOf(await coordinator(c, s).hosts(c.var.caller));
@@ -140,9 +159,9 @@ export function serveHosts(app: OpenAPIHono<App>): void {
 
   app.openapi(addRouter, async (c) => {
     const { s } = c.req.valid("param");
-    const { name: host } = c.req.valid("json");
+    const { name: host, site } = c.req.valid("json");
     const token = valueOf(
-      await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "add-router", name: host }),
+      await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "add-router", name: host, site }),
     );
     return c.json({ host, token: tokenIn(token) }, 201);
   });

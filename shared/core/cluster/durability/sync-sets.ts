@@ -27,6 +27,8 @@ import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
 import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../context.ts";
 import { reportShortage } from "./shortage.ts";
+import { acknowledgersFor, noteSiteBack, placedAmong } from "./placement.ts";
+import { mayWin } from "../sites.ts";
 
 type Reigning = PhaseOf<"reigning">;
 type Wanted = Pick<SyncSet, "k" | "members">;
@@ -42,6 +44,7 @@ export function advanceSync(ctx: StepContext): void {
   assignToReplicas(ctx, phase.kind === "reigning" ? phase.primary : null, asked);
   if (phase.kind !== "reigning" || !phase.opened) return;
   takeNote(ctx, phase);
+  noteSiteBack(ctx, phase.primary);
   if (asked === null) {
     retireHeld(ctx);
     return relax(ctx, phase);
@@ -260,6 +263,8 @@ export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
 
 /** Spec: SYNC-6 */
 function canRevoke(ctx: StepContext, phase: Reigning): boolean {
+  // A primary that only an operator could replace keeps its whole lease.
+  if (!ctx.durable.electorate.members.some((name) => name !== phase.primary && mayWin(ctx, name))) return false;
   return isBeyondReach(ctx, phase, (name) => {
     const isUp = ctx.live.hosts[name]?.poll.server?.report.state === "running";
     return isUp && isHeard(ctx, name) && isElectable(ctx, name) && isOnline(ctx, name);
@@ -281,7 +286,7 @@ function isBeyondReach(state: ClusterState, { epoch }: Reigning, isFrozen: (name
 }
 
 /**
- * Each replica's server is assigned all other members that can be elected: any of them can acknowledge when it is opened.
+ * Each replica's server is assigned the other members that can be elected, as far as `syncSite` allows: any of them can acknowledge when it is opened.
  * Spec: SYNC-3, HOSTS-1
  */
 function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: SyncPolicy | null): void {
@@ -295,9 +300,7 @@ function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: Sy
     // The last primary keeps the set of its reign, unless that is empty although `onLoss` is `block`.
     const assigned = syncFor(ctx, name);
     if (role === "primary" && assigned !== null && (assigned.k > 0 || asked.onLoss === "degrade")) continue;
-    const others = Object.values(members)
-      .filter((other) => other.name !== name && !other.neverPrimary)
-      .map(nameOf);
+    const others = acknowledgersFor(ctx, name);
     const k = Math.min(asked.k, others.length);
     if (!isAssigned(ctx, name, { k, members: others })) assignSyncSet(ctx, name, { k, members: others });
   }
@@ -415,7 +418,9 @@ function wantedSet({ k, onLoss }: SyncPolicy, fit: MemberName[]): Wanted | null 
 
 /** The replicas that may acknowledge commits; `before` are the members of the present set. Spec: SYNC-5 */
 export function membersFit(ctx: StepContext, primary: MemberName, before: readonly MemberName[]): MemberName[] {
-  return (
+  return placedAmong(
+    ctx,
+    primary,
     Object.values(ctx.durable.members)
       .filter(({ name, role }) => role === "replica" && name !== primary)
       .filter(({ name }) => isPossibleSuccessor(ctx, name) || (before.includes(name) && isBackFromRestart(ctx, name)))
@@ -424,7 +429,7 @@ export function membersFit(ctx: StepContext, primary: MemberName, before: readon
       .filter(({ name }) => before.includes(name) || (streamsFrom(ctx, name, primary) && isElectable(ctx, name)))
       // Checked here too: in MAINTENANCE the member's state does not show it, but commits would wait for it.
       .filter(({ name }) => !standsStill(ctx, name))
-      .map(nameOf)
+      .map(nameOf),
   );
 }
 

@@ -17,7 +17,7 @@ import {
 } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
 import type { Ineligible } from "../events.ts";
-import { comparablePosition, isOnLineage, isStoppedByHost } from "../datasources.ts";
+import { comparablePosition, isHeard, isOnLineage, isStoppedByHost } from "../datasources.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { counterOf, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
@@ -25,6 +25,7 @@ import { hasSeenNewerNumbers, ownEpochOf } from "../voucher.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
 import { isSettled } from "../durability/sync-sets.ts";
+import { isInActiveSite, mayWin, type Wish } from "../sites.ts";
 
 type Electing = PhaseOf<"collecting">;
 
@@ -38,6 +39,8 @@ export interface Candidate {
   hasFailed: boolean;
   /** Its replay is paused or far behind, so that it would need long to open. */
   isLate: boolean;
+  /** It is outside the active site. */
+  isRemote?: boolean;
 }
 
 /**
@@ -100,12 +103,18 @@ export function ineligible(
 /** The members that can be elected, and whose positions the election therefore waits for. */
 export function eligibleMembers(
   state: ClusterState,
-  phase: Parameters<typeof ineligible>[1] & Partial<Pick<Electing, "inquiry">>,
+  phase: Parameters<typeof ineligible>[1] & Partial<Pick<Electing, "inquiry" | "toSite">>,
 ): MemberName[] {
   const eligible = state.durable.electorate.members.filter((name) => ineligible(state, phase, name) === null);
   // The inquiry needs every replica that may have heard the old primary, and a read quorum every position.
   if (phase.inquiry?.kind === "asking" || mustBeRead(state)) return eligible;
-  return eligible.filter((name) => name === phase.target || !isOutdone(state, name, eligible));
+  const rivals = phase.toSite ? eligible.filter((name) => mayWin(state, name, phase)) : eligible;
+  return eligible.filter((name) => name === phase.target || !isOutdone(state, name, rivals));
+}
+
+/** The eligible members whose agents were heard a moment ago. */
+export function presentCandidates(state: ClusterState, phase: Parameters<typeof eligibleMembers>[1]): MemberName[] {
+  return eligibleMembers(state, phase).filter((name) => isHeard(state, name));
 }
 
 /**
@@ -165,9 +174,10 @@ function wasSeenSinceTheEnd({ live }: ClusterState, name: MemberName): boolean {
  * nothing is missing, or nothing may be waited for.
  * Spec: CHOOSE-5
  */
-export function catchUpFrom(state: ClusterState, phase: Electing): MemberName | null {
+export function catchUpFrom(state: ClusterState, phase: Electing, member: MemberName): MemberName | null {
   const { target, isForced } = phase;
-  if (target === null || isForced || ineligible(state, phase, target) !== null) return null;
+  if (target === null) return remoteSource(state, phase, member);
+  if (target !== member || isForced || ineligible(state, phase, target) !== null) return null;
   const own = state.live.hosts[target]?.poll.server?.position;
   const others = eligibleMembers(state, phase).filter(
     (name) => name !== target && notFinal(state, phase, name) === null,
@@ -175,6 +185,39 @@ export function catchUpFrom(state: ClusterState, phase: Electing): MemberName | 
   const choice = choose(candidatesOf(state, others, null));
   if (!own || choice.kind !== "chosen") return null;
   return comparePositions(own, choice.winner.position) === "behind" ? choice.winner.member : null;
+}
+
+/**
+ * The same for a member that may win, while only members in other sites have the most log. One that still receives from the old
+ * primary may yet have everything.
+ * Spec: SITE-2
+ */
+function remoteSource(state: ClusterState, phase: Electing, name: MemberName): MemberName | null {
+  if (!mayWin(state, name, phase) || state.durable.electorate.members.every((other) => mayWin(state, other, phase)))
+    return null;
+  const server = state.live.hosts[name]?.poll.server;
+  const ready = eligibleMembers(state, phase).filter((other) => notFinal(state, phase, other) === null);
+  const candidates = candidatesOf(state, ready, null);
+  const choice = choose(candidates);
+  if (!server?.position || choice.kind !== "chosen" || winnerInSite(state, phase, choice.winner, candidates))
+    return null;
+  const { member: source, position } = choice.winner;
+  const hasBegun = "upstream" in server.receiver && server.receiver.upstream === source;
+  return (hasBegun || ready.includes(name)) && comparePositions(server.position, position) === "behind" ? source : null;
+}
+
+/** `best` itself, or the candidate that has all its log and whose site lets it win; null if there is none. Spec: SITE-2 */
+export function winnerInSite(
+  state: ClusterState,
+  wish: Wish,
+  best: Candidate,
+  candidates: readonly Candidate[],
+): Candidate | null {
+  if (mayWin(state, best.member, wish)) return best;
+  const choice = choose(
+    candidates.filter(({ member, position }) => mayWin(state, member, wish) && coversPosition(position, best.position)),
+  );
+  return choice.kind === "chosen" ? choice.winner : null;
 }
 
 /** The members with the positions that they report. `preferred` is favoured among equals. */
@@ -192,7 +235,8 @@ export function candidatesOf(
     const priority = state.durable.members[name]?.priority ?? 0;
     const hasFailed = reigns.some(({ epoch, member }) => member === name && unseen.includes(epoch));
     const isLate = isReplayLate(server);
-    return [{ member: name, position, priority, preferred: name === preferred, hasFailed, isLate }];
+    const isRemote = !isInActiveSite(state, name);
+    return [{ member: name, position, priority, preferred: name === preferred, hasFailed, isLate, isRemote }];
   });
 }
 
@@ -221,19 +265,20 @@ export type Choice =
   | { kind: "none" };
 
 /** What decides between candidates of which none has more log than the others, in this order. */
-export type Preference = "has-failed" | "preferred" | "late" | "priority" | "name";
+export type Preference = "has-failed" | "preferred" | "late" | "site" | "priority" | "name";
 
 const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candidate) => number }[] = [
   { by: "has-failed", compare: (a, b) => Number(a.hasFailed) - Number(b.hasFailed) },
   { by: "preferred", compare: (a, b) => Number(b.preferred) - Number(a.preferred) },
   { by: "late", compare: (a, b) => Number(a.isLate) - Number(b.isLate) },
+  { by: "site", compare: (a, b) => Number(a.isRemote ?? false) - Number(b.isRemote ?? false) },
   { by: "priority", compare: (a, b) => b.priority - a.priority },
   { by: "name", compare: (a, b) => (a.member < b.member ? -1 : 1) },
 ];
 
 /**
  * The candidate that covers all others. Ties are decided by: no failed opening, preference, a replay that is not late,
- * priority, name. So the same reports always give the same winner.
+ * the active site, priority, name. So the same reports always give the same winner.
  * Spec: CHOOSE-4
  */
 export function choose(candidates: readonly Candidate[]): Choice {

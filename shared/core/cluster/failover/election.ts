@@ -2,21 +2,10 @@
  * The search for a successor: once the old reign is certainly over, positions are collected and the next primary is
  * elected.
  */
-import { type Padding, paddingOf } from "../../../domain/messages.ts";
 import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import {
-  amountOf,
-  commonPoint,
-  comparePositions,
-  coversPosition,
-  logBeyond,
-  lsnDistance,
-  type Position,
-  wentThrough,
-} from "../../../domain/position.ts";
+import { amountOf, coversPosition, wentThrough } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
-import { lossLimitOf } from "../../../domain/settings.ts";
 import { abort } from "./abort.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import {
@@ -28,6 +17,7 @@ import {
   freezeMode,
   ineligible,
   notFinal,
+  winnerInSite,
 } from "./candidates.ts";
 import { countFailover, heldBackMs } from "./budget.ts";
 import { isHeard, isStoppedByHost } from "../datasources.ts";
@@ -46,6 +36,9 @@ import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease
 import { emitFailoverSteps, type StepContext, emit, emitOnce, member, setPhase, setStep } from "../context.ts";
 import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { isProtected, type Missing, missingQuorums } from "../durability/sync-sets.ts";
+import { isSetByOperator } from "../../../domain/datasource.ts";
+import { isInActiveSite, mayWin } from "../sites.ts";
+import { isBeyondLimit, logLost, possibleLoss } from "./loss.ts";
 
 export function emitCandidates(ctx: StepContext): void {
   const { phase } = ctx.durable;
@@ -91,7 +84,9 @@ function awaitCandidates(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   if (holder !== null && !isHolderReady && awaitsHolder !== "while-held-back" && waited < returnMs) return;
   const complete = ready.length > 0 && ready.length === eligible.length && !isUnheardAwaited(ctx, phase);
   const mayDecide = complete || (ready.length > 0 && waited >= patienceMs(ctx, phase));
-  const isAwaitingTarget = phase.target !== null && (!ready.includes(phase.target) || awaitCatchUp(ctx, phase));
+  if (mayDecide && lacksWinnerInSite(ctx, phase, ready)) return awaitSite(ctx, phase);
+  const isAwaitingTarget =
+    phase.target !== null && (!ready.includes(phase.target) || awaitCatchUp(ctx, phase, phase.target));
   const unread = missingQuorums(ctx, ready);
   if (mayDecide && !isAwaitingTarget && !awaitReadQuorums(ctx, phase, unread)) {
     if (!beginSalvage(ctx, phase, ready)) decide(ctx, phase, ready, eligible);
@@ -103,6 +98,23 @@ function awaitCandidates(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   if (phase.target === null || ready.length === 0) return abort(ctx, phase, "no-candidate", []);
   const code = ready.includes(phase.target) ? "target-behind" : "target-not-eligible";
   abort(ctx, phase, code, [phase.target]);
+}
+
+function lacksWinnerInSite(ctx: StepContext, phase: PhaseOf<"collecting">, ready: readonly MemberName[]): boolean {
+  const candidates = candidatesOf(ctx, ready, null);
+  const choice = chooseAmongLines(ctx, candidates);
+  return phase.target === null && choice.kind === "chosen" && !winnerInSite(ctx, phase, choice.winner, candidates);
+}
+
+/** Waits for the members that may win to start or to catch up. A site of which nobody is heard is not waited for. Spec: SITE-1, SITE-2 */
+function awaitSite(ctx: StepContext, phase: PhaseOf<"collecting">): void {
+  const awaited = Object.values(ctx.durable.members).filter(
+    ({ name, neverPrimary, reason }) =>
+      mayWin(ctx, name, phase) && isHeard(ctx, name) && !neverPrimary && !isSetByOperator(reason),
+  );
+  for (const { name } of awaited) awaitCatchUp(ctx, phase, name);
+  if (awaited.length === 0 || ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.failoverMs)
+    abort(ctx, phase, "no-candidate-in-site", []);
 }
 
 /** Aborts the election, with the agent's own reason, if its target's start was refused. Spec: OPEN-4 */
@@ -167,10 +179,10 @@ function isStoodDown(
  * A named target that lacks log first fetches it from the most advanced candidate (Slony-I's rule).
  * Spec: CHOOSE-5
  */
-function awaitCatchUp(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
-  const upstream = catchUpFrom(ctx, phase);
-  if (upstream === null || phase.target === null) return false;
-  emitOnce(ctx, { kind: "catching-up", op: phase.op, member: phase.target, upstream }, phase.op);
+function awaitCatchUp(ctx: StepContext, phase: PhaseOf<"collecting">, name: MemberName): boolean {
+  const upstream = catchUpFrom(ctx, phase, name);
+  if (upstream === null) return false;
+  emitOnce(ctx, { kind: "catching-up", op: phase.op, member: name, upstream }, phase.op);
   return true;
 }
 
@@ -309,11 +321,20 @@ export function emitPositions(ctx: StepContext, op: number, names: readonly Memb
 /** Spec: CHOOSE-6 */
 function electWinner(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candidate, candidates: Candidate[]): void {
   const { op } = phase;
-  const winner = phase.target === null ? best : candidates.find((candidate) => candidate.member === phase.target);
+  const winner =
+    phase.target === null
+      ? winnerInSite(ctx, phase, best, candidates)
+      : candidates.find((candidate) => candidate.member === phase.target);
   if (!winner) return abort(ctx, phase, "target-not-eligible", [phase.target ?? best.member]);
   // Naming a target bypasses nothing: it needs everything that the most advanced candidate has.
   if (!coversPosition(winner.position, best.position)) return abort(ctx, phase, "target-behind", [best.member]);
   emitTailOutcome(ctx, phase, winner.member);
+  // A candidate on which the statement of the loss has counted may be gone. Spec: SITE-3
+  if (
+    phase.toSite &&
+    (possibleLoss(ctx, phase, { best: winner, candidates }) ?? -1) > (phase.toSite.acceptedLoss ?? -1)
+  )
+    return abort(ctx, phase, "loss-not-accepted", [winner.member]);
   const missing = missingIn(
     missingQuorums(
       ctx,
@@ -347,6 +368,7 @@ function electWinner(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candi
 function succeed(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberName): void {
   const { deposed } = phase;
   if (winner !== deposed && member(ctx, deposed).state === "online") markFailed(ctx, deposed, phase);
+  if (phase.cause !== "switch" && !isInActiveSite(ctx, winner)) ctx.durable = { ...ctx.durable, isSiteLost: true };
   startEpoch(ctx, {
     member: winner,
     parent: parentOf(ctx, phase, winner),
@@ -369,47 +391,4 @@ function parentOf(ctx: StepContext, { epoch, isForced }: PhaseOf<"collecting">, 
   // A member that an operator opens by force continues its own log, whatever line that belongs to.
   const isOwn = unseenEpochs(reigns, epoch).includes(ownEpoch) || (isForced && ownEpoch > 0);
   return isOwn ? ownEpoch : lastOpenedEpoch(reigns, epoch);
-}
-
-/**
- * The most log that the winner lacks of any of these: the old primary's log, as last heard or as stored
- * with its lease; log that a member lost to an older copy of its data directory; another candidate's log. Only a winner
- * by force can have diverged from another candidate.
- * Spec: CHOOSE-6
- */
-export function logLost(
-  ctx: StepContext,
-  winner: Candidate,
-  { candidates, deposed }: { candidates: Candidate[]; deposed: MemberName },
-): number {
-  const heard = deposed === winner.member ? undefined : ctx.live.hosts[deposed]?.poll.server;
-  const known: LogEnd[] = [
-    { position: heard?.position ?? null, ...paddingOf(heard?.health) },
-    { position: ctx.lease?.position ?? null, ...paddingOf(ctx.lease) },
-    ...Object.values(ctx.durable.identities).map(({ lost }) => ({ position: lost, paddingBytes: 0 })),
-  ];
-  const others = candidates.map(({ position }) => logLacking(winner.position, position));
-  return Math.max(0, ...known.map((end) => recordsLacking(winner.position, end)), ...others);
-}
-
-/** Whether a successor would lack more log than may be lost. */
-export function isBeyondLimit({ durable }: Pick<ClusterState, "durable">, { engine }: Position, lost: number): boolean {
-  return lost > lossLimitOf(durable.settings, engine).bytes;
-}
-
-/** Where a log ends, and which bytes before that hold no records. */
-interface LogEnd extends Padding {
-  position: Position | null;
-}
-
-function recordsLacking(own: Position, { position, paddingBytes, paddingEnd }: LogEnd): number {
-  if (position === null || comparePositions(position, own) !== "covers") return 0;
-  const lackingUpTo = (lsn: string): number => Math.max(0, Number(lsnDistance(lsn, own.lsn)));
-  return lackingUpTo(position.lsn) - Math.min(paddingBytes, lackingUpTo(paddingEnd ?? position.lsn));
-}
-
-/** How much of `other` is beyond what both logs have in common. */
-function logLacking(own: Position, other: Position): number {
-  const common = commonPoint(own, other);
-  return common === null ? 0 : logBeyond(other, common);
 }

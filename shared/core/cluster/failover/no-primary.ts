@@ -1,8 +1,8 @@
 /** A dataservice without a primary: why, which member may come back, and what restarts the search. */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { candidatesOf, choose, eligibleMembers, ineligible } from "./candidates.ts";
-import { emitCandidates, isBeyondLimit, logLost } from "./election.ts";
+import { candidatesOf, choose, eligibleMembers, ineligible, presentCandidates } from "./candidates.ts";
+import { emitCandidates } from "./election.ts";
 import { markFailedUnlessMaintenance } from "./old-primary.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import type { FailoverCause } from "../events.ts";
@@ -12,6 +12,8 @@ import { membersAwaited } from "./outage.ts";
 import { isOfTime, provenBy } from "../lease/promises.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, beginOperation, member, nextOp, setPhase } from "../context.ts";
+import { isBeyondLimit, logLost } from "./loss.ts";
+import { mayWin } from "../sites.ts";
 
 /**
  * Restarts the search for a successor as soon as a member can be elected and no operator has to decide first.
@@ -83,6 +85,9 @@ function needsPerson(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
     case "no-candidate":
     case "not-automatic":
       return false;
+    case "no-candidate-in-site":
+    case "loss-not-accepted":
+      return !presentCandidates(ctx, phase).some((name) => mayWin(ctx, name));
     case "read-quorum-missing":
       return missingQuorums(ctx, eligibleMembers(ctx, phase)).length > 0;
     // After `lease-lost` outside AUTOMATIC the last primary was the only target, and no operator had named it.

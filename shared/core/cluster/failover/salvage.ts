@@ -5,7 +5,7 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, comparePositions, lsnDistance } from "../../../domain/position.ts";
-import { candidatesOf, choose, ineligible } from "./candidates.ts";
+import { candidatesOf, choose, ineligible, winnerInSite } from "./candidates.ts";
 import type { ClusterState, PhaseOf, Salvage } from "../state.ts";
 import { isOver, resultOf } from "../operations/switchover.ts";
 import { type StepContext, emit, setPhase } from "../context.ts";
@@ -86,9 +86,10 @@ function tailFor(state: ClusterState, phase: Electing, ready: readonly MemberNam
   return { kind: "fetching", winner: winner.member, from, until: tail, ...amount };
 }
 
-function likelyWinner(state: ClusterState, { target }: Electing, ready: readonly MemberName[]) {
+function likelyWinner(state: ClusterState, phase: Electing, ready: readonly MemberName[]) {
+  const { target } = phase;
   const candidates = candidatesOf(state, ready, null);
   if (target !== null) return candidates.find(({ member }) => member === target);
   const choice = choose(candidates);
-  return choice.kind === "chosen" ? choice.winner : undefined;
+  return choice.kind === "chosen" ? winnerInSite(state, phase, choice.winner, candidates) : undefined;
 }

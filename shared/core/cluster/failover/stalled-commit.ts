@@ -10,6 +10,7 @@ import type { PhaseOf } from "../state.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import { isLossBeyondLimit } from "./no-primary.ts";
 import type { StepContext } from "../context.ts";
+import { mayWin } from "../sites.ts";
 
 /** Why the living primary is to be replaced; null if it stays. */
 export function stallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): FailoverCause | null {
@@ -21,6 +22,7 @@ export function stallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigni
   if (cause === null) return null;
   const others = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary && isHeard(ctx, name));
   if (others.length === 0 || missingQuorums(ctx, others).length > 0) return null;
+  if (!others.some((name) => mayWin(ctx, name))) return null;
   // This primary still serves readers, so its successor must be able to commit.
   if ((cause === "cut-off" || cause === "disk-full") && !couldCommit(ctx, others)) return null;
   // If only an operator could allow the successor, the disk is waited for.

@@ -33,6 +33,7 @@ import { noteLostWrites } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, copyInto } from "./copies.ts";
 import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
 import { emit, endPlan, member, setMember, setState, setStep, type StepContext } from "../context.ts";
+import { isInActiveSite } from "../sites.ts";
 
 /** How long an agent may be silent, or a following server apply nothing, before its member is given up. */
 const TIMEOUT_MS = 30_000;
@@ -476,7 +477,9 @@ function next(ctx: StepContext, plan: RecoverPlan, code: RecoverFailure | ""): v
 /** A switch stops the primary's server in good order, and starts it again as a replica. Spec: RESTART-2 */
 function restartPrimary(ctx: StepContext, { op, recovered }: RecoverPlan): void {
   const primary = livingPrimary(ctx);
-  const target = primary === null ? null : bestTarget(ctx, recovered, primary);
+  // With `--pending` only replicas in other sites may have been restarted.
+  const names = recovered.some((name) => isInActiveSite(ctx, name)) ? recovered : Object.keys(ctx.durable.members);
+  const target = primary === null ? null : bestTarget(ctx, names, primary);
   if (primary === null || target === null) return endPlan(ctx, "target-lost");
   beginSwitchTo(ctx, { op, primary, target });
 }

@@ -19,6 +19,7 @@ import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
 import { areSessionsLeaving, areSessionsParked, emitSessionsMoved, noteSavedSessions } from "./moving-sessions.ts";
 import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
+import { nearestTargets } from "../sites.ts";
 
 /** How long connections that were let in just before the hold have for their first bytes. */
 const SETTLE_MS = 30;
@@ -77,9 +78,10 @@ export function canSwitchTo(state: ClusterState, name: MemberName, primary: Memb
 export function bestTarget(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName | null {
   const { members } = state.durable;
   const appliedBy = (name: MemberName): number => state.live.hosts[name]?.poll.server?.applied ?? -1;
-  const [best = null] = names
-    .filter((name) => canSwitchTo(state, name, primary))
-    .toSorted((a, b) => appliedBy(b) - appliedBy(a) || (members[b]?.priority ?? 0) - (members[a]?.priority ?? 0));
+  const fit = names.filter((name) => canSwitchTo(state, name, primary));
+  const [best = null] = nearestTargets(state, fit).toSorted(
+    (a, b) => appliedBy(b) - appliedBy(a) || (members[b]?.priority ?? 0) - (members[a]?.priority ?? 0),
+  );
   return best;
 }
 

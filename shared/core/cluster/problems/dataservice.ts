@@ -12,6 +12,7 @@ import { standsStill } from "../replication.ts";
 import { bootstrapOf } from "../requests/bootstrap-commands.ts";
 import { silentSince } from "../silence.ts";
 import type { ClusterState } from "../state.ts";
+import { isPlaced } from "../durability/placement.ts";
 
 /** The problem of a coordinator that does not decide. It hides all others: what it knows may be outdated. */
 export function installationProblem(state: ClusterState): Problem | null {
@@ -88,8 +89,13 @@ export function durabilityProblem(state: ClusterState): Problem | null {
   const isSeen = (name: MemberName): boolean =>
     isHeard(state, name) && streamsFrom(state, name, primary) && !standsStill(state, name);
   const missing = Object.keys(members).filter((name) => name !== primary && !isSeen(name));
+  const spare = Object.keys(members).filter(
+    (name) => name !== primary && isSeen(name) && !isPlaced(state, primary, name) && !members[name]?.neverPrimary,
+  );
+  const opposite = state.durable.settings.syncSite === "remote" ? "local" : "remote";
   const facts = {
     k: set.k,
+    otherSyncSite: spare.length >= syncPolicy.k ? opposite : null,
     wanted: syncPolicy.k,
     members: set.members,
     streaming: set.members.filter(isSeen),

@@ -13,12 +13,13 @@ import { isHeard } from "../datasources.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { engineOf } from "../engines.ts";
 import { heldBackMs } from "../failover/budget.ts";
-import { eligibleMembers, ineligible, ineligibleText } from "../failover/candidates.ts";
+import { eligibleMembers, ineligible, ineligibleText, presentCandidates } from "../failover/candidates.ts";
 import { membersAwaited } from "../failover/outage.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
+import { siteOf, sitesOf } from "../sites.ts";
 
 /** The problem with the primary, or with its absence; null if one serves, or a switch is moving it. */
 export function successionProblem(state: ClusterState): Problem | null {
@@ -80,6 +81,8 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
       return why === null ? [] : [`${name} (${ineligibleText(why)})`];
     }),
     bootWaitMs: settings.bootWaitMs,
+    site: siteOf(state, deposed) ?? null,
+    otherSites: sitesOf(state, presentCandidates(state, phase)).filter((site) => site !== siteOf(state, deposed)),
     lossLimit,
     lossUnit,
   });

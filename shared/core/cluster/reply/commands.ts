@@ -35,6 +35,7 @@ import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, emitOnce, member, setHost, setIdentity, identity } from "../context.ts";
+import { mayWin } from "../sites.ts";
 
 /** A command that was sent, and that no poll lists yet, is repeated after this long. */
 const REPEAT_MS = 500;
@@ -334,7 +335,7 @@ function electingGoal(
   }
   if (phase.inquiry.kind === "asking") return askingGoal(ctx, phase, name);
   if (phase.salvage.kind === "fetching") return fetchingGoal(ctx, phase, phase.salvage, name);
-  const source = name === phase.target ? catchUpFrom(ctx, phase) : null;
+  const source = catchUpFrom(ctx, phase, name);
   if (source !== null) return catchUpGoal(ctx, source, { name, server });
   const mustFreeze = freezeMode(phase) === "explicit" || server.receiver.state === "streaming";
   return mustFreeze && !isFrozen ? { kind: "freeze", proof: phase.proof } : null;
@@ -414,9 +415,18 @@ function startingGoal(
 function isFormerNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
   if (endsTheWait(ctx, phase)) return true;
   const eligible = eligibleMembers(ctx, phase);
+  const winners = eligible.filter((name) => mayWin(ctx, name, phase.kind === "collecting" ? phase : {}));
+  // Those that may win have not caught up from another site in a whole failover's time.
+  if (
+    phase.kind === "collecting" &&
+    phase.cause === "retry" &&
+    phase.target === null &&
+    winners.some((name) => catchUpFrom(ctx, phase, name))
+  )
+    return true;
   // Its own log also answers for members that cannot be read.
   return (
-    candidatesOf(ctx, eligible, null).every(({ hasFailed }) => hasFailed) || missingQuorums(ctx, eligible).length > 0
+    candidatesOf(ctx, winners, null).every(({ hasFailed }) => hasFailed) || missingQuorums(ctx, eligible).length > 0
   );
 }
 

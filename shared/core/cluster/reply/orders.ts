@@ -12,17 +12,22 @@ import type { StepContext } from "../context.ts";
 import { lsnOf, recordsEnd } from "../../../domain/position.ts";
 import { syncState } from "../durability/sync-sets.ts";
 import { dataAgeMs, standsStill } from "../replication.ts";
+import { areApart } from "../sites.ts";
 
 /** Agents of earlier protocol versions refuse a reply with orders. */
 export const KNOWS_ORDERS = 2;
+const KNOWS_SITES = 3;
 
-/** The orders for a host's connector; null if there are none, or if its agent cannot read them. Spec: ROUTER-1 */
+/** The orders for a host's connector; null if there are none, or if its agent cannot read them. Spec: ROUTER-1, SITE-5 */
 export function ordersFor(state: ClusterState, { host, connector, protocol }: Poll): ConnectorOrders | null {
   if (connector === null || protocol < KNOWS_ORDERS) return null;
   const order = state.durable.identities[host]?.connectorOrder ?? "online";
   const draining = Object.values(state.durable.members).filter((record) => isDraining(state, record));
-  if (order === "online" && draining.length === 0) return null;
-  return { order, draining: draining.map(({ name }) => name) };
+  const remote = Object.keys(state.durable.members).filter(
+    (name) => protocol >= KNOWS_SITES && areApart(state, host, name),
+  );
+  if (order === "online" && draining.length === 0 && remote.length === 0) return null;
+  return { order, draining: draining.map(({ name }) => name), ...(remote.length > 0 && { remote }) };
 }
 
 /** Whether the sessions of a replica that an operator has shunned may still continue. Spec: ROUTER-2 */

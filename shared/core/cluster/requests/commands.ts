@@ -33,6 +33,8 @@ import { isRestoring } from "../voucher.ts";
 import type { OperatorRequest, PhaseOf } from "../state.ts";
 import { assertOver, retrySuccession } from "../failover/no-primary.ts";
 import { type StepContext, emit, beginOperation, endOperation, endPlan, member, nextOp } from "../context.ts";
+import { mayWin, membersIn, nearestTargets, siteOf, sitesOf } from "../sites.ts";
+import { failoverToSite, refuseLeavingSite, refuseUnknownSite, siteAskedFor } from "./site-failover.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
 export interface Asking {
@@ -53,6 +55,8 @@ const NEEDS_SERVER: ReadonlySet<OperatorRequest["kind"]> = new Set([
 export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, force }: Asking): Answer {
   const named = "member" in request ? request.member : "to" in request ? request.to : null;
   if (named !== null && !Object.hasOwn(ctx.durable.members, named)) return unknownMember(ctx, named);
+  const noSite = "site" in request && request.site !== undefined && refuseUnknownSite(ctx, request.site);
+  if (noSite) return noSite;
   // These are accepted at any time, also during an operation.
   const isAlways = ["set-policy", "coordinator-restored", "datasource-acknowledge"].includes(request.kind);
   const asked = { kind: "operator-command", command: request.kind, member: named, by, force } as const;
@@ -76,8 +80,11 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
   const busy = isAlways ? null : refuseBusy(ctx, request, force);
   if (busy) return busy;
   switch (request.kind) {
-    case "failover":
-      return failover(ctx, request.to, { force, tell });
+    case "failover": {
+      const site = siteAskedFor(ctx, request);
+      const begin = () => failover(ctx, { ...request, site }, { force, tell });
+      return site === undefined ? begin() : failoverToSite(ctx, { ...request, site, force }, begin);
+    }
     case "switch":
       return beginSwitch(ctx, request, tell);
     case "recover":
@@ -119,17 +126,22 @@ function refuseBusy(ctx: StepContext, request: OperatorRequest, force: boolean):
   const isRevision = request.kind === "set-durability" && ctx.durable.durabilityChange !== null && !isMoving;
   // The pause between repeated failovers limits automatic ones, not an operator's.
   const isHeldBack = request.kind === "failover" && phase.kind === "collecting" && heldBackMs(ctx, phase) > 0;
+  // Nor does the search for a successor in the active site.
+  const isToSite = request.kind === "failover" && siteAskedFor(ctx, request) !== undefined;
+  if (isToSite && (phase.kind !== "collecting" || (ctx.durable.plan === null && !phase.toSite))) return null;
   if ((operation === null && !isMoving) || mayAssert || isRevision || isHeldBack) return null;
   return underWay(ctx);
 }
 
+type Failover = Extract<OperatorRequest, { kind: "failover" }>;
+
 /** Spec: CHOOSE-5 */
-function failover(ctx: StepContext, to: MemberName | null, { force, tell }: CommandOptions): Answer {
+function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force, tell }: CommandOptions): Answer {
   const { phase, dataservice } = ctx.durable;
   switch (phase.kind) {
     case "deposing":
     case "reigning":
-      return assertDead(ctx, phase, { force, tell });
+      return assertDead(ctx, phase, { force, tell, site });
     case "vacant": {
       const { deposed } = phase;
       if (to === deposed)
@@ -146,6 +158,8 @@ function failover(ctx: StepContext, to: MemberName | null, { force, tell }: Comm
           `the server of '${deposed}@${dataservice}' was seen to accept writes after its lease: end it first, or \`set force true\` to assert that it is dead`,
         );
       }
+      const leaving = to === null && site === undefined && !force && refuseLeavingSite(ctx, phase);
+      if (leaving) return leaving;
       const obstacle =
         to === null ? null : ineligible(ctx, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
       if (obstacle !== null) {
@@ -157,10 +171,10 @@ function failover(ctx: StepContext, to: MemberName | null, { force, tell }: Comm
       tell();
       const op = nextOp(ctx);
       beginOperation(ctx, op, "failover", true);
-      tellPreview(ctx, op, { deposed, to });
+      tellPreview(ctx, op, { deposed, to, site });
       const attempt = { kind: "failover", cause: "retry", target: to, byOperator: true, isForced: false } as const;
       // When the failover ended, it named the members that may hold lost commits. With force it continues without them.
-      const mayLose = force && phase.code === "read-quorum-missing";
+      const mayLose = (force || acceptLoss === true) && phase.code === "read-quorum-missing";
       const proof = force ? assertOver(ctx, phase) : phase.proof;
       retrySuccession(ctx, { ...phase, proof }, { ...attempt, mayLose });
       return { kind: "accepted", op };
@@ -183,7 +197,7 @@ function failover(ctx: StepContext, to: MemberName | null, { force, tell }: Comm
 function assertDead(
   ctx: StepContext,
   phase: PhaseOf<"reigning" | "deposing">,
-  { force, tell }: CommandOptions,
+  { force, tell, site }: CommandOptions & Pick<Failover, "site">,
 ): Answer {
   const { dataservice } = ctx.durable;
   const { primary } = phase;
@@ -210,7 +224,7 @@ function assertDead(
   if (ctx.durable.plan) endPlan(ctx, "primary-lost");
   else if (ctx.durable.operation) endOperation(ctx, "promotion-failed");
   beginOperation(ctx, op, "failover", true);
-  tellPreview(ctx, op, { deposed: primary, to: null });
+  tellPreview(ctx, op, { deposed: primary, to: null, site });
   endReign(ctx, { ...phase, op }, "asserted", "operator-asserted");
   return { kind: "accepted", op };
 }
@@ -219,13 +233,14 @@ function assertDead(
 function tellPreview(
   ctx: StepContext,
   op: number,
-  { deposed, to }: { deposed: MemberName; to: MemberName | null },
+  { deposed, to, site }: { deposed: MemberName } & Pick<Failover, "to" | "site">,
 ): void {
   const { policy, members } = ctx.durable;
   emit(ctx, { kind: "operation-locked", op, policy }, op);
   const names = Object.values(members)
     .filter(({ name, state, reason }) => name !== deposed && state === "online" && !isSetByOperator(reason))
     .filter(({ replicator }) => replicator === undefined)
+    .filter(({ name }) => (site === undefined ? mayWin(ctx, name) : siteOf(ctx, name) === site))
     .map(({ name }) => name);
   emitPositions(ctx, op, names);
   const candidates = candidatesOf(ctx, names, null);
@@ -239,21 +254,29 @@ function tellPreview(
 
 function beginSwitch(
   ctx: StepContext,
-  { to, noKill }: Extract<OperatorRequest, { kind: "switch" }>,
+  { to, site, noKill }: Extract<OperatorRequest, { kind: "switch" }>,
   tell: () => void,
 ): Answer {
   const { dataservice, members, policy } = ctx.durable;
   const primary = livingPrimary(ctx);
   if (primary === null) return noPrimary(ctx);
   if (to === primary) return refused("wrong-state", `'${to}@${dataservice}' is the primary already`);
-  const names = to === null ? Object.keys(members).filter((name) => name !== primary) : [to];
-  const fit = names.filter((name) => canSwitchTo(ctx, name, primary));
+  if (site !== undefined && site === siteOf(ctx, primary))
+    return refused("wrong-state", `site ${site} is the active one already: \`switch\` moves the primary within it`);
+  const others = site === undefined ? Object.keys(members).filter((name) => name !== primary) : membersIn(ctx, site);
+  const names = to === null ? others : [to];
+  const able = names.filter((name) => canSwitchTo(ctx, name, primary));
+  const isNamed = to !== null || site !== undefined;
+  const fit = isNamed ? able : nearestTargets(ctx, able);
+  if (fit.length === 0 && able.length > 0) {
+    const detail = `no replica in site ${siteOf(ctx, primary)} can take over: to leave it, type \`switch to site ${sitesOf(ctx, able)[0]}\``;
+    return refused("target-not-eligible", detail);
+  }
   const choice = choose(candidatesOf(ctx, fit.length > 0 ? mostCaughtUp(ctx, fit) : [], null));
   if (choice.kind !== "chosen") {
-    const detail =
-      to === null
-        ? `no replica of '${dataservice}' is ONLINE and streams from '${primary}'`
-        : whyNoTarget(ctx, to, primary);
+    const detail = isNamed
+      ? names.map((name) => whyNoTarget(ctx, name, primary)).join("; ")
+      : `no replica of '${dataservice}' is ONLINE and streams from '${primary}'`;
     return refused("target-not-eligible", detail);
   }
   tell();

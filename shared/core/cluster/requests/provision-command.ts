@@ -10,6 +10,7 @@ import { CANNOT_RESTORE, ownLog } from "../operations/recovery.ts";
 import { dataAgeMs } from "../replication.ts";
 import type { ClusterState, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
+import { areApart } from "../sites.ts";
 
 /** Spec: PROVISION-1, BACKUP-3 */
 export function provision(
@@ -82,7 +83,7 @@ function whyNoSource(
 
 /**
  * The replica with the fewest sessions through connectors, and of these the one with the newest data. Without any the
- * primary is copied.
+ * primary is copied. A copy crosses to another site only if it must.
  */
 function leastBusy(ctx: StepContext, name: MemberName, primary: MemberName): MemberName {
   if (!factsOfEngine(ctx, primary).canCopyReplica) return primary;
@@ -90,10 +91,10 @@ function leastBusy(ctx: StepContext, name: MemberName, primary: MemberName): Mem
     .filter((other) => other !== name && other !== primary)
     .filter((other) => isHeard(ctx, other) && isUsableReplica(ctx, other, primary));
   const ageOf = (other: MemberName): number => dataAgeMs(ctx, other) ?? Infinity;
-  const [best = primary] = replicas.toSorted(
+  const sorted = replicas.toSorted(
     (a, b) => sessionsOf(ctx, a) - sessionsOf(ctx, b) || Math.sign(ageOf(a) - ageOf(b)) || (a < b ? -1 : 1),
   );
-  return best;
+  return [...sorted, primary].find((other) => !areApart(ctx, name, other)) ?? sorted[0] ?? primary;
 }
 
 function sessionsOf({ live }: Pick<ClusterState, "live">, name: MemberName): number {

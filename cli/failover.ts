@@ -1,0 +1,52 @@
+/** Gives the command `failover`. One to another site may have to wait for the proof, and to ask whether its loss is accepted. */
+import { setTimeout as delay } from "node:timers/promises";
+import type { OperationStatus } from "#shared/protocol/api.ts";
+import type { CommandRequest } from "./client.ts";
+import { Failure, failure } from "./failure.ts";
+import { followOperation } from "./follow.ts";
+import { confirmExpert, isYes } from "./order.ts";
+import { withProgress } from "./progress.ts";
+import { plain } from "./render/text.ts";
+import { clientOf, serviceOf, type Session } from "./session.ts";
+
+type Failover = Extract<CommandRequest, { command: "failover" }>;
+
+/** Longer than a lease of the timing `distant`. */
+const PROOF_TIMEOUT_MS = 15_000;
+const ASK_EVERY_MS = 1_000;
+
+export async function failOver(session: Session, command: Failover): Promise<void> {
+  const service = serviceOf(session);
+  await confirmExpert(session, "failover");
+  const send = (given: Failover) =>
+    withProgress(
+      session,
+      "asking for the failover",
+      untilProved(session, () => clientOf(session).command(service, given)),
+    );
+  const operation = await send(command).catch(async (error: unknown) => {
+    const { ask, write } = session.screen;
+    // --yes answers no question that it has not seen.
+    if (!isRefusal(error, "loss-not-accepted") || !ask || session.json || session.isAssumingYes) throw error;
+    write(`\nWARNING: ${plain(error.parts.detail)}, or answer here.\n\n`);
+    if (!isYes(await ask("Do you accept this loss? (y/n)> ")))
+      throw failure("not-confirmed", "'failover' was not carried out", "");
+    return send({ ...command, acceptLoss: true });
+  });
+  await followOperation(session, operation);
+}
+
+async function untilProved({ signal }: Session, send: () => Promise<OperationStatus>): Promise<OperationStatus> {
+  for (const endMs = performance.now() + PROOF_TIMEOUT_MS; ; await delay(ASK_EVERY_MS)) {
+    if (signal.aborted) throw failure("interrupted", "'failover' was not carried out", "");
+    try {
+      return await send();
+    } catch (error) {
+      if (!isRefusal(error, "proof-awaited") || performance.now() >= endMs) throw error;
+    }
+  }
+}
+
+function isRefusal(error: unknown, code: string): error is Failure {
+  return error instanceof Failure && error.parts.code === code;
+}

@@ -1,0 +1,85 @@
+/** What people are told of sites, and of hosts that are placed badly. Spec: SITE-6 */
+import type { HostName, MemberName, SiteName } from "../../../domain/names.ts";
+import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { SITE_PROBLEMS } from "../../../domain/problems/disasters.ts";
+import { livingPrimary } from "../datasources.ts";
+import { isPlaced } from "../durability/placement.ts";
+import { lastPrimary, membersIn, siteOf, sitesOf } from "../sites.ts";
+import type { ClusterState } from "../state.ts";
+
+export interface SiteView {
+  name: SiteName;
+  isActive: boolean;
+  members: MemberName[];
+  routers: HostName[];
+}
+
+/** Where the coordinator runs: in a site, on a platform outside all of them (`null`), or nobody has said (`""`). */
+export type CoordinatorSite = string | null;
+
+/** Nothing for a dataservice without sites. */
+export function siteViews(state: ClusterState): { sites: SiteView[] } | undefined {
+  const { identities, members } = state.durable;
+  const hosts = Object.keys(identities);
+  const sites = sitesOf(state, hosts).map((name) => ({
+    name,
+    isActive: name === siteOf(state, lastPrimary(state)),
+    members: membersIn(state, name),
+    routers: hosts.filter((host) => siteOf(state, host) === name && !Object.hasOwn(members, host)),
+  }));
+  return sites.length === 0 ? undefined : { sites };
+}
+
+/** By the sets under which commits may have been acknowledged, not by the setting. */
+export function syncSiteProblem(state: ClusterState): Problem | null {
+  const {
+    durability,
+    syncSets,
+    settings: { syncSite },
+  } = state.durable;
+  const primary = livingPrimary(state);
+  if (primary === null || durability !== "sync") return null;
+  const names = syncSets.flatMap((set) => (set.primary === primary ? set.members.map(({ name }) => name) : []));
+  const members = [...new Set(names)].filter((name) => !isPlaced(state, primary, name));
+  return members.length === 0 ? null : problemOf(SITE_PROBLEMS, "sync-site-unmet", { primary, syncSite, members });
+}
+
+/** `findings` contradict what the operator has asked for. `warnings` are the price of a placement that may be intended. */
+export function placementOf(
+  state: ClusterState,
+  coordinatorSite: CoordinatorSite,
+): { findings: Problem[]; warnings: Problem[] } {
+  const { members, settings, durability, syncPolicy } = state.durable;
+  const [findings, warnings]: [Problem[], Problem[]] = [[], []];
+  const sites = sitesOf(state);
+  const unlabelled = Object.keys(members).filter((name) => siteOf(state, name) === undefined);
+  if (sites.length > 0 && unlabelled.length > 0)
+    findings.push(problemOf(SITE_PROBLEMS, "site-missing", { members: unlabelled }));
+  const site = siteOf(state, lastPrimary(state));
+  if (sites.length < 2 || site === undefined) return { findings, warnings };
+
+  const isAutomatic = settings.siteFailover === "automatic";
+  const ofLoss = isAutomatic ? findings : warnings;
+  if (coordinatorSite === "") warnings.push(problemOf(SITE_PROBLEMS, "coordinator-site-unknown", {}));
+  else if (coordinatorSite === site) ofLoss.push(problemOf(SITE_PROBLEMS, "coordinator-in-active-site", { site }));
+  else if (coordinatorSite !== null && sites.includes(coordinatorSite))
+    (isAutomatic ? warnings : findings).push(
+      problemOf(SITE_PROBLEMS, "coordinator-in-passive-site", { site: coordinatorSite }),
+    );
+
+  if (durability !== "sync") {
+    if (settings.syncSite !== "any")
+      findings.push(problemOf(SITE_PROBLEMS, "sync-site-unused", { syncSite: settings.syncSite }));
+    return { findings, warnings };
+  }
+  const { k, onLoss } = syncPolicy;
+  const electable = Object.keys(members).filter((name) => !members[name]?.neverPrimary);
+  const local = electable.filter((name) => siteOf(state, name) === site);
+  if (settings.syncSite !== "remote" && local.length > k)
+    (settings.syncSite === "any" ? findings : ofLoss).push(
+      problemOf(SITE_PROBLEMS, "sync-in-one-site", { site, isChosen: settings.syncSite === "local" }),
+    );
+  if (onLoss === "block" && electable.length - local.length <= k)
+    ofLoss.push(problemOf(SITE_PROBLEMS, "too-few-outside-site", { site, k }));
+  return { findings, warnings };
+}

@@ -1,0 +1,140 @@
+/**
+ * An operator's failover to another site. It needs the same proof as any other. What it adds is consent: unless nothing can be lost, it
+ * is refused with a statement of the loss until the operator accepts that.
+ * Spec: SITE-3
+ */
+import type { MemberName, SiteName } from "../../../domain/names.ts";
+import { unitOf } from "../../../domain/position.ts";
+import { listed } from "../../../domain/problems/declare.ts";
+import { emit, type StepContext } from "../context.ts";
+import { isHeard } from "../datasources.ts";
+import { missingQuorums } from "../durability/sync-sets.ts";
+import { abort } from "../failover/abort.ts";
+import {
+  type Candidate,
+  candidatesOf,
+  choose,
+  ineligible,
+  ineligibleText,
+  presentCandidates,
+} from "../failover/candidates.ts";
+import { possibleLoss } from "../failover/loss.ts";
+import { tendElectorate } from "../lease/electorate.ts";
+import { hasNoExpiry } from "../lease/lease.ts";
+import { promisedUntil } from "../lease/promises.ts";
+import { type Answer, refused } from "../responses.ts";
+import { isInActiveSite, mayWin, membersIn, siteOf, sitesOf } from "../sites.ts";
+import type { OperatorRequest, PhaseOf } from "../state.ts";
+
+type Failover = Extract<OperatorRequest, { kind: "failover" }>;
+
+/** The site that a failover names, itself or by a member outside the active site. */
+export function siteAskedFor(ctx: StepContext, { site, to }: Failover): SiteName | undefined {
+  return site ?? (to === null || isInActiveSite(ctx, to) ? undefined : siteOf(ctx, to));
+}
+
+export function refuseUnknownSite(ctx: StepContext, site: SiteName): Answer | null {
+  const known = sitesOf(ctx);
+  if (known.includes(site)) return null;
+  const others = known.length === 0 ? "`site set NAME HOSTS` names its sites" : `\`site ls\` shows ${listed(known)}`;
+  return refused("target-not-eligible", `'${ctx.durable.dataservice}' has no member in a site '${site}': ${others}`);
+}
+
+/** A failover without a target stays in the active site. */
+export function refuseLeavingSite(ctx: StepContext, phase: PhaseOf<"vacant">): Answer | null {
+  const present = presentCandidates(ctx, phase);
+  if (present.length === 0 || present.some((name) => mayWin(ctx, name))) return null;
+  const commands = sitesOf(ctx, present).map((site) => `\`failover to site ${site}\``);
+  return refused(
+    "target-not-eligible",
+    `no member in site ${siteOf(ctx, phase.deposed)} can take over: to leave it, type ${commands.join(" or ")}`,
+  );
+}
+
+/** `begin` starts an ordinary failover, which is then confined to the site. A refusal discards all that this step has changed. */
+export function failoverToSite(
+  ctx: StepContext,
+  request: Failover & { site: SiteName; force: boolean },
+  begin: () => Answer,
+): Answer {
+  const { phase: before } = ctx.durable;
+  const command = `failover to ${request.to ?? `site ${request.site}`}`;
+  if ("primary" in before && !request.force) return refuseUnproved(ctx, before.primary, command);
+  if (before.kind === "collecting") abort(ctx, before, "no-candidate-in-site", []);
+  const answer = begin();
+  const { phase } = ctx.durable;
+  if (answer.kind === "refused" || phase.kind !== "collecting") return answer;
+  tendElectorate(ctx);
+  return confine(ctx, { ...phase, target: request.to }, { ...request, command }) ?? answer;
+}
+
+function refuseUnproved(ctx: StepContext, primary: MemberName, command: string): Answer {
+  const name = `'${primary}@${ctx.durable.dataservice}'`;
+  const forced = `if its site is down for certain, type \`${command} --force\``;
+  const isAlive = isHeard(ctx, primary) || promisedUntil(ctx) !== null;
+  if (isAlive && ctx.durable.phase.kind === "reigning")
+    return refused(
+      "primary-is-healthy",
+      `the primary ${name} was alive a moment ago: \`${command.replace("failover", "switch")}\` moves it and loses nothing. If it has just failed, try again`,
+    );
+  return hasNoExpiry(ctx)
+    ? refused("needs-force", `the lease of ${name} is that of MAINTENANCE, which does not expire: ${forced}`)
+    : refused(
+        "proof-awaited",
+        `it is not proved yet that ${name} has stopped writing: try again when its lease has expired, or, ${forced}`,
+      );
+}
+
+function confine(
+  ctx: StepContext,
+  phase: PhaseOf<"collecting">,
+  { site, acceptLoss, command }: Failover & { site: SiteName; command: string },
+): Answer | null {
+  const toSite = { site, acceptedLoss: null };
+  const present = presentCandidates(ctx, { ...phase, toSite });
+  const wanted = phase.target === null ? membersIn(ctx, site) : [phase.target];
+  if (!wanted.some((name) => present.includes(name))) {
+    const reasons = wanted.map((name) => `${name} (${ineligibleText(ineligible(ctx, phase, name) ?? "silent")})`);
+    return refused(
+      "target-not-eligible",
+      `nobody in site ${site} can take over: ${reasons.join(", ")}. \`why\` shows the remedies`,
+    );
+  }
+  const candidates = candidatesOf(ctx, present, null);
+  const choice = choose(candidates);
+  if (choice.kind !== "chosen")
+    return refused(
+      "target-not-eligible",
+      `${listed(present)} hold different transactions: type \`datasource MEMBER shun\` for the one whose writes you give up`,
+    );
+  const acceptedLoss = possibleLoss(ctx, phase, { best: choice.winner, candidates });
+  if (acceptedLoss !== null && acceptLoss !== true) {
+    const statement = lossStatement(ctx, phase.deposed, { best: choice.winner, present, lost: acceptedLoss });
+    return refused(
+      "loss-not-accepted",
+      `${statement} To lose nothing, bring ${phase.deposed} back. To accept the loss, add \`--accept-loss\` to \`${command}\``,
+    );
+  }
+  const { op, deposed, proof } = phase;
+  const mayLose = acceptedLoss !== null;
+  emit(ctx, { kind: "site-failover", op, site, deposed, proof, mayLose }, op);
+  ctx.durable = { ...ctx.durable, phase: { ...phase, mayLose, toSite: { site, acceptedLoss } } };
+  return null;
+}
+
+function lossStatement(
+  ctx: StepContext,
+  deposed: MemberName,
+  { best, present, lost }: { best: Candidate; present: MemberName[]; lost: number },
+): string {
+  const heardAt = ctx.live.hosts[deposed]?.handledAt;
+  const wallMs = heardAt === undefined ? ctx.lease?.grantedWallMs : ctx.live.wallMs - (ctx.live.at - heardAt);
+  const when = wallMs ? `by ${new Date(wallMs).toISOString().slice(0, 19).replace("T", " ")} UTC` : "last";
+  const has = lost === 0 ? "has all" : `lacks ${lost} ${unitOf(best.position.engine)} of`;
+  const unread = [...new Set(missingQuorums(ctx, present).flatMap(({ missing }) => missing))];
+  const why =
+    unread.length > 0
+      ? `${listed(unread)} may have acknowledged commits, and cannot be asked`
+      : "not every commit waited for a replica";
+  return `acknowledged writes may be lost, because ${why}. ${best.member} ${has} ${lost === 0 ? "that" : "what"} ${deposed} had reported ${when}. How much ${deposed} wrote after that is unknown.`;
+}

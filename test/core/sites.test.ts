@@ -1,0 +1,261 @@
+import { describe, expect, test } from "vitest";
+import { livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import type { ClusterStep, SyncPolicy } from "#shared/core/cluster/state.ts";
+import { statusOf } from "#shared/core/cluster/status.ts";
+import type { Settings } from "#shared/domain/settings.ts";
+import { ask, type Cluster, MEMBERS, phaseOf, poll, position, ROUTER, runningCluster, send } from "./builders.ts";
+import { type Fault, killServer, live, restartCoordinator, say } from "./living.ts";
+import { EAST, nameSites, setSite, WEST } from "./placed.ts";
+import { setsOf, synchronous } from "./synchronous.ts";
+
+/** As `live`, with servers that use the sync sets that they are told. */
+function run(cluster: Cluster, ms: number, fault: Fault = {}): void {
+  for (let left = ms; left > 0; left -= 50) {
+    live(cluster, 50, fault);
+    for (const host of MEMBERS) {
+      const { sync, lease } = cluster.state.live.hosts[host]?.reply ?? {};
+      if (sync) say(cluster, host, { syncSeen: sync.version, server: { sync } });
+      if (lease) say(cluster, host, { electorateVersion: lease.electorateVersion, leaseRemainingMs: 1_000 });
+    }
+  }
+}
+
+function inSites(change: Partial<Settings> = {}, sync?: Partial<SyncPolicy>): Cluster {
+  const cluster = sync ? synchronous(sync) : runningCluster();
+  for (const host of [...MEMBERS, ROUTER]) say(cluster, host, { protocol: 3 });
+  nameSites(cluster);
+  send(cluster, { kind: "settings", change, by: "operator" });
+  run(cluster, 3_000);
+  return cluster;
+}
+
+const NO_EAST = { silent: EAST };
+const REMOTE = { syncSite: "remote" };
+const TO_WEST = { kind: "failover", to: null, site: "west" } as const;
+const primaryOf = ({ state }: Cluster) => livingPrimary(state);
+const problemsOf = ({ state }: Cluster) => statusOf(state, "").problems.map(({ code }) => code);
+const acknowledgers = (cluster: Cluster) => setsOf(cluster).map(({ members }) => members);
+const saidBy = ({ answer }: ClusterStep) =>
+  answer.kind === "refused" ? `${answer.refusal.code}: ${answer.refusal.detail}` : answer.kind;
+const endAt = (cluster: Cluster, host: string, lsn: string) =>
+  say(cluster, host, { server: { position: position(lsn), receiver: { state: "none" } } });
+
+// Spec: SITE-1
+describe("the primary stays in its site", () => {
+  test("in a failover and in a switch, although a remote member's name comes first", () => {
+    for (const move of [
+      (cluster: Cluster) => killServer(cluster, "db1"),
+      (cluster: Cluster) => ask(cluster, { kind: "switch", to: null }),
+    ]) {
+      const cluster = inSites();
+      setSite(cluster, "west", ["db2"]);
+      setSite(cluster, "east", ["db4"]);
+      expect(readinessOf(cluster.state).members.map(({ code, verdict }) => code || verdict)).toEqual([
+        "primary",
+        "other-site",
+        "other-site",
+        "successor",
+      ]);
+      move(cluster);
+      run(cluster, 3_000);
+      expect(primaryOf(cluster)).toBe("db4");
+    }
+  });
+
+  test("when that is lost, and continues when a member of it returns", () => {
+    const cluster = inSites();
+    run(cluster, 9_000, NO_EAST);
+    expect(statusOf(cluster.state, "").problems[0]).toMatchObject({
+      code: "no-candidate-in-site",
+      commands: ["failover to site west"],
+    });
+    expect(saidBy(ask(cluster, { kind: "failover", to: null }))).toContain("`failover to site west`");
+    const { op } = cluster.state.durable;
+    run(cluster, 40_000, NO_EAST);
+    expect(cluster.state.durable.op).toBe(op);
+    run(cluster, 4_000, { silent: ["db1"] });
+    expect(primaryOf(cluster)).toBe("db2");
+  });
+
+  test("if it is alone there: its server is started again", () => {
+    const cluster = inSites();
+    setSite(cluster, "west", ["db2"]);
+    expect(saidBy(ask(cluster, { kind: "switch", to: null }))).toContain("`switch to site west`");
+    killServer(cluster, "db1");
+    run(cluster, 4_000);
+    expect(phaseOf(cluster)).toMatchObject({ primary: "db1", epoch: 2, opened: true });
+  });
+
+  test("unless failovers may leave it, or an operator names a site", () => {
+    const zones = inSites({ siteFailover: "automatic" });
+    run(zones, 10_000, NO_EAST);
+    expect(primaryOf(zones)).toBe("db3");
+    const cluster = inSites();
+    expect(saidBy(ask(cluster, { kind: "switch", to: null, site: "east" }))).toContain("active one already");
+    expect(saidBy(ask(cluster, { kind: "switch", to: null, site: "north" }))).toContain("east and west");
+    ask(cluster, { kind: "switch", to: null, site: "west" });
+    run(cluster, 3_000);
+    expect(statusOf(cluster.state, "").sites?.[1]).toEqual({
+      name: "west",
+      isActive: true,
+      members: WEST,
+      routers: [ROUTER],
+    });
+  });
+
+  test("and hosts without a site are near to all", () => {
+    const cluster = runningCluster();
+    expect(saidBy(setSite(cluster, "east", ["db1", "db9"]))).toMatch(/^unknown-member/);
+    expect(statusOf(cluster.state, "")).not.toHaveProperty("sites");
+    setSite(cluster, "east", ["db1"]);
+    expect(readinessOf(cluster.state)).toMatchObject({
+      successor: "db2",
+      findings: expect.arrayContaining([expect.objectContaining({ code: "site-missing" })]),
+    });
+  });
+});
+
+// Spec: SITE-2
+test("a local successor first fetches what only a remote replica has", () => {
+  const cluster = inSites(REMOTE, {});
+  endAt(cluster, "db2", "0/3000000");
+  endAt(cluster, "db1", "0/3000800");
+  killServer(cluster, "db1");
+  run(cluster, 3_000);
+  expect(cluster.state.durable.reigns.at(-1)).toMatchObject({
+    member: "db2",
+    opened: true,
+    fork: { lsn: "0/3000800" },
+    isLossless: true,
+  });
+  expect(acknowledgers(cluster)).toEqual([WEST]);
+});
+
+// Spec: SITE-3
+describe("a failover to another site", () => {
+  test("waits for the proof", () => {
+    const cluster = inSites();
+    const accepting = { ...TO_WEST, acceptLoss: true };
+    expect(saidBy(ask(cluster, accepting))).toMatch(/^primary-is-healthy.*`switch to site west`/);
+    run(cluster, 3_500, NO_EAST);
+    expect(saidBy(ask(cluster, accepting))).toMatch(/^proof-awaited/);
+    run(cluster, 6_000, NO_EAST);
+    ask(cluster, accepting);
+    restartCoordinator(cluster);
+    run(cluster, 12_000, NO_EAST);
+    expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ member: "db3", opened: true, proof: "expired" });
+  });
+
+  test.each([
+    ["async", undefined, "not every commit waited"],
+    ["sync within the site", {}, "db2 may have acknowledged"],
+  ])("states the loss under %s, and changes nothing before that is accepted", (_, sync, why) => {
+    const cluster = inSites({ syncSite: "local" }, sync);
+    poll(cluster, "db1", { server: { position: position("0/3000100") } });
+    endAt(cluster, "db1", "0/3000000");
+    run(cluster, 12_000, NO_EAST);
+    const before = cluster.state;
+    for (const refusal of [
+      ask(cluster, TO_WEST),
+      ask(cluster, TO_WEST, { force: true }),
+      ask(cluster, { kind: "failover", to: "db4" }),
+    ])
+      expect(saidBy(refusal)).toMatch(new RegExp(`^loss-not-accepted.*${why}.*db3 lacks 256 bytes`));
+    expect(cluster.state).toBe(before);
+    ask(cluster, { kind: "failover", to: "db4", acceptLoss: true });
+    run(cluster, 3_000, NO_EAST);
+    expect(primaryOf(cluster)).toBe("db4");
+    expect(cluster.state.durable.reigns.at(-1)).not.toHaveProperty("isLossless");
+  });
+
+  test("ends if the loss grows after the command", () => {
+    const cluster = inSites();
+    run(cluster, 12_000, NO_EAST);
+    for (const host of ["db1", "db4"]) endAt(cluster, host, "0/3000100");
+    for (const host of ["db1", "db4"]) poll(cluster, host);
+    expect(saidBy(ask(cluster, { ...TO_WEST, acceptLoss: true }))).toBe("accepted");
+    run(cluster, 8_000, { silent: [...EAST, "db4"] });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-not-accepted" });
+  });
+
+  test("needs force in MAINTENANCE, where no lease expires", () => {
+    const cluster = inSites(REMOTE, {});
+    ask(cluster, { kind: "set-policy", policy: "maintenance" });
+    run(cluster, 3_000);
+    run(cluster, 12_000, NO_EAST);
+    expect(saidBy(ask(cluster, TO_WEST))).toMatch(/^needs-force/);
+    ask(cluster, TO_WEST, { force: true });
+    run(cluster, 3_000, NO_EAST);
+    expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ member: "db3", opened: true, proof: "asserted" });
+  });
+});
+
+// Spec: SITE-4
+describe("sync_site", () => {
+  test("decides the primary's set, and those with which replicas would open", () => {
+    const cluster = inSites(REMOTE, {});
+    expect(cluster.state.durable.syncTold).toMatchObject({
+      db1: { members: WEST },
+      db2: { members: WEST },
+      db3: { members: EAST },
+    });
+    expect(acknowledgers(inSites({ syncSite: "local" }, {}))).toEqual([["db2"]]);
+  });
+
+  test.each([
+    ["block", "commits-wait", false],
+    ["degrade", "sync-site-unmet", true],
+  ] as const)("without the remote site, with %s: %s", (onLoss, code, isLocal) => {
+    const cluster = inSites(REMOTE, { onLoss });
+    run(cluster, 15_000, { silent: WEST });
+    expect(acknowledgers(cluster).flat().includes("db2")).toBe(isLocal);
+    expect(problemsOf(cluster)).toContain(code);
+  });
+
+  test("does not wait for a site that was given up, until that is back", () => {
+    const cluster = inSites(REMOTE, {});
+    run(cluster, 4_000, NO_EAST);
+    expect(saidBy(ask(cluster, TO_WEST))).toBe("accepted");
+    run(cluster, 3_000, NO_EAST);
+    expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ member: "db3", isLossless: true, proof: "revoked" });
+    expect(acknowledgers(cluster)).toEqual([["db4"]]);
+    expect(problemsOf(cluster)).toContain("sync-site-unmet");
+    run(cluster, 8_000, { silent: ["db1"] });
+    expect(acknowledgers(cluster)).toEqual([["db2"]]);
+    run(cluster, 15_000, NO_EAST);
+    expect(acknowledgers(cluster)).toEqual([["db2"]]);
+  });
+
+  test("never lowers the number of acknowledgements", () => {
+    const cluster = inSites({ syncSite: "local" }, { k: 2 });
+    expect(Object.values(cluster.state.durable.syncTold).map(({ k }) => k)).toEqual([2, 2, 2, 2]);
+    expect(problemsOf(cluster)).toEqual(["sync-site-unmet"]);
+  });
+});
+
+// Spec: SITE-5
+test("only an agent that knows sites is told which members are remote", () => {
+  const cluster = inSites();
+  expect(poll(cluster, ROUTER).answer).toMatchObject({ reply: { connector: { remote: EAST } } });
+  expect(poll(cluster, ROUTER, { protocol: 2 }).answer).not.toHaveProperty("reply.connector");
+});
+
+// Spec: SITE-6
+test.each<[Partial<Settings>, number, string | null, string[], string[]]>([
+  [REMOTE, 1, null, [], []],
+  [REMOTE, 1, "office", [], []],
+  [REMOTE, 1, "", [], ["coordinator-site-unknown"]],
+  [REMOTE, 1, "west", ["coordinator-in-passive-site"], []],
+  [REMOTE, 1, "east", [], ["coordinator-in-active-site"]],
+  [{ ...REMOTE, siteFailover: "automatic" }, 1, "east", ["coordinator-in-active-site"], []],
+  [REMOTE, 2, null, [], ["too-few-outside-site"]],
+  [REMOTE, 0, null, ["sync-site-unused"], []],
+  [{}, 1, null, ["sync-in-one-site"], []],
+  [{ syncSite: "local" }, 1, null, [], ["sync-in-one-site"]],
+])("validate with %j, sync %d and the coordinator in %j", (settings, k, site, ...expected) => {
+  const { findings, warnings } = readinessOf(inSites(settings, k > 0 ? { k } : undefined).state, [], undefined, site);
+  expect(
+    [findings, warnings].map((list) => list.map(({ code }) => code).filter((code) => code.includes("site"))),
+  ).toEqual(expected);
+});
