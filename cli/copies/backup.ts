@@ -14,7 +14,7 @@ import { type Backup, BACKUP_FORMAT, backupText, isReplaceable, readBackup } fro
 import { accessTo, CopyClient } from "./client.ts";
 import { move } from "./move.ts";
 
-/** Spec: BACKUP-1 */
+/** Spec: STORAGE-1 */
 export async function backUp(session: Session, path: string): Promise<void> {
   if (path === "-" && session.screen.isTerminal)
     throw failure("usage", "a backup holds secrets, and standard output is a terminal", "name a file, or use a pipe");

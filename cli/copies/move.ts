@@ -23,7 +23,7 @@ interface Move {
   access: Access;
 }
 
-/** Returns the hosts that have not followed. None of them is a possible successor. Spec: BACKUP-2 */
+/** Returns the hosts that have not followed. None of them is a possible successor. Spec: STORAGE-2 */
 export async function move(session: Session, { name, backup, here, access }: Move): Promise<string[]> {
   const { signal } = session;
   const there = backup.coordinator;

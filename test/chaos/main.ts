@@ -10,7 +10,7 @@ import { provide } from "../../harness/provide.ts";
 import type { Check } from "./check.ts";
 import { Dataservice, whyNoChaos } from "./dataservice.ts";
 import { readHistory, type Entry } from "./history.ts";
-import { EPISODES } from "./plan.ts";
+import { EPISODES, SITE_EPISODES } from "./plan.ts";
 import { PLANTED, PLANTED_SEED, plantedCopy } from "./planted.ts";
 import { reportOf, textOf } from "./report.ts";
 import { Run } from "./run.ts";

@@ -65,7 +65,7 @@ describe("the primary stays in its site", () => {
 
   test("when that is lost, and continues when a member of it returns", () => {
     const cluster = inSites();
-    run(cluster, 9_000, NO_EAST);
+    run(cluster, 12_000, NO_EAST);
     expect(statusOf(cluster.state, "").problems[0]).toMatchObject({
       code: "no-candidate-in-site",
       commands: ["failover to site west"],
@@ -89,7 +89,7 @@ describe("the primary stays in its site", () => {
 
   test("unless failovers may leave it, or an operator names a site", () => {
     const zones = inSites({ siteFailover: "automatic" });
-    run(zones, 10_000, NO_EAST);
+    run(zones, 12_000, NO_EAST);
     expect(primaryOf(zones)).toBe("db3");
     const cluster = inSites();
     expect(saidBy(ask(cluster, { kind: "switch", to: null, site: "east" }))).toContain("active one already");

@@ -7,6 +7,7 @@ import { LIVING_FAULTS } from "./living.ts";
 import { OPERATION_FAULTS } from "./operations.ts";
 import { RENEWAL_FAULTS } from "./renewals.ts";
 import { SHELL_FAULTS } from "./shell.ts";
+import { SITE_FAULTS } from "./sites.ts";
 
 const CLOCKS = "shared/domain/clocks.ts";
 const REIGN = "shared/domain/reign.ts";
@@ -1491,14 +1492,14 @@ export const FAULTS: readonly Fault[] = [
     rule: "SYNC-7",
     what: "a failover without force continues without the read quorum",
     file: "shared/core/cluster/requests/commands.ts",
-    search: 'const mayLose = force && phase.code === "read-quorum-missing";',
+    search: 'const mayLose = (force || acceptLoss === true) && phase.code === "read-quorum-missing";',
     replace: 'const mayLose = phase.code === "read-quorum-missing";',
   },
   {
     id: "branch-not-told",
     rule: "CHOOSE-6",
     what: "what a member lacks that was put in its place by force is not told where it went another way than the others",
-    file: COLLECTING,
+    file: "shared/core/cluster/failover/loss.ts",
     search: "return common === null ? 0 : logBeyond(other, common);",
     replace: 'return common === null || comparePositions(other, own) !== "covers" ? 0 : logBeyond(other, common);',
   },
@@ -1836,7 +1837,7 @@ export const FAULTS: readonly Fault[] = [
     id: "older-not-told",
     rule: "ID-14",
     what: "who is opened by force on an older copy is not said to lack anything",
-    file: COLLECTING,
+    file: "shared/core/cluster/failover/loss.ts",
     search: "...Object.values(ctx.durable.identities).map(({ lost }) => ({ position: lost, paddingBytes: 0 })),",
     replace: "",
   },
@@ -2005,5 +2006,6 @@ export const FAULTS: readonly Fault[] = [
   ...OPERATION_FAULTS,
   ...RENEWAL_FAULTS,
   ...SHELL_FAULTS,
+  ...SITE_FAULTS,
   ...AGENT_FAULTS,
 ];

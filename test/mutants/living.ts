@@ -85,7 +85,7 @@ export const LIVING_FAULTS: readonly Fault[] = [
     id: "padding-is-loss",
     rule: "CHOOSE-6",
     what: "the rest of a log file that holds no records is counted as loss",
-    file: "shared/core/cluster/failover/election.ts",
+    file: "shared/core/cluster/failover/loss.ts",
     search: "Math.min(paddingBytes, lackingUpTo(",
     replace: "Math.min(0, paddingBytes, lackingUpTo(",
     tests: ["test/core/failover/limits.test.ts"],

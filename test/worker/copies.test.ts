@@ -98,7 +98,7 @@ describe("a standby", () => {
   });
 });
 
-// Spec: BACKUP-1
+// Spec: STORAGE-1
 describe("a backup", () => {
   it("is the administrator's alone", async () => {
     await foundedService();

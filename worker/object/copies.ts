@@ -61,7 +61,7 @@ export class Copies {
     return { ...head, ...readTables(storage.sql, state, since) };
   }
 
-  /** Stores a copy, all of it or nothing. Spec: STANDBY-1, BACKUP-1 */
+  /** Stores a copy, all of it or nothing. Spec: STANDBY-1, STORAGE-1 */
   take(present: Dataservice | null, copy: Copy, purpose: CopyPurpose): Answer<Side> {
     const refused = this.#refuse(present, copy, purpose);
     if (refused) return refused;

@@ -53,7 +53,12 @@ test.for([POSTGRES, MARIADB, MYSQL])(
       /SITES:\n.*\n\|east\(ACTIVE, members=db1 db2\) +\|\n\|west\(PASSIVE, members=db3 db4, routers=app1\)/,
     );
 
-    const clients = new WritingClients({ port: cluster.connectorPort, everyMs: 100, deadlineMs: 20_000, database });
+    const clients = new WritingClients({
+      connectorPort: cluster.connectorPort,
+      everyMs: 200,
+      holdTimeoutMs: 15_000,
+      database,
+    });
     onTestFinished(() => clients.abandon());
     await clients.start();
     const moreWrites = (goal = clients.ackCount + 20) =>

@@ -90,7 +90,7 @@ test("the standby takes over, fails over, and is followed by the first", async (
   expect(await writers.lost()).toEqual([]);
 });
 
-// Spec: BACKUP-1, BACKUP-2
+// Spec: STORAGE-1, STORAGE-2
 test("a dataservice moves to Cloudflare and back, and no write fails", { timeout: 400_000 }, async ({ ownStage }) => {
   const cluster = await ownStage.cluster({ create: CREATE });
   const { coordinator: first } = cluster;
