@@ -28,7 +28,7 @@ import {
 import { stopService } from "./services.ts";
 import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
-import { cutSiteOff, loseSite, moveToSite } from "./sites.ts";
+import { cutSiteOff, leaveSiteBehind, loseSite, moveToSite } from "./sites.ts";
 
 export interface FaultPorts {
   world: World;
@@ -216,6 +216,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return upgrade(ports);
     case "operator-cancel":
       return coordinator.command({ kind: "cancel" });
+    case "site-left-behind":
+      return leaveSiteBehind(ports, host);
     case "site-lost":
       return loseSite(ports, host);
     case "site-cut-off":

@@ -95,7 +95,7 @@ export const SETTINGS_FAULTS = ["operator-settings", "operator-timing"] as const
 export const REPLICATOR_FAULTS = ["operator-replicator"] as const;
 
 /** Whole sites fail, and operators move between them. They have worlds of their own (`sites.ts`). */
-export const SITE_FAULTS = ["site-lost", "site-cut-off", "operator-site"] as const;
+export const SITE_FAULTS = ["site-lost", "site-cut-off", "site-left-behind", "operator-site"] as const;
 
 export type FaultKind =
   | (typeof SITE_FAULTS)[number]

@@ -15,6 +15,9 @@ export const SITES: Partial<Scenario> = {
     "operator-site",
     "operator-site",
     "operator-recover",
+    "site-left-behind",
+    "site-left-behind",
+    "operator-policy",
     "server-crash",
     "server-crash",
     "machine-reboot",
@@ -85,6 +88,17 @@ export function cutSiteOff(ports: FaultPorts, host: Host): void {
     }
   }
   callOperator(ports);
+}
+
+/** A primary's last writes reach only other sites. */
+export function leaveSiteBehind({ world, random, network, scenario }: FaultPorts, host: Host): void {
+  const forMs = random.between(300, 2_000);
+  for (const name of sidesOf(scenario, host).inside) network.block(host.name, name, forMs + 100);
+  world.after(forMs, () => {
+    if (!world.chaos) return;
+    if (random.chance(0.5)) host.server.kill();
+    else host.powerOff(random.between(5_000, 15_000));
+  });
 }
 
 /** An impatient one, who does not look first. */

@@ -179,6 +179,18 @@ describe("a failover to another site", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-not-accepted" });
   });
 
+  test("claims neither a proof nor that nothing is lost after a forced takeover", () => {
+    const cluster = inSites(REMOTE, {});
+    ask(cluster, { kind: "coordinator-takeover", random: 0.5 }, { force: true });
+    expect(saidBy(ask(cluster, TO_WEST, { force: true }))).toMatch(/^proof-awaited/);
+    run(cluster, 15_000, NO_EAST);
+    expect(saidBy(ask(cluster, TO_WEST))).toMatch(/^needs-force/);
+    expect(saidBy(ask(cluster, TO_WEST, { force: true }))).toMatch(/^loss-not-accepted.*the lost coordinator/);
+    ask(cluster, { ...TO_WEST, acceptLoss: true }, { force: true });
+    run(cluster, 3_000, NO_EAST);
+    expect(primaryOf(cluster)).toBe("db3");
+  });
+
   test("needs force in MAINTENANCE, where no lease expires", () => {
     const cluster = inSites(REMOTE, {});
     ask(cluster, { kind: "set-policy", policy: "maintenance" });

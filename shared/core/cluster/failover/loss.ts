@@ -7,6 +7,11 @@ import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import type { Candidate } from "./candidates.ts";
 
+/** After a forced takeover: the lost coordinator may have changed electorate and sync sets, and told only members that are lost too. */
+export function mayBeOutdated({ durable }: ClusterState): boolean {
+  return durable.installation.standing === "forced";
+}
+
 /**
  * Null if the best of the candidates is known to hold every acknowledged commit. Otherwise how much log it is known to lack, which is
  * a lower bound: the primary may have written more after its last report.
@@ -18,7 +23,7 @@ export function possibleLoss(
   { best, candidates }: { best: Candidate; candidates: Candidate[] },
 ): number | null {
   const names = candidates.map(({ member }) => member);
-  const isRead = missingQuorums(state, names).length === 0;
+  const isRead = missingQuorums(state, names).length === 0 && !mayBeOutdated(state);
   if (isRead && isProtected(state)) return null;
   const lost = logLost(state, best, { candidates, deposed });
   const wasOpen = state.durable.reigns.some((reign) => reign.epoch === epoch && reign.opened);

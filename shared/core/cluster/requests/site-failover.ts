@@ -18,12 +18,12 @@ import {
   ineligibleText,
   presentCandidates,
 } from "../failover/candidates.ts";
-import { possibleLoss } from "../failover/loss.ts";
+import { mayBeOutdated, possibleLoss } from "../failover/loss.ts";
 import { tendElectorate } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import { type Answer, refused } from "../responses.ts";
-import { isInActiveSite, mayWin, membersIn, siteOf, sitesOf } from "../sites.ts";
+import { isInActiveSite, lastPrimary, mayWin, membersIn, siteOf, sitesOf } from "../sites.ts";
 import type { OperatorRequest, PhaseOf } from "../state.ts";
 
 type Failover = Extract<OperatorRequest, { kind: "failover" }>;
@@ -59,10 +59,17 @@ export function failoverToSite(
 ): Answer {
   const { phase: before } = ctx.durable;
   const command = `failover to ${request.to ?? `site ${request.site}`}`;
+  if (mayBeOutdated(ctx) && !request.force)
+    return refused(
+      "needs-force",
+      `this coordinator took over by force, so it cannot prove that the primary has stopped: if its site is down for certain, type \`${command} --force\``,
+    );
   if ("primary" in before && !request.force) return refuseUnproved(ctx, before.primary, command);
   if (before.kind === "collecting") abort(ctx, before, "no-candidate-in-site", []);
   const answer = begin();
   const { phase } = ctx.durable;
+  if (answer.kind === "refused" && answer.refusal.code === "primary-is-live" && !isHeard(ctx, lastPrimary(ctx)))
+    return refused("proof-awaited", answer.refusal.detail);
   if (answer.kind === "refused" || phase.kind !== "collecting") return answer;
   tendElectorate(ctx);
   return confine(ctx, { ...phase, target: request.to }, { ...request, command }) ?? answer;
@@ -131,10 +138,13 @@ function lossStatement(
   const wallMs = heardAt === undefined ? ctx.lease?.grantedWallMs : ctx.live.wallMs - (ctx.live.at - heardAt);
   const when = wallMs ? `by ${new Date(wallMs).toISOString().slice(0, 19).replace("T", " ")} UTC` : "last";
   const has = lost === 0 ? "has all" : `lacks ${lost} ${unitOf(best.position.engine)} of`;
+  return `acknowledged writes may be lost, because ${whyUnprotected(ctx, present)}. ${best.member} ${has} ${lost === 0 ? "that" : "what"} ${deposed} had reported ${when}. How much ${deposed} wrote after that is unknown.`;
+}
+
+function whyUnprotected(ctx: StepContext, present: MemberName[]): string {
+  if (mayBeOutdated(ctx)) return "the lost coordinator may have let commits continue without this site";
   const unread = [...new Set(missingQuorums(ctx, present).flatMap(({ missing }) => missing))];
-  const why =
-    unread.length > 0
-      ? `${listed(unread)} may have acknowledged commits, and cannot be asked`
-      : "not every commit waited for a replica";
-  return `acknowledged writes may be lost, because ${why}. ${best.member} ${has} ${lost === 0 ? "that" : "what"} ${deposed} had reported ${when}. How much ${deposed} wrote after that is unknown.`;
+  return unread.length > 0
+    ? `${listed(unread)} may have acknowledged commits, and cannot be asked`
+    : "not every commit waited for a replica";
 }
