@@ -2,6 +2,7 @@
 import { isIP } from "node:net";
 import { parse, TomlError } from "smol-toml";
 import * as z from "zod";
+import { BACKUP_TOOLS } from "#shared/domain/backup.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { isUnit, parseBoolean, VALUE_TYPES } from "#shared/domain/values.ts";
@@ -118,6 +119,25 @@ export const zServer = z.strictObject({
   keep_rebuilds: typed("count", z.int(AT_LEAST_ONE).min(1, AT_LEAST_ONE))
     .default(2)
     .describe("for how many automatic rebuilds the old data directory and the saved log are kept"),
+  backup_tool: choice(...BACKUP_TOOLS)
+    .optional()
+    .describe(
+      "what makes [backups](../operate/backups.md): `pgbackrest`, `mariadb-backup`, `clone` (MySQL) or `command`",
+    ),
+  backup_stanza: zText.optional().describe("pgBackRest's stanza"),
+  backup_config_file: zText.optional().describe("pgBackRest's configuration, if it is not in the usual place"),
+  backup_directory: zText.optional().describe("where the other tools' backups are stored; all members should share it"),
+  backup_command: zText.optional().describe("for `command`: a command of your own that backs this server up"),
+  backup_restore_command: zText.optional().describe("for `command`: one that restores the newest backup"),
+  backup_on: choice("primary", "replica")
+    .optional()
+    .describe("`primary` if the tool cannot back up a `replica`; by default so for pgBackRest and on MariaDB"),
+  backup_timeout_ms: duration(1_000, 14 * 86_400_000)
+    .default(86_400_000)
+    .describe("how long a backup may take"),
+  backup_lock_timeout_ms: duration(1_000, 86_400_000)
+    .default(60_000)
+    .describe("MariaDB and MySQL: how long statements may wait for a backup's lock before the backup is ended"),
   probe_timeout_ms: duration(50, 60_000).default(500).describe("how long the agent waits for an answer of its server"),
   kernel_door: choice("auto", "off", "require")
     .default("auto")

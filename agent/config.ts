@@ -8,6 +8,7 @@ import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { certificatesIn } from "#shared/net/certificates.ts";
+import { backupComplaints } from "./backup/config.ts";
 import type { Fault } from "./engine/engine.ts";
 import { parseToml, TABLES, zConfig, type zConnector, type zServer } from "./config-keys.ts";
 
@@ -27,6 +28,8 @@ export const SERVER_PATHS = [
   "log_file",
   "config_file",
   "password_file",
+  "backup_directory",
+  "backup_config_file",
 ] as const;
 
 /** The keys of `[server]` that only PostgreSQL has. */
@@ -128,6 +131,8 @@ function placeServer(server: z.infer<typeof zServer>, { path, base, state_direct
       `${path}: server.keep_directory = "${keep_directory}" is in the data directory, which a rebuild replaces: choose one outside`,
     ]);
   }
+  const contradictions = backupComplaints(placed);
+  if (contradictions.length > 0) throw new ConfigError(contradictions.map((line) => `${path}: ${line}`));
   return {
     ...placed,
     user: server.user ?? ENGINES[server.engine].superuser,

@@ -19,6 +19,7 @@ import {
 import { mayGiveTail } from "#shared/core/member/tail.ts";
 import { isAhead } from "./process/preload.ts";
 import { breakDown } from "./process/break-down.ts";
+import type { BackupRunner } from "./backup/runner.ts";
 import { checkAgent } from "./check/check.ts";
 import { CheckRunner } from "./check/on-request.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
@@ -31,7 +32,7 @@ import { takePassedSockets } from "./connector/passed-sockets.ts";
 import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
 import { CoordinatorClients } from "./coordinator/coordinators.ts";
-import type { Engine } from "./engine/engine.ts";
+import type { CopySource, Engine } from "./engine/engine.ts";
 import { makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { RoleHook } from "./hooks.ts";
@@ -218,7 +219,9 @@ async function serve(parts: {
   // Before the bootstrap nobody depends on this agent, and its operator should see the error at once.
   const waiting = { mayWait: config.server !== undefined && first.state.durable.founded, ending: ending.signal, log };
   const connector = await startConnector(config, waiting, { pollSoon, lookup });
+  const backups = await openBackups(config, log, pollSoon);
   const peers = await openPeerChannel(config, waiting, {
+    copySource: await copySourceOf(config, backups, log),
     lookup,
     coordinator: () => destinationOf(client.addresses.current.url, config.proxy),
     onNudge: () => shell?.pollForPeer(),
@@ -257,6 +260,7 @@ async function serve(parts: {
     {
       engine,
       rebuilds: config.server ? rebuildsOf(config.server, log) : undefined,
+      backups,
       firewall,
       get peers() {
         return peers.channel;
@@ -310,10 +314,33 @@ async function serve(parts: {
   client.close();
   names.close();
   // The lease runs on for the next start, so an open connection delays the end no longer than this.
-  const closing = Promise.all([peers.channel?.close(), connector?.close(), engine?.close(), file.flush()]);
+  const closing = Promise.all([
+    peers.channel?.close(),
+    connector?.close(),
+    engine?.close(),
+    backups?.close(),
+    file.flush(),
+  ]);
   await Promise.race([closing, pause(CLOSE_TIMEOUT_MS)]);
   log.info({ status }, "agent ended");
   return status;
+}
+
+/** Only a host that makes backups loads their code. */
+async function openBackups(config: AgentConfig, log: Logger, onEnd: () => void): Promise<BackupRunner | null> {
+  if (config.server?.backup_tool === undefined) return null;
+  return (await import("./backup/runner.ts")).BackupRunner.open(config, log, onEnd);
+}
+
+/** A server allows one copy at a time, and commits may be waiting for the replica that asks for this one. */
+async function copySourceOf(
+  config: AgentConfig,
+  backups: BackupRunner | null,
+  log: Logger,
+): Promise<CopySource | null> {
+  const source = config.server ? await makeCopySource(config.server, config.host, log) : null;
+  if (!source || !backups) return source;
+  return { ...source, write: (...request) => backups.giveWayTo("copy", () => source.write(...request)) };
 }
 
 /** Spec: NET-4 */
@@ -390,20 +417,18 @@ async function tailOf(engine: Engine, state: MemberState, wanted: TailRequest): 
 async function openPeerChannel(
   config: AgentConfig,
   { mayWait, ending, log }: Waiting,
-  heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup" | "coordinator">,
+  heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup" | "coordinator" | "copySource">,
 ): Promise<{ channel: PeerChannel | null }> {
   const host = config.peer?.host ?? config.server?.host ?? "127.0.0.1";
   const port = config.peer?.port ?? 0;
   const onFailure = (peer: string, error: Error) => log.debug({ peer, error: error.message }, "peer not reached");
   const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
-  const copySource = config.server ? await makeCopySource(config.server, config.host, log) : null;
   const peers: { channel: PeerChannel | null } = { channel: null };
   await openPort({
     open: async () => {
       const options = { self: config.host, host, port, onFailure, book, ...heard };
       peers.channel = await PeerChannel.open({
         ...options,
-        copySource,
         staysConnectedTo: config.server ? "all" : "primary",
       });
     },

@@ -6,6 +6,7 @@ import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/doma
 import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
+import type { BackupRunner } from "./backup/runner.ts";
 import { readClocks } from "./os/clocks.ts";
 import type { PollOutcome } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
@@ -25,6 +26,7 @@ const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this h
 export interface HostPorts {
   engine: Engine | null;
   rebuilds?: Rebuilds | undefined;
+  backups?: BackupRunner | null;
   /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
   /** The orders of the server's service unit; null on a host without a server. */
@@ -100,6 +102,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         peer: ports.peers?.endpoint ?? null,
         hostOrder: service?.order,
         rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
+        backup: ports.backups?.report,
         coordinatorsId: ports.coordinatorsId?.(),
       }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),
@@ -130,6 +133,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     // A coordinator that takes over, or that the primary has left, knows of no lease. Spec: DOOR-6
     if (!reply.routes.some((route) => route.service === "read-write")) void routes.askPeers();
     then(reply);
+    if (reply.installation?.decides !== false) ports.backups?.obey(reply.backup);
     // Before the bootstrap a server belongs to its owner.
     if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);
   };
@@ -156,14 +160,21 @@ function mayRestart({ durable, phase }: MemberState): boolean {
   return durable.founded && durable.policy === "automatic" && phase.kind === "closed";
 }
 
-async function run({ engine, peers }: HostPorts, task: Task, during: Omit<Means, "fetchTail">): Promise<EngineOutcome> {
+async function run(
+  { engine, peers, backups }: HostPorts,
+  task: Task,
+  during: Omit<Means, "fetchTail">,
+): Promise<EngineOutcome> {
   if (!engine) return NO_SERVER;
-  return carryOut(engine, task, {
+  const means: Means = {
     ...during,
+    restore: backups?.restore,
     ...(peers?.fetchCopy && { fetchCopy: peers.fetchCopy.bind(peers) }),
     fetchTail: async ({ from: peer, epoch, until }, { from, bytes, offset, withinMs }) => {
       if (!peers) throw new Error("this agent speaks to no peers");
       return peers.fetchTail(peer, { epoch, until, from, bytes, ...(offset !== undefined && { offset }) }, withinMs);
     },
-  });
+  };
+  const work = () => carryOut(engine, task, means);
+  return backups ? backups.giveWayTo(task.kind, work) : work();
 }

@@ -61,6 +61,10 @@ export async function agentChecks(
     ];
     if (engine) parts.push(["the servers", engine.check(among)]);
     if (server) parts.push(["the lease firewall", checkFirewall(config, server).then((check) => [check])]);
+    if (server?.backup_tool !== undefined) {
+      const opened = import("../backup/backups.ts").then(({ Backups }) => Backups.open(server, host, log));
+      parts.push(["the backups", opened.then((backups) => backups.check())]);
+    }
     if (config.hooks) parts.push(["the hook", checkHook(config.hooks.on_role_change).then((check) => [check])]);
     const found = await Promise.all(parts.map((each) => part(each)));
     return [...checkFile(config), ...hostChecks(config), ...found.flat()];

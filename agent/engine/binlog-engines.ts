@@ -2,3 +2,5 @@
 export { mariadbEngine } from "./mariadb/engine.ts";
 export { mariadbCopySource } from "./mariadb/copy-source.ts";
 export { mysqlEngine } from "./mysql/engine.ts";
+export { mariadbBackups } from "./mariadb/backup-driver.ts";
+export { mysqlBackups } from "./mysql/backup-driver.ts";

@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import type { Task } from "#shared/core/member/state.ts";
 import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { copyProgressValue, type CopyProgress } from "#shared/domain/copy-progress.ts";
+import type { Restore } from "./backup-driver.ts";
 import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, Saving, TailRange } from "./engine.ts";
 import type { Retention } from "./retention.ts";
 
@@ -25,6 +26,8 @@ export interface Means {
   mayReplace: Copying["mayReplace"];
   mayRepair?: boolean;
   rebuilds?: Rebuilds | undefined;
+  /** Absent on a host that makes no backups. */
+  restore?: Restore | undefined;
   onProgress: (value: string) => void;
 }
 
@@ -78,13 +81,17 @@ async function replaceData(
   task: Extract<Task, { kind: "rebuild" | "provision" }>,
   means: Means,
 ): Promise<EngineOutcome> {
-  const { fetchCopy, mayReplace, mayRepair, rebuilds } = means;
+  const { fetchCopy, mayReplace, mayRepair, rebuilds, restore } = means;
   const { upstream, deadlineMs, automatic } = task;
+  const isRestore = task.kind === "provision" && task.fromBackup === true;
+  if (isRestore && !restore)
+    return { ok: false, code: "clone-failed", detail: "this host knows of no backups: set server.backup_tool" };
   const replace = async (saving?: Saving): Promise<EngineOutcome> => {
     const copying: Copying = {
       mayReplace,
       onProgress: (progress: CopyProgress) => means.onProgress(copyProgressValue(progress)),
       ...(fetchCopy && { fetchCopy: (request) => fetchCopy(upstream.member, request) }),
+      ...(isRestore && restore && { restore }),
       ...(saving && { saving }),
     };
     const outcome = await (task.kind === "provision"

@@ -16,6 +16,7 @@ import {
 } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
 import type { TransactionOrder, Transactions } from "#shared/domain/transactions.ts";
+import type { Restore } from "./backup-driver.ts";
 import type { OrdersNow } from "./conditions.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 
@@ -116,6 +117,8 @@ export interface Copying {
   mayRepair?: boolean;
   /** Absent if an operator has asked for the copy. */
   saving?: Saving;
+  /** Set if the data is to come from a backup. The upstream is then the primary. */
+  restore?: Restore;
   /** Has the agent of the server that is copied send the copy. Rejects, with a sentence for people, unless it arrives whole. */
   fetchCopy?: (request: CopyRequest) => Promise<void>;
 }

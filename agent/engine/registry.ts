@@ -3,6 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Logger } from "pino";
 import { ConfigError, type ServerConfig } from "../config.ts";
+import type { BackupDriver } from "./backup-driver.ts";
 import type { CopySource, Engine } from "./engine.ts";
 import type { BinlogOptions } from "./binlog/options.ts";
 import { accountNamed, type RunAs } from "../os/account.ts";
@@ -33,6 +34,14 @@ export const makeEngine: Factory = (server, host, log) => FACTORIES[server.engin
 export async function makeCopySource(server: ServerConfig, host: string, log: Logger): Promise<CopySource | null> {
   if (server.engine !== "mariadb") return null;
   return (await binlogEngines()).mariadbCopySource(binlogOptionsOf(server, host, log));
+}
+
+export async function makeBackupDriver(server: ServerConfig, host: string, log: Logger): Promise<BackupDriver> {
+  const { engine, backup_stanza: stanza = "", backup_config_file: configFile } = server;
+  if (engine === "mariadb") return (await binlogEngines()).mariadbBackups(binlogOptionsOf(server, host, log));
+  if (engine === "mysql") return (await binlogEngines()).mysqlBackups(binlogOptionsOf(server, host, log));
+  const { postgresBackups } = await import("./postgres/backup/driver.ts");
+  return postgresBackups(optionsOf(server, host, log), { stanza, configFile });
 }
 
 export function rebuildsOf(server: ServerConfig, log: Logger): Rebuilds {

@@ -10,6 +10,11 @@ const MIB = 1_024 * 1_024;
 const LOW_BYTES = 2_048 * MIB;
 const LOW_SHARE = 0.05;
 
+/** With less free space, a disk of this size is reported. */
+export function lowBytesOf(sizeBytes: number): number {
+  return Math.max(FULL_BYTES, Math.min(LOW_BYTES, sizeBytes * LOW_SHARE));
+}
+
 /** Reports which of the disks that hold these directories are full, or soon will be, each by the first on it. */
 export function diskTroubles(directories: readonly (string | undefined)[]): ProblemReport[] {
   const seen = new Set<number>();
@@ -21,7 +26,7 @@ export function diskTroubles(directories: readonly (string | undefined)[]): Prob
       seen.add(dev);
       const { bavail, blocks, bsize } = statfsSync(path);
       const [free, size] = [bavail * bsize, blocks * bsize];
-      if (free >= Math.min(LOW_BYTES, size * LOW_SHARE) && free >= FULL_BYTES) return [];
+      if (free >= lowBytesOf(size)) return [];
       const detail = `${realpathSync(path)}: ${Math.floor(free / MIB)} of ${Math.floor(size / MIB)} MiB are free`;
       return [{ isFull: free < FULL_BYTES, detail }];
     } catch {

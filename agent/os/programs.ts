@@ -14,6 +14,8 @@ export interface Run {
   stdin?: Readable;
   /** Called with the end of its output, whenever there is more. */
   onOutput?: (output: string) => void;
+  /** How much of that end is kept, where the usual amount is too little. */
+  keptChars?: number;
   /** Ends the program when it is aborted. */
   signal?: AbortSignal;
   /** May begin again while the program runs. */
@@ -49,7 +51,7 @@ export function run(program: Run): Promise<ProgramEnd> {
     return Promise.resolve({ ok: false, how: howNotStarted(error), output });
   }
   const take = (text: string) => {
-    output = (output + text).slice(-KEPT_OUTPUT_CHARS);
+    output = (output + text).slice(-(program.keptChars ?? KEPT_OUTPUT_CHARS));
     program.onOutput?.(output);
   };
   const stream = typeof program.stdout === "object" ? program.stdout : null;

@@ -7,6 +7,7 @@ import { beforeFile, ownStarter, readBefore } from "./before.ts";
 import { deleteFile, SetupError, systemctl, textOf, unitIs, type Change, type Task } from "./changes.ts";
 import { engineIn, readConfigured } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
+import { backupTimerChanges } from "./backup-timer.ts";
 import { endAgent, endGuardian, openPort } from "./end-agent.ts";
 import { readState } from "./guards.ts";
 import { agentFile, caFile, proxyFile, tokenFile, type Host } from "./host.ts";
@@ -36,6 +37,7 @@ export async function planRemoval(host: Host): Promise<Plan> {
     ...(await stopUnits(host, [units.TAKEOVER_PATH, units.TAKEOVER_UNIT])),
     // From here on the host can reboot at any time, and the server comes back.
     ...(found ? await giveStartBack(host, found.server.starter, before?.wasEnabled ?? true) : []),
+    ...backupTimerChanges(host, null),
     ...(await socketChanges(host, [])),
     ...(await stopUnits(host, [units.SHUTDOWN_UNIT, units.AGENT_UNIT])),
     ...endAgent(stateDirectory),

@@ -2,6 +2,7 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import { backupTimerChanges } from "./backup-timer.ts";
 import { agentPid, startedMs } from "./guards.ts";
 import { SetupError, systemctl, unitIs, writeFile, type Change, type Task } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
@@ -28,6 +29,8 @@ export async function services(
   ];
   const files = texts.flatMap(({ name, content }) => unitFile(host, name, content));
   files.push(...(await socketChanges(host, addresses)));
+  const hasBackups = values.tables["server"]?.["backup_tool"] !== undefined;
+  files.push(...backupTimerChanges(host, hasBackups ? facts.stateDirectory : null));
   const isOutdated = isChanged || (host.hasSystemd && files.length > 0) || isOlder(host, facts.stateDirectory);
   await mustBeOwn(host, facts.stateDirectory);
   if (!host.hasSystemd) return { changes: files, tasks: byHand(host, facts.stateDirectory, isOutdated) };

@@ -12,6 +12,8 @@ export const SHUTDOWN_UNIT = "interrex-shutdown.service";
 /** Passes the server's start to the agent when the dataservice is founded. */
 export const TAKEOVER_PATH = "interrex-takeover.path";
 export const TAKEOVER_UNIT = "interrex-takeover.service";
+export const BACKUP_TIMER = "interrex-backup.timer";
+export const BACKUP_UNIT = "interrex-backup.service";
 
 const HEAD = [
   "# Written by `rex agent setup`, taken away by `rex agent remove`.",
@@ -79,6 +81,35 @@ export function socketUnit(addresses: string[]): string {
     "[Socket]",
     ...addresses.map((address) => `ListenStream=${address}`),
     "FreeBind=yes",
+  ]);
+}
+
+export function backupTimer(): string {
+  return text([
+    ...HEAD,
+    "[Unit]",
+    "Description=Daily backup of the Interrex dataservice",
+    "",
+    "[Timer]",
+    "# The same moment on every member: the coordinator makes one backup of their requests.",
+    "OnCalendar=*-*-* 02:00:00 UTC",
+    "AccuracySec=1s",
+    "",
+    "[Install]",
+    "WantedBy=timers.target",
+  ]);
+}
+
+export function backupUnit(dueFile: string): string {
+  return text([
+    ...HEAD,
+    "[Unit]",
+    "Description=Asks the Interrex coordinator for a backup",
+    "",
+    "[Service]",
+    "Type=oneshot",
+    "# The agent passes the request on. `rex backups` shows what came of it.",
+    `ExecStart=/bin/touch ${quoted(dueFile)}`,
   ]);
 }
 

@@ -14,7 +14,7 @@ import { backupProgram, NO_PASSWORD } from "./copy-source.ts";
 import { MARIADBD } from "./start.ts";
 import { removeTableLinks } from "../binlog/rebuild/outside.ts";
 import { sizeOf } from "../../os/files.ts";
-import { watchGrowth, FAILED, type Copier, type Rebuilding } from "../binlog/rebuild/rebuild.ts";
+import { watchGrowth, FAILED, type Copier, type Copy, type Rebuilding } from "../binlog/rebuild/rebuild.ts";
 
 const ANSWER_MS = 5_000;
 const REPORT_EVERY_MS = 1_000;
@@ -30,12 +30,17 @@ export const MARIADB_BACKUP: Copier = {
     const command = control.allowed?.command ?? "";
     const beganMs = performance.now();
     await (command === "" ? fetchFromAgent(control, fresh, password) : runCommand(control, fresh, command));
-    if (!isPrepared(fresh)) await prepare(control, fresh, beganMs);
-    await removeTableLinks(fresh);
-    const start = await whereItBegins(control, fresh);
-    return { directory: fresh, complete: (running) => tellStart(running, start) };
+    return finish(control, fresh, beganMs);
   },
+  takeRestored: (control, fresh) => finish(control, fresh, performance.now()),
 };
+
+async function finish(control: Rebuilding, fresh: string, beganMs: number): Promise<Copy> {
+  if (!isPrepared(fresh)) await prepare(control, fresh, beganMs);
+  await removeTableLinks(fresh);
+  const start = await whereItBegins(control, fresh);
+  return { directory: fresh, complete: (running) => tellStart(running, start) };
+}
 
 /** Runs a program in the copy's directory, as the server's account. */
 async function step(

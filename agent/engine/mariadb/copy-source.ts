@@ -4,7 +4,7 @@ import { userInfo } from "node:os";
 import { delimiter, join } from "node:path";
 import { PassThrough, type Writable } from "node:stream";
 import { finished } from "node:stream/promises";
-import { commandAs } from "../../os/account.ts";
+import { type AccountCommand, commandAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { lastOutput, run, type ProgramEnd } from "../../os/programs.ts";
 import { ServerConnection, type ConnectionTarget } from "../binlog/connection/connection.ts";
@@ -13,6 +13,7 @@ import { tlsIn } from "../binlog/connection/tls.ts";
 import { type BinlogOptions, socketPathOf } from "../binlog/options.ts";
 import { sizeOf } from "../../os/files.ts";
 import { FAILED } from "../binlog/rebuild/rebuild.ts";
+import { NOT_COPIED } from "../backup-driver.ts";
 import { warning, well } from "../check-result.ts";
 import type { CopySource, EngineCheck } from "../engine.ts";
 import { Refusal } from "../refusal.ts";
@@ -23,8 +24,6 @@ export const NO_PASSWORD = {
   found: "has no password, by which hosts prove that they may have a copy",
   remedy: "give it one, and write that to server.password_file on each host; or set server.clone_command",
 };
-/** Binary logs, relay logs, the redo log and temporary tables. */
-const NOT_COPIED = /^(?:[^/]+\.\d{6,}|ib_logfile\d+|ibtmp\d+)$/;
 const LOGIN_TIMEOUT_MS = 3_000;
 
 type Place = Pick<BinlogOptions, "binDirectory" | "applicationName">;
@@ -108,7 +107,7 @@ interface Login {
  * The program runs as the server's account, because it loads what the server's files name. So it cannot log in as the agent
  * where `unix_socket` identifies that. MariaDB has an account of the server's own name for that case.
  */
-async function loginsOf(options: BinlogOptions): Promise<Login[]> {
+export async function loginsOf(options: BinlogOptions): Promise<Login[]> {
   const { user, passwordFile, runAs } = options;
   const password = await acceptedPassword(passwordFile, { at: { socketPath: socketPathOf(options) }, user });
   const agents = { user, password };
@@ -133,17 +132,14 @@ async function backUp(options: BinlogOptions, into: Writable, signal: AbortSigna
   throw new Error(failures.join("; "));
 }
 
-function runBackup(
-  options: BinlogOptions,
-  { user, password }: Login,
-  { stdout, signal }: { stdout: Writable; signal: AbortSignal },
-): Promise<ProgramEnd> {
-  const { configFile, dataDirectory, runAs } = options;
+/** How `mariadb-backup` copies this host's server. `output`: the option that says where to. */
+export function backupCall(options: BinlogOptions, { user, password }: Login, output: string): AccountCommand {
+  const { configFile, dataDirectory } = options;
   const path = backupProgram(options, "mariadb-backup");
   const args = [
     ...(configFile === null ? [] : [`--defaults-file=${configFile}`]),
     "--backup",
-    "--stream=mbstream",
+    output,
     `--datadir=${dataDirectory}`,
     "--host=localhost",
     `--socket=${socketPathOf(options)}`,
@@ -151,7 +147,16 @@ function runBackup(
   ];
   // Arguments can be read by every account of the host.
   const own = { LC_ALL: "C", ...(password !== "" && { MYSQL_PWD: password }) };
-  const command = () => commandAs(runAs, { path, args, usual: {}, given: {}, own });
+  return { path, args, usual: {}, given: {}, own };
+}
+
+function runBackup(
+  options: BinlogOptions,
+  login: Login,
+  { stdout, signal }: { stdout: Writable; signal: AbortSignal },
+): Promise<ProgramEnd> {
+  const call = backupCall(options, login, "--stream=mbstream");
+  const command = () => commandAs(options.runAs, call);
   // The asker has the deadline, and closes the connection when it is over.
   return run({ command, workingDirectory: "/", stdout, signal, deadline: new Deadline(Number.POSITIVE_INFINITY) });
 }

@@ -7,7 +7,7 @@ import { serverProcesses } from "../../os/processes.ts";
 import { assertNotCancelled, Refusal } from "../refusal.ts";
 import { codeOf, quoted, ServerConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";
-import { watchGrowth, type Copier, FAILED, type Rebuilding, stop } from "../binlog/rebuild/rebuild.ts";
+import { watchGrowth, type Copier, type Copy, FAILED, type Rebuilding, stop } from "../binlog/rebuild/rebuild.ts";
 import { tryLogins } from "../binlog/replication/login.ts";
 import { startServer } from "../binlog/server/start.ts";
 import { isWithoutTables } from "../binlog/server/metadata.ts";
@@ -18,7 +18,9 @@ const POLL_EVERY_MS = 100;
 const BUSY_RETRY_MS = 2_000;
 const KILL_TIMEOUT_MS = 5_000;
 /** Three weeks. The rebuild has a deadline of its own, which begins again while the copy grows. */
-const ENDLESS_MS = 2_000_000_000;
+export const ENDLESS_MS = 2_000_000_000;
+export const PLUGIN_SQL =
+  "SELECT 1 FROM information_schema.plugins WHERE plugin_name = 'clone' AND plugin_status = 'ACTIVE'";
 
 export const CLONE_PLUGIN: Copier = {
   name: "CLONE",
@@ -43,13 +45,22 @@ export const CLONE_PLUGIN: Copier = {
         await clear();
       }
     }
-    await carryOwnFiles(dataDirectory, directory);
-    // The socket may be there, which this opens or closes to others.
-    await chmod(directory, statSync(dataDirectory).mode);
-    // A copy has the GTIDs of its source, though not in its log.
-    return { directory, complete: async () => {} };
+    return finish(control, directory);
+  },
+  takeRestored: async (control, fresh) => {
+    // Another tool's backup may hold the UUID of its source.
+    await rm(join(fresh, "auto.cnf"), { force: true });
+    return finish(control, fresh);
   },
 };
+
+async function finish({ options: { dataDirectory } }: Rebuilding, directory: string): Promise<Copy> {
+  await carryOwnFiles(dataDirectory, directory);
+  // The socket may be there, which this opens or closes to others.
+  await chmod(directory, statSync(dataDirectory).mode);
+  // A copy has the GTIDs of its source, though not in its log.
+  return { directory, complete: async () => {} };
+}
 
 /** The AppArmor profile of the running server, or without one all profiles, as the kernel names them; empty if that is not known. */
 function confinementOf(dataDirectory: string): string {
@@ -92,8 +103,7 @@ async function equip(control: Rebuilding): Promise<boolean> {
   const { dataDirectory } = control.options;
   const isRunning = serverProcesses(dataDirectory).length > 0;
   if (isRunning) {
-    const active = "plugin_name = 'clone' AND plugin_status = 'ACTIVE'";
-    if ((await ask(control, `SELECT 1 FROM information_schema.plugins WHERE ${active}`)).length > 0) return true;
+    if ((await ask(control, PLUGIN_SQL)).length > 0) return true;
     await stop(control);
   }
   try {

@@ -21,7 +21,12 @@ import type { Facts } from "./probe/facts.ts";
 import { neededOf } from "./probe/foreign-standbys.ts";
 import { holdLog, archiveReceived } from "./archive/received.ts";
 import { checkServer } from "./check/check.ts";
-import { configuredConninfo, writeConfiguration, ensureStandbySignal } from "./files/configuration.ts";
+import {
+  configuredConninfo,
+  separateSettings,
+  writeConfiguration,
+  ensureStandbySignal,
+} from "./files/configuration.ts";
 import { endpointOfConninfo, keepConninfo, operatorsOptions, sourceLogin } from "./connection/conninfo.ts";
 import { UpstreamWatch } from "../watches.ts";
 import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget, type Row } from "./connection/connection.ts";
@@ -77,6 +82,7 @@ const PASSWORD_TRIAL_MS = 2_000;
 const SLOTS_MS = 5_000;
 /** Most failovers are over by then. Each look at the slots costs the server a process. */
 const SLOTS_PAUSE_MS = 600;
+const SEPARATE_AFTER_MS = 5_000;
 const RELOAD_MS = 5_000;
 /** A sync set needs a checkpoint. The other restorations hold up the next task, and must be short. */
 const RESTORE_MS = { sync: 120_000, other: 2_000 };
@@ -164,7 +170,16 @@ class PostgresDriver implements Driver {
 
   observe({ mayRestart, orders }: Rights = { mayRestart: false }): Promise<Observation> {
     this.#probe.strangers.know(orders?.()?.sync?.members ?? []);
+    if (this.#isAtRest && (orders?.()?.role ?? "unfounded") !== "unfounded") this.#separateSettings();
     return this.#conditions.observe(() => this.#observe(mayRestart), orders);
+  }
+
+  #separateSettings(): void {
+    try {
+      separateSettings(this.#options.dataDirectory, SEPARATE_AFTER_MS);
+    } catch (error) {
+      this.#options.log.debug({ error: String(error) }, "base backups still hold the member's settings");
+    }
   }
 
   #watchConditions(): Conditions<Facts, Facts, Means> {

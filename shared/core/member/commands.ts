@@ -258,7 +258,8 @@ function rebuild(ctx: StepContext, command: CommandOf<"rebuild"> | CommandOf<"pr
   if (automatic && ctx.live.view.isEmpty === true) return refuse(ctx, command, "damaged");
   const copy = { upstream, deadlineMs, ...(automatic && { automatic }) };
   ctx.live = { ...ctx.live, wasDamaged: ctx.durable.isDamaged };
-  if (command.kind === "provision") return runClosed(ctx, command, { kind: "provision", ...copy });
+  if (command.kind === "provision")
+    return runClosed(ctx, command, { kind: "provision", ...copy, ...(command.fromBackup && { fromBackup: true }) });
   runClosed(ctx, command, { kind: "rebuild", fork: command.fork, ...copy });
 }
 

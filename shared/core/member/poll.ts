@@ -18,7 +18,7 @@ import type { MemberState } from "./state.ts";
 import { isDataInDoubt, isUseless } from "./context.ts";
 import { isSynced } from "./sync.ts";
 
-interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId"> {
+interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId" | "backup"> {
   seq: number;
   clocks: Clocks;
   connector: ConnectorReport | null;
@@ -65,6 +65,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
     },
     results: live.results,
     ...(sending.rebuild && { rebuild: { ...sending.rebuild, hasData: live.view.isEmpty !== true } }),
+    ...(sending.backup && { backup: sending.backup }),
     ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
   };
 }

@@ -182,7 +182,14 @@ export type Task =
       automatic?: AutomaticRebuild;
       deadlineMs: number;
     }
-  | { id: number; kind: "provision"; upstream: Upstream; automatic?: AutomaticRebuild; deadlineMs: number }
+  | {
+      id: number;
+      kind: "provision";
+      upstream: Upstream;
+      fromBackup?: true;
+      automatic?: AutomaticRebuild;
+      deadlineMs: number;
+    }
   | { id: number; kind: "restart"; isAlone: boolean; deadlineMs: number }
   /** Makes every part of the running server use this set. It runs beside any other task. */
   | { id: number; kind: "sync"; set: SyncSet; deadlineMs: number }

@@ -260,6 +260,18 @@ describe("once the dataservice is bootstrapped", () => {
     expect(tried).toMatchObject({ server: Object.fromEntries(placed) });
   });
 
+  test("a backup tool gets a timer, which is not enabled, and goes with the agent", async () => {
+    const path = fileOf("agent.toml");
+    const keys = 'backup_tool = "pgbackrest"\nbackup_stanza = "alpha"\n';
+    writeFileSync(path, readFileSync(path, "utf8").replace("[server]\n", `[server]\n${keys}`));
+    expect(await setupMain({}, APPLY, host)).toBe(0);
+    expect(readFileSync(join(host.units, "interrex-backup.service"), "utf8")).toContain(`${host.state}/backup-due`);
+    expect(commands()).not.toContain("systemctl enable interrex-backup.timer");
+    expect(await removeMain(APPLY, host)).toBe(0);
+    expect(commands()).toContain("systemctl disable --now interrex-backup.timer");
+    expect(existsSync(join(host.units, "interrex-backup.timer"))).toBe(false);
+  });
+
   test("a removal gives the unit back and takes every file away", async () => {
     host.run = withAnswer(host.run, "systemctl is-enabled postgresql-15.service", "masked\n");
     expect(await removeMain(APPLY, host)).toBe(0);

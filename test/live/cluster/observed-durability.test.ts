@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { appendFileSync, chownSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
+import { MEMBER_FILE } from "../../../agent/engine/postgres/files/configuration.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { RealCluster } from "../../../harness/cluster.ts";
 import { freezeAll, thawAll } from "../../../harness/freeze.ts";
@@ -92,6 +93,8 @@ async function copyOfReplica(cluster: RealCluster): Promise<RealMember> {
     cwd: "/",
     ...account,
   });
+  // As a snapshot of the disk has it.
+  execFileSync("cp", ["-p", join(member.dataDirectory, MEMBER_FILE), dataDirectory]);
   const copy = { ...member, name: "reports", port, dataDirectory, logFile: `${member.logFile}.reports` };
   onTestFinished(async () => {
     await stopServer(copy, "fast");

@@ -2,12 +2,12 @@
  * Replicas as `pg_basebackup -R` leaves them: their operator's password, TLS and options stand in `primary_conninfo`, and go
  * on to count whoever is primary.
  */
-import { appendFileSync, chownSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { appendFileSync, chownSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { pino } from "pino";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { coversPosition } from "#shared/domain/position.ts";
-import { parseSettings } from "../../../agent/engine/postgres/files/configuration.ts";
+import { readSettings } from "../../../agent/engine/postgres/files/configuration.ts";
 import { launchServer, PROBE_TIMEOUT_MS } from "../../../harness/server.ts";
 import { until } from "../../../harness/until.ts";
 import { AUTHORITY, GOOD } from "../../agent/certificates.ts";
@@ -123,7 +123,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     const [first, second, third] = nodes;
     await mustSucceed(first.engine.adopt(STEP_MS));
     newest = await switchOver(first, second, newest);
-    const words = parseSettings(readFileSync(join(third.member.dataDirectory, "postgresql.auto.conf"), "utf8"));
+    const words = readSettings(third.member.dataDirectory);
     const conninfo = words.find(({ name }) => name === "primary_conninfo")?.value ?? "";
     expect(conninfo).toMatch(
       /user=replicator .*application_name=db3 .*sslmode=verify-full sslrootcert=\S+authority.crt/,
@@ -161,6 +161,6 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   test("no password stands in a setting", async () => {
     const [, , third] = nodes;
     const { dataDirectory } = third.member;
-    expect(readFileSync(join(dataDirectory, "postgresql.auto.conf"), "utf8")).not.toContain("secret");
+    expect(JSON.stringify(readSettings(dataDirectory))).not.toContain("secret");
   });
 });

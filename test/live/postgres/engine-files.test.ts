@@ -1,5 +1,5 @@
 /** What the PostgreSQL engine writes and reads as text, and how it reads the end of a log. */
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
@@ -8,7 +8,8 @@ import {
   configuredSetting,
   endDelay,
   FIXED_SETTINGS,
-  parseSettings,
+  MEMBER_FILE,
+  readSettings,
   settle,
   writeConfiguration,
   writeSetting,
@@ -36,10 +37,10 @@ describe("postgresql.auto.conf", () => {
       "# a comment\nwork_mem = '4MB'\nrestart_after_crash = 'on'\narchive_command = 'cp ''%p'' x'\n",
     );
     expect(writeConfiguration(directory, { kind: "unchanged" })).toBe(true);
-    const settings = parseSettings(readFileSync(path(), "utf8")).map(({ name, value }) => [name, value]);
+    const settings = readSettings(directory).map(({ name, value }) => [name, value]);
     expect(Object.fromEntries(settings)).toEqual({ work_mem: "4MB", archive_command: "cp '%p' x", ...FIXED_SETTINGS });
     expect(writeConfiguration(directory, { kind: "unchanged" })).toBe(false);
-    expect(readdirSync(directory)).toEqual(["postgresql.auto.conf"]);
+    expect(readdirSync(directory)).toEqual([MEMBER_FILE, "postgresql.auto.conf"]);
   });
 
   test("leads where it was told, and nowhere when frozen", () => {

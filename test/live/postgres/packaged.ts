@@ -87,6 +87,8 @@ export class PackagedServer {
         member_slots: "on",
         foreign_slots: "keep",
         rebuild: "refuse",
+        backup_timeout_ms: 60_000,
+        backup_lock_timeout_ms: 60_000,
         keep_rebuilds: 2,
         keep_directory: join(this.directory, "kept"),
         probe_timeout_ms: PROBE_TIMEOUT_MS,

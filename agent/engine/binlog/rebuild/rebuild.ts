@@ -20,6 +20,7 @@ import { ask, type Control, isReadOnly } from "../control.ts";
 import type { Found } from "../errant/find.ts";
 import type { RebuildOptions } from "../options.ts";
 import { readDefaults } from "../server/defaults.ts";
+import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
 import { filesOutside, LogOutside } from "./outside.ts";
 
@@ -53,6 +54,8 @@ export interface Copier {
   program: Program;
   /** Puts a copy into the empty directory `fresh`, and returns where the data directory is located now. */
   copy: (control: Rebuilding, fresh: string) => Promise<Copy>;
+  /** Makes a data directory of the backup that was restored to `fresh`. */
+  takeRestored: (control: Rebuilding, fresh: string) => Promise<Copy>;
 }
 
 export interface Copy {
@@ -86,6 +89,7 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
   const fresh = `${data}.clone-${moment}`;
   const places = { data, fresh, copy: fresh, old: `${data}.${control.oldAs}-${moment}` };
   const isNew = isWithoutData(data);
+  let how = allowed.command === "" ? copier.name : "clone_command";
   try {
     const elsewhere = filesOutside(options, await readDefaults(options, control.deadline, copier.program.name));
     if (elsewhere !== null) throw new Refusal(FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
@@ -95,7 +99,10 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     await control.saving?.makeRoom(data);
     for (const path of [places.old, join(allowed.keepDirectory, moment)]) await control.saving?.enter(path);
     makeLike(fresh, data);
-    const { directory, complete } = await copier.copy({ ...control, allowed }, fresh);
+    if (control.restore) how = `the backup ${await control.restore({ directory: fresh }, control)}`;
+    const { directory, complete } = await (control.restore
+      ? takeRestored(control, copier, fresh)
+      : copier.copy({ ...control, allowed }, fresh));
     places.copy = directory;
     assertNotCancelled(control);
     await stop(control);
@@ -112,13 +119,28 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     throw new Refusal(FAILED, error instanceof Error ? error.message : String(error));
   }
   if (places.copy !== fresh) await rm(fresh, { recursive: true, force: true });
-  const how = allowed.command === "" ? copier.name : "clone_command";
   if (isNew) {
     await rm(places.old, { recursive: true, force: true });
     return how;
   }
   const done = `${how}; the data directory before it is ${places.old}`;
   return control.found ? `${done}. ${whereErrant(control.found, places, join(allowed.keepDirectory, moment))}` : done;
+}
+
+/** Only a running server tells whose data it has. On a host that had none, the coordinator compares it. Spec: BACKUP-3 */
+async function takeRestored(control: Rebuilding, copier: Copier, fresh: string): Promise<Copy> {
+  if (isWithoutTables(fresh))
+    throw new Refusal(FAILED, "the restored backup is no data directory: have server.backup_restore_command unpack it");
+  const { systemId } = readMetadata(control.options.dataDirectory);
+  const copy = await copier.takeRestored(control, fresh);
+  const complete = async (running: Rebuilding): Promise<void> => {
+    const [row] = await ask(running, "SELECT id FROM interrex.service");
+    const found = String(row?.["id"]);
+    if (systemId === null || found === systemId) return copy.complete(running);
+    const remedy = "keep the backups of each dataservice apart";
+    throw new Refusal(FAILED, `the backup has the system identifier ${found}, the server ${systemId}: ${remedy}`);
+  };
+  return { ...copy, complete };
 }
 
 /** For the names of directories. */

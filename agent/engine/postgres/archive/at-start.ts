@@ -3,9 +3,12 @@
  * disk, so an archive that hangs or is down would keep every server down. So the agent shuts the archive until the
  * server has read its own log, and opens it earlier if the server cannot continue without it.
  */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
+import { readIfThere } from "../../../os/files.ts";
 import { waitsAtTheEnd } from "../wal/end-of-log.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
 import { endLeftRestoring, isArchiveShut, markShut, openArchive } from "./restore-command.ts";
@@ -34,7 +37,7 @@ export class ArchiveAtStart {
   shut(settings: string[]): void {
     if (!settings.some((setting) => setting.startsWith("restore_command="))) return;
     endLeftRestoring(this.#dataDirectory);
-    if (isArchiveShut(this.#dataDirectory)) return;
+    if (isArchiveShut(this.#dataDirectory) || lacksFirstSegment(this.#dataDirectory)) return;
     markShut(this.#dataDirectory);
     this.#isOurs = true;
     this.#sinceMs = performance.now();
@@ -73,4 +76,11 @@ export class ArchiveAtStart {
     if (this.#isOurs) openArchive(this.#dataDirectory);
     this.#isOurs = false;
   }
+}
+
+/** A restored backup may have no WAL of its own. */
+function lacksFirstSegment(dataDirectory: string): boolean {
+  const label = readIfThere(join(dataDirectory, "backup_label")) ?? "";
+  const segment = /^START WAL LOCATION: .*\(file (\w+)\)/.exec(label)?.[1];
+  return segment !== undefined && !existsSync(join(dataDirectory, "pg_wal", segment));
 }

@@ -9,7 +9,6 @@ import type { ServerFacts } from "./facts.ts";
 import { settingAtStart } from "./remedies.ts";
 
 const TOOLS: { name: string; words: RegExp; files: string[] }[] = [
-  { name: "pgBackRest", words: /pgbackrest/, files: ["/etc/pgbackrest.conf", "/etc/pgbackrest/pgbackrest.conf"] },
   { name: "Barman", words: /barman/, files: ["/etc/barman.conf"] },
   { name: "WAL-G", words: /wal-g/, files: [] },
   { name: "WAL-E", words: /wal-e/, files: [] },
@@ -86,7 +85,8 @@ function checkBackups({ settings, slots }: ServerFacts, dataDirectory: string): 
   );
   const tool = TOOLS.find((each) => each.words.test(words) || each.files.some((file) => existsSync(file)));
   const isArchiving = settings["archive_mode"] !== "off";
-  if (!tool && !isArchiving) return [];
+  // pgBackRest leaves the file out.
+  if ((!tool && !isArchiving) || words.includes("pgbackrest")) return [];
   return [
     warning(
       "restoring a backup",

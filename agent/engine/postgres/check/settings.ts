@@ -3,6 +3,7 @@ import type { EngineCheck, Surroundings } from "../../engine.ts";
 import { failing, warning, well } from "../../check-result.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory } from "../files/packaging.ts";
+import { MEMBER_FILE, SETTINGS_FILE } from "../files/configuration.ts";
 import type { ServerFacts } from "./facts.ts";
 import { checkManagersLibrary } from "./managers.ts";
 import { setting, settingAtStart } from "./remedies.ts";
@@ -99,7 +100,9 @@ function checkRecoveryTarget({ settings, sources, isInRecovery }: ServerFacts): 
 function removal(key: string, source: string | undefined): string {
   const [, file, line] = /^(.*):(\d+)$/.exec(source ?? "") ?? [];
   if (file === undefined) return "take it off the server's command line";
-  return file.endsWith("/postgresql.auto.conf") ? `ALTER SYSTEM RESET ${key}` : `delete line ${line} of ${file}`;
+  return [SETTINGS_FILE, MEMBER_FILE].some((name) => file.endsWith(`/${name}`))
+    ? `ALTER SYSTEM RESET ${key}`
+    : `delete line ${line} of ${file}`;
 }
 
 function checkStandbyDelay({ settings }: ServerFacts): EngineCheck {

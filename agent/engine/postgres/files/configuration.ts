@@ -1,16 +1,19 @@
 /**
- * The settings that Interrex owns, kept in `postgresql.auto.conf`.
+ * The settings that Interrex owns. They belong to `postgresql.auto.conf`, which the server reads last, and which is in the data
+ * directory even where the rest of the configuration is not.
  *
- * They have no include file of their own, because the server reads `postgresql.auto.conf` last, so that it overrides
- * `postgresql.conf` and all includes. An include would also lose against a `primary_conninfo` that pg_basebackup has
- * left there. `ALTER SYSTEM` for another setting keeps these lines. And the file is in the data directory even where
- * the rest of the configuration does not.
+ * Those that make the server a member are in a file that its first line includes, and that no base backup holds. Both files are read
+ * and written here as one list. `ALTER SYSTEM` also reads them as one, and writes all of it to `postgresql.auto.conf`: no value is
+ * lost, and the agent separates them again.
  */
 import { join } from "node:path";
-import { existsSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { readIfThere, writeDurably } from "../../../os/files.ts";
 
 export const SETTINGS_FILE = "postgresql.auto.conf";
+/** pg_basebackup and pgBackRest skip every name that begins with `pgsql_tmp`. The server deletes such files only in its temporary directories. */
+export const MEMBER_FILE = "pgsql_tmp.interrex.conf";
+const INCLUDE: Setting = { name: "include_if_exists", value: MEMBER_FILE };
 
 /** The same for every member at all times. Spec: OPEN-5 */
 export const FIXED_SETTINGS: Record<string, string> = {
@@ -23,6 +26,14 @@ export const FIXED_SETTINGS: Record<string, string> = {
   // Not a setting of PostgreSQL: the version of the settings that Interrex has written to the file.
   "interrex.settings": "2",
 };
+
+const OF_A_MEMBER: ReadonlySet<string> = new Set([
+  ...Object.keys(FIXED_SETTINGS).filter((name) => name !== "interrex.settings"),
+  "primary_conninfo",
+  "primary_slot_name",
+  "synchronous_standby_names",
+  "synchronized_standby_slots",
+]);
 
 /** Holds the operator's `restore_command` while a freeze has it switched off. */
 export const KEPT_RESTORE_COMMAND = "interrex.restore_command";
@@ -168,12 +179,46 @@ function rewrite(dataDirectory: string, change: (before: Setting[]) => Setting[]
   const before = readSettings(dataDirectory);
   const after = change(before);
   if (JSON.stringify(before) === JSON.stringify(after)) return false;
-  writeDurably(join(dataDirectory, SETTINGS_FILE), renderSettings(after));
+  store(dataDirectory, after);
   return true;
 }
 
-function readSettings(dataDirectory: string): Setting[] {
-  return parseSettings(readIfThere(join(dataDirectory, SETTINGS_FILE)) ?? "");
+/**
+ * Moves the member's settings out of `postgresql.auto.conf`, where `ALTER SYSTEM` or an earlier version has put them. No value changes.
+ * A file that was written within `quietMs` is left alone: the next `ALTER SYSTEM` may be under way, and would be lost.
+ */
+export function separateSettings(dataDirectory: string, quietMs: number): void {
+  const path = join(dataDirectory, SETTINGS_FILE);
+  if (!settingsIn(path).some(isOfMember) || Math.abs(Date.now() - statSync(path).mtimeMs) < quietMs) return;
+  store(dataDirectory, listOf(mapOf(readSettings(dataDirectory))));
+}
+
+/** An empty `restore_command` is a freeze's. */
+function isOfMember({ name, value }: Setting): boolean {
+  return OF_A_MEMBER.has(name) || (name === "restore_command" && value === "");
+}
+
+/** The included file comes first, so that after a crash in between each setting has its old value or its new one. */
+function store(dataDirectory: string, settings: Setting[]): void {
+  const files = [
+    [MEMBER_FILE, renderSettings(settings.filter(isOfMember))],
+    [SETTINGS_FILE, renderSettings([INCLUDE, ...settings.filter((each) => !isOfMember(each))])],
+  ] as const;
+  for (const [name, text] of files) {
+    const path = join(dataDirectory, name);
+    if (readIfThere(path) !== text) writeDurably(path, text);
+  }
+}
+
+/** In the order in which the server reads them. */
+export function readSettings(dataDirectory: string): Setting[] {
+  return settingsIn(join(dataDirectory, SETTINGS_FILE)).flatMap((each) =>
+    each.name === INCLUDE.name && each.value === INCLUDE.value ? settingsIn(join(dataDirectory, MEMBER_FILE)) : [each],
+  );
+}
+
+function settingsIn(path: string): Setting[] {
+  return parseSettings(readIfThere(path) ?? "");
 }
 
 function mapOf(settings: Setting[]): Map<string, string> {

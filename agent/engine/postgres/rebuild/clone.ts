@@ -16,6 +16,8 @@ import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { lockData } from "../../../state/lock.ts";
+import type { Restore } from "../../backup-driver.ts";
+import { openArchive } from "../archive/restore-command.ts";
 import type { Copying, Fault } from "../../engine.ts";
 import { CLONE_COMMAND, cloneVariables, copiedIn } from "./clone-command.ts";
 import { codeOf } from "../connection/connection.ts";
@@ -35,11 +37,11 @@ import {
   type Part,
 } from "./parts.ts";
 import { tablespacesOf } from "./source.ts";
-import { beforeTrial, stopServer, tryOut } from "./trial.ts";
+import { beforeTrial, stopServer, type Trial, tryOut } from "./trial.ts";
 import { assertOk, assertNotCancelled, Refusal } from "../../refusal.ts";
 import { orStuck, STUCK } from "../../exchange.ts";
 import type { Control } from "../connection/control.ts";
-import { syncDirectory } from "../../../os/files.ts";
+import { sizeOf, syncDirectory } from "../../../os/files.ts";
 
 const FAILED = "clone-failed";
 
@@ -102,6 +104,7 @@ export async function clone(control: Clone): Promise<string> {
   const data = realpathSync(control.options.dataDirectory);
   const isNew = isWithoutData(data);
   const directories = directoriesOf(data, new Date().toISOString().replaceAll(/[-:.]/g, ""), control.oldAs);
+  let how = control.command === CLONE_COMMAND ? "pg_basebackup" : "clone_command";
   try {
     await removeForsaken(data);
     await control.saving?.makeRoom(data);
@@ -109,15 +112,17 @@ export async function clone(control: Clone): Promise<string> {
     await mkdir(directories.fresh, { mode: 0o700 });
     likeDirectory(directories.fresh, data);
     makeDirectories(directories.parts, data);
-    await runCommand(control, directories);
-    mustBeTheSame(directories);
+    const restored = control.restore && (await restoreBackup(control, control.restore, directories));
+    if (restored) how = `the backup ${restored.label}`;
+    else await runCommand(control, directories);
+    mustBeTheSame(directories, restored ? BACKUP : CLONE);
     await placeParts(control, directories);
     await prepare(control, directories);
     assertNotCancelled(control);
     await stopServer(control, FAILED);
     await assertOk(control.mayReplace());
     await exchange(directories);
-    await tryOutOrReturn(control, directories);
+    await tryOutOrReturn({ ...control, ...restored }, directories);
   } catch (error) {
     // The next clone removes what cannot be removed now. After `clone-stuck` the copy may be in the data directory's
     // place.
@@ -126,7 +131,6 @@ export async function clone(control: Clone): Promise<string> {
     throw new Refusal(FAILED, `${(error as Error).message}: ${remedyOf(error, directories)}`);
   }
   await removeEmptyDirectories(directories.parts);
-  const how = control.command === CLONE_COMMAND ? "pg_basebackup" : "clone_command";
   if (isNew) {
     await rm(directories.old, { recursive: true, force: true });
     return how;
@@ -177,6 +181,21 @@ async function removeCopy({ fresh, parts }: Directories): Promise<void> {
   await removeDirectories(parts);
   // A process that was just killed may still have finished a write there.
   await rm(fresh, { recursive: true, force: true, maxRetries: 5 });
+}
+
+/** Spec: BACKUP-3 */
+async function restoreBackup(control: Clone, restore: Restore, { fresh, parts }: Directories) {
+  const beganMs = performance.now();
+  const tablespaces = new Map(parts.filter(({ link }) => link !== LOG).map(({ link, next }) => [basename(link), next]));
+  const variables = cloneVariables({ ...control, target: fresh, parts, locations: new Map() });
+  const label = await restore({ directory: fresh, tablespaces, variables }, control).finally(() =>
+    assertNotCancelled(control),
+  );
+  // A promotion has shut it on the server that was backed up.
+  openArchive(fresh);
+  const copiedBytes = await sizeOf(fresh);
+  const onReplay = () => control.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
+  return { label, onReplay };
 }
 
 async function runCommand(control: Clone, { fresh, parts }: Directories): Promise<void> {
@@ -233,24 +252,32 @@ async function placeParts({ options, deadline }: Clone, { fresh, parts }: Direct
   await linkLog(fresh, log);
 }
 
+const CLONE = {
+  name: "the clone",
+  ifEmpty: "clone_command ended well and left no data directory in $INTERREX_TARGET_DIRECTORY: have it copied there",
+  ifForeign: "clone the primary of this dataservice",
+};
+const BACKUP: typeof CLONE = {
+  name: "the backup",
+  ifEmpty: "the restored backup is no data directory: have server.backup_restore_command unpack it",
+  ifForeign: "keep the backups of each dataservice apart",
+};
+
 /** Checks that the copy is of this cluster, and of the version that the server's program can read. */
-function mustBeTheSame({ data, fresh }: Directories): void {
+function mustBeTheSame({ data, fresh }: Directories, { name, ifEmpty, ifForeign }: typeof CLONE): void {
   const versionOf = (directory: string) => readFileSync(join(directory, "PG_VERSION"), "utf8").trim();
   if (!existsSync(join(fresh, "PG_VERSION")) || !existsSync(join(fresh, "global", "pg_control"))) {
-    throw new Refusal(
-      FAILED,
-      `clone_command ended well and left no data directory in $INTERREX_TARGET_DIRECTORY: have it copied there`,
-    );
+    throw new Refusal(FAILED, ifEmpty);
   }
   if (!existsSync(join(data, "PG_VERSION"))) return;
   if (versionOf(fresh) !== versionOf(data)) {
-    throw new Refusal(FAILED, `the clone is of version ${versionOf(fresh)}, the server of ${versionOf(data)}`);
+    throw new Refusal(FAILED, `${name} is of version ${versionOf(fresh)}, the server of ${versionOf(data)}`);
   }
   const [found, wanted] = [readControlFile(fresh)?.systemId, readControlFile(data)?.systemId];
   if (found !== undefined && found === wanted) return;
   throw new Refusal(
     FAILED,
-    `the clone has the system identifier ${found ?? "of no sound pg_control"}, the server ${wanted ?? "none that can be read"}: clone the primary of this dataservice`,
+    `${name} has the system identifier ${found ?? "of no sound pg_control"}, the server ${wanted ?? "none that can be read"}: ${ifForeign}`,
   );
 }
 
@@ -285,7 +312,7 @@ async function exchange({ parent, data, fresh, old }: Directories): Promise<void
 }
 
 /** If the server does not start in the copy, the old directory is put back. */
-async function tryOutOrReturn(control: Clone, directories: Directories): Promise<void> {
+async function tryOutOrReturn(control: Clone & Pick<Trial, "onReplay">, directories: Directories): Promise<void> {
   try {
     await tryOut({ ...control, code: FAILED });
   } catch (error) {

@@ -12,7 +12,8 @@ import { stopInOrder } from "../server/stop.ts";
 import type { PostgresOptions } from "../options.ts";
 import { startServer } from "../server/start.ts";
 import { Refusal } from "../../refusal.ts";
-import { untilAnswering, type Control } from "../connection/control.ts";
+import { catchUp } from "./catch-up.ts";
+import { askOne, untilAnswering, type Control } from "../connection/control.ts";
 import { syncDirectory } from "../../../os/files.ts";
 
 const STOP_IDLE_MS = 50_000;
@@ -23,6 +24,8 @@ export interface Trial extends Control {
   /** The code of a failure. */
   code: string;
   onExit: () => void;
+  /** Set for a restored backup, which must catch up with its upstream. Called while it makes progress. */
+  onReplay?: () => void;
 }
 
 /** The part of the remaining time that may be spent before the trial. */
@@ -48,20 +51,26 @@ export async function tryOut(trial: Trial): Promise<void> {
   syncDirectory(dataDirectory);
 }
 
-/** A server says that it is ready before it has opened any database. So it must answer a query, too. */
 async function faultOf(trial: Trial): Promise<string | null> {
+  const ending = new AbortController();
+  const started = start({ ...trial, signal: AbortSignal.any([trial.signal, ending.signal]) });
   try {
-    const started = await startServer(trial);
-    if (!started.ok) return `${started.code} ${started.detail}`;
-    await untilAnswering(trial);
-    const [row] = await trial.connection.askWithin(
-      "SELECT pg_is_in_recovery() AS in_recovery",
-      trial.deadline.remainingMs,
-    );
-    return row?.["in_recovery"] === true ? null : "it does not start read-only";
+    await (trial.onReplay ? catchUp(trial, started, trial.onReplay) : started);
+    return null;
   } catch (error) {
-    return `${codeOf(error)} ${(error as Error).message}`;
+    // A start that is still under way must not try again.
+    ending.abort();
+    return `${codeOf(error)} ${(error as Error).message}`.trim();
   }
+}
+
+/** A server says that it is ready before it has opened any database. So it must answer a query, too. */
+async function start(trial: Trial): Promise<void> {
+  const started = await startServer(trial);
+  if (!started.ok) throw new Error(`${started.code} ${started.detail}`);
+  await untilAnswering(trial);
+  const row = await askOne(trial, "SELECT pg_is_in_recovery() AS in_recovery");
+  if (row["in_recovery"] !== true) throw new Error("it does not start read-only");
 }
 
 /** Stops the server, cleanly if possible. Throws a Refusal with `code` when a process is left. */

@@ -11,7 +11,7 @@ import { archiveWhatIsLeft } from "../archive/ready.ts";
 import { openArchive, shutArchive } from "../archive/restore-command.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import type { Control } from "../connection/control.ts";
-import { SETTINGS_FILE, writeConfiguration, writeSetting } from "../files/configuration.ts";
+import { MEMBER_FILE, SETTINGS_FILE, writeConfiguration, writeSetting } from "../files/configuration.ts";
 import { FIRST_OWN_SETTING } from "../files/operator-arguments.ts";
 import { configured } from "../host/programs.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
@@ -63,9 +63,9 @@ export async function syncWithoutSql(control: Restartable, set: SyncSet): Promis
  */
 function hasReadFile(dataDirectory: string): boolean {
   const postmaster = livingPostmaster(dataDirectory);
-  const writtenAt = (file: string) => statSync(join(dataDirectory, file)).mtimeMs;
+  const writtenAt = (file: string) => statSync(join(dataDirectory, file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   // The server writes down its arguments at each start, after it has read its settings.
-  const isRead = writtenAt(SETTINGS_FILE) < writtenAt("postmaster.opts");
+  const isRead = Math.max(writtenAt(SETTINGS_FILE), writtenAt(MEMBER_FILE)) < writtenAt("postmaster.opts");
   // Only a start by an agent lets it shut the archive.
   return isRead && postmaster !== null && titleOf(postmaster.pid).includes(FIRST_OWN_SETTING);
 }

@@ -1,8 +1,15 @@
 /** Removes Interrex's settings from a server's files: its next start is its package's, as before. */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { FIXED_SETTINGS, parseSettings, renderSettings, settle, type Setting } from "../files/configuration.ts";
-import { readIfThere, writeDurably, syncDirectory } from "../../../os/files.ts";
+import {
+  FIXED_SETTINGS,
+  MEMBER_FILE,
+  readSettings,
+  renderSettings,
+  settle,
+  type Setting,
+} from "../files/configuration.ts";
+import { writeDurably, syncDirectory } from "../../../os/files.ts";
 import { PASSWORDS, WORDS } from "../connection/upstream-login.ts";
 import { FORMER } from "../replication/slots.ts";
 import { deleteReservedTimelines } from "../wal/history.ts";
@@ -31,7 +38,7 @@ export function giveServerBack(
   role: "primary" | "replica" | "down",
 ): Change[] {
   const path = join(dataDirectory, "postgresql.auto.conf");
-  const now = parseSettings(readIfThere(path) ?? "");
+  const now = readSettings(dataDirectory);
   const after = giveSettingsBack(now, before, role === "primary");
   const changes: Change[] = [];
   const signalFile = join(dataDirectory, "standby.signal");
@@ -42,7 +49,7 @@ export function giveServerBack(
     };
     changes.push({ what: `delete ${signalFile}: the next start is that of a primary`, details: [], apply });
   }
-  if (JSON.stringify(now) !== JSON.stringify(after)) {
+  if (existsSync(join(dataDirectory, MEMBER_FILE)) || JSON.stringify(now) !== JSON.stringify(after)) {
     const apply = (): void => {
       writeDurably(path, renderSettings(after).replace(/ and by Interrex\./, "."));
       openArchive(dataDirectory);
@@ -57,7 +64,7 @@ export function giveServerBack(
     });
     changes.push({ what: `take Interrex's settings out of ${path}`, details, apply });
   }
-  return [...changes, ...filesOf(after).flatMap((name) => deleteFile(join(dataDirectory, name)))];
+  return [...changes, ...[MEMBER_FILE, ...filesOf(after)].flatMap((name) => deleteFile(join(dataDirectory, name)))];
 }
 
 /** In a connection string of either form. */

@@ -1,0 +1,186 @@
+/** Makes, restores and checks this host's backups, with the tool that its configuration names. */
+import { join } from "node:path";
+import type { Logger } from "pino";
+import type { BackupRun } from "#shared/domain/backup.ts";
+import type { ServerConfig } from "../config.ts";
+import {
+  type BackupDriver,
+  type Job,
+  type MadeBackup,
+  NOT_COPIED,
+  type RestorePlace,
+} from "../engine/backup-driver.ts";
+import { warning, well } from "../engine/check-result.ts";
+import type { CopyTask } from "../engine/driver.ts";
+import type { EngineCheck } from "../engine/engine.ts";
+import { makeBackupDriver } from "../engine/registry.ts";
+import { Deadline } from "../os/deadline.ts";
+import { sizeOf } from "../os/files.ts";
+import { BackupDirectory, bytesIn } from "./directory.ts";
+import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
+import { jobOf, runScript } from "./job.ts";
+import { assertRoom, watchDataDisk } from "./space.ts";
+
+type OnProgress = (progress: Pick<BackupRun, "bytes" | "totalBytes">) => void;
+
+const DISCARD_TIMEOUT_MS = 60_000;
+const CHECK_TIMEOUT_MS = 6_000;
+const CREATE_DIRECTORY = "mount or create it, and give it to that account";
+
+export class Backups {
+  readonly #server: ServerConfig;
+  readonly #driver: BackupDriver;
+  readonly #directory: BackupDirectory | null;
+
+  private constructor(server: ServerConfig, host: string, driver: BackupDriver) {
+    this.#server = server;
+    this.#driver = driver;
+    this.#directory = server.backup_directory === undefined ? null : new BackupDirectory(server.backup_directory, host);
+  }
+
+  static async open(server: ServerConfig, host: string, log: Logger): Promise<Backups> {
+    return new Backups(server, host, await makeBackupDriver(server, host, log));
+  }
+
+  /** After a rejection the caller has to `discard`, and after a Refusal to `endSessions` first. Spec: BACKUP-1 */
+  async make(outer: AbortSignal, onProgress: OnProgress): Promise<MadeBackup> {
+    const { isBlocking, prepare } = this.#driver;
+    const { data_directory: data, backup_lock_timeout_ms: lockTimeoutMs } = this.#server;
+    prepare?.();
+    const late = "the backup has not ended in time: check its storage, or raise server.backup_timeout_ms";
+    const guards = [
+      timeGuard(new Deadline(this.#server.backup_timeout_ms), late),
+      await watchDataDisk(data),
+      ...(isBlocking ? [lockGuard(isBlocking, lockTimeoutMs)] : []),
+    ];
+    return guarded(outer, guards, async (signal) => {
+      if (this.#directory) return this.#makeIn(this.#directory, signal, onProgress);
+      return (await this.#runTool(signal, "")) ?? { label: "", bytes: null };
+    });
+  }
+
+  endSessions(): Promise<void> {
+    return this.#driver.endSessions();
+  }
+
+  /** Deletes what a failed backup has written to `backup_directory`. */
+  async discard(): Promise<void> {
+    await this.#directory?.discard(this.#job(AbortSignal.timeout(DISCARD_TIMEOUT_MS)));
+  }
+
+  /** However large the backup is: a copy that grows is waited for. Spec: BACKUP-3 */
+  async restore(place: RestorePlace, task: Pick<CopyTask, "signal" | "deadline" | "onProgress">): Promise<string> {
+    const beganMs = performance.now();
+    let copiedBytes = 0;
+    const progress: Guard = async (signal) => {
+      const bytes = await bytesIn(this.#job(signal), [place.directory, ...(place.tablespaces?.values() ?? [])]);
+      if (bytes <= copiedBytes || signal.aborted) return;
+      copiedBytes = bytes;
+      task.deadline.beginAgain();
+      task.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
+    };
+    const inTime = timeGuard(task.deadline, "the restore has stopped: check the backups' storage");
+    const fetch = async (signal: AbortSignal): Promise<string> => {
+      const label = await this.#fetch(this.#job(signal), place);
+      await progress(signal);
+      await this.#job(signal).run(["find", place.directory, "!", "-type", "l", "-exec", "sync", "{}", "+"]);
+      return label;
+    };
+    const guards = [progress, inTime, await watchDataDisk(place.directory)];
+    return guarded(task.signal, guards, fetch).catch((error: Error) => {
+      // The engine gives it the code which says that the data directory is unchanged.
+      throw new Error(error.message);
+    });
+  }
+
+  /** No failover depends on a backup, so all faults are warnings. */
+  async check(): Promise<EngineCheck[]> {
+    const job = this.#job(AbortSignal.timeout(CHECK_TIMEOUT_MS));
+    const { backup_command: command } = this.#server;
+    const tool = command === undefined ? this.#driver.tool.check(job) : this.#checkCommands(job, command);
+    return (await Promise.all([tool, this.#directory ? this.#checkDirectory(job, this.#directory) : []])).flat();
+  }
+
+  async #makeIn(directory: BackupDirectory, outer: AbortSignal, onProgress: OnProgress): Promise<MadeBackup> {
+    const job = this.#job(outer);
+    await directory.assertWritable(job).catch((error: Error) => {
+      throw new Error(`${error.message}: ${CREATE_DIRECTORY}`);
+    });
+    await directory.begin(job);
+    // A command may compress.
+    const isPlain = this.#server.backup_command === undefined;
+    const expected = isPlain ? await sizeOf(this.#server.data_directory, NOT_COPIED) : null;
+    assertRoom(directory.path, await directory.space(job), expected ?? 0);
+    const progress: Guard = async (signal) => {
+      assertRoom(directory.path, await directory.space(this.#job(signal)), 0);
+      const bytes = await bytesIn(this.#job(signal), [directory.target]);
+      if (!signal.aborted) onProgress({ bytes, totalBytes: expected === null ? null : Math.max(expected, bytes) });
+    };
+    await guarded(outer, [progress], (signal) => this.#runTool(signal, directory.target));
+    const bytes = await bytesIn(job, [directory.target]);
+    return { label: await directory.complete(job), bytes };
+  }
+
+  async #runTool(signal: AbortSignal, target: string): Promise<MadeBackup | void> {
+    const job = jobOf(this.#driver.runAs, signal, { isBackground: true });
+    const { backup_command: command } = this.#server;
+    if (command === undefined) return this.#driver.tool.backUp(job, target);
+    await runScript(job, command, [], { ...this.#variables, ...(target && { INTERREX_TARGET_DIRECTORY: target }) });
+  }
+
+  async #fetch(job: Job, place: RestorePlace): Promise<string> {
+    const { backup_restore_command: command, backup_tool: name } = this.#server;
+    const { restore } = this.#driver.tool;
+    const backup = await this.#directory?.newestWhole(job);
+    if (command !== undefined) {
+      const variables = { PATH: this.#path, ...place.variables, INTERREX_TARGET_DIRECTORY: place.directory };
+      await runScript(job, command, backup === undefined ? [] : [join(backup, "data")], variables);
+      return backup ?? "of backup_restore_command";
+    }
+    if (backup !== undefined) {
+      // A link would let the server write into the backup.
+      await job.run(["cp", "-RLT", "--reflink=auto", join(backup, "data"), place.directory]);
+      return backup;
+    }
+    if (name !== "command" && restore) return restore(job, place);
+    throw new Error("this host cannot restore its backups: set server.backup_restore_command");
+  }
+
+  async #checkCommands(job: Job, command: string): Promise<EngineCheck[]> {
+    const name = "backup_command";
+    const program = /^\s*([\w./-]+)(?=\s|$)/.exec(command)?.[1] ?? "sh";
+    try {
+      await runScript(job, 'command -v "$1"', [program], this.#variables);
+    } catch {
+      return [warning(name, `the server's account does not find ${program}`, `install it, or correct server.${name}`)];
+    }
+    if (this.#directory || this.#server.backup_restore_command !== undefined) return [well(name, `runs ${program}`)];
+    return [warning(name, "`datasource M restore` cannot use its backups", "set server.backup_restore_command")];
+  }
+
+  async #checkDirectory(job: Job, directory: BackupDirectory): Promise<EngineCheck> {
+    const name = "backup_directory";
+    try {
+      await directory.assertWritable(job);
+      const devices = await job.run(["stat", "-L", "-c", "%d", directory.path, this.#server.data_directory]);
+      if (new Set(devices.trim().split("\n")).size > 1)
+        return well(name, (await directory.newest(job)) ?? `${directory.path} holds no backup yet`);
+      const found = `${directory.path} is on the disk of the data, and would be lost with it`;
+      return warning(name, found, "mount storage there that all members share");
+    } catch (error) {
+      return warning(name, (error as Error).message, CREATE_DIRECTORY);
+    }
+  }
+
+  get #path(): string {
+    return `${this.#server.bin_directory}:${process.env["PATH"] ?? "/usr/bin:/bin"}`;
+  }
+
+  get #variables(): Record<string, string> {
+    return { PATH: this.#path, ...this.#driver.variables };
+  }
+
+  #job(signal: AbortSignal): Job {
+    return jobOf(this.#driver.runAs, signal);
+  }
+}

@@ -1,0 +1,37 @@
+/** Keeps a backup from filling a disk. */
+import { statfs } from "node:fs/promises";
+import { Refusal } from "../engine/refusal.ts";
+import { lowBytesOf } from "../os/disks.ts";
+
+export interface Space {
+  freeBytes: number;
+  sizeBytes: number;
+}
+
+const MIB = 1_024 * 1_024;
+
+/** Throws a Refusal `no-space` unless `bytes` more fit, without the disk running low. */
+export function assertRoom(path: string, { freeBytes, sizeBytes }: Space, bytes: number): void {
+  const needed = bytes + lowBytesOf(sizeBytes);
+  // Some file systems report no size at all.
+  if (sizeBytes === 0 || freeBytes >= needed) return;
+  const found = `${path} has ${Math.floor(freeBytes / MIB)} MiB free, and needs ${Math.ceil(needed / MIB)}`;
+  throw new Refusal("no-space", `${found}: delete old backups, or put them on another disk`);
+}
+
+/**
+ * Returns a check of the server's own disk, to which any tool may be writing. A disk that is low already may lose half of
+ * what it has left: such a server needs its backup to another disk all the more.
+ */
+export async function watchDataDisk(dataDirectory: string): Promise<() => Promise<void>> {
+  const before = await spaceOf(dataDirectory);
+  return async () => {
+    const now = await spaceOf(dataDirectory);
+    if (now.freeBytes < before.freeBytes / 2) assertRoom(dataDirectory, now, 0);
+  };
+}
+
+async function spaceOf(path: string): Promise<Space> {
+  const { bavail, blocks, bsize } = await statfs(path);
+  return { freeBytes: bavail * bsize, sizeBytes: blocks * bsize };
+}

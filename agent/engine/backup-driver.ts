@@ -1,0 +1,57 @@
+/** What an engine supplies for backups. `../backup/` decides when one runs and where it is stored. */
+import type { RunAs } from "../os/account.ts";
+import type { CopyTask } from "./driver.ts";
+import type { EngineCheck } from "./engine.ts";
+
+/** What no copy of a MariaDB or MySQL server holds: binary logs, relay logs, the redo log and temporary tables. */
+export const NOT_COPIED = /^(?:[^/]+\.\d{6,}|ib_logfile\d+|ibtmp\d+|#innodb_(?:redo|temp)\/.*)$/;
+
+export interface Job {
+  signal: AbortSignal;
+  /** Runs a program as the server's account, and returns the end of its output. Rejects with its last lines. */
+  run: (words: readonly [string, ...string[]], variables?: Record<string, string>) => Promise<string>;
+}
+
+/** Where a backup is restored to. */
+export interface RestorePlace {
+  /** Exists, and is empty. */
+  directory: string;
+  /** PostgreSQL: a new directory for each tablespace, by oid. */
+  tablespaces?: ReadonlyMap<string, string>;
+  /** What a `clone_command` would get besides. */
+  variables?: Record<string, string>;
+}
+
+/** Restores the newest complete backup, and returns its name. Rejects with a sentence for people. */
+export type Restore = (
+  place: RestorePlace,
+  task: Pick<CopyTask, "signal" | "deadline" | "onProgress">,
+) => Promise<string>;
+
+export interface MadeBackup {
+  label: string;
+  bytes: number | null;
+}
+
+/** An engine's own tool. Its methods reject with a sentence for people. */
+export interface Tool {
+  /** Creates `directory` as a data directory. A tool with a repository of its own gets none, and describes its backup instead. */
+  backUp: (job: Job, directory: string) => Promise<MadeBackup | void>;
+  /** Restores the newest backup of such a repository, and returns its name. */
+  restore?: (job: Job, place: RestorePlace) => Promise<string>;
+  /** Never rejects. */
+  check: (job: Job) => Promise<EngineCheck[]>;
+}
+
+export interface BackupDriver {
+  tool: Tool;
+  runAs: RunAs | null;
+  /** With these an operator's command finds the server. */
+  variables: Record<string, string>;
+  /** Called before any tool runs. */
+  prepare?: () => void;
+  /** Terminates the sessions of a killed tool: a server notices a lost client only after its statement. */
+  endSessions: () => Promise<void>;
+  /** Whether statements wait for a backup's lock. Absent where a backup blocks no writes. */
+  isBlocking?: () => Promise<boolean>;
+}

@@ -1,0 +1,47 @@
+/** Backups of a PostgreSQL server. */
+import type { BackupDriver } from "../../backup-driver.ts";
+import { ServerConnection } from "../connection/connection.ts";
+import { sessionOptions } from "../connection/session-settings.ts";
+import { separateSettings } from "../files/configuration.ts";
+import { nameFor, type PostgresOptions } from "../options.ts";
+import { majorOfCluster } from "../server/version.ts";
+import { passwordVariables, pgbackrest, type Repository } from "./pgbackrest.ts";
+
+const TERMINATE_TIMEOUT_MS = 5_000;
+
+export function postgresBackups(options: PostgresOptions, repository: Repository): BackupDriver {
+  const { dataDirectory, socketDirectory: host, port, user, database, passwordFile, runAs } = options;
+  const name = nameFor(options.applicationName, "backup");
+  return {
+    runAs,
+    tool: pgbackrest(options, repository),
+    variables: {
+      PGDATA: dataDirectory,
+      PGHOST: host,
+      PGPORT: String(port),
+      PGUSER: user,
+      PGDATABASE: database,
+      PGAPPNAME: name,
+      ...passwordVariables(options),
+    },
+    prepare: () => separateSettings(dataDirectory, 0),
+    endSessions: async () => {
+      const connection = new ServerConnection({
+        host,
+        port,
+        user,
+        database,
+        passwordFile,
+        applicationName: "interrex-control",
+        account: runAs && { uid: runAs.uid, isWanted: false },
+        options: () => sessionOptions(majorOfCluster(dataDirectory)),
+      });
+      // pgBackRest names its session itself.
+      const ours = `application_name IN ('${name}', 'pgBackRest [backup]')`;
+      await connection.askOnce(
+        `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${ours}`,
+        TERMINATE_TIMEOUT_MS,
+      );
+    },
+  };
+}

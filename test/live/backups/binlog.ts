@@ -1,0 +1,89 @@
+/** The story as MariaDB and MySQL share it. */
+import { existsSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { type Connection, createConnection, type RowDataPacket } from "mysql2/promise";
+import { pino } from "pino";
+import { expect, onTestFinished, test } from "vitest";
+import { Backups } from "../../../agent/backup/backups.ts";
+import { readConfig, type ServerConfig } from "../../../agent/config.ts";
+import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { UNWATCHED } from "../../../agent/engine/engine.ts";
+import { AGENT, optionFileOf } from "../../../harness/mariadb.ts";
+import type { RealMember } from "../../../harness/postgres.ts";
+import { anotherMember } from "../../../harness/pristine.ts";
+import { blocksOf, type } from "./page.ts";
+import { type Plot, type Story, tellStory } from "./story.ts";
+
+const STEP_MS = 120_000;
+
+interface BinlogPlot extends Pick<Plot, "database" | "checked" | "needsPrimary" | "hold"> {
+  tool: string;
+  /** How the tool's statements begin. */
+  statement: string;
+  clientDirectory?: string;
+}
+
+export async function connect(member: RealMember): Promise<Connection> {
+  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  // Its server may be killed.
+  return connection.on("error", () => {});
+}
+
+export async function hasSession(member: RealMember, condition: string): Promise<boolean> {
+  const connection = await connect(member);
+  const sql = `SELECT 1 FROM information_schema.processlist WHERE ${condition}`;
+  const [rows] = await connection.query<RowDataPacket[]>(sql).finally(() => connection.destroy());
+  return rows.length > 0;
+}
+
+/** Those of the new dataservice's member, without its agent. */
+export function backupsOf({ cluster }: Story, changed: Partial<ServerConfig> = {}): Promise<Backups> {
+  const { server } = readConfig(cluster.host("db1").configPath);
+  return Backups.open({ ...server!, ...changed }, "db1", pino({ level: "silent" }));
+}
+
+export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: BinlogPlot): Story {
+  const { database } = plot;
+  const story = tellStory({
+    ...plot,
+    optionsOf: (name, storage) => ({ server: { backup_tool: tool, backup_directory: join(storage, name) } }),
+    hasToolSession: (member) => hasSession(member, `info LIKE '${statement}%'`),
+    archive: ({ dataDirectory }, storage) =>
+      type(blocksOf("Archive the binary logs"), {
+        BINLOG: join(dataDirectory, "binlog"),
+        ARCHIVE: join(storage, "binlog"),
+      }),
+    recover: async (spare, { time, backup, storage, pristine }) => {
+      await type(blocksOf(database.title), {
+        PATH: [pristine.binDirectory, clientDirectory, process.env["PATH"]].filter(Boolean).join(":"),
+        TIME: time,
+        BACKUP: backup,
+        ARCHIVE: join(storage, "binlog"),
+        DATA: spare.dataDirectory,
+        CONFIG: optionFileOf(spare),
+        ADMIN: `--no-defaults --user=${AGENT}`,
+      });
+      await database.launch(spare, pristine);
+    },
+  });
+
+  // Spec: BACKUP-3
+  test("a server of the old dataservice refuses a backup of the new one, and keeps its data", async () => {
+    const pristine = await story.stage.pristine();
+    const member = await anotherMember(story.cluster.directory, "old", pristine);
+    const engine = database.engineOf(member, pristine);
+    onTestFinished(() => engine.close());
+    expect(await engine.start(STEP_MS)).toEqual({ ok: true });
+    const mark = join(member.dataDirectory, "mark");
+    writeFileSync(mark, "");
+    const backups = await backupsOf(story);
+    const outcome = await engine.provision(story.member("db1"), STEP_MS, {
+      ...UNWATCHED,
+      restore: backups.restore.bind(backups),
+    });
+    expect(outcome).toMatchObject({ code: "clone-failed", detail: expect.stringContaining("system identifier") });
+    expect(existsSync(mark)).toBe(true);
+  });
+
+  return story;
+}
