@@ -15,6 +15,9 @@ export interface Journal {
 }
 
 export class WritingClients {
+  /** The least time between two new connections in this process. A hundred a second keep most of a core busy. */
+  static connectEveryMs = 0;
+
   readonly perWrite: Journal = { acks: [], errors: [] };
   readonly kept: Journal = { acks: [], errors: [] };
   readonly #port: number;
@@ -51,7 +54,7 @@ export class WritingClients {
   /** Creates the table and begins to write. */
   async start(): Promise<void> {
     await withClient(this.#database, this.#where, (client) => client.query(this.#database.sql.createWrites));
-    this.#timer = setInterval(() => this.#attempt(), this.#everyMs);
+    this.#timer = setInterval(() => this.#attempt(), Math.max(this.#everyMs, WritingClients.connectEveryMs));
     const everyMs = this.#writers === null ? this.#everyMs : 0;
     this.#keeper = Promise.all(Array.from({ length: this.#writers ?? 1 }, () => this.#keepWriting(everyMs)));
   }

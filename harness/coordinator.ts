@@ -6,7 +6,7 @@ import { createClient, type Client } from "../cli/client.ts";
 import { OwnedChild } from "./child.ts";
 import { median } from "./figures.ts";
 import { fixedPorts } from "./ports.ts";
-import { REX } from "./rex.ts";
+import { QUICK_REX } from "./rex.ts";
 import { until } from "./until.ts";
 
 const START_DEADLINE_MS = 30_000;
@@ -88,7 +88,15 @@ export class RealCoordinator {
     const child = await OwnedChild.start({
       name: "the coordinator",
       command: process.execPath,
-      args: [REX, "coordinator", "--data", join(directory, "data"), "--port", String(this.#port), ...this.#options],
+      args: [
+        QUICK_REX,
+        "coordinator",
+        "--data",
+        join(directory, "data"),
+        "--port",
+        String(this.#port),
+        ...this.#options,
+      ],
       cwd: directory,
       env: { ...process.env, REX_ADMIN_TOKEN: this.adminToken },
       logFile: join(directory, "coordinator.log"),

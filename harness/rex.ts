@@ -6,6 +6,11 @@ import { fileURLToPath } from "node:url";
 
 export const REX = join(dirname(dirname(fileURLToPath(import.meta.url))), "cli", "rex.mjs");
 
+/** Names a `rex.mjs` that runs this checkout's bundles instead of its sources. */
+export const BUNDLED_VARIABLE = "INTERREX_BUNDLED";
+/** For consoles and coordinators. An agent runs its bundle in a checkout too. */
+export const QUICK_REX = process.env[BUNDLED_VARIABLE] ?? REX;
+
 const TIMEOUT_MS = 30_000;
 
 export interface Ended {
@@ -25,7 +30,7 @@ export interface RunOptions {
 
 /** Runs `rex` with these arguments. */
 export function runRex(words: readonly string[], options: RunOptions = {}): Promise<Ended> {
-  return runToEnd(process.execPath, [REX, ...words], options);
+  return runToEnd(process.execPath, [QUICK_REX, ...words], options);
 }
 
 /** Runs a program to its end. One that takes too long is killed, and then has no status. */

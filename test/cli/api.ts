@@ -6,7 +6,6 @@ import type { AddressInfo } from "node:net";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import {
   zCreate,
   zOperatorCommand,
@@ -23,6 +22,7 @@ import {
 } from "#shared/protocol/api.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { problem } from "#shared/protocol/errors.ts";
+import { QUICK_REX, REX } from "../../harness/rex.ts";
 
 export const TOKEN = "rex_operator_alpha_k1_sesame";
 
@@ -186,13 +186,14 @@ export function removeCache(): void {
   rmSync(CACHE, { recursive: true, force: true });
 }
 
-const ENTRY = fileURLToPath(new URL("../../cli/rex.mjs", import.meta.url));
 const DEADLINE_MS = 60_000;
 
 /** Runs `rex` to its end; killed after the deadline. */
 export async function rex(args: string[], options: RexOptions = {}): Promise<Ended> {
   const { PATH = "" } = process.env;
-  const child = spawn(options.node ?? process.execPath, [ENTRY, ...args], {
+  // Another Node is to show that it can read the sources.
+  const entry = options.node === undefined ? QUICK_REX : REX;
+  const child = spawn(options.node ?? process.execPath, [entry, ...args], {
     env: { PATH, HOME: options.home ?? "/nonexistent", XDG_CACHE_HOME: CACHE, ...options.environment },
     timeout: DEADLINE_MS,
     killSignal: "SIGKILL",

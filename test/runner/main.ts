@@ -5,9 +5,11 @@
 import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../../harness/binaries.ts";
 import { FETCH_VARIABLE, provideAll } from "../../harness/provide.ts";
+import { BUNDLED_VARIABLE } from "../../harness/rex.ts";
 import { provideVersions } from "../../harness/versions.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
 import { runInLanes } from "./lanes.ts";
+import { layOutRex } from "./packaged.ts";
 import { jobsOf, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
@@ -37,10 +39,11 @@ function minutesSince(atMs: number): string {
 }
 
 async function run(): Promise<FileOutcome[]> {
-  for (const script of ["scripts/build/worker.mjs", "scripts/build/agent.mjs"]) {
+  for (const script of ["scripts/build/worker.mjs", "scripts/build/agent.mjs", "scripts/build/cli.mjs"]) {
     const how = await runNode([script]);
     if (how !== null) return [failureOf(script, how)];
   }
+  process.env[BUNDLED_VARIABLE] = layOutRex();
   if (isChosen) return runVitest(words);
   try {
     lacking.push(...provideAll(), ...(isAll ? provideVersions() : []), ...lackingTools());

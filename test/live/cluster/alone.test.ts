@@ -48,8 +48,8 @@ test("readers of a connector do not miss it either", async ({ ownStage }) => {
       const beganMs = performance.now();
       expect(await read()).toBe(true);
       waits.push(performance.now() - beganMs);
-      // One session is open all the while.
-      await kept.query("select 1");
+      // One session is open all the while, and sets the pace.
+      await kept.query("select pg_sleep(0.05)");
     }
     expect(Math.max(...waits)).toBeLessThan(HOLD_TIMEOUT_MS);
     expect(waits.length).toBeGreaterThan(20);

@@ -41,7 +41,7 @@ test("one of the two decides, and clients write on in the same epoch", async ({ 
   const cluster = await ownStage.cluster({ create: { settings: SETTINGS } });
   const { epoch } = await cluster.untilOnline();
   const writers = new Writers(cluster.connectorPort);
-  await writers.start();
+  await writers.start({ count: 2, pauseMs: 20 });
   onTestFinished(() => writers.abandon());
   const copy = await split(cluster);
   const atCopy = (...words: string[]) =>

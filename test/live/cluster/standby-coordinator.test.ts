@@ -15,7 +15,7 @@ const CREATE = { settings: { ttlMs: 12_000, silentMs: 15_000 } };
 async function writing(cluster: RealCluster) {
   const { epoch } = await cluster.untilOnline();
   const writers = new Writers(cluster.connectorPort);
-  await writers.start(1);
+  await writers.start({ count: 1, pauseMs: 10 });
   onTestFinished(() => writers.abandon());
   return { epoch, writers, file: join(cluster.directory, "backup.json") };
 }

@@ -1,4 +1,5 @@
 /** Runs before each file of live tests, whose hosts all share the processors and the disk of one busy machine. */
+import { WritingClients } from "../../../harness/clients.ts";
 import { Stage } from "../../../harness/stage.ts";
 
 /**
@@ -11,3 +12,5 @@ export const PATIENT = { collectMs: 3_000, salvageMs: 10_000 };
 export const LONG_LEASE = { ttlMs: 20_000 };
 
 Stage.settings = PATIENT;
+// Several still arrive within the shortest switch.
+WritingClients.connectEveryMs = 50;

@@ -1,4 +1,5 @@
 /** Clients that write as fast as they can, and know what was acknowledged to them. */
+import { setTimeout as pause } from "node:timers/promises";
 import { HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
 import { openSession, withSession, type Login, type Session } from "../../../harness/session.ts";
 import { until } from "../../../harness/until.ts";
@@ -23,9 +24,10 @@ export class Writers {
     this.#login = login;
   }
 
-  async start(count = WRITERS): Promise<void> {
+  /** `pauseMs`: after each write, where they are witnesses and no load. */
+  async start({ count = WRITERS, pauseMs = 0 } = {}): Promise<void> {
     await withSession(this.#where, (client) => client.query("create table kept(n bigint primary key)"));
-    this.#loops = Array.from({ length: count }, () => this.#write());
+    this.#loops = Array.from({ length: count }, () => this.#write(pauseMs));
   }
 
   async stop(): Promise<void> {
@@ -60,7 +62,7 @@ export class Writers {
     return { port: this.#port, deadlineMs: DEADLINE_MS, ...(this.#login && { login: this.#login }) };
   }
 
-  async #write(): Promise<void> {
+  async #write(pauseMs: number): Promise<void> {
     while (!this.#isStopping) {
       const session = openSession(this.#port, this.#login);
       this.#open.add(session);
@@ -76,6 +78,7 @@ export class Writers {
             clearTimeout(timer);
           }
           this.acked.add(n);
+          if (pauseMs > 0) await pause(pauseMs);
         }
       } catch (error) {
         this.failures.add(String(error));

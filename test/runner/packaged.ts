@@ -1,0 +1,15 @@
+/** Lays out `rex` as its package does. Tests start it hundreds of times, and its bundles load in a third of the sources' time. */
+import { cpSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { ROOT } from "./suites.ts";
+
+const PARTS = ["package.json", "cli/rex.mjs", "scripts/bundled.mjs", "dist/agent", "dist/cli", "dist/worker"];
+
+/** Returns its `rex.mjs`, which is there until this process ends. The bundles must be fresh. */
+export function layOutRex(): string {
+  // Ignored by git, and below the packages that it needs.
+  const folder = join(ROOT, ".tsbuild", `rex-${process.pid}`);
+  process.on("exit", () => rmSync(folder, { recursive: true, force: true }));
+  for (const part of PARTS) cpSync(join(ROOT, part), join(folder, part), { recursive: true });
+  return join(folder, "cli", "rex.mjs");
+}
