@@ -10,11 +10,11 @@ import { BY_COMMAND, filesOf, type Job, jobsOf, PATTERNS, suites } from "../runn
 import { failureOf, summaryOf } from "../runner/summary.ts";
 
 describe("the suites", () => {
-  const { short, rest } = suites();
+  const { short, all } = suites();
 
   test("hold every test file once", () => {
-    const all = [...short.live, ...short.others, ...rest.live, ...rest.others, ...filesOf(BY_COMMAND)];
-    expect(all.toSorted()).toEqual(filesOf(["test/**/*.test.ts"]));
+    const files = [...all.live, ...all.others, ...filesOf(BY_COMMAND)];
+    expect(files.toSorted()).toEqual(filesOf(["test/**/*.test.ts"]));
   });
 
   test("name no file that is gone", () => {
@@ -27,26 +27,21 @@ describe("the suites", () => {
       const running = new Set<Job>();
       const moments: Job[][] = [];
       const ended: string[] = [];
-      for (const suite of [short, rest])
+      for (const suite of [short, all])
         await runInLanes(jobsOf(suite), async (job) => {
           const turns = (moments.push([...running.add(job)]) * stride) % 13;
           for (let turn = 0; turn <= turns; turn += 1) await new Promise(setImmediate);
           running.delete(job);
           ended.push(...job.files);
         });
-      expect(ended.toSorted()).toEqual([short, rest].flatMap(({ live, others }) => live.concat(others)).toSorted());
+      expect(ended.toSorted()).toEqual([short, all].flatMap(({ live, others }) => live.concat(others)).toSorted());
       const count = (jobs: Job[], name: RegExp) =>
         jobs.filter(({ files }) => files.some((file) => name.test(file))).length;
-      const most = (name: RegExp, among = moments) => Math.max(...among.map((jobs) => count(jobs, name)));
-      expect(most(/./)).toBe(2);
+      const most = (name: RegExp) => Math.max(...moments.map((jobs) => count(jobs, name)));
+      expect(Math.max(...moments.map((jobs) => jobs.filter(({ isComputing }) => !isComputing).length))).toBe(2);
+      expect(most(/./)).toBeGreaterThan(2);
       expect(most(/live.(postgres.packaged|setup|stories.installed)/)).toBe(1);
       expect(most(/^test.(hosts|package)|live.*-disk/)).toBe(1);
-      expect(
-        most(
-          /./,
-          moments.filter((jobs) => count(jobs, /^test.(hosts|sim)/) > 0),
-        ),
-      ).toBe(2);
     },
   );
 });

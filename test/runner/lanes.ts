@@ -1,4 +1,4 @@
-/** Runs jobs from one queue in two lanes. */
+/** Runs jobs from one queue in two lanes, and beside them one that only computes. */
 
 /** One for each core of CI. */
 const LANES = 2;
@@ -6,6 +6,8 @@ const LANES = 2;
 export interface Limits {
   /** What it shares with no other running job. */
   locks: string[];
+  /** It has no deadline, so it can do with the processor time that the lanes leave. */
+  isComputing: boolean;
 }
 
 /** Whenever a job ends, starts all that fit, in the order of the queue. */
@@ -26,5 +28,7 @@ export async function runInLanes<Job extends Limits>(jobs: Job[], run: (job: Job
 }
 
 function fits(job: Limits, running: Limits[]): boolean {
-  return running.length < LANES && running.every(({ locks }) => !locks.some((lock) => job.locks.includes(lock)));
+  const inLanes = running.filter(({ isComputing }) => !isComputing);
+  if (job.isComputing) return inLanes.length === running.length || running.length < LANES;
+  return inLanes.length < LANES && running.every(({ locks }) => !locks.some((lock) => job.locks.includes(lock)));
 }

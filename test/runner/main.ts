@@ -1,6 +1,6 @@
 /**
  * Runs the tests, and ends with one plain line of the real counts. Without arguments the short suite runs; with `--all`
- * the rest follows it. Other arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`.
+ * the rest runs too. Other arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`.
  */
 import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../../harness/binaries.ts";
@@ -10,26 +10,40 @@ import { provideVersions } from "../../harness/versions.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
 import { runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
-import { jobsOf, type Suite, suites } from "./suites.ts";
+import { BY_COMMAND, filesOf, type Job, jobsOf, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
 /** What gives way to the tests of real servers may take its time. */
 const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
 const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
+/** Node imports the modules itself, once. Through vitest's loader each call between them takes a detour, which costs the machines half as much again. */
+const COMPUTING = [
+  "--project=unit",
+  "--no-isolate",
+  "--experimental.viteModuleRunner=false",
+  "--experimental.nodeLoader=false",
+  "--testTimeout=0",
+  "--hookTimeout=0",
+];
+
+function runJob({ files, isLive, isComputing }: Job): Promise<FileOutcome[]> {
+  if (isLive) return runVitest(["--project=live", ...files], { isInLane: true });
+  if (isComputing) return runVitest([...COMPUTING, ...files], { isInLane: true, nice: 19 });
+  return runVitest([...NOT_LIVE, ...PATIENT, ...files], { isInLane: true, nice: 10 });
+}
 
 async function runSuite(title: string, { others, live }: Suite): Promise<FileOutcome[]> {
   const beganAtMs = performance.now();
   const outcomes: FileOutcome[] = isOldNode ? others.map(skipOf) : [];
-  await runInLanes(jobsOf({ live, others: isOldNode ? [] : others }), async ({ files, isLive }) => {
-    const options = isLive ? ["--project=live"] : [...NOT_LIVE, ...PATIENT];
-    for (const outcome of await runVitest([...options, ...files], { isInLane: true, givesWay: !isLive })) {
+  await runInLanes(jobsOf({ live, others: isOldNode ? [] : others }), async (job) => {
+    for (const outcome of await runJob(job)) {
       const progress = `${outcomes.push(outcome)}/${others.length + live.length}, ${minutesSince(beganAtMs)}`;
       const result = outcome.failures.length > 0 ? "FAILED" : outcome.passed > 0 ? "ok" : "skipped";
       console.log(`[${title}: ${progress}] ${result} ${(outcome.ms / 1_000).toFixed(0)} s ${outcome.file}`);
     }
   });
-  times.push(`${title} took ${minutesSince(beganAtMs)}`);
+  notes.push(`${title} took ${minutesSince(beganAtMs)}`);
   const notRun = [...others, ...live].filter((name) => !outcomes.some(({ file }) => file === name));
   return [...outcomes, ...notRun.map((file) => failureOf(file, "it was not run"))];
 }
@@ -53,16 +67,18 @@ async function run(): Promise<FileOutcome[]> {
   }
   // What could not be fetched now is not tried by every batch.
   process.env[FETCH_VARIABLE] = "no";
-  const { short, rest } = suites();
-  return [...(await runSuite("npm test", short)), ...(isAll ? await runSuite("the rest", rest) : [])];
+  const { short, all } = suites();
+  if (!isAll) return runSuite("npm test", short);
+  notes.push(`left to npm run test:hosts: ${filesOf(BY_COMMAND).join(" ")}`);
+  return runSuite("all tests", all);
 }
 
 const isAll = process.argv.includes("--all");
 const words = process.argv.slice(2).filter((word) => word !== "--all");
 const isChosen = words.length > 0;
 const lacking: string[] = [];
-const times: string[] = [];
+const notes: string[] = [];
 process.env["PATH"] = `${dirname(process.execPath)}${delimiter}${process.env["PATH"]}`;
 
 const { lines, isGreen } = summaryOf(await run(), { isChosen, isCi: process.env["CI"] === "true", lacking });
-process.stdout.write(`${[...times, ...lines].join("\n")}\n`, () => process.exit(isGreen ? 0 : 1));
+process.stdout.write(`${[...notes, ...lines].join("\n")}\n`, () => process.exit(isGreen ? 0 : 1));

@@ -27,6 +27,9 @@ const LONG_OTHERS = [
   "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,attack,older-data,copies,living-servers}.test.ts",
 ];
 
+/** They read no clock, start no process and change no global, so they can share a process and be held up for any time. */
+const COMPUTING = ["test/{core,domain,trace}/**/*.test.ts", "test/sim/!(command).test.ts"];
+
 /** These take long, mostly waiting for a lease or a deadline to end. */
 const WAITING = [
   "test/live/{cluster/alone,postgres/archive-backlog,cluster/ordinary-faults,firewall/failover,cluster/guardian,cluster/older-data,postgres/rebuild,cluster/replicating}.test.ts",
@@ -56,12 +59,20 @@ const LOCKS = {
 
 /** A start of vitest costs seconds, so short files share one. */
 const LIVE_FILES_PER_JOB = 4;
-const OTHER_JOBS = 8;
+const OTHER_JOBS = 4;
+const COMPUTING_JOBS = 8;
 
 /** Each installs five hosts. Only `npm run test:hosts` runs them. */
 export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible,socket,keepalived}.test.ts"];
 
-export const PATTERNS = [...BY_COMMAND, ...SHORT_LIVE, ...LONG_OTHERS, ...WAITING, ...Object.values(LOCKS).flat()];
+export const PATTERNS = [
+  ...BY_COMMAND,
+  ...SHORT_LIVE,
+  ...LONG_OTHERS,
+  ...COMPUTING,
+  ...WAITING,
+  ...Object.values(LOCKS).flat(),
+];
 
 export interface Suite {
   others: string[];
@@ -75,14 +86,14 @@ export function filesOf(patterns: string[]): string[] {
     .toSorted();
 }
 
-/** Every other test file is in exactly one of the two. */
-export function suites(): { short: Suite; rest: Suite } {
+/** `all` has every test file but those of `BY_COMMAND`. */
+export function suites(): { short: Suite; all: Suite } {
   const live = filesOf(LIVE);
   const others = without(filesOf(["test/**/*.test.ts"]), live);
   const [shortLive, longOthers] = [filesOf(SHORT_LIVE), filesOf(LONG_OTHERS)];
   return {
     short: { others: without(others, longOthers), live: shortLive },
-    rest: { others: longOthers, live: without(live, [...shortLive, ...filesOf(BY_COMMAND)]) },
+    all: { others, live: without(live, filesOf(BY_COMMAND)) },
   };
 }
 
@@ -101,11 +112,12 @@ export function jobsOf({ others, live }: Suite): Job[] {
   const jobOf = (files: string[]): Job => {
     const locks = holders.filter(({ held }) => files.some((file) => held.includes(file))).map(({ lock }) => lock);
     const isLive = files.some((file) => live.includes(file));
-    return { files, isLive, locks };
+    return { files, isLive, locks, isComputing: files.every((file) => computing.includes(file)) };
   };
   const left = new Set([...live, ...others]);
   const take = (files: string[]) => files.filter((file) => left.delete(file));
   const singly = (files: string[]) => take(files).map((file) => [file]);
+  const computing = take(filesOf(COMPUTING));
   const batches = [
     take(filesOf(SHORT_LIVE)),
     take(others.filter((file) => file.startsWith("test/worker/"))),
@@ -115,6 +127,7 @@ export function jobsOf({ others, live }: Suite): Job[] {
     ...singly(filesOf(WAITING)),
     ...holders.map(({ held }) => take(held)),
     ...dealt([...left], Math.ceil(left.size / LIVE_FILES_PER_JOB)),
+    ...dealt(computing, COMPUTING_JOBS),
   ];
   return batches.filter(({ length }) => length > 0).map(jobOf);
 }

@@ -9,13 +9,12 @@ import { ROOT } from "./suites.ts";
 import { failureOf, type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
 
 const DEADLINE_MS = 45 * 60_000;
-/** Where both want a processor, who gives way gets a tenth of what the other gets. */
-const NICE = 10;
 
 interface Manner {
   /** It shares the output with another, line by line. */
   isInLane?: boolean;
-  givesWay?: boolean;
+  /** Beside another that wants the processor, it gets a tenth of it with 10, and a seventieth with 19. */
+  nice?: number;
   environment?: Record<string, string>;
 }
 
@@ -32,7 +31,7 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => p
 /** Null when it ended well, else how it ended. */
 export function runNode(
   words: string[],
-  { isInLane = false, givesWay = false, environment }: Manner = {},
+  { isInLane = false, nice = 0, environment }: Manner = {},
 ): Promise<string | null> {
   const child = spawn(process.execPath, words, {
     cwd: ROOT,
@@ -43,7 +42,7 @@ export function runNode(
   for (const input of [child.stdout, child.stderr])
     if (input) createInterface({ input }).on("line", (line) => console.log(line));
   const { pid } = child;
-  if (givesWay && pid) giveWay(pid);
+  if (nice > 0 && pid) giveWay(pid, nice);
   const end = (): void => {
     try {
       if (pid) process.kill(isInLane ? -pid : pid, "SIGKILL");
@@ -68,10 +67,10 @@ export function runNode(
 }
 
 /** Where the kernel groups processes by session for scheduling, the niceness of the group is what counts. */
-function giveWay(pid: number): void {
+function giveWay(pid: number, nice: number): void {
   try {
-    setPriority(pid, NICE);
-    writeFileSync(`/proc/${pid}/autogroup`, String(NICE));
+    setPriority(pid, nice);
+    writeFileSync(`/proc/${pid}/autogroup`, String(nice));
   } catch {
     // Not on this kernel: all run with the same right.
   }

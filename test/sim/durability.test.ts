@@ -9,7 +9,7 @@ import { runSeed } from "../../sim/run.ts";
 const SEEDS = 25;
 
 // Spec: SYNC-8, SYNC-9
-test.each(Object.entries(CHANGING_DURABILITY))("%s: nothing is broken", { timeout: 120_000 }, (_, scenario) => {
+test.each(Object.entries(CHANGING_DURABILITY))("%s: nothing is broken", { timeout: 0 }, (_, scenario) => {
   const told = { promised: 0, withdrawn: 0, interrupted: 0 };
   const broken: string[] = [];
   for (let seed = 1; seed <= SEEDS; seed += 1) {

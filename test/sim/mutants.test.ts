@@ -98,7 +98,7 @@ describe("machines with one rule less", () => {
   });
 
   for (const [name, machines] of Object.entries(MUTANTS)) {
-    test(`are caught: ${name}`, { timeout: 240_000 }, () => {
+    test(`are caught: ${name}`, { timeout: 0 }, () => {
       const { from, by, scenario = {} } = HUNTS[name] ?? { from: 1, by: [] };
       // Behind a firewall in the kernel less can go wrong: who lacks a rule must be caught where there is none.
       const alterations: Alterations = { machines, scenario: { hasLeaseFirewall: false, ...scenario } };
@@ -108,7 +108,7 @@ describe("machines with one rule less", () => {
 
   test(
     "are caught by nothing but their lack: the whole machines hold in the same altered world",
-    { timeout: 120_000 },
+    { timeout: 0 },
     () => {
       expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
       expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
@@ -120,7 +120,7 @@ describe("machines with one rule less", () => {
 
 describe("a world with one duty less", () => {
   // Spec: OPEN-9
-  test("is caught when promotions reserve no timeline numbers", { timeout: 240_000 }, () => {
+  test("is caught when promotions reserve no timeline numbers", { timeout: 0 }, () => {
     const broken = firstBroken(
       { from: 300, seeds: SEEDS },
       { scenario: { reservesTimelines: false, hasLeaseFirewall: false } },

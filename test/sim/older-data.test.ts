@@ -38,7 +38,7 @@ function runAll(machines: Machines) {
   return { told, broken };
 }
 
-test("are opened by nobody, and nothing is said of any other", { timeout: 120_000 }, () => {
+test("are opened by nobody, and nothing is said of any other", { timeout: 0 }, () => {
   const { told, broken } = runAll({ cluster, member });
   expect(broken).toEqual([]);
   expect(told.lost).toBeGreaterThan(SEEDS / 2);
@@ -46,7 +46,7 @@ test("are opened by nobody, and nothing is said of any other", { timeout: 120_00
   expect(told.reigning).toBeGreaterThan(SEEDS / 3);
 });
 
-test("are opened where nobody asks how far they had come", { timeout: 120_000 }, () => {
+test("are opened where nobody asks how far they had come", { timeout: 0 }, () => {
   const { broken } = runAll({ cluster: forgetful, member });
   expect(broken.some((what) => what.includes("older"))).toBe(true);
 });

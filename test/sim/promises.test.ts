@@ -59,20 +59,16 @@ function runAll(machines: Machines) {
   return { refusals, broken: [...broken] };
 }
 
-test("a coordinator that hears of promises elects nobody in vain", { timeout: 60_000 }, () => {
+test("a coordinator that hears of promises elects nobody in vain", { timeout: 0 }, () => {
   expect(runAll({ cluster, member })).toEqual({ refusals: 0, broken: [] });
 });
 
-test(
-  "a coordinator that hears of none elects in vain, and there is one writer all the same",
-  { timeout: 60_000 },
-  () => {
-    const { refusals, broken } = runAll({ cluster: deaf, member });
-    expect(refusals).toBeGreaterThan(0);
-    expect(broken).toEqual([]);
-  },
-);
+test("a coordinator that hears of none elects in vain, and there is one writer all the same", { timeout: 0 }, () => {
+  const { refusals, broken } = runAll({ cluster: deaf, member });
+  expect(refusals).toBeGreaterThan(0);
+  expect(broken).toEqual([]);
+});
 
-test("members that do not keep their promises are caught", { timeout: 60_000 }, () => {
+test("members that do not keep their promises are caught", { timeout: 0 }, () => {
   expect(runAll({ cluster: deaf, member: faithless }).broken).toContain("G1");
 });

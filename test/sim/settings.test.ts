@@ -6,7 +6,7 @@ import { runSeed } from "../../sim/run.ts";
 const SEEDS = 25;
 
 // Spec: SETTING-2, SETTING-3
-test.each(Object.entries(CHANGING_SETTINGS))("%s: nothing is broken", { timeout: 120_000 }, (_, scenario) => {
+test.each(Object.entries(CHANGING_SETTINGS))("%s: nothing is broken", { timeout: 0 }, (_, scenario) => {
   const broken: string[] = [];
   let changed = 0;
   for (let seed = 1; seed <= SEEDS; seed += 1) {

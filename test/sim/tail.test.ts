@@ -41,7 +41,7 @@ describe("primaries that die with a tail", () => {
   beforeAll(() => {
     salvaging = outcomesOf({});
     without = outcomesOf({ readsTails: false });
-  }, 60_000);
+  }, 0);
 
   test("break no rule", () => {
     const violations = [...salvaging, ...without].flatMap(({ seed, violation }) =>

@@ -15,7 +15,7 @@ const BROKEN: Record<string, number[]> = {
   "reset-settings": [171],
 };
 
-test.each(Object.entries(WORLDS))("%s: nothing is broken", { timeout: 120_000 }, (world, scenario) => {
+test.each(Object.entries(WORLDS))("%s: nothing is broken", { timeout: 0 }, (world, scenario) => {
   const seeds = new Set([...Array.from({ length: SEEDS }, (_, index) => index + 1), ...(BROKEN[world] ?? [])]);
   const broken = [...seeds].flatMap((seed) => {
     const { violation } = runSeed(seed, { scenario });

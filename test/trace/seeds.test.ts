@@ -26,6 +26,6 @@ const STORIES: [seed: number, story: string][] = [
   [41025358, "a primary's poll that arrives after the first host has booted hides no loss of power"],
 ];
 
-test.each(STORIES)("seed %i: %s", { timeout: 30_000 }, (seed) => {
+test.each(STORIES)("seed %i: %s", { timeout: 0 }, (seed) => {
   expect(faultsOfSeed(seed)).toEqual([]);
 });
