@@ -63,7 +63,7 @@ const OTHER_JOBS = 4;
 const COMPUTING_JOBS = 8;
 
 /** Each installs five hosts. Only `npm run test:hosts` runs them. */
-export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible,socket,keepalived}.test.ts"];
+export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible,socket,keepalived,sites}.test.ts"];
 
 export const PATTERNS = [
   ...BY_COMMAND,
