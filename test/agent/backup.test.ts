@@ -2,7 +2,7 @@
  * The agent's side of a backup, with commands that need no server.
  * Spec: BACKUP-1, BACKUP-2, BACKUP-3
  */
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import {
   chmodSync,
   mkdirSync,
@@ -16,7 +16,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pino } from "pino";
-import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { Backups } from "../../agent/backup/backups.ts";
 import { DUE_FILE } from "../../agent/backup/config.ts";
 import { BackupRunner } from "../../agent/backup/runner.ts";
@@ -26,6 +26,9 @@ import { readIfThere } from "../../agent/os/files.ts";
 import { isAlive } from "../../agent/os/processes.ts";
 import { run } from "../live/support/disks.ts";
 import { eventually } from "../live/support/eventually.ts";
+
+// Many short programs run, at a low priority beside the live tests.
+vi.setConfig({ testTimeout: 180_000 });
 
 const WRITES = 'mkdir "$INTERREX_TARGET_DIRECTORY"; cd "$INTERREX_TARGET_DIRECTORY"; echo rows >table';
 const log = pino({ level: "silent" });
@@ -120,8 +123,9 @@ test.each([
   expect(readdirSync(at("backups"))).toEqual([]);
 });
 
-test.runIf(process.getuid?.() === 0).each(["backups", "data"])("the disk of %s is not filled", async (name) => {
-  run("mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", at(name));
+test.for(["backups", "data"])("the disk of %s is not filled", async (name, { skip }) => {
+  const { status } = spawnSync("mount", ["-t", "tmpfs", "-o", "size=40m", "tmpfs", at(name)]);
+  skip(status !== 0, "this account may not mount a file system");
   try {
     const runner = await runnerOf(`head -c 25M /dev/zero >${at(name)}/large; sleep 300`);
     expect(await resultOf(runner, "1")).toMatchObject({ code: "no-space" });

@@ -33,6 +33,15 @@ export const MARIADB_BACKUP: Copier = {
     return finish(control, fresh, beganMs);
   },
   takeRestored: (control, fresh) => finish(control, fresh, performance.now()),
+  // The account of replicas may not list the binary logs, so it asks for them as a replica does.
+  assertCanFollow: async (control, primary) => {
+    const [own] = await ask(control, "SELECT @@global.gtid_slave_pos AS position");
+    await primary.ask(
+      `SET @mariadb_slave_capability = 4, @master_binlog_checksum = @@global.binlog_checksum,
+         @slave_connect_state = ${quoted(String(own?.["position"]))}`,
+    );
+    await primary.requestLog({ file: "", position: 4, serverId: 0 }, control.deadline.remainingMs);
+  },
 };
 
 async function finish(control: Rebuilding, fresh: string, beganMs: number): Promise<Copy> {

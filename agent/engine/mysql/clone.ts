@@ -52,6 +52,12 @@ export const CLONE_PLUGIN: Copier = {
     await rm(join(fresh, "auto.cnf"), { force: true });
     return finish(control, fresh);
   },
+  assertCanFollow: async (control, primary) => {
+    const [own] = await ask(control, "SELECT @@global.gtid_executed AS executed");
+    const executed = quoted(String(own?.["executed"]));
+    const row = await primary.askOne(`SELECT GTID_SUBSET(@@global.gtid_purged, ${executed}) AS has_purged`);
+    if (Number(row["has_purged"]) !== 1) throw new Error("binary logs from after the backup are purged");
+  },
 };
 
 async function finish({ options: { dataDirectory } }: Rebuilding, directory: string): Promise<Copy> {

@@ -1,5 +1,5 @@
 /** The story as MariaDB and MySQL share it. */
-import { existsSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Connection, createConnection, type RowDataPacket } from "mysql2/promise";
 import { pino } from "pino";
@@ -10,9 +10,10 @@ import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
 import { AGENT, optionFileOf } from "../../../harness/mariadb.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
-import { anotherMember } from "../../../harness/pristine.ts";
+import { anotherMember, emptyDirectory } from "../../../harness/pristine.ts";
+import { runAsAgent } from "../contract/mysql-clients.ts";
 import { blocksOf, type } from "./page.ts";
-import { type Plot, type Story, tellStory } from "./story.ts";
+import { type Plot, type Story, tellStory, untilSo } from "./story.ts";
 
 const STEP_MS = 120_000;
 
@@ -68,7 +69,7 @@ export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: B
   });
 
   // Spec: BACKUP-3
-  test("a server of the old dataservice refuses a backup of the new one, and keeps its data", async () => {
+  test("another dataservice's backup is refused, and so is one from before the oldest binary log", async () => {
     const pristine = await story.stage.pristine();
     const member = await anotherMember(story.cluster.directory, "old", pristine);
     const engine = database.engineOf(member, pristine);
@@ -77,12 +78,22 @@ export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: B
     const mark = join(member.dataDirectory, "mark");
     writeFileSync(mark, "");
     const backups = await backupsOf(story);
-    const outcome = await engine.provision(story.member("db1"), STEP_MS, {
-      ...UNWATCHED,
-      restore: backups.restore.bind(backups),
+    const primary = story.member("db1");
+    const restore = () => engine.provision(primary, STEP_MS, { ...UNWATCHED, restore: backups.restore.bind(backups) });
+    expect(await restore()).toMatchObject({
+      code: "clone-failed",
+      detail: expect.stringContaining("system identifier"),
     });
-    expect(outcome).toMatchObject({ code: "clone-failed", detail: expect.stringContaining("system identifier") });
     expect(existsSync(mark)).toBe(true);
+
+    await story.write();
+    await runAsAgent(primary, "FLUSH LOCAL BINARY LOGS");
+    await untilSo("the purge", async () => {
+      await runAsAgent(primary, "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY");
+      return readdirSync(primary.dataDirectory).filter((name) => /^binlog\.\d+$/.test(name)).length === 1;
+    });
+    emptyDirectory(member.dataDirectory);
+    expect(await restore()).toMatchObject({ code: "clone-failed", detail: expect.stringContaining("purged") });
   });
 
   return story;

@@ -15,7 +15,7 @@ import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { Copying, EngineOutcome } from "../../engine.ts";
 import { orStuck, STUCK } from "../../exchange.ts";
 import type { FenceLimits } from "../server/stop.ts";
-import type { ConnectionTarget } from "../connection/connection.ts";
+import { type ConnectionTarget, ServerConnection } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly } from "../control.ts";
 import type { Found } from "../errant/find.ts";
 import type { RebuildOptions } from "../options.ts";
@@ -56,6 +56,8 @@ export interface Copier {
   copy: (control: Rebuilding, fresh: string) => Promise<Copy>;
   /** Makes a data directory of the backup that was restored to `fresh`. */
   takeRestored: (control: Rebuilding, fresh: string) => Promise<Copy>;
+  /** Rejects unless the primary's binary log continues where the running server's data ends. */
+  assertCanFollow: (control: Rebuilding, primary: ServerConnection) => Promise<void>;
 }
 
 export interface Copy {
@@ -136,9 +138,20 @@ async function takeRestored(control: Rebuilding, copier: Copier, fresh: string):
   const complete = async (running: Rebuilding): Promise<void> => {
     const [row] = await ask(running, "SELECT id FROM interrex.service");
     const found = String(row?.["id"]);
-    if (systemId === null || found === systemId) return copy.complete(running);
-    const remedy = "keep the backups of each dataservice apart";
-    throw new Refusal(FAILED, `the backup has the system identifier ${found}, the server ${systemId}: ${remedy}`);
+    if (systemId !== null && found !== systemId) {
+      const remedy = "keep the backups of each dataservice apart";
+      throw new Refusal(FAILED, `the backup has the system identifier ${found}, the server ${systemId}: ${remedy}`);
+    }
+    await copy.complete(running);
+    const primary = new ServerConnection(running.upstreamTarget);
+    try {
+      await copier.assertCanFollow(running, primary);
+    } catch (error) {
+      const why = `the backup cannot catch up with the primary (${(error as Error).message})`;
+      throw new Refusal(FAILED, `${why}: make a new backup, or use \`provision\``);
+    } finally {
+      primary.discard();
+    }
   };
   return { ...copy, complete };
 }
