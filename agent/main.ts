@@ -19,7 +19,7 @@ import {
 import { mayGiveTail } from "#shared/core/member/tail.ts";
 import { isAhead } from "./process/preload.ts";
 import { breakDown } from "./process/break-down.ts";
-import type { BackupRunner } from "./backup/runner.ts";
+import { BackupRunner } from "./backup/runner.ts";
 import { checkAgent } from "./check/check.ts";
 import { CheckRunner } from "./check/on-request.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
@@ -219,7 +219,7 @@ async function serve(parts: {
   // Before the bootstrap nobody depends on this agent, and its operator should see the error at once.
   const waiting = { mayWait: config.server !== undefined && first.state.durable.founded, ending: ending.signal, log };
   const connector = await startConnector(config, waiting, { pollSoon, lookup });
-  const backups = await openBackups(config, log, pollSoon);
+  const backups = await BackupRunner.open(config, log, pollSoon);
   const peers = await openPeerChannel(config, waiting, {
     copySource: await copySourceOf(config, backups, log),
     lookup,
@@ -324,12 +324,6 @@ async function serve(parts: {
   await Promise.race([closing, pause(CLOSE_TIMEOUT_MS)]);
   log.info({ status }, "agent ended");
   return status;
-}
-
-/** Only a host that makes backups loads their code. */
-async function openBackups(config: AgentConfig, log: Logger, onEnd: () => void): Promise<BackupRunner | null> {
-  if (config.server?.backup_tool === undefined) return null;
-  return (await import("./backup/runner.ts")).BackupRunner.open(config, log, onEnd);
 }
 
 /** A server allows one copy at a time, and commits may be waiting for the replica that asks for this one. */

@@ -5,6 +5,7 @@ import { askCoordinator } from "./coordinator.ts";
 import { checkHook } from "./hooks.ts";
 import { hostChecks } from "./host.ts";
 import { checkPeers } from "./peers.ts";
+import { Backups } from "../backup/backups.ts";
 import type { AgentConfig } from "../config.ts";
 import { checkFirewall } from "../firewall/find.ts";
 import type { EngineCheck, Surroundings } from "../engine/engine.ts";
@@ -62,7 +63,7 @@ export async function agentChecks(
     if (engine) parts.push(["the servers", engine.check(among)]);
     if (server) parts.push(["the lease firewall", checkFirewall(config, server).then((check) => [check])]);
     if (server?.backup_tool !== undefined) {
-      const opened = import("../backup/backups.ts").then(({ Backups }) => Backups.open(server, host, log));
+      const opened = Backups.open(server, host, log);
       parts.push(["the backups", opened.then((backups) => backups.check())]);
     }
     if (config.hooks) parts.push(["the hook", checkHook(config.hooks.on_role_change).then((check) => [check])]);

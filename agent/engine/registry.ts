@@ -10,6 +10,7 @@ import { accountNamed, type RunAs } from "../os/account.ts";
 import { CLONE_COMMAND } from "./postgres/rebuild/clone-command.ts";
 import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
 import { CannotSeeProcesses, serverProcesses } from "../os/processes.ts";
+import { postgresBackups } from "./postgres/backup/driver.ts";
 import { postgresEngine } from "./postgres/driver.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
 import { partsOfOld } from "./postgres/rebuild/parts.ts";
@@ -40,7 +41,6 @@ export async function makeBackupDriver(server: ServerConfig, host: string, log: 
   const { engine, backup_stanza: stanza = "", backup_config_file: configFile } = server;
   if (engine === "mariadb") return (await binlogEngines()).mariadbBackups(binlogOptionsOf(server, host, log));
   if (engine === "mysql") return (await binlogEngines()).mysqlBackups(binlogOptionsOf(server, host, log));
-  const { postgresBackups } = await import("./postgres/backup/driver.ts");
   return postgresBackups(optionsOf(server, host, log), { stanza, configFile });
 }
 

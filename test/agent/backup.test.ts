@@ -2,7 +2,7 @@
  * The agent's side of a backup, with commands that need no server.
  * Spec: BACKUP-1, BACKUP-2, BACKUP-3
  */
-import { spawn, spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import {
   chmodSync,
   mkdirSync,
@@ -124,8 +124,11 @@ test.each([
 });
 
 test.for(["backups", "data"])("the disk of %s is not filled", async (name, { skip }) => {
-  const { status } = spawnSync("mount", ["-t", "tmpfs", "-o", "size=40m", "tmpfs", at(name)]);
-  skip(status !== 0, "this account may not mount a file system");
+  try {
+    run("mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", at(name));
+  } catch {
+    skip("this account may not mount a file system");
+  }
   try {
     const runner = await runnerOf(`head -c 25M /dev/zero >${at(name)}/large; sleep 300`);
     expect(await resultOf(runner, "1")).toMatchObject({ code: "no-space" });
