@@ -1,7 +1,7 @@
 /** The sites of hosts. */
 import { usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { siteRow } from "../render/ls.ts";
+import { siteRows } from "../render/ls.ts";
 import { clientOf, serviceOf, type Session, writeJson } from "../session.ts";
 import { fetchStatus } from "../status.ts";
 import { type Call, type CommandSpec, type OptionSpec, ORDINARY, usageOf } from "./command.ts";
@@ -24,7 +24,7 @@ export const SITE: CommandSpec = {
     const [deed = "ls", first, ...rest] = operands.flatMap((word) => word.split(",")).filter(Boolean);
     if (deed === "set" && first !== undefined && rest.length > 0) return setSite(session, first, rest);
     if (deed === "unset" && first !== undefined) return setSite(session, null, [first, ...rest]);
-    if (deed === "ls" && first === undefined) return list(session);
+    if ((deed === "ls" || deed === "list") && first === undefined) return list(session);
     throw usageFailure(`'${["site", ...operands].join(" ")}' is not understood`, usageOf(SITE));
   },
 };
@@ -44,8 +44,13 @@ export async function setSite(session: Session, typed: string | null, hosts: str
 }
 
 async function list(session: Session): Promise<void> {
-  const { sites = [] } = await withProgress(session, "asking the coordinator", fetchStatus(session));
+  const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
+  const { sites = [] } = status;
   if (session.json) return writeJson(session, { sites });
   if (sites.length === 0) session.screen.note("No host has a site: `site set SITE HOSTS` gives them one.\n");
-  session.screen.write(sites.map((site) => `${siteRow(site)}\n`).join(""));
+  session.screen.write(
+    siteRows(status)
+      .map((row) => `${row}\n`)
+      .join(""),
+  );
 }

@@ -141,7 +141,7 @@ function chosen({ dataservices }: Backup, only: string | undefined): Copy[] {
 async function mustBeUnused(target: CopyClient, copies: Copy[]): Promise<void> {
   for (const { dataservice } of copies) {
     const side = await target.side(dataservice);
-    if (side === null || (side.role === "superseded" && side.pair?.isEnded !== false)) continue;
+    if (side === null || (side.role === "superseded" && !isInForce(side.pair))) continue;
     const remedy = "to replace it by the backup, add --force; to restore another, name that after the file";
     throw new Failure({
       code: "dataservice-exists",
@@ -167,7 +167,7 @@ async function mustHaveNoPartner(
   const partner = pair && [pair.own, pair.other].find(({ url }) => url !== here.url);
   if (!partner) return;
   const side = await new CopyClient(accessTo(partner, token), session.signal).side(dataservice).catch(() => null);
-  if (side?.pair?.isEnded !== false || side.pair.other.url !== here.url) return;
+  if (!isInForce(side?.pair) || side.pair.other.url !== here.url) return;
   const remedy =
     "make a backup there, and type `rex coordinator setup --standby FILE --apply` here; to overwrite its state, add --force";
   throw new Failure({

@@ -1,4 +1,5 @@
 /** The console's part in setting a standby up, and in removing it. */
+import { isInForce } from "#shared/domain/standby.ts";
 import type { Seed } from "#shared/net/seed.ts";
 import { createClient } from "../client.ts";
 import { Failure, failure } from "../failure.ts";
@@ -26,7 +27,7 @@ export async function seedOf(
     throw error instanceof Failure ? new Failure({ ...error.parts, remedy }) : error;
   });
   const sides = await Promise.all(names.map((name) => client.side(name)));
-  const deciding = sides.find((side) => side?.role === "superseded" && side.pair?.isEnded === false)?.pair?.other.url;
+  const deciding = sides.find((side) => side?.role === "superseded" && isInForce(side.pair))?.pair?.other.url;
   if (deciding !== undefined)
     throw failure(
       "invalid-backup",
@@ -65,7 +66,7 @@ export async function removeStandby(session: Session): Promise<void> {
   const removed: { dataservice: string; url: string }[] = [];
   for (const dataservice of await namesAt(client)) {
     const side = await client.side(dataservice);
-    if (side?.pair?.isEnded !== false) continue;
+    if (!isInForce(side?.pair)) continue;
     if (side.role !== "deciding")
       throw failure(
         "operation-failed",

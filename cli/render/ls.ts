@@ -32,7 +32,7 @@ export function renderLs(status: Status, options: LsOptions): string {
     `COORDINATOR[${plain(name)}:${status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
     url === undefined ? "" : `DECIDING[${plain(url)}]\n`,
     standby ? `STANDBY[${plain(standby.url)}:${standby.state.toUpperCase()}]\n` : "",
-    status.sites ? `\nSITES:\n${lines(box([status.sites.map(siteRow)], options.width))}` : "",
+    status.sites ? `\nSITES:\n${lines(box([siteRows(status)], options.width))}` : "",
     `\nROUTERS:\n`,
     lines(box([status.routers.map(routerRow)], options.width)),
     `\nDATASOURCES:\n`,
@@ -59,12 +59,20 @@ function renderUnknown({ member, role }: DatasourceStatus, { width }: LsOptions)
   return lines(box([rows], width));
 }
 
-/** `east(ACTIVE, members=db1 db2, routers=app1)` */
-export function siteRow({ name, isActive, members, routers }: NonNullable<Status["sites"]>[number]): string {
-  const hosts = Object.entries({ members, routers }).flatMap(([kind, names]) =>
-    names.length > 0 ? `${kind}=${names.join(" ")}` : [],
+/** `east(ACTIVE, members=db1 db2, routers=app1, online=2/2)` */
+export function siteRows({ sites = [], datasources }: Status): string[] {
+  const online = new Set(
+    datasources
+      .filter(({ state, manager }) => state === "online" && manager.state === "online")
+      .map(({ member }) => member),
   );
-  return `${name}(${[isActive ? "ACTIVE" : "PASSIVE", ...hosts].join(", ")})`;
+  return sites.map(({ name, isActive, members, routers }) => {
+    const hosts = Object.entries({ members, routers }).flatMap(([kind, names]) =>
+      names.length > 0 ? `${kind}=${names.join(" ")}` : [],
+    );
+    const health = `online=${members.filter((member) => online.has(member)).length}/${members.length}`;
+    return `${name}(${[isActive ? "ACTIVE" : "PASSIVE", ...hosts, health].join(", ")})`;
+  });
 }
 
 function routerRow(router: Status["routers"][number]): string {

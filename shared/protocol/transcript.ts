@@ -17,7 +17,14 @@ export type TranscriptEvent =
   | { kind: "operation-locked" | "operation-unlocked"; policy: string }
   | { kind: "savepoint-created"; op: number; operation: string; wallMs: number }
   | { kind: "failover-started"; deposed: MemberName; cause: string }
-  | { kind: "site-failover"; site: string; deposed: MemberName; proof: string; mayLose: boolean }
+  | {
+      kind: "site-failover";
+      site: string;
+      deposed: MemberName;
+      proof: string;
+      mayLose: boolean;
+      lacksReplicas: boolean;
+    }
   | { kind: "primary-fencing"; member: MemberName; cause: string }
   | { kind: "upstream-asked"; member: MemberName; answer: string }
   | { kind: "candidate-position"; member: MemberName; lsn: Lsn; applied: number | null; latencyMs: number | null }
@@ -104,11 +111,14 @@ const WORDS: Words = {
     `Savepoint ${operation}_${op}(cluster=${s}, source=${coordinator}, created=${savepointTime(wallMs)}) created`,
   ],
   "failover-started": (reason, telling) => failoverStarted(reason, telling),
-  "site-failover": ({ site, deposed, proof, mayLose }, { dataservice: s }) => [
+  "site-failover": ({ site, deposed, proof, mayLose, lacksReplicas }, { dataservice: s }) => [
     `FAILOVER TO SITE '${site}'. '${deposed}@${s}' CAN COMMIT NOTHING ANY MORE: ${PROOFS[proof] ?? spelled(proof)}`,
     mayLose
-      ? "THE OPERATOR ACCEPTS THAT ACKNOWLEDGED WRITES MAY BE LOST"
+      ? "THE OPERATOR ACCEPTS THAT ACKNOWLEDGED WRITES MAY BE LOST, ALSO THOSE THAT WERE NEVER REPORTED"
       : "NOBODY IS PROMOTED WHO LACKS AN ACKNOWLEDGED WRITE",
+    ...(lacksReplicas
+      ? ["WARNING: TOO FEW SLAVES ARE LEFT, SO COMMITS WILL WAIT. TO CONTINUE WITHOUT THEM: set durability async"]
+      : []),
   ],
   // An operator's own command has already said so.
   "primary-fencing": ({ member, cause }, { dataservice: s }) =>

@@ -35,6 +35,12 @@ export function reportOf(history: readonly Entry[]) {
     boundMs: start.boundMs,
     longestOutageMs: longestOf(outages.filter(({ lastFault }) => !lastFault?.graceMs)),
     longestBeyondL1Ms: longestOf(outages.filter(({ lastFault }) => lastFault?.graceMs)),
+    siteFailoversMs: faults
+      .filter(({ fault }) => fault === "failover-site")
+      .flatMap(({ atMs }) => {
+        const first = entriesOf(history, "write").find((write) => write.via === "connector" && write.atMs > atMs);
+        return first ? first.atMs - atMs : [];
+      }),
     personNeeded: entriesOf(history, "person").length,
     resources,
     fullestDiskKb: Math.max(0, ...samples.map(({ diskKb }) => diskKb)),
@@ -57,6 +63,9 @@ export function textOf(report: Report): string {
     row("minutes without writes", (report.withoutWritesMs / 60_000).toFixed(1)),
     row(`longest outage (bound: ${seconds(report.boundMs)})`, seconds(report.longestOutageMs)),
     row("  where L1 does not apply", seconds(report.longestBeyondL1Ms)),
+    ...(report.siteFailoversMs.length > 0
+      ? [row("from `failover to site` to a write", ...report.siteFailoversMs.map(seconds))]
+      : []),
     row("times a person was needed", report.personNeeded),
     row("most used of a host's disk, MB", Math.round(report.fullestDiskKb / 1_024)),
     "",

@@ -169,6 +169,24 @@ describe("a failover to another site", () => {
     expect(cluster.state.durable.reigns.at(-1)).not.toHaveProperty("isLossless");
   });
 
+  test.each(["manual", "maintenance"] as const)("is the remedy in the policy %s too", (policy) => {
+    const cluster = inSites();
+    ask(cluster, { kind: "set-policy", policy });
+    run(cluster, 1_000);
+    run(cluster, 12_000, NO_EAST);
+    expect(statusOf(cluster.state, "").problems[0]?.commands).toEqual(["failover to site west"]);
+  });
+
+  test("cannot be had by another label, and says if commits will wait", () => {
+    const cluster = inSites(REMOTE, {});
+    setSite(cluster, "east", ["db4"]);
+    run(cluster, 1_000);
+    run(cluster, 12_000, { silent: [...EAST, "db4"] });
+    expect(saidBy(setSite(cluster, null, ["db3"]))).toMatch(/^no-active-primary/);
+    const events = ask(cluster, TO_WEST).events.filter((event) => "site" in event);
+    expect(events).toMatchObject([{ kind: "operator-command", site: "west" }, { lacksReplicas: true }]);
+  });
+
   test("ends if the loss grows after the command", () => {
     const cluster = inSites();
     run(cluster, 12_000, NO_EAST);

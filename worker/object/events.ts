@@ -14,6 +14,7 @@ import { personOf, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
 import { HIDDEN } from "../webhooks/url.ts";
 import { STANDBY_NEWS, type WebhookEvent, WHY } from "../webhooks/news.ts";
+import { siteFieldsOf } from "#shared/core/cluster/requests/site-failover.ts";
 
 type Commanded = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
 type RefusedEvent = Commanded & { kind: "operator-refused"; code: string };
@@ -43,14 +44,14 @@ const words = (code: string): string => code.replaceAll("-", " ");
 const who = ({ by }: { by: string }): string => personOf(by);
 
 /** The command as it is typed in the console, without its values. */
-function typed({ command, member, force }: Commanded): string {
+function typed({ command, member, force, site, acceptLoss }: Commanded): string {
   const [first, second] = command.split("-");
-  const target = member === null ? "" : ` to ${member}`;
+  const target = site === undefined ? (member === null ? "" : ` to ${member}`) : ` to site ${site}`;
   const line =
     first === "datasource"
       ? `datasource ${member} ${second}`
       : `${words(command).replace("coordinator ", "")}${target}`;
-  return `\`${line}${force ? " --force" : ""}\``;
+  return `\`${line}${force ? " --force" : ""}${acceptLoss ? " --accept-loss" : ""}\``;
 }
 
 export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
@@ -307,7 +308,7 @@ export function refusedEvent(
 ): RefusedEvent {
   const { command, by, force } = asked;
   const member = "member" in command ? command.member : "to" in command ? command.to : null;
-  return { kind: "operator-refused", command: command.kind, member, by, force, code };
+  return { kind: "operator-refused", command: command.kind, member, by, force, code, ...siteFieldsOf(command) };
 }
 
 /** An event for a caller who may not manage webhooks. */

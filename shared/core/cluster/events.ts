@@ -164,7 +164,15 @@ export type LogEvent =
   | { kind: "datasource-changed"; member: MemberName; role: Role; from: State; to: State; reason: StateReason }
   | { kind: "failover-started"; op: number; epoch: Epoch; deposed: MemberName; cause: FailoverCause }
   /** An operator's failover to `site`. With `mayLose` the operator has accepted that acknowledged commits may be lost. */
-  | { kind: "site-failover"; op: number; site: string; deposed: MemberName; proof: ProofKind; mayLose: boolean }
+  | {
+      kind: "site-failover";
+      op: number;
+      site: string;
+      deposed: MemberName;
+      proof: ProofKind;
+      mayLose: boolean;
+      lacksReplicas: boolean;
+    }
   | { kind: "primary-fencing"; op: number; epoch: Epoch; member: MemberName; cause: FailoverCause }
   | { kind: "positions-collecting"; op: number; mode: "natural" | "explicit"; candidates: MemberName[] }
   | {
@@ -220,7 +228,15 @@ export type LogEvent =
   | { kind: "command-issued"; member: MemberName; command: string; id: string; op: number }
   | { kind: "command-result"; member: MemberName; id: string; outcome: string; code: string; detail: string }
   | { kind: "unexpectedly-writable"; member: MemberName; epoch: Epoch }
-  | { kind: "operator-command"; command: string; member: MemberName | null; by: string; force: boolean }
+  | {
+      kind: "operator-command";
+      command: string;
+      member: MemberName | null;
+      by: string;
+      force: boolean;
+      site?: string;
+      acceptLoss?: true;
+    }
   /** The primary is silent, and its lease has no end: only an operator's assertion ends its reign. */
   | { kind: "lease-without-end"; member: MemberName; epoch: Epoch }
   /** Time would end the reign, but these members have promised its primary not to be opened in its place. */

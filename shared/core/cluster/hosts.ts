@@ -69,10 +69,27 @@ export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "
     case "add-router":
       return addRouter(ctx, change, by);
     case "set-site":
-      return setSite(ctx, change, by);
+      return refuseSite(ctx, change) ?? setSite(ctx, change, by);
     case "remove-router":
       return removeRouter(ctx, change.name, by);
   }
+}
+
+function refuseSite(
+  { durable }: StepContext,
+  { hosts, site }: Extract<HostChange, { kind: "set-site" }>,
+): Answer | null {
+  if (site !== null && Object.hasOwn(durable.identities, site))
+    return refused(
+      "wrong-state",
+      `'${site}' is a host, and cannot name a site: the site comes first, as in \`site set east ${site}\``,
+    );
+  // Spec: SITE-3
+  if (durable.phase.kind !== "vacant" || !hosts.some((host) => Object.hasOwn(durable.members, host))) return null;
+  return refused(
+    "no-active-primary",
+    "while there is no primary, another site for a member could start a failover whose loss nobody has seen: type `failover to site SITE` first",
+  );
 }
 
 function setSite(

@@ -277,7 +277,7 @@ export interface MemberRecord {
   replicator?: "offline" | "starting" | undefined;
   /** An operator has failed it as the primary, which its present reason no longer says. Ends with that reason. */
   isKeptOut?: true;
-  /** What automatic rebuilds have taken out of it, until an operator acknowledges that. `saved`: where, in its agent's words. Spec: REBUILD-4 */
+  /** What automatic rebuilds have taken out of it, until an operator acknowledges that. Spec: REBUILD-4 */
   lostWrites?: { incarnation: string; amount: LogAmount | null; wallMs: number }[];
   /** The incarnations of the last losses that were acknowledged. Its host reports them until its next automatic rebuild. */
   acknowledgedLosses?: string[];

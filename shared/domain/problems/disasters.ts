@@ -12,6 +12,11 @@ export const SITE_PROBLEMS = {
     remedy: ({ members }) => `Type \`site set SITE ${members.join(",")}\`.`,
     note: "Such a member never counts as remote.",
   }),
+  "site-without-members": inSite({
+    detail: ({ site }) => `Site ${site} has only routers, so their readers prefer no replica.`,
+    remedy: () => say`If the name is mistyped, ${rex("site ls")} shows the others.`,
+    note: "A warning.",
+  }),
   "sync-site-unmet": rowsWith({ primary: "db3", syncSite: "remote", members: ["db4"] as readonly string[] })({
     detail: ({ primary, syncSite, members }) =>
       `sync_site is ${syncSite}, but ${listed(members)} may acknowledge the commits of ${primary}${syncSite === "remote" ? ": they may be lost with its site" : ", across the link"}.`,

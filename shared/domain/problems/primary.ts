@@ -83,7 +83,7 @@ const NOT_THE_TARGET = outage({
   note: "Without a name, `failover` chooses the member with the most data.",
 });
 
-function leaveSite({ site, otherSites }: Outage) {
+export function leaveSite({ site, otherSites }: Pick<Outage, "site" | "otherSites">) {
   const [first, ...more] = otherSites.map((other) => rex(`failover to site ${other}`));
   const back = `To stay in site ${site}, bring one of its members back.`;
   return first

@@ -39,3 +39,12 @@ test("one that failed lately comes last, until it serves again or time has passe
 test("there is nothing to take from nobody", () => {
   expect(taken(0, [])).toBe(undefined);
 });
+
+// Spec: SITE-5
+test("a busy replica of this site comes before an idle remote one, unless it fails", () => {
+  spread.remote = new Set(["db1", "db2"]);
+  spread.began("db3");
+  expect([taken(), taken()]).toEqual(["db3", "db3"]);
+  spread.failed("db3", 0);
+  expect(taken()).toBe("db1");
+});

@@ -50,7 +50,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
     for (const line of linesOf("sites", "Where commits")) await type(cluster, line);
     await acknowledgedBy(cluster, "db3,db4");
     expect(await type(cluster, "rex ls")).toMatch(
-      /SITES:\n.*\n\|east\(ACTIVE, members=db1 db2\) +\|\n\|west\(PASSIVE, members=db3 db4, routers=app1\)/,
+      /SITES:\n.*\n\|east\(ACTIVE, members=db1 db2, online=2\/2\) +\|\n\|west\(PASSIVE, members=db3 db4, routers=app1,/,
     );
 
     const clients = new WritingClients({

@@ -55,6 +55,10 @@ export function placementOf(
   const unlabelled = Object.keys(members).filter((name) => siteOf(state, name) === undefined);
   if (sites.length > 0 && unlabelled.length > 0)
     findings.push(problemOf(SITE_PROBLEMS, "site-missing", { members: unlabelled }));
+  if (durability !== "sync" && settings.syncSite !== "any")
+    findings.push(problemOf(SITE_PROBLEMS, "sync-site-unused", { syncSite: settings.syncSite }));
+  for (const empty of sitesOf(state, Object.keys(state.durable.identities)))
+    if (!sites.includes(empty)) warnings.push(problemOf(SITE_PROBLEMS, "site-without-members", { site: empty }));
   const site = siteOf(state, lastPrimary(state));
   if (sites.length < 2 || site === undefined) return { findings, warnings };
 
@@ -67,11 +71,7 @@ export function placementOf(
       problemOf(SITE_PROBLEMS, "coordinator-in-passive-site", { site: coordinatorSite }),
     );
 
-  if (durability !== "sync") {
-    if (settings.syncSite !== "any")
-      findings.push(problemOf(SITE_PROBLEMS, "sync-site-unused", { syncSite: settings.syncSite }));
-    return { findings, warnings };
-  }
+  if (durability !== "sync") return { findings, warnings };
   const { k, onLoss } = syncPolicy;
   const electable = Object.keys(members).filter((name) => !members[name]?.neverPrimary);
   const local = electable.filter((name) => siteOf(state, name) === site);

@@ -1,8 +1,9 @@
 /** Detects that there is no primary, or that it is being replaced. */
 import type { MemberName } from "../../../domain/names.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { type Problem, problemOf, remedyOf } from "../../../domain/problems/declare.ts";
 import {
   type Election,
+  leaveSite,
   OUTAGES,
   type Primary,
   PRIMARY_PROBLEMS,
@@ -19,10 +20,48 @@ import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
-import { siteOf, sitesOf } from "../sites.ts";
+import { isInActiveSite, lastPrimary, siteOf, sitesOf } from "../sites.ts";
+
+/** Their remedy is a `failover` without a target, which would stay in the active site. */
+const ENDED_BY_FAILOVER: ReadonlySet<string> = new Set([
+  "primary-silent",
+  "primary-ending",
+  "failover-under-way",
+  "members-awaited",
+  "not-automatic",
+  "operators-word",
+  "loss-exceeds-limit",
+  "read-quorum-missing",
+  "target-not-eligible",
+  "target-behind",
+]);
 
 /** The problem with the primary, or with its absence; null if one serves, or a switch is moving it. */
 export function successionProblem(state: ClusterState): Problem | null {
+  const problem = problemOfPhase(state);
+  if (problem === null || problem.remedy === "" || !ENDED_BY_FAILOVER.has(problem.code)) return problem;
+  const sites = siteFacts(state);
+  const isSiteHeard = Object.keys(state.durable.members).some(
+    (name) => isInActiveSite(state, name) && isHeard(state, name),
+  );
+  if (isSiteHeard || sites.otherSites.length === 0) return problem;
+  const { text: remedy, commands } = remedyOf(leaveSite(sites));
+  return {
+    ...problem,
+    detail: `${problem.detail} No member in site ${sites.site} is reporting.`,
+    remedy,
+    commands,
+    facts: { ...problem.facts, ...sites },
+  };
+}
+
+function siteFacts(state: ClusterState): { site: string | null; otherSites: string[] } {
+  const site = siteOf(state, lastPrimary(state)) ?? null;
+  const present = presentCandidates(state, { epoch: state.durable.epoch });
+  return { site, otherSites: sitesOf(state, present).filter((other) => site !== null && other !== site) };
+}
+
+function problemOfPhase(state: ClusterState): Problem | null {
   const { phase, plan, restoration, settings } = state.durable;
   if (restoration?.kind === "reporting" || plan?.kind === "switch") return null;
   switch (phase.kind) {
@@ -81,8 +120,7 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
       return why === null ? [] : [`${name} (${ineligibleText(why)})`];
     }),
     bootWaitMs: settings.bootWaitMs,
-    site: siteOf(state, deposed) ?? null,
-    otherSites: sitesOf(state, presentCandidates(state, phase)).filter((site) => site !== siteOf(state, deposed)),
+    ...siteFacts(state),
     lossLimit,
     lossUnit,
   });

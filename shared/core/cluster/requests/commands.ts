@@ -34,7 +34,7 @@ import type { OperatorRequest, PhaseOf } from "../state.ts";
 import { assertOver, retrySuccession } from "../failover/no-primary.ts";
 import { type StepContext, emit, beginOperation, endOperation, endPlan, member, nextOp } from "../context.ts";
 import { mayWin, membersIn, nearestTargets, siteOf, sitesOf } from "../sites.ts";
-import { failoverToSite, refuseLeavingSite, refuseUnknownSite, siteAskedFor } from "./site-failover.ts";
+import { failoverToSite, refuseLeavingSite, refuseUnknownSite, siteAskedFor, siteFieldsOf } from "./site-failover.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
 export interface Asking {
@@ -60,7 +60,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
   // These are accepted at any time, also during an operation.
   const isAlways = ["set-policy", "coordinator-restored", "datasource-acknowledge"].includes(request.kind);
   const asked = { kind: "operator-command", command: request.kind, member: named, by, force } as const;
-  const tell = () => emit(ctx, asked);
+  const tell = () => emit(ctx, { ...asked, ...siteFieldsOf(request) });
   if (request.kind === "coordinator-takeover") return takeOver(ctx, { random: request.random, force, tell });
   if (!isDeciding(ctx)) {
     if (request.kind !== "coordinator-restored") return notDeciding(ctx);
@@ -324,6 +324,11 @@ function setPolicy(ctx: StepContext, policy: Policy, tell: () => void): Answer {
 }
 
 function unknownMember(ctx: StepContext, name: string): Answer {
+  if (sitesOf(ctx).includes(name))
+    return refused(
+      "unknown-member",
+      `'${name}' is a site, not a member: \`switch\` and \`failover\` take \`to site ${name}\``,
+    );
   const known = Object.keys(ctx.durable.members).join(", ");
   return refused("unknown-member", `'${name}' is no member of '${ctx.durable.dataservice}': its members are ${known}`);
 }

@@ -33,10 +33,18 @@ export function siteAskedFor(ctx: StepContext, { site, to }: Failover): SiteName
   return site ?? (to === null || isInActiveSite(ctx, to) ? undefined : siteOf(ctx, to));
 }
 
+/** What the event log keeps of a request, besides its member and force. */
+export function siteFieldsOf(request: OperatorRequest): { site?: SiteName; acceptLoss?: true } {
+  return {
+    ...("site" in request && request.site !== undefined && { site: request.site }),
+    ...("acceptLoss" in request && request.acceptLoss && { acceptLoss: true }),
+  };
+}
+
 export function refuseUnknownSite(ctx: StepContext, site: SiteName): Answer | null {
   const known = sitesOf(ctx);
   if (known.includes(site)) return null;
-  const others = known.length === 0 ? "`site set NAME HOSTS` names its sites" : `\`site ls\` shows ${listed(known)}`;
+  const others = known.length === 0 ? "`site set NAME HOSTS` names its sites" : `its members are in ${listed(known)}`;
   return refused("target-not-eligible", `'${ctx.durable.dataservice}' has no member in a site '${site}': ${others}`);
 }
 
@@ -124,7 +132,9 @@ function confine(
   }
   const { op, deposed, proof } = phase;
   const mayLose = acceptedLoss !== null;
-  emit(ctx, { kind: "site-failover", op, site, deposed, proof, mayLose }, op);
+  const { durability, syncPolicy } = ctx.durable;
+  const lacksReplicas = durability === "sync" && syncPolicy.onLoss === "block" && present.length <= syncPolicy.k;
+  emit(ctx, { kind: "site-failover", op, site, deposed, proof, mayLose, lacksReplicas }, op);
   ctx.durable = { ...ctx.durable, phase: { ...phase, mayLose, toSite: { site, acceptedLoss } } };
   return null;
 }

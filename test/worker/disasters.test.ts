@@ -1,0 +1,47 @@
+/** Sites and backups over the HTTP API. */
+import { evictDurableObject } from "cloudflare:test";
+import { expect } from "vitest";
+import { type TokenCreated, zStatus } from "#shared/protocol/api.ts";
+import { zBackups } from "#shared/protocol/backups.ts";
+import { it } from "./fixtures.ts";
+import { ask, foundedService, send, status, stub } from "./service.ts";
+
+const ALPHA = "/v1/dataservices/alpha";
+const metrics = async () => (await ask("/metrics")).text();
+const viewer = async () =>
+  (await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>()).token;
+
+it("sites are stored and measured, and a viewer sets none", async () => {
+  await foundedService();
+  expect(await metrics()).not.toMatch(/^interrex_(site|backup)/m);
+  const change = { method: "PATCH", body: { site: "east", hosts: ["db1", "db2"] } };
+  expect((await ask(`${ALPHA}/sites`, { ...change, token: await viewer() })).status).toBe(403);
+  expect((await ask(`${ALPHA}/sites`, change)).status).toBe(200);
+  expect((await ask(`${ALPHA}/routers`, { body: { name: "app9", site: "west" } })).status).toBe(201);
+  expect((await ask(`${ALPHA}/commands`, { body: { command: "switch", to: "db2", site: "east" } })).status).toBe(400);
+  await evictDurableObject(stub());
+  expect(zStatus.parse(await status()).sites).toEqual([
+    { name: "east", isActive: true, members: ["db1", "db2"], routers: [] },
+    { name: "west", isActive: false, members: [], routers: ["app9"] },
+  ]);
+  expect((await metrics()).match(/^interrex_site.*/gm)).toEqual([
+    'interrex_site_active{dataservice="alpha",site="east"} 1',
+    'interrex_site_active{dataservice="alpha",site="west"} 0',
+    'interrex_site_members_online{dataservice="alpha",site="east"} 2',
+  ]);
+});
+
+it("a backup is stored and measured, and a viewer only lists it", async () => {
+  const { members } = await foundedService();
+  const backup = { tool: "command", needsPrimary: false, canRestore: false } as const;
+  await members["db2"]?.speak((poll, token) => send({ ...poll, protocol: 3, backup }, token));
+  const token = await viewer();
+  for (const path of ["backups", "backups/cancel"])
+    expect((await ask(`${ALPHA}/${path}`, { body: {}, token })).status).toBe(403);
+  expect((await ask(`${ALPHA}/backups`, { body: { member: "db2" } })).status).toBe(202);
+  await evictDurableObject(stub());
+  expect(await metrics()).toMatch(/backup_age_seconds\S+ \+Inf\n[^]*backup_running\S+ 1\n/);
+  expect((await ask(`${ALPHA}/backups/cancel`, { body: {} })).status).toBe(202);
+  const { backups } = zBackups.parse(await (await ask(`${ALPHA}/backups`, { token })).json());
+  expect(backups).toMatchObject([{ id: 1, member: "db2", by: "admin", state: "failed", code: "cancelled" }]);
+});
