@@ -63,6 +63,7 @@ onHosts(
       });
       await Promise.all([db3.powerOn(), db4.powerOn()]);
       await company.settled();
+      expect(await company.rex("site ls")).toMatch(/^east\(ACTIVE/);
     });
 
     test("with sync_site local the loss is stated first", async () => {
@@ -88,7 +89,7 @@ onHosts(
       await company.losesNothing("east and the coordinator are lost", async () => {
         await powerOff(mon1, db1, db2);
         await company.shows(mon2, "rex ls", /takeover --force/);
-        await company.follow(PAGE, "The coordinator is lost");
+        expect(await company.follow(PAGE, "The coordinator is lost")).toContain("WITHOUT A PROOF");
       });
     });
   },

@@ -29,7 +29,7 @@ export const SITE_PROBLEMS = {
     remedy: () => say`Type ${rex("set durability sync")}, or ${rex("set sync_site any")}.`,
     note: "The loss of the active site can lose acknowledged writes.",
   }),
-  "sync-in-one-site": rowsWith({ site: "east", isChosen: false as boolean })({
+  "sync-in-one-site": rowsWith<{ site: string; isChosen: boolean }>({ site: "east", isChosen: false })({
     detail: ({ site }) =>
       `A commit can be acknowledged within site ${site}, and be lost with it. A failover to another site then needs an operator.`,
     remedy: ({ isChosen }) =>
@@ -69,7 +69,7 @@ export const SITE_PROBLEMS = {
 const BACKUP = rex("backup");
 
 export const BACKUP_WARNINGS = {
-  "backup-old": rowsWith({ ageMs: 180_000_000 as number | null, maxAgeMs: 93_600_000 })({
+  "backup-old": rowsWith<{ ageMs: number | null; maxAgeMs: number }>({ ageMs: 180_000_000, maxAgeMs: 93_600_000 })({
     detail: ({ ageMs, maxAgeMs }) =>
       ageMs === null
         ? "There is no good backup yet."
