@@ -31,12 +31,14 @@ export class SiteChecker {
     }
   }
 
-  #judgeElected({ settings, epoch, plan, reigns }: DurableState, name: string): void {
+  #judgeElected({ settings, epoch, reigns }: DurableState, name: string): void {
     const site = this.#siteOf(name);
     if (epoch === 0 || site === undefined) return void this.#allowed.add(site);
     if (settings.siteFailover === "manual" && !this.#allowed.has(site))
       this.#fail(`${name} is elected in site ${site}, and no operator asked for it`);
-    this.#hasLeftSite ||= plan?.kind !== "switch" && site !== this.#siteOf(reigns.at(-1)?.member ?? "");
+    // A switch that has lost its primary continues as a failover.
+    this.#hasLeftSite ||=
+      this.#durable?.plan?.step.kind !== "stopping" && site !== this.#siteOf(reigns.at(-1)?.member ?? "");
     const [old, next] = [this.#lossless, this.#servers.get(name)];
     this.#lossless = undefined;
     const lost = old?.acknowledged.find((write) => old.holds(write) && !next?.holds(write));

@@ -50,6 +50,8 @@ export class Dataservice extends Installation {
   readonly hasSites = this.hosts.all.includes(this.at.db4);
   readonly members = [this.at.db1, this.at.db2, this.at.db3];
   readonly coordinators = [this.at.mon1, this.at.mon2];
+  /** As of the last `look`. */
+  passiveSite: string | undefined;
   #hasStandby = false;
 
   constructor(engine: EngineName, hasSites = false) {
@@ -111,6 +113,7 @@ export class Dataservice extends Installation {
   async look(): Promise<{ status: Status | null; wrong: string[] }> {
     try {
       const status = await this.status();
+      this.passiveSite = status.sites?.find(({ isActive }) => !isActive)?.name;
       const wrong = [
         ...status.datasources
           .filter(({ state }) => state !== "online")

@@ -86,8 +86,7 @@ export const FAULTS = {
   },
   "switch-site": (host, service) => command(service.at.mon1, `rex switch to site ${service.siteOf(host).other}`),
   /** It accepts no loss, and asserts nothing. */
-  "failover-site": (_, { at }) =>
-    command(at.mon1, `rex --yes failover to site $(rex site ls | sed -n 's/(PASSIVE.*//p')`),
+  "failover-site": (_, { at, passiveSite }) => command(at.mon1, `rex --yes failover to site ${passiveSite}`),
   /** As docs/operate/upgrades.md has it. The packages are the same, and setup restarts what they have replaced. */
   upgrade: async (_, service) => {
     const { coordinators, members, at } = service;

@@ -174,7 +174,7 @@ const NEEDS_OPERATOR = {
 const LOG_REMOVED = {
   code: "does-not-stream",
   detail:
-    "the primary has removed the log that it needs, again since its rebuild: raise wal_keep_size on the primary, then recover it again",
+    "the primary has removed the log that it needs, again since its rebuild: keep more of it there (wal_keep_size, or binlog_expire_logs_seconds), then recover it again",
 } as const;
 const STOPPED_BY_HOST = { code: "server-does-not-start", detail: "its host has stopped its service" } as const;
 const SILENT = { code: "manager-stopped", detail: "its agent is silent" } as const;
