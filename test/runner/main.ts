@@ -10,7 +10,7 @@ import { provideVersions } from "../../harness/versions.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
 import { runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
-import { BY_COMMAND, filesOf, type Job, jobsOf, type Suite, suites } from "./suites.ts";
+import { type Job, jobsOf, leftOut, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
@@ -69,7 +69,7 @@ async function run(): Promise<FileOutcome[]> {
   process.env[FETCH_VARIABLE] = "no";
   const { short, all } = suites();
   if (!isAll) return runSuite("npm test", short);
-  notes.push(`left to npm run test:hosts: ${filesOf(BY_COMMAND).join(" ")}`);
+  notes.push(...leftOut());
   return runSuite("all tests", all);
 }
 

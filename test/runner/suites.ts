@@ -1,5 +1,5 @@
 /** Which test files `npm test` runs, and which files may run at the same time. */
-import { readdirSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join, matchesGlob } from "node:path";
 import type { Limits } from "./lanes.ts";
 
@@ -95,6 +95,15 @@ export function suites(): { short: Suite; all: Suite } {
     short: { others: without(others, longOthers), live: shortLive },
     all: { others, live: without(live, filesOf(BY_COMMAND)) },
   };
+}
+
+/** What `npm run test:all` leaves to other commands, a line for each. */
+export function leftOut(): string[] {
+  const once = filesOf(LIVE).filter((file) => readFileSync(join(ROOT, file), "utf8").includes("each(newestOnly)"));
+  return [
+    `left to npm run test:hosts: ${filesOf(BY_COMMAND).join(" ")}`,
+    `left to npm run test:versions, on older versions of PostgreSQL: ${once.join(" ")}`,
+  ];
 }
 
 /** One run of vitest. */

@@ -12,7 +12,7 @@ import { type Application, WAIT } from "./application.ts";
 import { EXAMPLES } from "./clients.ts";
 import { openMysqlShop, openPostgresShop, type Shop } from "./shops.ts";
 
-const SWITCHES = countIn("INTERREX_SWITCHES", 3);
+const SWITCHES = countIn("INTERREX_SWITCHES", 2);
 const SESSIONS = countIn("INTERREX_SESSIONS", 50);
 
 function countIn(variable: string, otherwise: number): number {

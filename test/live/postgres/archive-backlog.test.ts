@@ -5,13 +5,13 @@ import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { archiveWhatIsLeft, isReady, leaveArchiving } from "../../../agent/engine/postgres/archive/ready.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
-import { server as newest, servers } from "../support/servers.ts";
+import { server as newest, newestOnly } from "../support/servers.ts";
 
 /** With little in them the successor has little to write, and its first checkpoint is over at once. */
 const SEGMENTS = 12;
 
 // Spec: SLOT-2
-describe.each(servers)("on PostgreSQL $major", (server) => {
+describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
   let archive: string;
 

@@ -18,7 +18,7 @@ import {
   type Node,
   type Stage,
 } from "./members.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 /** Beside whatever else a test says: its own way in. */
 const BACKDOOR = "host all postgres 127.0.0.1/32 trust";
@@ -28,7 +28,7 @@ const END_AGENT = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE 
 const seenEnd = ({ applied }: Observation) => applied ?? 0;
 
 // Spec: LOGIN-1
-describe.each(servers)("PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let primary: Node;
   let replica: Node;

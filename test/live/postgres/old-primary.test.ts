@@ -27,7 +27,7 @@ import {
   type Stage,
 } from "./members.ts";
 import { killServer } from "./kill-server.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 
 const LOCAL = ["local all all trust", "local replication all trust"];
@@ -36,7 +36,7 @@ const TLS_ALONE = ["hostssl all all 127.0.0.1/32 trust", "hostssl replication al
 const WATCH_SQL = "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'replicator'";
 
 // Spec: UPSTREAM-1
-describe.each(servers)("PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let primary: Node;
   let replica: Node;

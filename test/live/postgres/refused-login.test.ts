@@ -6,7 +6,7 @@ import type { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { promote } from "../../../agent/engine/postgres/replication/promote.ts";
 import { mustBeOk, Replicated, type Node } from "./replicated.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 const SETTINGS = ["archive_mode = on", "archive_command = 'true'", "max_standby_streaming_delay = -1"];
 const PROMOTE_MS = 4_000;
@@ -15,7 +15,7 @@ const HOLDS = 6;
 const HELD_MS = 800;
 
 // Spec: CHOOSE-8
-describe.each(servers)("on PostgreSQL $major", (server) => {
+describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
   let replica: Node;
   const holds: { reader: Client; segment: string }[] = [];

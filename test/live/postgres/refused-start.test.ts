@@ -10,11 +10,11 @@ import { eventually } from "../support/eventually.ts";
 import { killServer } from "./kill-server.ts";
 import { configure, connect, mustSucceed, query, setOptions, setStage, STEP_MS, untilSeen } from "./members.ts";
 import type { Node, Stage } from "./members.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 const FENCE = { fastMs: 10_000, killMs: 15_000, deadlineMs: 20_000 };
 
-describe.each(servers)("on PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
   let stage: Stage;
   let node: Node;
   let timeline = 2;

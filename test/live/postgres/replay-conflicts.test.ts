@@ -2,9 +2,9 @@
 import type { Client } from "pg";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
-describe.each(servers)("on PostgreSQL $major", (server) => {
+describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
   let primary: Node;
   let replica: Node;

@@ -14,7 +14,7 @@ import {
   type Node,
   type Stage,
 } from "./members.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
 const LOOK = { deadlineMs: STEP_MS, everyMs: 50 };
@@ -22,7 +22,7 @@ const LOOK = { deadlineMs: STEP_MS, everyMs: 50 };
 const CONSUME_SQL =
   "SELECT FROM pg_logical_slot_get_binary_changes('cdc', NULL, NULL, 'proto_version', '1', 'publication_names', 'changes')";
 
-describe.each(servers)("PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let nodes: [Node, Node, Node];
 
@@ -146,8 +146,8 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   });
 });
 
-test.runIf(servers.some(({ major }) => major >= 17))("a logical slot continues after a switch", async () => {
-  const tested = servers.find(({ major }) => major >= 17);
+test.runIf(newestOnly.some(({ major }) => major >= 17))("a logical slot continues after a switch", async () => {
+  const tested = newestOnly.find(({ major }) => major >= 17);
   if (!tested) return;
   const stage = await setStage(tested, 2, ["wal_level = logical", "sync_replication_slots = on"]);
   try {

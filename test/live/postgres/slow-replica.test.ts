@@ -7,7 +7,7 @@ import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts
 import { until } from "../../../harness/until.ts";
 import { moveToDisk, run } from "../support/disks.ts";
 import { query, replicate, setOptions, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 const DISK_MIB = 512;
 /** What is left free: half of the log that the slots hold back. */
@@ -16,7 +16,7 @@ const LOOK = { deadlineMs: 10_000, everyMs: 50 };
 const FENCE = { fastMs: 500, killMs: 1_000, deadlineMs: STEP_MS };
 
 // Only root may mount a small disk.
-describe.runIf(process.getuid?.() === 0).each(servers)("PostgreSQL $major", (tested) => {
+describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let primary: Node;
   let replica: Node;

@@ -17,3 +17,6 @@ export const oldest: TestedServer = allPostgres().at(-1) ?? server;
 
 /** What reads a server's files is tried on two versions. */
 export const servers: TestedServer[] = oldest.major === server.major ? [server] : [server, oldest];
+
+/** For long tests that `npm run test:versions` repeats on the other versions. */
+export const newestOnly: TestedServer[] = [server];
