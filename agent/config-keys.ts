@@ -126,6 +126,9 @@ export const zServer = z.strictObject({
     ),
   backup_stanza: zText.optional().describe("pgBackRest's stanza"),
   backup_config_file: zText.optional().describe("pgBackRest's configuration, if it is not in the usual place"),
+  backup_full_every_ms: duration(0, 366 * 86_400_000)
+    .optional()
+    .describe("pgBackRest makes differential backups until the last full one is this old; by default all are full"),
   backup_directory: zText.optional().describe("where the other tools' backups are stored; all members should share it"),
   backup_command: zText.optional().describe("for `command`: a command of your own that backs this server up"),
   backup_restore_command: zText.optional().describe("for `command`: one that restores the newest backup"),

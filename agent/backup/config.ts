@@ -12,7 +12,7 @@ const OWN_TOOL: Record<EngineName, BackupTool> = { postgres: "pgbackrest", maria
 
 /** The keys of each tool. It needs the first. */
 const KEYS: Record<BackupTool, [Key, ...Key[]]> = {
-  pgbackrest: ["backup_stanza", "backup_config_file", "backup_on"],
+  pgbackrest: ["backup_stanza", "backup_config_file", "backup_full_every_ms", "backup_on"],
   "mariadb-backup": ["backup_directory"],
   clone: ["backup_directory", "backup_on"],
   command: ["backup_command", "backup_restore_command", "backup_directory", "backup_on"],

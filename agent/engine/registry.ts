@@ -41,7 +41,11 @@ export async function makeBackupDriver(server: ServerConfig, host: string, log: 
   const { engine, backup_stanza: stanza = "", backup_config_file: configFile } = server;
   if (engine === "mariadb") return (await binlogEngines()).mariadbBackups(binlogOptionsOf(server, host, log));
   if (engine === "mysql") return (await binlogEngines()).mysqlBackups(binlogOptionsOf(server, host, log));
-  return postgresBackups(optionsOf(server, host, log), { stanza, configFile });
+  return postgresBackups(optionsOf(server, host, log), {
+    stanza,
+    configFile,
+    fullEveryMs: server.backup_full_every_ms,
+  });
 }
 
 export function rebuildsOf(server: ServerConfig, log: Logger): Rebuilds {

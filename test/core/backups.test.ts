@@ -100,6 +100,14 @@ test.each([
   expect(listed(cluster)).toEqual(["db2 running", "db1 gave-way"]);
 });
 
+test("a primary without the tool is named, and a scheduled backup that nobody can make fails", () => {
+  const cluster = runningCluster();
+  report(cluster, ["db2"], { needsPrimary: true, due: "monday" });
+  expect(warnings(cluster)).toContain("backup-tool-missing");
+  live(cluster, 65_000);
+  expect(listed(cluster)).toEqual(["db1 no-member"]);
+});
+
 test("cancelled backups are withdrawn, and never push the last good one out", () => {
   const cluster = equipped();
   begin(cluster);

@@ -23,6 +23,8 @@ const SILENCE_TIMEOUT_MS = 120_000;
 /** A scheduled backup that has given way is begun again after this pause, so many times in all. */
 const RETRY_MS = 30_000;
 const MAX_TRIES = 3;
+/** How long a scheduled backup waits for a member that can make it. */
+const MEMBER_TIMEOUT_MS = 60_000;
 const SCHEDULE = "schedule";
 
 export interface Backups {
@@ -111,7 +113,7 @@ function obstacleTo(state: ClusterState, name: MemberName, primary: MemberName):
   if (!isHeard(state, name)) return "its agent is not reporting";
   const report = state.live.hosts[name]?.poll.backup;
   if (!report)
-    return "its `agent.toml` names no backup tool. Add one as docs/operate/backups.md shows, and restart its agent";
+    return "its `agent.toml` names no backup tool. Add one as docs/operate/backups.md shows, and run `rex agent setup --apply` there";
   if (mustGiveWay(state, name)) return "a switch, or work on its server, is under way";
   if (name === primary) return null;
   if (report.needsPrimary)
@@ -176,10 +178,15 @@ export function advanceBackups(ctx: StepContext): void {
   if (!round || primary === null || ctx.live.at < 2 * ctx.durable.settings.pollMs) return;
   const hasGivenWay = last?.by === SCHEDULE && last.code === "gave-way";
   const isRetry = hasGivenWay && round.tries < MAX_TRIES && ctx.live.wallMs - (last.endedWallMs ?? 0) >= RETRY_MS;
-  const name = round.tries === 0 || isRetry ? bestMember(ctx, primary) : undefined;
-  if (name === undefined) return;
+  if (round.tries > 0 && !isRetry) return;
+  const name = bestMember(ctx, primary);
+  const waitedMs = Math.min(ctx.live.wallMs - round.wallMs, ctx.live.at - ctx.live.phaseAt);
+  if (name === undefined && (waitedMs < MEMBER_TIMEOUT_MS || ctx.durable.plan !== null || !isHeard(ctx, primary)))
+    return;
   store(ctx, { round: { ...round, tries: round.tries + 1 } });
-  begin(ctx, name, SCHEDULE);
+  const begun = begin(ctx, name ?? primary, SCHEDULE);
+  if (name === undefined)
+    fail(ctx, begun, "no-member", `no replica can make it, nor the primary: ${obstacleTo(ctx, primary, primary)}`);
 }
 
 function watch(ctx: StepContext, record: BackupRecord): void {
@@ -191,7 +198,7 @@ function watch(ctx: StepContext, record: BackupRecord): void {
   else if (host && !host.poll.backup) fail(ctx, record, "interrupted", "its agent no longer has a backup tool");
 }
 
-function begin(ctx: StepContext, member: MemberName, by: string): void {
+function begin(ctx: StepContext, member: MemberName, by: string): BackupRecord {
   const { records } = backupsOf(ctx);
   const record: BackupRecord = {
     id: (records[0]?.id ?? 0) + 1,
@@ -210,6 +217,7 @@ function begin(ctx: StepContext, member: MemberName, by: string): void {
   const good = records.find(({ state }) => state === "done");
   store(ctx, { records: [record, ...records].filter((each, index) => index < MAX_RECORDS || each === good) });
   emit(ctx, { kind: "backup-started", backup: record.id, member, by });
+  return record;
 }
 
 function fail(ctx: StepContext, record: BackupRecord, code: string, detail: string): void {

@@ -77,6 +77,12 @@ export const BACKUP_WARNINGS = {
     remedy: () => say`Type ${BACKUP}, and check that interrex-backup.timer is enabled on the members.`,
     note: "A warning, once a host names a backup tool. `set max_backup_age_ms 0` switches it off.",
   }),
+  "backup-tool-missing": rowsWith({ members: ["db2"] as readonly string[] })({
+    detail: ({ members }) =>
+      `No backup tool is named on ${listed(members)}: while the primary is there, no backup is made.`,
+    remedy: () => "Give every member the same backup keys in agent.toml, and the same archiving.",
+    note: "A warning, where the tool backs up only the primary.",
+  }),
   "backup-failed": rowsWith({ member: "db2", said: "No space left on device" })({
     detail: ({ member, said }) => `The last backup, on ${member}, has failed: ${said.replace(/\.$/, "")}.`,
     remedy: () => say`Fix the cause, and type ${BACKUP}.`,

@@ -54,9 +54,11 @@ tellStory({
     settings: (member) => ({ backup_config_file: fileOf(member, "pgbackrest.conf") }),
   },
   checked: "pgBackRest",
+  // Differential, and not incremental.
+  laterLabel: /F_[\d-]+D$/,
   needsPrimary: true,
   optionsOf: (stanza, storage) => ({
-    server: { backup_tool: "pgbackrest", backup_stanza: stanza },
+    server: { backup_tool: "pgbackrest", backup_stanza: stanza, backup_full_every_ms: "6d" },
     startServers: async (members, pristine) => {
       for (const member of members) {
         configureTool(member, storage);

@@ -26,6 +26,8 @@ export interface Plot {
   database: Database;
   /** The line of `rex agent --check` about the tool. */
   checked: string;
+  /** How the label of a second backup ends, if not with its member. */
+  laterLabel?: RegExp;
   needsPrimary: boolean;
   /** `storage`: a directory that all hosts share. */
   optionsOf: (dataservice: "alpha" | "beta", storage: string) => StartOptions;
@@ -216,6 +218,8 @@ export function tellStory(plot: Plot): Story {
     await story.write();
     expect(await story.rows()).toEqual(story.acknowledged);
     expect(await story.rex("datasource db1 backup")).toContain("WAS SUCCESSFUL");
+    if (plot.laterLabel) await story.rex("backup");
+    expect((await story.newest())?.label).toMatch(plot.laterLabel ?? /-db1$/);
   });
 
   test("an operator cancels a backup, and a killed agent leaves none running", async () => {

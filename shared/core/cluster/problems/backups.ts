@@ -34,11 +34,21 @@ function lastFailure(state: ClusterState): BackupRecord | null {
   return last?.state === "failed" ? last : null;
 }
 
+/** The members under which, as the primary, no backup could be made any more. */
+function withoutTool({ durable, live }: ClusterState): string[] {
+  const polls = Object.keys(durable.members).flatMap((name) => live.hosts[name]?.poll ?? []);
+  const tools = polls.flatMap(({ backup }) => backup ?? []);
+  if (tools.length === 0 || tools.some(({ needsPrimary }) => !needsPrimary)) return [];
+  return polls.filter(({ host, backup }) => !backup && !durable.members[host]?.neverPrimary).map(({ host }) => host);
+}
+
 /** They would not hurt a failover, so `validate` only warns. */
 export function backupWarnings(state: ClusterState): Problem[] {
   const { ageMs = null, maxAgeMs = 0 } = backupSummary(state)?.backups ?? {};
+  const members = withoutTool(state);
   const failed = lastFailure(state);
   return [
+    ...(members.length > 0 ? [problemOf(BACKUP_WARNINGS, "backup-tool-missing", { members })] : []),
     ...(failed ? [problemOf(BACKUP_WARNINGS, "backup-failed", { member: failed.member, said: failed.detail })] : []),
     ...(maxAgeMs > 0 && (ageMs ?? Infinity) > maxAgeMs
       ? [problemOf(BACKUP_WARNINGS, "backup-old", { ageMs, maxAgeMs })]
