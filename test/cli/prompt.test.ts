@@ -9,7 +9,7 @@ const MEMBERS = ["db1", "db2", "app1"];
 describe("completion", () => {
   it.each<[string, string[]]>([
     ["fa", ["failover "]],
-    ["s", ["show ", "services ", "service ", "switch ", "set ", "settings "]],
+    ["s", ["site ", "sites ", "show ", "services ", "service ", "switch ", "set ", "settings "]],
     ["e", ["events ", "expert ", "exit "]],
     ["switch to d", ["db1 ", "db2 "]],
     ["failover ", ["to "]],
@@ -26,9 +26,11 @@ describe("completion", () => {
         "offline ",
         "recover ",
         "provision ",
+        "restore ",
         "restart ",
         "upgraded ",
         "acknowledge ",
+        "backup ",
         "drain ",
         "connections ",
       ],

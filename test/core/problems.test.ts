@@ -101,7 +101,7 @@ describe("of a primary", () => {
     expect(told(cluster)).toEqual(["commits-wait"]);
     expect(first(cluster)).toEqual({
       commands: ["set durability async"],
-      facts: { k: 2, wanted: 1, members: ["db2", "db3"], streaming: ["db3"], missing: ["db2"] },
+      facts: { k: 2, wanted: 1, otherSyncSite: null, members: ["db2", "db3"], streaming: ["db3"], missing: ["db2"] },
       member: null,
       code: "commits-wait",
       detail: "Each commit waits for 2 of db2 and db3, and only db3 is seen to replicate.",

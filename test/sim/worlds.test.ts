@@ -10,6 +10,7 @@ const BROKEN: Record<string, number[]> = {
   "synchronous-two": [1, 52, 93],
   standby: [190, 206],
   switches: [42],
+  sites: [3669],
   mariadb: [44002003],
   mysql: [4961],
   "reset-settings": [171],

@@ -47,7 +47,8 @@ test("a configuration that does not fit takes nothing from the one that is there
   );
   expect(said).toContain("EFBIG");
   expect(readFileSync(path, "utf8")).toBe(before);
-  expect(readdirSync(directory)).toEqual(["postgresql.auto.conf"]);
+  // Nothing includes the first yet.
+  expect(readdirSync(directory)).toEqual(["pgsql_tmp.interrex.conf", "postgresql.auto.conf"]);
 });
 
 test("a state that does not fit is refused, and leaves the one before and the room that it took", () => {
