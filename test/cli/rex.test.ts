@@ -192,7 +192,9 @@ describe("settings", () => {
   it("are needed only by commands that ask the coordinator", async () => {
     expect((await rex(["ls"], { home })).err).toContain("--service, REX_SERVICE");
     expect((await rex(["ls", "--service", "alpha"], { home })).err).toContain("--url, REX_URL");
-    expect((await rex(["help"], { home })).out).toContain("promote a replica in place of a FAILED primary");
+    expect((await rex(["help"], { home })).out).toMatch(
+      /failover \.\.\. +promote a replica in place of a FAILED primary/,
+    );
     expect((await rex(["help", "events"], { home })).out).toContain("--follow");
     expect((await rex(["events", "--help"], { home })).out).toContain("--follow");
     expect((await rex(["--version"], { home })).out).toMatch(/^[0-9]+\.[0-9]+\.[0-9]+\n$/);
