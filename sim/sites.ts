@@ -50,7 +50,7 @@ export function withSites(scenario: Scenario): Scenario {
     syncPolicy: { ...scenario.syncPolicy, ...(engine === "mariadb" && { k: 1 }) },
     settings: {
       ...scenario.settings,
-      // As across a link. It also halves the events of a seed.
+      // As across a link.
       pollInOperationMs: 100,
       siteFailover: random.chance(0.25) ? "automatic" : "manual",
       syncSite: random.pick(["remote", "remote", "local", "any"]),

@@ -9,7 +9,7 @@ import type { MemberName } from "../../domain/names.ts";
 import { emit, type StepContext } from "./context.ts";
 import { isHeard, isOnline, isStoppedByHost, livingPrimary, streamsFrom } from "./datasources.ts";
 import { dataAgeMs } from "./replication.ts";
-import { type Answer, noPrimary, refused, restoring } from "./responses.ts";
+import { type Answer, noPrimary, refused, restoring, unknownMember } from "./responses.ts";
 import { silentSince } from "./silence.ts";
 import type { ClusterState } from "./state.ts";
 import { isRestoring } from "./voucher.ts";
@@ -98,11 +98,7 @@ export function requestBackup(ctx: StepContext, { request, by }: BackupEvent): A
   const primary = livingPrimary(ctx);
   if (primary === null) return noPrimary(ctx);
   const name = request.member ?? bestMember(ctx, primary) ?? primary;
-  if (!Object.hasOwn(members, name))
-    return refused(
-      "unknown-member",
-      `'${name}' is no member of '${dataservice}': its members are ${Object.keys(members).join(", ")}`,
-    );
+  if (!Object.hasOwn(members, name)) return unknownMember(ctx, name);
   const obstacle = obstacleTo(ctx, name, primary);
   if (obstacle !== null) return refused("wrong-state", `'${name}@${dataservice}' cannot make a backup: ${obstacle}`);
   begin(ctx, name, by);

@@ -13,7 +13,7 @@ import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
 import { giveWay } from "./operations/rejoin.ts";
 import { KNOWS_ORDERS } from "./reply/orders.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
-import { type Answer, refused, restoring, underWay } from "./responses.ts";
+import { type Answer, refused, restoring, underWay, unknownMember } from "./responses.ts";
 import { type Identity, type MemberRecord, NEW_IDENTITY } from "./state.ts";
 import { isRestoring } from "./voucher.ts";
 
@@ -290,11 +290,6 @@ function refuseTaken({ durable: { dataservice, identities } }: StepContext, name
     "wrong-state",
     `'${name}' is a host of '${dataservice}' already: choose another name, or remove it first`,
   );
-}
-
-function unknownMember({ durable: { dataservice, members } }: StepContext, name: MemberName): Answer {
-  const known = Object.keys(members).join(", ");
-  return refused("unknown-member", `'${name}' is no member of '${dataservice}': its members are ${known}`);
 }
 
 function forgetHost(ctx: StepContext, name: HostName): void {

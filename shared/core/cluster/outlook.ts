@@ -7,7 +7,7 @@ import type { Position } from "../../domain/position.ts";
 import { lossLimitOf } from "../../domain/settings.ts";
 import { newContext } from "./context.ts";
 import { isHeard } from "./datasources.ts";
-import { isProtected, missingQuorums } from "./durability/sync-sets.ts";
+import { isProtected, missingIn, missingQuorums } from "./durability/sync-sets.ts";
 import { heldBackMs } from "./failover/budget.ts";
 import {
   advantageOf,
@@ -126,7 +126,7 @@ function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candid
   if (!candidates.some(({ member }) => mayWin(state, member))) return forecast("no-candidate-in-site");
   if (whyNobodySucceeds(state, "server-died") !== null) return forecast("not-automatic");
   const names = candidates.map(({ member }) => member);
-  const unread = [...new Set(missingQuorums(state, names).flatMap(({ missing }) => missing))];
+  const unread = missingIn(missingQuorums(state, names));
   if (unread.length > 0) return forecast("read-quorum-missing", unread);
   if (choice.kind === "diverged") return forecast("candidates-diverged", choice.members);
   const { member } = choice.winner;

@@ -26,6 +26,11 @@ export function withoutEnd({ durable: { dataservice } }: StepContext, primary: M
   );
 }
 
+export function unknownMember({ durable: { dataservice, members } }: StepContext, name: string): Answer {
+  const known = Object.keys(members).join(", ");
+  return refused("unknown-member", `'${name}' is no member of '${dataservice}': its members are ${known}`);
+}
+
 export function noPrimary({ durable: { dataservice } }: StepContext): Answer {
   return refused(
     "no-active-primary",

@@ -175,6 +175,11 @@ export function missingQuorums(state: ClusterState, ready: readonly MemberName[]
   });
 }
 
+/** The members that these sets lack, each once. */
+export function missingIn(unread: Missing[]): MemberName[] {
+  return [...new Set(unread.flatMap(({ missing }) => missing))];
+}
+
 /** Whether a primary had one agent and a whole log ever since it opened in its epoch. */
 function isIntactSince({ identities }: DurableState, { primary, epoch }: Reigned): boolean {
   const { forkedEpoch, lostEpoch } = identities[primary] ?? { forkedEpoch: 0, lostEpoch: 0 };

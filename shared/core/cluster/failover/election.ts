@@ -35,7 +35,7 @@ import { resultOf } from "../operations/switchover.ts";
 import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease/promises.ts";
 import { emitFailoverSteps, type StepContext, emit, emitOnce, member, setPhase, setStep } from "../context.ts";
 import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
-import { isProtected, type Missing, missingQuorums } from "../durability/sync-sets.ts";
+import { isProtected, type Missing, missingIn, missingQuorums } from "../durability/sync-sets.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { isInActiveSite, mayWin } from "../sites.ts";
 import { isBeyondLimit, logLost, possibleLoss } from "./loss.ts";
@@ -152,10 +152,6 @@ function awaitReadQuorums(ctx: StepContext, phase: PhaseOf<"collecting">, unread
 /** Spec: SYNC-7 */
 function goesOnUnread({ isForced, mayLose }: PhaseOf<"collecting">): boolean {
   return isForced || mayLose;
-}
-
-function missingIn(unread: Missing[]): MemberName[] {
-  return [...new Set(unread.flatMap(({ missing }) => missing))];
 }
 
 /** If the old primary has released its epoch after time had ended it, promises no longer hold up the election. */

@@ -4,7 +4,7 @@
  * have more log, as long as a boot takes (`bootWaitMs`). An operator's `failover` ends the wait.
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { eligibleMembers, ineligible } from "./candidates.ts";
+import { ineligible, presentCandidates } from "./candidates.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import { emit, endOperation, setPhase, type StepContext } from "../context.ts";
 import { isHeard } from "../datasources.ts";
@@ -32,7 +32,7 @@ const NOT_BACK: ReadonlySet<Ineligible> = new Set([
 export function membersAwaited(state: ClusterState, ended: Ended): MemberName[] {
   if (!wereAllAway(state, ended)) return [];
   // A report from before the outage does not show that a member is back.
-  const eligible = eligibleMembers(state, ended).filter((name) => isHeard(state, name));
+  const eligible = presentCandidates(state, ended);
   // The last primary holds everything that it has acknowledged.
   if (eligible.includes(ended.deposed)) return [];
   if (isProtected(state) && eligible.length > 0 && missingQuorums(state, eligible).length === 0) return [];

@@ -11,7 +11,7 @@ import {
 } from "../../../domain/problems/primary.ts";
 import { lossLimitOf } from "../../../domain/settings.ts";
 import { isHeard } from "../datasources.ts";
-import { missingQuorums } from "../durability/sync-sets.ts";
+import { missingIn, missingQuorums } from "../durability/sync-sets.ts";
 import { engineOf } from "../engines.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import { eligibleMembers, ineligible, ineligibleText, presentCandidates } from "../failover/candidates.ts";
@@ -127,5 +127,5 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
 }
 
 function unreadMembers(state: ClusterState, phase: PhaseOf<"vacant" | "collecting">): MemberName[] {
-  return [...new Set(missingQuorums(state, eligibleMembers(state, phase)).flatMap(({ missing }) => missing))];
+  return missingIn(missingQuorums(state, eligibleMembers(state, phase)));
 }

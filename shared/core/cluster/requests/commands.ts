@@ -9,6 +9,7 @@ import {
   restoring,
   setAtOnce,
   underWay,
+  unknownMember,
   withoutEnd,
 } from "../responses.ts";
 import { heldBackMs } from "../failover/budget.ts";
@@ -34,7 +35,14 @@ import type { OperatorRequest, PhaseOf } from "../state.ts";
 import { assertOver, retrySuccession } from "../failover/no-primary.ts";
 import { type StepContext, emit, beginOperation, endOperation, endPlan, member, nextOp } from "../context.ts";
 import { mayWin, membersIn, nearestTargets, siteOf, sitesOf } from "../sites.ts";
-import { failoverToSite, refuseLeavingSite, refuseUnknownSite, siteAskedFor, siteFieldsOf } from "./site-failover.ts";
+import {
+  type Failover,
+  failoverToSite,
+  refuseLeavingSite,
+  refuseUnknownSite,
+  siteAskedFor,
+  siteFieldsOf,
+} from "./site-failover.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
 export interface Asking {
@@ -54,7 +62,7 @@ const NEEDS_SERVER: ReadonlySet<OperatorRequest["kind"]> = new Set([
 /** Carries out an operator's command, or refuses it. Spec: POLICY-6 */
 export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, force }: Asking): Answer {
   const named = "member" in request ? request.member : "to" in request ? request.to : null;
-  if (named !== null && !Object.hasOwn(ctx.durable.members, named)) return unknownMember(ctx, named);
+  if (named !== null && !Object.hasOwn(ctx.durable.members, named)) return refuseNoMember(ctx, named);
   const noSite = "site" in request && request.site !== undefined && refuseUnknownSite(ctx, request.site);
   if (noSite) return noSite;
   // These are accepted at any time, also during an operation.
@@ -132,8 +140,6 @@ function refuseBusy(ctx: StepContext, request: OperatorRequest, force: boolean):
   if ((operation === null && !isMoving) || mayAssert || isRevision || isHeldBack) return null;
   return underWay(ctx);
 }
-
-type Failover = Extract<OperatorRequest, { kind: "failover" }>;
 
 /** Spec: CHOOSE-5 */
 function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force, tell }: CommandOptions): Answer {
@@ -323,12 +329,11 @@ function setPolicy(ctx: StepContext, policy: Policy, tell: () => void): Answer {
   });
 }
 
-function unknownMember(ctx: StepContext, name: string): Answer {
+function refuseNoMember(ctx: StepContext, name: string): Answer {
   if (sitesOf(ctx).includes(name))
     return refused(
       "unknown-member",
       `'${name}' is a site, not a member: \`switch\` and \`failover\` take \`to site ${name}\``,
     );
-  const known = Object.keys(ctx.durable.members).join(", ");
-  return refused("unknown-member", `'${name}' is no member of '${ctx.durable.dataservice}': its members are ${known}`);
+  return unknownMember(ctx, name);
 }

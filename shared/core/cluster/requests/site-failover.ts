@@ -8,7 +8,7 @@ import { unitOf } from "../../../domain/position.ts";
 import { listed } from "../../../domain/problems/declare.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isHeard } from "../datasources.ts";
-import { missingQuorums } from "../durability/sync-sets.ts";
+import { missingIn, missingQuorums } from "../durability/sync-sets.ts";
 import { abort } from "../failover/abort.ts";
 import {
   type Candidate,
@@ -26,7 +26,7 @@ import { type Answer, refused } from "../responses.ts";
 import { isInActiveSite, lastPrimary, mayWin, membersIn, siteOf, sitesOf } from "../sites.ts";
 import type { OperatorRequest, PhaseOf } from "../state.ts";
 
-type Failover = Extract<OperatorRequest, { kind: "failover" }>;
+export type Failover = Extract<OperatorRequest, { kind: "failover" }>;
 
 /** The site that a failover names, itself or by a member outside the active site. */
 export function siteAskedFor(ctx: StepContext, { site, to }: Failover): SiteName | undefined {
@@ -153,7 +153,7 @@ function lossStatement(
 
 function whyUnprotected(ctx: StepContext, present: MemberName[]): string {
   if (mayBeOutdated(ctx)) return "the lost coordinator may have let commits continue without this site";
-  const unread = [...new Set(missingQuorums(ctx, present).flatMap(({ missing }) => missing))];
+  const unread = missingIn(missingQuorums(ctx, present));
   return unread.length > 0
     ? `${listed(unread)} may have acknowledged commits, and cannot be asked`
     : "not every commit waited for a replica";
