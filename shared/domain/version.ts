@@ -19,12 +19,13 @@
  *   A route names the target of a switch and the epoch that it inherits, and a poll the sessions that move (`SessionMoves`).
  *   A result names open transactions (`Transactions`), and `prepare` says what to do about them (`TransactionOrder`).
  *   A poll says which rebuilds its host allows and what it holds (`RebuildReport`), and a command that no operator asked for one (`AutomaticRebuild`).
+ * - 4: since release 0.4.0.
  */
-export const PROTOCOL_VERSION = 3;
+export const PROTOCOL_VERSION = 4;
 export const OLDEST_PROTOCOL_VERSION = 1;
 
 /** The version of the package: a test compares them. */
-export const RELEASE = "0.3.0";
+export const RELEASE = "0.4.0";
 
 /** What `User-Agent` says of the programs that send requests. */
 export const USER_AGENT = {
