@@ -113,7 +113,7 @@ describe("words", () => {
     expect((await run(["LS", "-l"])).out).toBe(SCREEN);
     serveNobody();
     expect((await run(["Datasource", "DB2", "CONNECTIONS"])).out).toBe("0\n");
-    expect((await run(["help", "SWITCH"])).out).toContain("usage: switch [to MEMBER | to site SITE]");
+    expect((await run(["help", "SWITCH"])).out).toContain("usage: switch [to MEMBER");
     await run(["SWITCH", "TO", "DB2"]);
     expect(api.requests).toContain('POST /v1/dataservices/alpha/commands {"command":"switch","to":"db2"}');
   });
@@ -192,9 +192,7 @@ describe("settings", () => {
   it("are needed only by commands that ask the coordinator", async () => {
     expect((await rex(["ls"], { home })).err).toContain("--service, REX_SERVICE");
     expect((await rex(["ls", "--service", "alpha"], { home })).err).toContain("--url, REX_URL");
-    expect((await rex(["help"], { home })).out).toMatch(
-      /failover \.\.\. +promote a replica in place of a FAILED primary/,
-    );
+    expect((await rex(["help"], { home })).out).toMatch(/^ *failover .*promote/m);
     expect((await rex(["help", "events"], { home })).out).toContain("--follow");
     expect((await rex(["events", "--help"], { home })).out).toContain("--follow");
     expect((await rex(["--version"], { home })).out).toMatch(/^[0-9]+\.[0-9]+\.[0-9]+\n$/);

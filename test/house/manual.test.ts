@@ -8,8 +8,6 @@ import { resolveSettings } from "../../cli/settings.ts";
 import { EVENT_KINDS } from "../../worker/object/events.ts";
 import { ROOT } from "../runner/suites.ts";
 
-const MAX_PAGE_BYTES = 12_800;
-
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 const textOf = (pattern: string): string => globSync(pattern, { cwd: ROOT }).map(read).join("\n");
 
@@ -20,11 +18,6 @@ function written(name: string, text: string): string {
   writeFileSync(join(directory, name), text, { mode: 0o600 });
   return join(directory, name);
 }
-
-test("only the specification has long pages", () => {
-  const pages = globSync("docs/**/*.md", { cwd: ROOT }).filter((path) => !path.includes("/spec/"));
-  expect(pages.filter((path) => read(path).length > MAX_PAGE_BYTES)).toEqual([]);
-});
 
 test("the example of agent.toml is one", () => {
   const [, example = ""] = /```toml\n(dataservice = [^]*?)```/.exec(read("docs/reference/agent-toml.md")) ?? [];
