@@ -1,5 +1,6 @@
 /** The HTTP API's bodies: what operators, consoles and scripts exchange with the coordinator. */
 import * as z from "zod";
+import { SEVERITIES } from "../domain/problems/declare.ts";
 import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domain/settings.ts";
 import { zEndpoint, zName, zPosition } from "./wire.ts";
 import { type CommandName, OPERATOR_COMMANDS } from "../domain/commands.ts";
@@ -143,6 +144,8 @@ export const zProblemLine = z.strictObject({
   member: zName.nullable(),
   /** A stable code. */
   code: z.string(),
+  /** Missing from a coordinator before version 0.4. */
+  severity: z.enum(SEVERITIES).optional(),
   detail: z.string(),
   remedy: z.string(),
   /** The commands of the console that the remedy names, and what the sentences were made from. Both since version 0.3. */

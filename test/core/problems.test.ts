@@ -100,6 +100,7 @@ describe("of a primary", () => {
     setDurable(cluster, { durability: "sync", syncTold: { db1: { version: 1, k: 2, members: ["db2", "db3"] } } });
     expect(told(cluster)).toEqual(["commits-wait"]);
     expect(first(cluster)).toEqual({
+      severity: "critical",
       commands: ["set durability async"],
       facts: { k: 2, wanted: 1, otherSyncSite: null, members: ["db2", "db3"], streaming: ["db3"], missing: ["db2"] },
       member: null,

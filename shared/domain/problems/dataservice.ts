@@ -1,14 +1,18 @@
 /** Problems of the bootstrap and of the coordinator, and what only `validate` prints. */
-import { listed, rex, rowsWith, say } from "./declare.ts";
+import { listed, rex, rowsWith, say, type Severity } from "./declare.ts";
 
 const BOOTSTRAP = { dataservice: "alpha", primary: "db1", members: ["db2"] as readonly string[] };
 type Bootstrap = typeof BOOTSTRAP;
 
 /** `obstacle` is also `founding.detail` of the status. */
-function bootstrap(obstacle: (members: string, primary: string) => string, note: string) {
+function bootstrap(
+  obstacle: (members: string, primary: string) => string,
+  note: string,
+  severity: Severity = "warning",
+) {
   const why = ({ members, primary }: Bootstrap) => obstacle(members.join(", "), primary);
   const detail = (facts: Bootstrap) => `${facts.dataservice} is not bootstrapped yet: ${why(facts)}.`;
-  return { ...rowsWith(BOOTSTRAP)({ detail, note }), why };
+  return { ...rowsWith(BOOTSTRAP)({ detail, severity, note }), why };
 }
 
 export const BOOTSTRAP_PROBLEMS = {
@@ -16,6 +20,7 @@ export const BOOTSTRAP_PROBLEMS = {
     ...bootstrap(
       (members) => (members === "" ? "it is being bootstrapped" : `waiting for reports of ${members}`),
       "`rex agent --check` there says why it does not report.",
+      "info",
     ),
     remedy: ({ members }: Bootstrap) =>
       members.length === 0 ? "" : `Start the agent of ${listed(members)}; its log says what keeps it.`,
@@ -84,16 +89,19 @@ export const COORDINATOR_PROBLEMS = {
       `The coordinator was moved or told to take over. Nothing fails over until it has heard ${listed(awaited)}.`,
     remedy: () =>
       say`Give each of these agents its address, and restart it. If these members are lost and no other coordinator runs, type ${rex("takeover --force")}.`,
+    severity: "warning",
     note: "The primary keeps writing. Routers need the new address too.",
   }),
   "coordinator-superseded": coordinator({
     detail: () => "Another coordinator has taken over. This one decides nothing, and what it shows is outdated.",
     remedy: () =>
       say`Give every agent the address of the other, and stop this one. To keep this one instead, type ${rex("takeover")}.`,
+    severity: "warning",
     note: "Members obey only the newer one, so there is no split brain.",
   }),
   "coordinator-standby": atStandby({
     detail: ({ url }) => `This is the standby of ${url}. It hears only members that get no answer from there.`,
+    severity: "info",
     note: "It takes over by itself when the members get no answer from the other.",
   }),
   "standby-waits": atStandby({
@@ -101,6 +109,7 @@ export const COORDINATOR_PROBLEMS = {
       `Agents get no answer from ${url}. This standby takes over when it hears the same from ${listed(hosts)}.`,
     remedy: ({ url, ownUrl, hosts }) =>
       say`Bring ${url} back, or let ${listed(hosts)} reach ${ownUrl}: start the host and its agent, or, if they run, open the way that \`rex agent --check\` there finds closed. ${FORCE_TAKEOVER}`,
+    severity: "critical",
     note: "Otherwise the other coordinator could still promote that member. Writes may have stopped.",
   }),
   "standby-removed": standby(
@@ -108,6 +117,7 @@ export const COORDINATOR_PROBLEMS = {
       detail: ({ url }) =>
         `This coordinator is no longer a standby of ${url}. It gets no copies and never takes over, so what it shows is outdated.`,
       remedy: ({ url }) => `Use ${url}, and stop this one: \`systemctl disable --now interrex-coordinator\`.`,
+      severity: "info",
       note: "After `remove-standby` or a move. While it runs, it refers agents that were away to the other.",
     },
     { url: "https://mon1:8787" },
@@ -116,11 +126,13 @@ export const COORDINATOR_PROBLEMS = {
     detail: ({ url }) => `The standby coordinator at ${url} has no current copy of the state.`,
     remedy: () =>
       "Check that it runs, and read the log of both coordinators. If its host is gone, set up another standby.",
+    severity: "warning",
     note: "If the coordinator is lost now, nothing fails over.",
   }),
   "standby-unknown": standby({
     detail: ({ url, hosts }) => `The address of the standby coordinator, ${url}, is unknown to ${listed(hosts)}.`,
     remedy: () => "If this lasts, upgrade the agent there to 0.3.0, or read its log.",
+    severity: "info",
     note: "Agents learn it with their next poll. The standby cannot take over before.",
   }),
   "no-member-heard": coordinator({
@@ -128,6 +140,7 @@ export const COORDINATOR_PROBLEMS = {
       `The coordinator hears no member (${listed(awaited)}), so what it shows is outdated. It may itself be cut off, while the primary still serves.`,
     remedy: () =>
       "Check the network of the coordinator's host first, then whether the members' hosts and agents run. Force nothing before you know.",
+    severity: "critical",
     note: "Members that reach each other keep their primary. If it fails, nobody replaces it. Other problems are shown again when a member is heard.",
   }),
   "coordinator-restoring": outdated({
@@ -137,12 +150,14 @@ export const COORDINATOR_PROBLEMS = {
       awaited.length === 0
         ? ""
         : say`Start the agent there. If no server can be running there, type ${rex("restored --force")}.`,
+    severity: "warning",
     note: "The primary keeps writing. If it fails, nobody replaces it.",
   }),
   "coordinator-restored": outdated({
     detail: ({ hasPair }) => `${whyOutdated(hasPair)}: the last requests of operators may be lost.`,
     remedy: () =>
       say`Check every member's state, \`settings\` and \`token ls\`, then type ${rex("set policy automatic")}.`,
+    severity: "warning",
     note: "The policy is MANUAL, so there is no automatic failover. A `fail` or `shun` may be missing. A standby that took over says that its copy was outdated.",
   }),
 };
@@ -167,29 +182,34 @@ export const FORECASTS = {
   "no-candidate": forecast({
     detail: (facts) => `${nobody(facts)}: no other member can.`,
     remedy: () => say`${rex("why")} says what keeps each.`,
+    severity: "warning",
     note: "A failure of the primary would be an outage.",
   }),
   "no-candidate-in-site": forecast({
     detail: (facts) => `${nobody(facts)} by itself: no other member in its site can.`,
     remedy: () =>
       say`Add or recover a member there. To let failovers leave the site, type ${rex("set site_failover automatic")}.`,
+    severity: "warning",
     note: "A crashed server is started again. A lost host needs an operator.",
   }),
   "not-automatic": forecast({
     detail: (facts) => `${nobody(facts)} by itself: the policy is ${facts.policy.toUpperCase()}.`,
     remedy: () => say`Type ${rex("set policy automatic")}.`,
+    severity: "warning",
     note: "Usual during maintenance.",
   }),
   "read-quorum-missing": forecast({
     detail: (facts) =>
       `${nobody(facts)} before ${listed(facts.members)} can be asked for the last acknowledged writes.`,
     remedy: ({ members }) => `Bring ${listed(members)} back.`,
+    severity: "warning",
     note: "With synchronous durability.",
   }),
   "candidates-diverged": forecast(
     {
       detail: (facts) => `${nobody(facts)}: ${listed(facts.members)} hold different transactions.`,
       remedy: () => SHUN_ONE,
+      severity: "warning",
       note: "Interrex does not choose whose writes to lose.",
     },
     { members: ["db2", "db3"] },
@@ -198,12 +218,14 @@ export const FORECASTS = {
     detail: (facts) =>
       `${nobody(facts)} by itself: ${listed(facts.members)} lacks more than the ${facts.lossLimit} ${facts.lossUnit} that may be lost.`,
     remedy: ({ members, lossUnit }) => `Find out why ${listed(members)} lags, or raise max_loss_${lossUnit}.`,
+    severity: "warning",
     note: "With asynchronous durability.",
   }),
   "failover-held-back": forecast({
     detail: ({ primary, members, heldBackMs }) =>
       `If ${primary} fails now, ${listed(members)} takes over ${heldBackMs / 1_000} s later: primaries have failed too often of late.`,
     remedy: () => say`Find out why they fail: ${rex("events")}, and their servers' error logs.`,
+    severity: "info",
     note: "A longer outage (CHOOSE-7).",
   }),
 };
@@ -230,6 +252,7 @@ const UNCHECKED = {
     }[facts.why],
   remedy: ({ why }: Gap) =>
     why === "silent" || why === "busy" ? "" : say`Type ${rex("validate")}, which asks for a check.`,
+  severity: "info" as const,
   note: "A warning: what is shown of that host may be out of date.",
 };
 
@@ -245,17 +268,20 @@ export const RISKS = {
       `${isAfterTakeover ? "This coordinator took over" : `The agent of ${primary} did not reach the coordinator`} a moment ago: ${listed(members)} cannot replace ${primary} within the next ${forS} s.`,
     remedy: ({ primary, isAfterTakeover }) =>
       isAfterTakeover ? "" : `If this happens again, check the network between ${primary} and the coordinator.`,
+    severity: "info",
     note: "A failover waits until the members' promises have expired (ALONE-4). Just after a takeover it names that as the cause, and ends by itself.",
   }),
   "replay-late": rowsWith({ member: "db2", log: "WAL" })({
     detail: ({ member, log }) =>
       `${member} has much ${log} that it has not applied: as the next primary it would open late.`,
     remedy: () => "Look for a long query there, a configured delay or a slow disk.",
+    severity: "warning",
     note: "It accepts writes only when all of that is applied.",
   }),
   "settings-conflict": rowsWith({ key: "suspicionMs", value: 500, advice: "use at least 2000" })({
     detail: ({ key, value }) => `The setting ${key} is ${value}, and contradicts others.`,
     remedy: ({ advice }) => `Type \`set\`, and ${advice}.`,
+    severity: "warning",
     note: "A healthy member would be taken for failed between two polls (SETTING-1).",
   }),
   "clock-differs": rowsWith({ member: "db2", aheadMs: 63_000 })({
@@ -263,16 +289,19 @@ export const RISKS = {
       `The clock of ${member} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? "ahead of" : "behind"} the coordinator's.`,
     remedy: () =>
       "Let chronyd or systemd-timesyncd keep it. A clock that is set while a lease runs can stop a primary, or delay a failover.",
+    severity: "warning",
     note: "An offset that stays does no harm (LEASE-2, LEASE-4).",
   }),
   "host-check": rowsWith({ check: "sync_binlog", found: "it is 0", advice: "SET GLOBAL sync_binlog = 1" })({
     detail: ({ check, found }) => `${check}: ${found}`,
     remedy: ({ advice }) => advice,
+    severity: "warning",
     note: "A line of `rex agent --check`, after the names of the hosts. A FAIL makes `validate` exit with 1. A WARN is listed under `WARNINGS`, and does not.",
   }),
   "check-timed-out": rowsWith({ ...GAP, timeoutS: 20 })({
     detail: (facts) => `${checked(facts)}: the agent's check did not report within ${facts.timeoutS} s.`,
     remedy: BY_HAND,
+    severity: "warning",
     note: "The result is unknown, so `validate` exits with 1. The agent's log says why.",
   }),
   "check-missing": gap(UNCHECKED, { age: null }),
@@ -281,6 +310,7 @@ export const RISKS = {
     {
       detail: (facts) => `${checked(facts)}: agents before version 0.3 report no checks.`,
       remedy: BY_HAND,
+      severity: "info",
       note: "A warning, during an upgrade.",
     },
     { age: null },

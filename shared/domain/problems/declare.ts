@@ -6,11 +6,20 @@ import type { MemberName } from "../names.ts";
 
 export type Facts = Readonly<Record<string, string | number | boolean | null | readonly string[]>>;
 
+/**
+ * `critical`: clients cannot write, or acknowledged writes are lost. Somebody is paged.
+ * `warning`: clients can write, and somebody should act before the next failure.
+ * `info`: an operator has asked for it, or it ends by itself.
+ */
+export const SEVERITIES = ["critical", "warning", "info"] as const;
+export type Severity = (typeof SEVERITIES)[number];
+
 export interface Problem {
   /** The member concerned; null if it is the whole dataservice. */
   member: MemberName | null;
   /** A stable identifier. */
   code: string;
+  severity: Severity;
   /** What is wrong, as a sentence. */
   detail: string;
   /** What to type or do about it; empty if it resolves by itself. */
@@ -46,6 +55,7 @@ export function remedyOf(value: Remedy | string): Remedy {
 }
 
 export interface Row<F extends Facts = never> {
+  severity: Severity | ((facts: F) => Severity);
   detail: (facts: F) => string;
   /** Left out where the problem resolves by itself. */
   remedy?: (facts: F) => Remedy | string;
@@ -69,7 +79,8 @@ export function problemOf<Code extends string, F extends Facts>(
   const row = table[code];
   const { text, commands } = remedyOf(row.remedy?.(facts) ?? "");
   const member = typeof facts["member"] === "string" ? facts["member"] : null;
-  return { member, code, detail: row.detail(facts), remedy: text, commands, facts };
+  const severity = typeof row.severity === "string" ? row.severity : row.severity(facts);
+  return { member, code, severity, detail: row.detail(facts), remedy: text, commands, facts };
 }
 
 /** `a`, `a and b`, `a, b and c`. */

@@ -10,11 +10,13 @@ export const SITE_PROBLEMS = {
     detail: ({ members }) =>
       `No site is set for ${listed(members)}, so a failover may go there from any site, and from there to any.`,
     remedy: ({ members }) => `Type \`site set SITE ${members.join(",")}\`.`,
+    severity: "warning",
     note: "Such a member never counts as remote.",
   }),
   "site-without-members": inSite({
     detail: ({ site }) => `Site ${site} has only routers, so their readers prefer no replica.`,
     remedy: () => say`If the name is mistyped, ${rex("site ls")} shows the others.`,
+    severity: "info",
     note: "A warning.",
   }),
   "sync-site-unmet": rowsWith({ primary: "db3", syncSite: "remote", members: ["db4"] as readonly string[] })({
@@ -22,11 +24,13 @@ export const SITE_PROBLEMS = {
       `sync_site is ${syncSite}, but ${listed(members)} may acknowledge the commits of ${primary}${syncSite === "remote" ? ": they may be lost with its site" : ", across the link"}.`,
     remedy: ({ syncSite }) =>
       `It ends when enough replicas in ${syncSite === "remote" ? "another" : "the same"} site are ONLINE: recover or add them.`,
+    severity: "warning",
     note: "`ls` shows it too. After a failover to another site, with `degrade`, or if the sites have too few members.",
   }),
   "sync-site-unused": rowsWith({ syncSite: "remote" })({
     detail: ({ syncSite }) => `sync_site is ${syncSite}, but commits are asynchronous, and wait for no site.`,
     remedy: () => say`Type ${rex("set durability sync")}, or ${rex("set sync_site any")}.`,
+    severity: "warning",
     note: "The loss of the active site can lose acknowledged writes.",
   }),
   "sync-in-one-site": rowsWith<{ site: string; isChosen: boolean }>({ site: "east", isChosen: false })({
@@ -34,6 +38,7 @@ export const SITE_PROBLEMS = {
       `A commit can be acknowledged within site ${site}, and be lost with it. A failover to another site then needs an operator.`,
     remedy: ({ isChosen }) =>
       say`To have commits wait for another site, type ${rex("set sync_site remote")}.${isChosen ? "" : say` To accept the risk, type ${rex("set sync_site local")}.`}`,
+    severity: "warning",
     note: "Only a warning with `sync_site local` and `site_failover manual`.",
   }),
   "too-few-outside-site": rowsWith({ site: "east", k: 1 })({
@@ -41,6 +46,7 @@ export const SITE_PROBLEMS = {
       `If site ${site} is lost, the next primary has too few replicas for sync ${k}, and its commits wait.`,
     remedy: ({ site }) =>
       `Add a member outside ${site}, or be ready to type \`set durability async\` after the failover.`,
+    severity: "warning",
     note: "Only a warning with `site_failover manual`.",
   }),
   "coordinator-in-passive-site": inSite(
@@ -48,6 +54,7 @@ export const SITE_PROBLEMS = {
       detail: ({ site }) =>
         `The coordinator is in site ${site}, and the primary is not. If that site or the link to it fails, the primary stops writing.`,
       remedy: () => `${TO_THIRD_PLACE}, or let a standby in the active site take over.`,
+      severity: "warning",
       note: "Only a warning with `site_failover automatic`.",
     },
     { site: "west" },
@@ -56,12 +63,14 @@ export const SITE_PROBLEMS = {
     detail: ({ site }) =>
       `The coordinator is in the active site, ${site}. If that is lost, nothing proves that it has stopped: an operator must assert that.`,
     remedy: () => `${TO_THIRD_PLACE}, or keep a standby in another site.`,
+    severity: "warning",
     note: "Only a warning with `site_failover manual`.",
   }),
   "coordinator-site-unknown": rowsWith({})({
     detail: () => "The coordinator's site is unknown, so its placement was not checked.",
     remedy: () =>
       "Run `rex coordinator setup --site NAME --apply` on its host. For a third place give a name that no member has.",
+    severity: "info",
     note: "A warning, on a self-hosted coordinator.",
   }),
 };
@@ -75,17 +84,20 @@ export const BACKUP_WARNINGS = {
         ? "There is no good backup yet."
         : `The last good backup is ${timeText(ageMs)} old, and max_backup_age allows ${timeText(maxAgeMs)}.`,
     remedy: () => say`Type ${BACKUP}, and check that interrex-backup.timer is enabled on the members.`,
+    severity: "warning",
     note: "A warning, once a host names a backup tool. `set max_backup_age_ms 0` switches it off.",
   }),
   "backup-tool-missing": rowsWith({ members: ["db2"] as readonly string[] })({
     detail: ({ members }) =>
       `No backup tool is named on ${listed(members)}: while the primary is there, no backup is made.`,
     remedy: () => "Give every member the same backup keys in agent.toml, and the same archiving.",
+    severity: "warning",
     note: "A warning, where the tool backs up only the primary.",
   }),
   "backup-failed": rowsWith({ member: "db2", said: "No space left on device" })({
     detail: ({ member, said }) => `The last backup, on ${member}, has failed: ${said.replace(/\.$/, "")}.`,
     remedy: () => say`Fix the cause, and type ${BACKUP}.`,
+    severity: "warning",
     note: "A warning, until a backup succeeds.",
   }),
 };

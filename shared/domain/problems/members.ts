@@ -111,6 +111,7 @@ export const STATES = {
           return say`Run \`rex agent setup\` on its host: with --join that copies the primary. If it still has no data, then type ${rex(`datasource ${member} provision`)}.`;
         return isReplicating ? say`Type ${rex(`datasource ${member} online`)}.` : recovery(facts);
       },
+      severity: "info",
       note: "An operator took it out, or it has not joined yet. In AUTOMATIC it comes back by itself once it replicates.",
     },
     { isReplicating: true },
@@ -125,6 +126,7 @@ export const STATES = {
       if (facts.server === "failing") return "Its error log says why.";
       return facts.server === "restarting" ? "It is started again by itself." : recovery(facts);
     },
+    severity: "warning",
     note: "In AUTOMATIC a replica is restarted by itself.",
   }),
   "manager-stopped": state({
@@ -133,24 +135,28 @@ export const STATES = {
         ? `The agent of ${member} was silent for a while. It reports again, but ${member} is still out of service.`
         : `The agent of ${member} is not reporting.`,
     remedy: (facts) => (facts.agent === "reporting" ? recovery(facts) : START_AGENT),
+    severity: "warning",
     note: "The agent has been silent for `silent_ms`: the host is down or cut off, or only the agent is. Its server may be running. See `journalctl -u interrex-agent`.",
   }),
   "not-replicating": state({
     detail: ({ member, primary }) =>
       `${member} receives no changes from ${primary ?? "the primary"}. Its data is getting old, so connectors send no readers to it.`,
     remedy: (facts) => say`Its server's error log says why. ${recovery(facts)}`,
+    severity: "warning",
     note: "The cause is often a password or `pg_hba.conf`. A failover could lose what it lacks.",
   }),
   "log-removed": state({
     detail: ({ member, primary, log }) =>
       `${primary ?? "The primary"} has already deleted the ${log} that ${member} needs next.`,
     remedy: rebuild,
+    severity: "warning",
     note: "It was away for too long.",
   }),
   diverged: state({
     detail: ({ member, primary }) =>
       `${member} has writes that ${primary ?? "the primary"} does not have, so it cannot replicate from there.`,
     remedy: rebuild,
+    severity: "warning",
     note: "The rebuild saves those writes in a directory first.",
   }),
   "needs-provision": state({
@@ -160,11 +166,13 @@ export const STATES = {
       const manual = say`Type ${command}, which copies another member. Its agent's log says why the last attempt failed.`;
       return unlessAutomatic(facts, command, manual);
     },
+    severity: "warning",
     note: "If the disk of an existing member is not mounted, mount it instead.",
   }),
   "identity-forked": state({
     detail: ({ member }) => TWO_AGENTS(member),
     remedy: ({ member }) => endFork(member),
+    severity: "warning",
     note: "A machine or state directory was copied, and both copies run. If it was the primary, the copy may accept writes too.",
   }),
   "log-lost": state({
@@ -174,16 +182,19 @@ export const STATES = {
       facts.autoRebuild === "due" || facts.onReturn === "auto_rebuild"
         ? recovery(facts)
         : say`Put the newer directory back, or type ${recover(facts.member)} once there is a primary.`,
+    severity: "warning",
     note: "It may lack commits that it had acknowledged, so it is not elected. A replica catches up by itself if the primary has what it lacks. The last primary is shown as SHUNNED.",
   }),
   "manually-failed": state({
     detail: ({ member }) => `An operator has failed ${member}.`,
     remedy: recovery,
+    severity: "info",
     note: "Nothing automatic brings it back.",
   }),
   "manually-shunned": state({
     detail: ({ member }) => `An operator has shunned ${member}: no client is sent to it.`,
     remedy: recovery,
+    severity: "info",
     note: "It keeps replicating. `datasource db2 welcome` ends the shun too.",
   }),
   "failed-over-to": state(
@@ -191,6 +202,7 @@ export const STATES = {
       detail: ({ member, successor, hasDiverged }) =>
         `${member} has failed, and ${successor} took over.${hasDiverged ? ` ${member} has writes that ${successor} does not have.` : ""}`,
       remedy: (facts) => (facts.hasDiverged ? rebuild(facts) : recovery(facts)),
+      severity: "warning",
       note: "Clients can write. Find out why it failed before you recover it.",
     },
     { member: "db1", successor: "db2" },
@@ -199,6 +211,7 @@ export const STATES = {
     {
       detail: ({ member }) => leaseExpired(member),
       remedy: recovery,
+      severity: "warning",
       note: "It reached neither the coordinator nor enough other members. Nothing is lost. In AUTOMATIC and MANUAL it is opened again as soon as it reports. Check the network.",
     },
     { member: "db1", recovery: "impossible" },
@@ -234,28 +247,33 @@ export const MEMBER_PROBLEMS = {
   "agent-silent": replica({
     detail: ({ member }) => `The agent of ${member} is not reporting.`,
     remedy: () => START_AGENT,
+    severity: "warning",
     note: "The member is FAILED after `silent_ms`.",
   }),
   "dataserver-stopped": replica({
     detail: ({ member }) => `The server of ${member} is stopped.`,
     remedy: ({ member }) => say`Start it, or type ${recover(member)}.`,
+    severity: "warning",
     note: "In MAINTENANCE the member stays ONLINE meanwhile.",
   }),
   "stopped-by-host": replica({
     detail: ({ member }) => `The host of ${member} is shutting down, or has stopped the server's service.`,
     remedy: () =>
       "Nothing starts the server before `systemctl start` with the name of its service there, or the next boot.",
+    severity: "info",
     note: "A primary is switched away from first.",
   }),
   "replicator-offline": replica({
     detail: ({ member }) =>
       `An operator has stopped the replication of ${member}: it serves no readers, and no failover promotes it.`,
     remedy: ({ member }) => say`Type ${rex(`replicator ${member} online`)}.`,
+    severity: "info",
     note: "Nothing automatic starts it again.",
   }),
   "no-answer": replica({
     detail: ({ member }) => `The server of ${member} does not answer its agent.`,
     remedy: () => "Check its host and the server's error log.",
+    severity: "warning",
     note: "The replica may not be able to take over.",
   }),
   provisioning: rowsWith<{
@@ -276,6 +294,7 @@ export const MEMBER_PROBLEMS = {
       cancel === "never"
         ? ""
         : say`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} ends that.`,
+    severity: "info",
     note: "Until then one replica is missing.",
   }),
   "recovery-failed": rowsWith<
@@ -296,6 +315,7 @@ export const MEMBER_PROBLEMS = {
       if (cause === "server-does-not-start") return "Its server's error log says why.";
       return cause === "rebuild-failed" ? "The log of its agent says why." : "";
     },
+    severity: "warning",
     note: "The member stays out.",
   }),
   "writes-lost": rowsWith({
@@ -308,11 +328,13 @@ export const MEMBER_PROBLEMS = {
       `${member} had writes that the primary lacks, and clients may have seen them committed. An automatic rebuild found ${listed(losses)}.`,
     remedy: ({ member, saved }) =>
       say`${whereSaved(saved)} Take what you need, then type ${rex(`datasource ${member} acknowledge`)}.`,
+    severity: "warning",
     note: "It lasts until you acknowledge it, and until then the saved data is not deleted.",
   }),
   "connector-offline": rowsWith({ host: "app1" })({
     detail: ({ host }) => `An operator has taken the connector of ${host} offline: it lets no new client in.`,
     remedy: ({ host }) => say`Type ${rex(`router ${host} online`)}.`,
+    severity: "info",
     note: "Clients of that host are refused.",
   }),
   "router-missing": rowsWith({ host: "app1" })({
@@ -320,6 +342,7 @@ export const MEMBER_PROBLEMS = {
       `The router ${host} has not reported since this coordinator started. Its clients would not follow a failover or switch.`,
     remedy: ({ host }) =>
       say`Start its agent, with this coordinator's address in its agent.toml. If the host is gone, type ${rex(`router remove ${host}`)}.`,
+    severity: "warning",
     note: "After the coordinator was moved, a router that was forgotten works until the primary changes.",
   }),
 };
@@ -338,6 +361,7 @@ const otherwise = (code: string, note: string) =>
   refused({
     detail: ({ host }) => `The agent of ${host} is refused (${code}).`,
     remedy: () => "Its log says why.",
+    severity: "warning",
     note,
   });
 
@@ -346,11 +370,13 @@ export const REFUSALS = {
     detail: ({ host }) => `Two agents report as ${host}. The coordinator listens to one of them and refuses the other.`,
     remedy: ({ host }) =>
       `If ${host} was only just restarted, wait some seconds. Otherwise a copy of the machine is running: shut it down.`,
+    severity: "warning",
     note: "One of them is still accepted.",
   }),
   "forked-identity": refused({
     detail: ({ host }) => TWO_AGENTS(host),
     remedy: ({ host }) => endFork(host),
+    severity: "warning",
     note: "A copy of the machine runs.",
   }),
   "wrong-incarnation": refused({
@@ -358,6 +384,7 @@ export const REFUSALS = {
       `The state directory of the agent on ${host} was lost or replaced, so the coordinator refuses this agent.`,
     remedy: ({ host }) =>
       say`If that is so, type ${rex(`datasource ${host} recover --force`)}. If a copy of the machine is running, shut it down.`,
+    severity: "warning",
     note: "The agent has lost its record of epochs and leases, so the coordinator does not trust it.",
   }),
   "wrong-system": refused({
@@ -369,12 +396,14 @@ export const REFUSALS = {
       setup === null
         ? say`Correct data_directory in /etc/interrex/agent.toml there. Only if \`pg_upgrade\` has made that server, type ${rex(`datasource ${host} upgraded`)}.`
         : say`Type \`rex agent remove --apply\` there, then ${setup}. If it is still refused then: ${recover(host)}.`,
+    severity: "warning",
     note: "`data_directory` names another cluster, or one that `initdb` or `pg_upgrade` has made. To replace it, empty the directory and type `datasource db2 provision`. An agent that was set up for another engine has this code too.",
   }),
   "coordinator-superseded": refused({
     detail: ({ host }) =>
       `The agent of ${host} obeys a newer coordinator that has another secret, so it is refused here.`,
     remedy: () => say`If that coordinator is gone, check the clock of this one, and type ${rex("takeover")}.`,
+    severity: "warning",
     note: "Two coordinators were created for one dataservice.",
   }),
   "unsupported-protocol": otherwise(

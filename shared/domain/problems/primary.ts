@@ -59,7 +59,7 @@ const OUTAGE = {
 type Outage = typeof OUTAGE;
 
 /** An operator's choice of the next primary replaces what the row says. */
-function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example">>): Row<Outage> {
+function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" | "severity">>): Row<Outage> {
   const chosen = (name: string) =>
     `An operator has chosen ${name} as the next primary (\`datasource ${name} welcome --force\`).`;
   return rowsWith(OUTAGE)({
@@ -69,6 +69,7 @@ function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example">>
       facts.welcomed === null
         ? remedy(facts)
         : say`In AUTOMATIC it becomes the primary without further commands. In MANUAL and MAINTENANCE, type ${rex("recover")}.`,
+    severity: "critical",
     note,
   });
 }
@@ -191,6 +192,7 @@ const PRIMARY = {
 export type Primary = typeof PRIMARY;
 
 const LOSING = {
+  severity: "critical" as const,
   detail: ({ member, policy, isReporting, hasTwoAgents, leaseExpires }: Primary) => {
     const then =
       policy === "automatic" ? " If another member can take over, it does so once the lease has expired." : "";
@@ -234,6 +236,7 @@ const SYNC = {
 export const PRIMARY_PROBLEMS = {
   "primary-opening": rowsWith({ member: "db2" })({
     detail: ({ member }) => `${member} is being opened as the primary.`,
+    severity: "critical",
     note: "Clients wait for a second or two.",
   }),
   "primary-silent": rowsWith(PRIMARY)({
@@ -259,6 +262,7 @@ export const PRIMARY_PROBLEMS = {
       if (waitsFor !== "members") return "";
       return say`Start ${listed(awaited)}. If that is impossible, wait until the failover has timed out, and type ${FORCED}.`;
     },
+    severity: "critical",
     note: "Clients wait. The message says if the failover waits for a member, or is delayed.",
   }),
   "commits-wait": rowsWith(SYNC)({
@@ -268,6 +272,7 @@ export const PRIMARY_PROBLEMS = {
       otherSyncSite
         ? say`Bring ${listed(missing)} back. To let the other replicas acknowledge instead, type ${rex(`set sync_site ${otherSyncSite}`)}.`
         : say`Bring ${listed(missing)} back. To let writers continue unprotected, type ${rex("set durability async")}.`,
+    severity: "critical",
     note: "**Writers hang.** Nothing is lost.",
   }),
   "sync-degraded": rowsWith(SYNC)(
@@ -277,6 +282,7 @@ export const PRIMARY_PROBLEMS = {
           ? "No replica acknowledges commits: a failover may lose the newest."
           : `Only ${k} instead of ${wanted} replicas acknowledge each commit.`,
       remedy: ({ missing }) => (missing.length === 0 ? "" : `Bring ${listed(missing)} back.`),
+      severity: "warning",
       note: "Writers continue with less protection than you asked for.",
     },
     { k: 0 },
@@ -284,11 +290,13 @@ export const PRIMARY_PROBLEMS = {
   "not-accepting": rowsWith(STALL)({
     detail: ({ member }) => `The server of ${member} answers no new connection. Open sessions may still work.`,
     remedy: (facts) => say`Check whether its main process is stopped by a signal or a debugger. ${afterStall(facts)}`,
+    severity: "critical",
     note: "**New clients hang.** `kill -CONT` continues a stopped process. The timeout is `stall_ms`.",
   }),
   "commit-stalled": rowsWith(STALL)({
     detail: ({ member }) => `Commits on ${member} hang: its disk may no longer respond.`,
     remedy: (facts) => say`Check the disk that holds ${facts.logDirectory}. ${afterStall(facts)}`,
+    severity: "critical",
     note: "**Writers hang.** The timeout is `stall_ms`.",
   }),
 };

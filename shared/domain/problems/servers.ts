@@ -1,7 +1,7 @@
 /** Problems that an agent reports about its server. The conditions of `agent/engine/conditions.ts` bring their own words. */
 import { NOT_LOWER_ON_STANDBYS } from "../engines.ts";
 import { errantText } from "../errant.ts";
-import { listed, rex, rowsWith, say } from "./declare.ts";
+import { listed, rex, rowsWith, say, type Severity } from "./declare.ts";
 
 const SERVER = {
   member: "db2",
@@ -21,6 +21,9 @@ const MARIADB = { engine: "MariaDB", log: "binary log" };
 
 const hasWal = ({ log }: ServerFacts): boolean => log === "WAL";
 
+/** It keeps clients from writing if the member is the primary. */
+const ofPrimary = ({ isPrimary }: ServerFacts): Severity => (isPrimary ? "critical" : "warning");
+
 function freeSpace(facts: ServerFacts): string {
   return hasWal(facts)
     ? "Free space there. Never delete files in pg_wal."
@@ -37,26 +40,31 @@ export const SERVER_PROBLEMS = {
   "disk-full": server({
     detail: ({ member, said }) => `A disk of ${member} is full: ${said}`,
     remedy: freeSpace,
+    severity: ofPrimary,
     note: "PostgreSQL stops when it cannot write WAL, and writes on MariaDB hang. In AUTOMATIC a primary without any space is replaced, if the others have some. An agent that cannot write its state obeys no command. An unused replication slot may be holding WAL back.",
   }),
   "disk-low": server({
     detail: ({ member, said }) => `A disk of ${member} is nearly full: ${said}`,
     remedy: freeSpace,
+    severity: "warning",
     note: "Less than 5 % and 2 GiB are free.",
   }),
   "certificate-ends": server({
     detail: ({ member, said }) =>
       `The server certificate of ${member} expires: ${said}. Then clients and replicas that verify it are refused.`,
     remedy: ({ member }) => `Renew it, and run \`select pg_reload_conf()\` on ${member}.`,
+    severity: "warning",
     note: "That may show only after the next failover.",
   }),
   "server-stopping": server({
     detail: ({ member, said }) => `The server of ${member} is being stopped: ${said}. New connections wait.`,
+    severity: ofPrimary,
     note: "Next time `switch` first, or type `restart --rolling`.",
   }),
   "no-connection-free": server({
     detail: ({ member, said, engine }) => `${engine} on ${member} has no free connection: ${said}`,
     remedy: () => "Terminate sessions that nobody needs, or raise max_connections with its next restart.",
+    severity: ofPrimary,
     note: "New clients are refused.",
   }),
   "login-refused": server({
@@ -65,6 +73,7 @@ export const SERVER_PROBLEMS = {
       hasWal(facts)
         ? "Add a line that admits this role to the file that is named, then run `SELECT pg_reload_conf()` there. Clients are served meanwhile."
         : "If that account has a password, write it to the account's group in the agent's password_file. Clients are served meanwhile.",
+    severity: "warning",
     note: "The agent sees too little of the server to keep it in order.",
   }),
   "question-refused": server({
@@ -73,11 +82,13 @@ export const SERVER_PROBLEMS = {
       hasWal(facts)
         ? "The agent's role must be a superuser. Clients are served meanwhile."
         : "`rex agent --check` on its host names the privileges that the agent's account lacks. Clients are served meanwhile.",
+    severity: "warning",
     note: "The agent sees too little of the server to keep it in order.",
   }),
   "not-streaming": server({
     detail: ({ member, said, log }) => `${member} does not receive the ${log}: ${said}`,
     remedy: () => "Its server's error log says more.",
+    severity: "warning",
     note: "Its data grows old. A failover to it could lose writes.",
   }),
   /** `names`: the settings that are lower than the primary's. */
@@ -90,6 +101,7 @@ export const SERVER_PROBLEMS = {
         ? `Give ${member} at least the primary's values, and restart its server.`
         : `Run \`select pg_wal_replay_resume()\` on ${member}.`;
     },
+    severity: "warning",
     note: "It cannot be promoted, and its data grows old. The message says if a setting is lower than the primary's. On MariaDB and MySQL the SQL thread is stopped.",
   }),
   /** `names`: the settings. Their values are not reported, so it is not known whether one is raised. */
@@ -103,12 +115,14 @@ export const SERVER_PROBLEMS = {
       const first = `If you raise ${listed(required)}, do so on every replica first: one with less than its primary stops replaying WAL. `;
       return say`${required.length === 0 ? "" : first}Type ${rex("restart --rolling --pending")}: no client is refused meanwhile.`;
     },
+    severity: "info",
     note: "Until then it runs with the old values. A program that a package has replaced is reported in the same way.",
   }),
   "promise-missing": server({
     detail: ({ member, said }) => `${member} had to stop writing: ${said}.`,
     remedy: () =>
       "Start the agents of the members that are named. While the coordinator is unreachable, the primary may write only if every member that could replace it answers.",
+    severity: "critical",
     note: "Clients cannot write. Start the coordinator too.",
   }),
   /** `names`: the standbys in that setting. */
@@ -117,6 +131,7 @@ export const SERVER_PROBLEMS = {
       `Commits on ${member} hang whenever it is the primary: its synchronous_standby_names is ${said}, and no member has such a name`,
     remedy: () =>
       say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''; SELECT pg_reload_conf()\` there. For synchronous commits type ${rex("set durability sync 1")} instead.`,
+    severity: ofPrimary,
     note: "Writers hang, now or after the next failover.",
   }),
   "slot-let-go": server({
@@ -126,11 +141,13 @@ export const SERVER_PROBLEMS = {
       isAutomatic === true
         ? "Once it is back, it is rebuilt automatically if it needs that and its host allows it."
         : say`Once it is back, ${rex("recover")} lets it follow again, by a rebuild if need be.`,
+    severity: "warning",
     note: "That member must probably be rebuilt.",
   }),
   "slot-refused": server({
     detail: ({ member, said }) => `${member} cannot create a replication slot for another member: ${said}`,
     remedy: ({ member }) => `Raise max_replication_slots on ${member}; replication continues without meanwhile.`,
+    severity: "warning",
     note: "If that member is away for long, it must be rebuilt.",
   }),
   /** `names`: the slot. */
@@ -138,6 +155,7 @@ export const SERVER_PROBLEMS = {
     {
       detail: ({ member, said }) => `An unused replication slot is filling the disk of ${member}: ${said}`,
       remedy: ({ names: [slot] }) => `Run \`SELECT pg_drop_replication_slot('${slot}')\` there.`,
+      severity: "warning",
       note: "Check first that no backup tool or subscriber needs the slot.",
     },
     { names: ["backup"] },
@@ -146,6 +164,7 @@ export const SERVER_PROBLEMS = {
     {
       detail: ({ member, said }) => `The hook of ${member} has failed: ${said}`,
       remedy: () => "Its output is in the agent's log. Fix the cause, and restart the agent to run it again.",
+      severity: "warning",
       note: "Failovers do not depend on [hooks](../operate/hooks.md).",
     },
     { said: "role primary: exit status 1" },
@@ -153,6 +172,7 @@ export const SERVER_PROBLEMS = {
   "restore-command-hangs": server(
     {
       ...AS_REPORTED,
+      severity: "warning",
       note: "It follows no new primary, and is FAILED after a failover. Make the archive answer, and give `restore_command` a timeout.",
     },
     { said: "it waits for its WAL archive ..." },
@@ -160,6 +180,7 @@ export const SERVER_PROBLEMS = {
   "start-refused": server(
     {
       ...AS_REPORTED,
+      severity: "warning",
       note: "It stays down, and its files are as you left them. Finish the point-in-time restore, or say whose `backup_label` it is: the message tells how.",
     },
     { said: "its server is not started: ..." },
@@ -169,6 +190,7 @@ export const SERVER_PROBLEMS = {
       detail: ({ member, said }) => `${member} has stopped applying its relay log at an error: ${said}`,
       remedy: ({ member }) =>
         say`If its data differs from the primary's, ${rex(`datasource ${member} provision`)} replaces it by a copy.`,
+      severity: "warning",
       note: "MariaDB and MySQL. It cannot be promoted, and its data grows old.",
     },
     MARIADB,
@@ -176,6 +198,7 @@ export const SERVER_PROBLEMS = {
   "named-connection": server(
     {
       ...AS_REPORTED,
+      severity: "warning",
       note: "MariaDB and MySQL. While one runs, the replica cannot be elected, and would not follow a new primary. Remove them with the statements that are shown, then `datasource db2 recover`.",
     },
     { said: "it has named replication connections ..." },
@@ -184,6 +207,7 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) => `${member} does not log all that it replicates, and so cannot take over: ${said}`,
     remedy: ({ member }) =>
       `Write \`log_bin = binlog\` and \`log_slave_updates = 1\` to the option file of ${member}, and restart its server.`,
+    severity: "warning",
     note: "MariaDB and MySQL. No dataservice is bootstrapped with it.",
   }),
   "log-stopped": server({
@@ -191,17 +215,20 @@ export const SERVER_PROBLEMS = {
       `${member} has stopped writing its binary log, and nobody else receives what it writes: ${said}`,
     remedy: ({ member }) =>
       `Do not fail over. Fix the cause that its error log names, and restart the server in MAINTENANCE, by hand. Then \`datasource MEMBER provision\` for each replica of ${member}: it lacks what was written meanwhile.`,
+    severity: ofPrimary,
     note: "MariaDB. A failover loses what it has written since, and `switch` is refused. With synchronous durability writes wait.",
   }),
   "several-domains": server({
     detail: ({ member, said }) => `${member} cannot be compared with other members, and so not take over: ${said}`,
     remedy: () =>
       "Let all sessions write in one domain (gtid_domain_id). Once the binary logs with the other are purged, `FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N)` on every member removes it.",
+    severity: "warning",
     note: "MariaDB. There is no failover.",
   }),
   "server-id-reset": server({
     detail: ({ member, said }) => `What ${member} writes is taken for a divergence: ${said}`,
     remedy: () => say`${rex("switch")} to another member, which then writes under a new server_id.`,
+    severity: "warning",
     note: "MariaDB. Somebody has restarted or changed the server by hand. Replicas fail as diverged.",
   }),
   "events-disabled": server({
@@ -209,12 +236,14 @@ export const SERVER_PROBLEMS = {
       `${member} does not run these events, and it is not known whether the former primary did: ${said}`,
     remedy: () =>
       "For each that is to run: `ALTER DEFINER = ACCOUNT EVENT NAME ENABLE`, with its present definer, or it gets your privileges. `DISABLE` the others.",
+    severity: "warning",
     note: "MariaDB and MySQL. They were changed in the last seconds before a failover, or their single run was due meanwhile.",
   }),
   "no-service-table": server({
     detail: ({ member, said }) => `${member} does not say which dataservice it belongs to: ${said}`,
     remedy: ({ member }) =>
       `Create that table on the primary: \`rex agent --check\` on ${member} prints the statements.`,
+    severity: "warning",
     note: "MariaDB and MySQL. The dataservice cannot be bootstrapped. `rex agent setup --apply` on the primary's host creates the table.",
   }),
 };
@@ -248,6 +277,7 @@ export const ERRANT_PROBLEMS = {
         return say`No data was changed: ${rex(`datasource ${member} recover`)} repairs it without a copy.`;
       return `${isHarmless ? "No data was changed, but it" : "Its data may differ, so it"} needs a copy. That keeps its binary log, and prints how to read these transactions.`;
     },
+    severity: "warning",
     note: "MariaDB and MySQL. Somebody wrote on a replica, or a former primary has commits that nobody received. Statements are shown without values.",
   }),
 };

@@ -74,7 +74,7 @@ function reportedProblem(state: ClusterState, member: MemberName, trouble: Probl
   const facts = { member, isPrimary: livingPrimary(state) === member, engine, log, said, names, advice, ...automatic };
   const rows = Object.hasOwn(SERVER_PROBLEMS, code)
     ? SERVER_PROBLEMS
-    : { [code]: { ...AS_REPORTED, note: "", example: {} } };
+    : { [code]: { ...AS_REPORTED, severity: "warning" as const, note: "", example: {} } };
   return problemOf(rows, code, facts);
 }
 
