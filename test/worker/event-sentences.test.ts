@@ -2,11 +2,12 @@
 import { expect, test } from "vitest";
 import first from "../fixtures/released/1/api.json" with { type: "json" };
 import second from "../fixtures/released/2/api.json" with { type: "json" };
+import third from "../fixtures/released/3/api.json" with { type: "json" };
 import { eventLine, type LoggedEvent } from "../../worker/object/events.ts";
 import { newsOf } from "../../worker/webhooks/news.ts";
 
 test("every recorded event has a whole sentence", () => {
-  const recorded = [first, second].flatMap(({ dataservices }) =>
+  const recorded = [first, second, third].flatMap(({ dataservices }) =>
     dataservices.flatMap(({ events }): { kind: string; data: object }[] => events),
   );
   const texts = recorded.map(

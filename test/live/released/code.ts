@@ -4,8 +4,8 @@ import { mkdirSync, readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 
 const ROOT = join(import.meta.dirname, "..", "..", "..");
-/** What an agent runs on. */
-const PARTS = ["agent", "cli", "shared", "package.json", "package-lock.json"];
+/** What an agent runs on. The first releases have no `scripts`. */
+const PARTS = ["agent", "cli", "shared", "scripts", "package.json", "package-lock.json"];
 const GIT_MS = 30_000;
 const NPM_MS = 120_000;
 
@@ -14,7 +14,11 @@ export function checkOutAgent(commit: string, directory: string): string {
   mkdirSync(directory);
   const archive = join(directory, "code.tar");
   try {
-    run("git", ["archive", "--output", archive, commit, "--", ...PARTS], { cwd: ROOT, timeout: GIT_MS });
+    const git = { cwd: ROOT, timeout: GIT_MS };
+    const parts = run("git", ["ls-tree", "--name-only", commit, "--", ...PARTS], git)
+      .trim()
+      .split("\n");
+    run("git", ["archive", "--output", archive, commit, "--", ...parts], git);
   } catch (error) {
     throw new Error(
       `the released agents cannot be tested without commit ${commit} in this clone's history: clone it whole, or run git fetch --unshallow`,
@@ -43,6 +47,6 @@ function packagesIn(lockfile: string): Record<string, { version: string; dev?: b
 }
 
 /** Throws with what the program said. */
-function run(program: string, words: string[], options: { cwd: string; timeout: number }): void {
-  execFileSync(program, words, { ...options, stdio: ["ignore", "ignore", "pipe"] });
+function run(program: string, words: string[], options: { cwd: string; timeout: number }): string {
+  return execFileSync(program, words, { ...options, encoding: "utf8", stdio: ["ignore", "pipe", "pipe"] });
 }

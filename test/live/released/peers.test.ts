@@ -1,5 +1,5 @@
 /**
- * The peer channel of each released version beside today's, in both directions. Released agents do not encrypt.
+ * The peer channel of each released version beside today's, in both directions. Versions 1 and 2 do not encrypt.
  * Spec: PEER-4
  */
 import { once } from "node:events";
@@ -66,9 +66,10 @@ describe.each(RELEASED)("version %s", (version) => {
     await expect.poll(() => (asker.nudge([to]), nudged.has(to)), { timeout: WITHIN_MS }).toBe(true);
   });
 
-  test("no copy is asked of it", async () => {
+  test("a copy is asked of it only where it encrypts", async () => {
     const signal = AbortSignal.timeout(WITHIN_MS);
     const request = { password: "secret", into: new PassThrough(), signal, onWait() {}, onBytes() {} };
-    await expect(channels.get("today")!.fetchCopy("released", request)).rejects.toThrow("of an earlier version");
+    const refusal = Number(version) < 3 ? "of an earlier version" : "it has no MariaDB server";
+    await expect(channels.get("today")!.fetchCopy("released", request)).rejects.toThrow(refusal);
   });
 });

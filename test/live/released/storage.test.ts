@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { z } from "zod";
-import type { Reply } from "#shared/domain/messages.ts";
+import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type { Deliveries, Status } from "#shared/protocol/api.ts";
 import type { Client } from "../../../cli/client.ts";
 import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
@@ -70,14 +70,6 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     },
   );
 
-  test("knows the tokens of people, and which one was revoked", async () => {
-    await expect(as(people.viewer).status("steady")).resolves.toMatchObject({ dataservice: "steady" });
-    await expect(as(people.revoked).status("steady")).rejects.toThrow(/token/);
-    const command = { command: "set-policy", policy: "automatic" } as const;
-    await expect(as(people.viewer).command("steady", command)).rejects.toThrow(/viewer/);
-    await expect(as(people.operator).command("steady", command)).resolves.toMatchObject({ kind: "set-policy" });
-  });
-
   test("still has the event that a webhook was not told of", async () => {
     const webhook = dataservices.flatMap(({ webhooks }) => webhooks).find(({ events }) => events !== null);
     const path = `steady/webhooks/${webhook?.id}/deliveries`;
@@ -95,17 +87,32 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     );
     expect([...last.keys()].toSorted()).toEqual([...tokens.keys()].toSorted());
     const leases: string[] = [];
+    // From version 3 on the storage knows that its folder has moved, and decides once the members have confirmed that.
+    const confirmed = new Map<string, Poll["installation"]>();
     // Routes and commands come once the other hosts have been heard, too.
-    for (const turn of [1, 2]) {
+    for (const turn of [1, 2, 3, 4]) {
       for (const [agent, { poll }] of last) {
-        const next = { ...poll, seq: poll.seq + turn, leaseRemainingMs: poll.leaseRemainingMs && 1 };
+        const installation = confirmed.get(agent);
+        const next = { ...poll, seq: poll.seq + turn, leaseRemainingMs: poll.leaseRemainingMs && 1, installation };
         const reply = await ask<Reply>(`${poll.dataservice}/poll`, tokens.get(agent) ?? "", next);
         const { error } = schema.safeParse(reply);
         expect(error && z.prettifyError(error)).toBeUndefined();
         expect(reply.answersSeq).toBe(next.seq);
+        if (reply.installation) {
+          const { number, mac } = reply.installation;
+          confirmed.set(agent, { number, mac, electorate: ["db1", "db2", "db3"] });
+        }
         if (reply.lease) leases.push(agent);
       }
     }
     expect(leases).toContain("steady/db1");
+  });
+
+  test("knows the tokens of people, and which one was revoked", async () => {
+    await expect(as(people.viewer).status("steady")).resolves.toMatchObject({ dataservice: "steady" });
+    await expect(as(people.revoked).status("steady")).rejects.toThrow(/token/);
+    const command = { command: "set-policy", policy: "automatic" } as const;
+    await expect(as(people.viewer).command("steady", command)).rejects.toThrow(/viewer/);
+    await expect(as(people.operator).command("steady", command)).resolves.toMatchObject({ kind: "set-policy" });
   });
 });
