@@ -165,7 +165,9 @@ describe("a first setup", () => {
     chmodSync(join(host.root, "shared"), 0o777);
     host.rex = join(host.root, "shared", "rex.mjs");
     expect(await setupMain(words(), { ...APPLY, apply: false }, host)).toBe(0);
-    expect(said()).toContain(`${join(host.root, "shared")} can be changed by others than root`);
+    // The outermost such directory is named. An ordinary user owns the host's root, too.
+    const named = statSync(host.root).uid === 0 ? join(host.root, "shared") : host.root;
+    expect(said()).toContain(`${named} can be changed by others than root`);
   });
 
   test("does not take another host's memory for this one's", async () => {
