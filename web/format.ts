@@ -3,15 +3,7 @@ import { positionNumber, unitOf, type EngineName, type Position } from "#shared/
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
-
-const CLOCK = new Intl.DateTimeFormat(undefined, {
-  hour: "2-digit",
-  minute: "2-digit",
-  second: "2-digit",
-  hourCycle: "h23",
-});
-const ZONE = new Intl.DateTimeFormat(undefined, { timeZoneName: "short" });
-const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
+import { offsetText } from "#shared/domain/time-zones.ts";
 
 /** `183 ms`, `2.4 s`, `3 min`, `5 h`, `2 days`. */
 export function duration(ms: number): string {
@@ -31,16 +23,28 @@ export function bytes(count: number): string {
   return `${value.toFixed(unit === 0 || value >= 10 ? 0 : 1)} ${units[unit]}`;
 }
 
-/** `06:08:47`, in the visitor's time. */
-export function timeOfDay(wallMs: number): string {
-  return CLOCK.format(wallMs);
+function offsetAt(wallMs: number): number {
+  return -new Date(wallMs).getTimezoneOffset() * 60_000;
 }
 
-/** `06:08:47 UTC`, in the visitor's time; with the day when it is not today. */
+/** `2026-03-14T06:08:47.000Z`, but in the visitor's time. */
+function localIso(wallMs: number): string {
+  return new Date(wallMs + offsetAt(wallMs)).toISOString();
+}
+
+/** `06:08:47`, in the visitor's time. */
+export function timeOfDay(wallMs: number): string {
+  return localIso(wallMs).slice(11, 19);
+}
+
+/**
+ * `06:08:47 UTC` or `07:08:47 +01:00`, in the visitor's time; with the date when it is not today. It is the same in every
+ * language, so that `events --since` can read it.
+ */
 export function clock(wallMs: number, fraction = ""): string {
-  const isToday = new Date(wallMs).toDateString() === new Date().toDateString();
-  const zone = ZONE.formatToParts(wallMs).find(({ type }) => type === "timeZoneName")?.value ?? "";
-  return `${isToday ? "" : `${DAY.format(wallMs)}, `}${timeOfDay(wallMs)}${fraction} ${zone}`;
+  const [date, offsetMs] = [localIso(wallMs).slice(0, 10), offsetAt(wallMs)];
+  const day = localIso(Date.now()).startsWith(date) ? "" : `${date} `;
+  return `${day}${timeOfDay(wallMs)}${fraction} ${offsetMs === 0 ? "UTC" : offsetText(offsetMs)}`;
 }
 
 /** The same with milliseconds. */

@@ -1,14 +1,13 @@
 import type { EventLine } from "#shared/protocol/api.ts";
 import { followEvents } from "#shared/protocol/follow-events.ts";
 import { type EventFilter, passes, TOPICS } from "#shared/protocol/event-filter.ts";
-import { parseDuration } from "#shared/domain/values.ts";
 import { eventLogOf } from "../event-stream.ts";
 import { withProgress } from "../progress.ts";
 import { renderEvent, renderSentence } from "../render/events.ts";
-import { plain } from "../render/text.ts";
+import { logTime, plain } from "../render/text.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, type CommandSpec, type Call } from "./command.ts";
-import { expectNoOperands, optionText, parseValue, parseNames } from "./operands.ts";
+import { expectNoOperands, optionText, optionTime, parseValue, parseNames } from "./operands.ts";
 import { failure } from "../failure.ts";
 
 /** Shows the event log. */
@@ -19,7 +18,8 @@ export const EVENTS: CommandSpec = {
   details: [
     "On a terminal each event is a sentence, and the steps of the protocol are left out.",
     "In a pipe or file all events are printed: number, time, kind, then key=value. With --json: one event a line.",
-    "--since and --until take an age (15min) or a time (03:00, '2026-12-27 03:00'), in UTC unless it names an offset.",
+    "--since and --until take an age (15min) or a time (03:00, '2026-12-27 03:00 CET'), in UTC unless it names a zone.",
+    "They take the times that `ls`, `events`, `backups` and the status page print. 23:50 is the last 23:50 that has passed.",
   ],
   example: "events --since 2h --member db1 --kind failover",
   options: [
@@ -34,6 +34,7 @@ export const EVENTS: CommandSpec = {
     { flags: "--follow", summary: "continue with new events as they happen, until Ctrl-C" },
   ],
   run: async (call, session) => {
+    expectQuotedTimes(call);
     expectNoOperands(call, EVENTS);
     const after = parseValue("count", optionText(call, "after") ?? "0", "--after");
     const unseen = namesIn(call);
@@ -83,8 +84,7 @@ function printerFor(call: Call, session: Session): Printer {
   // Whoever names a kind wants it, internal or not.
   const isNamed = !kinds.every(isTopic);
   const filter = {
-    sinceWallMs: parseTime(optionText(call, "since"), "--since"),
-    untilWallMs: parseTime(optionText(call, "until"), "--until"),
+    ...periodIn(call, session),
     members: membersIn(call),
     kinds,
     by: optionText(call, "by"),
@@ -100,17 +100,26 @@ function printerFor(call: Call, session: Session): Printer {
   };
 }
 
-const TIME = /^(?:(\d{4}-\d\d-\d\d)[T ]?)?(\d\d:\d\d(?::\d\d(?:\.\d+)?)?)? ?(?:Z|UTC|([+-]\d\d):?(\d\d)?)?$/i;
+function expectQuotedTimes(call: Call): void {
+  const [extra] = call.operands;
+  if (extra === undefined || (optionText(call, "since") ?? optionText(call, "until")) === undefined) return;
+  throw failure(
+    "usage",
+    `'${extra}' is not understood after 'events'`,
+    "put a time that has spaces in quotes: --since '2026-12-27 03:00'",
+  );
+}
 
-/** A time without a date is today's. */
-function parseTime(text: string | undefined, flag: string): number | undefined {
-  if (text === undefined) return undefined;
-  const ageMs = /[a-z]/i.test(text) ? parseDuration(text.replace(/ ago$/i, "")) : null;
-  if (ageMs !== null) return Date.now() - ageMs;
-  const [, date, time, hours = "+00", minutes = "00"] = TIME.exec(text.trim()) ?? [];
-  const wallMs = Date.parse(`${date ?? new Date().toISOString().slice(0, 10)}T${time ?? "00:00"}${hours}:${minutes}`);
-  if ((date ?? time) !== undefined && !Number.isNaN(wallMs)) return wallMs;
-  throw failure("usage", `${flag} is '${text}'`, "give an age such as 15min, or a time such as '2026-12-27 03:00'");
+const HALF_A_DAY_MS = 43_200_000;
+
+/** An end without a date is not before the beginning. Without a beginning it is the nearer of today's and yesterday's. */
+function periodIn(call: Call, session: Session): Pick<EventFilter, "sinceWallMs" | "untilWallMs"> {
+  const nowMs = Date.now();
+  const since = optionTime(call, "since", { nowMs });
+  const until = optionTime(call, "until", { nowMs, notBeforeMs: since ?? nowMs - HALF_A_DAY_MS });
+  if (since !== undefined && until !== undefined && until < since && !session.json)
+    session.screen.note(`--until is before --since: ${logTime(until)} and ${logTime(since)}.\n`);
+  return { sinceWallMs: since, untilWallMs: until };
 }
 
 /** Reads all events after `from`, page by page. `reached` is the number of the last one. */

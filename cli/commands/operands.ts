@@ -1,7 +1,9 @@
 /** Parses operands and option values. Each function throws a Failure that shows what is expected. */
 import { distance } from "fastest-levenshtein";
 import { isName, NAME_RULE } from "#shared/domain/names.ts";
-import { isUnit, VALUE_TYPES, type ValueOf, type ValueType } from "#shared/domain/values.ts";
+import { TimeError } from "#shared/domain/time-zones.ts";
+import { parseTime, type TimeContext } from "#shared/domain/times.ts";
+import { expectedFor, isUnit, VALUE_TYPES, type ValueOf, type ValueType } from "#shared/domain/values.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { usageOf, type Call, type CommandSpec } from "./command.ts";
 
@@ -27,7 +29,7 @@ export function parseId(text: string, what: string): string {
 /** `what` says in an error which value is wrong. */
 export function parseValue<T extends ValueType>(type: T, text: string, what: string): ValueOf<T> {
   const value = VALUE_TYPES[type].parse(text);
-  if (value === null) throw failure("usage", `${what} is '${text}'`, `give ${VALUE_TYPES[type].form}`);
+  if (value === null) throw failure("usage", `${what} is '${text}'`, `give ${expectedFor(type, text)}`);
   return value as ValueOf<T>;
 }
 
@@ -49,6 +51,17 @@ export function parsePairs(words: readonly string[]): [name: string, value: stri
 export function optionText(call: Call, name: string): string | undefined {
   const value = call.options[name];
   return typeof value === "string" ? value : undefined;
+}
+
+/** The point in time that an option names; undefined if it was not given. */
+export function optionTime(call: Call, name: string, context: TimeContext): number | undefined {
+  const text = optionText(call, name);
+  try {
+    return text === undefined ? undefined : parseTime(text, context);
+  } catch (error) {
+    if (!(error instanceof TimeError)) throw error;
+    throw failure("usage", `--${name} is '${text}'${error.message && `: ${error.message}`}`, error.remedy);
+  }
 }
 
 /** Names separated by commas; none if the option was not given. */

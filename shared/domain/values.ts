@@ -15,7 +15,16 @@ const BYTES = {
   gib: 2 ** 30,
   tib: 2 ** 40,
 };
-const MILLISECONDS = { ms: 1, s: 1_000, sec: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
+const MILLISECONDS: Record<string, number> = Object.fromEntries(
+  Object.entries({
+    "ms msec millisecond milliseconds": 1,
+    "s sec secs second seconds": 1_000,
+    "m min mins minute minutes": 60_000,
+    "h hr hrs hour hours": 3_600_000,
+    "d day days": 86_400_000,
+    "w week weeks": 604_800_000,
+  }).flatMap(([words, ms]) => words.split(" ").map((word) => [word, ms])),
+);
 const TRUTHS = { true: true, yes: true, on: true, "1": true, false: false, no: false, off: false, "0": false };
 
 function lookUp<T>(table: Readonly<Record<string, T>>, word: string): T | null {
@@ -31,7 +40,19 @@ function parseAmount(text: string, units: Readonly<Record<string, number>>, bare
   const amount = Number(digits) * factor;
   // Rounding would turn a forgotten unit, as in `0.5`, into 0 or 1.
   if (factor === 1 && !Number.isInteger(amount)) return null;
+  // Where there are no fractions, `1.000` is more likely a thousand than 1.
+  if (factor === 1 && hasThousands(digits)) return null;
   return Number.isSafeInteger(Math.round(amount)) ? Math.round(amount) : null;
+}
+
+/** Whether the number that begins a text looks as if its thousands were separated: `1.000`, `10,000`, `1 000 000`. */
+export function hasThousands(text: string): boolean {
+  return /^\s*[1-9]\d{0,2}(?:[.,'\s]\d{3})+(?!\d)/.test(text);
+}
+
+/** What to give in place of a text that is no value of the type. */
+export function expectedFor(type: ValueType, text: string): string {
+  return VALUE_TYPES[type].form + (hasThousands(text) ? ", without separators between thousands" : "");
 }
 
 /** In milliseconds. `bareMs`: the unit of a number without one. */

@@ -1,6 +1,7 @@
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { renderEvent } from "../../cli/render/events.ts";
+import { logTime, statusTime } from "../../cli/render/text.ts";
 import { runWords } from "../../cli/run.ts";
 import { parseScript } from "../../cli/script.ts";
 import { freshState, type Screen } from "../../cli/session.ts";
@@ -124,6 +125,16 @@ describe("`events`", () => {
     ["events --all --since 2h", ["Two.", "Three."]],
     ["events --kind command", ["Two."]],
     ["events --until '2026-01-01 01:00 +01:00'", ["One."]],
+    [`events --all --since '${statusTime(hourAgo, "UTC")}'`, ["Two.", "Three."]],
+    [`events --all --since '${logTime(hourAgo)}' --until '${logTime(hourAgo)}'`, ["Two.", "Three."]],
+    [
+      "events --until 2026-02-30",
+      [
+        expect.stringContaining("--until is '2026-02-30': February 2026 has 28 days"),
+        expect.stringContaining("1 to 28"),
+      ],
+    ],
+    ["events --since 2026-03-14 09:26", [expect.stringContaining("'09:26'"), expect.stringContaining("in quotes")]],
     ["events --member DB1", ["One."]],
     ["events --by 'anna b' --format raw", ['operator-command by="operator:k1:Anna B"']],
     ["events --since 5min", ["No event matches."]],

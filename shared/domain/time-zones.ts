@@ -1,0 +1,141 @@
+/** Time zones as people type them: an offset, an abbreviation, or a name of the IANA database. */
+
+const MINUTE_MS = 60_000;
+const DAY_MS = 86_400_000;
+const MAX_OFFSET_MINUTES = 14 * 60;
+
+/** Why a text is no time, or more than one. */
+export class TimeError extends Error {
+  readonly remedy: string;
+  constructor(fault: string, remedy: string) {
+    super(fault);
+    this.remedy = remedy;
+  }
+}
+
+/** A reading is what a clock in the zone shows, counted as if it were UTC. */
+export interface Zone {
+  readingAt: (wallMs: number) => number;
+  /** Throws a TimeError if clocks there never show that reading, or twice. */
+  instantOf: (reading: number) => number;
+}
+
+/** Each with its offset in hours and, if people also use it for a region's summer time, that region. */
+const ABBREVIATIONS: Record<string, [hours: number, region?: string]> = {
+  wet: [0, "Europe/Lisbon"],
+  west: [1],
+  cet: [1, "Europe/Berlin"],
+  cest: [2],
+  mez: [1, "Europe/Berlin"],
+  mesz: [2],
+  eet: [2, "Europe/Athens"],
+  eest: [3],
+  msk: [3],
+  wat: [1],
+  sast: [2],
+  eat: [3],
+  hkt: [8],
+  sgt: [8],
+  jst: [9],
+  kst: [9],
+  awst: [8],
+  acst: [9.5, "Australia/Adelaide"],
+  acdt: [10.5],
+  aest: [10, "Australia/Sydney"],
+  aedt: [11],
+  nzst: [12, "Pacific/Auckland"],
+  nzdt: [13],
+  brt: [-3],
+  est: [-5, "America/New_York"],
+  edt: [-4],
+  cdt: [-5],
+  mst: [-7, "America/Denver"],
+  mdt: [-6],
+  pst: [-8, "America/Los_Angeles"],
+  pdt: [-7],
+  akst: [-9, "America/Anchorage"],
+  akdt: [-8],
+  hst: [-10],
+};
+
+const AMBIGUOUS: Record<string, string> = {
+  ast: "America/Halifax or Asia/Riyadh",
+  bst: "Europe/London or Asia/Dhaka",
+  cst: "America/Chicago or Asia/Shanghai",
+  gst: "Asia/Dubai or Atlantic/South_Georgia",
+  ist: "Asia/Kolkata, Europe/Dublin or Asia/Jerusalem",
+};
+
+/** `word` is in lower case; an empty one means UTC. Null if it does not look like a zone. Throws a TimeError. */
+export function parseZone(word: string): Zone | null {
+  const offset = /^(?:utc?|gmt|z)? ?(?:([+-])(\d\d?):?([0-5]\d)?)?$/.exec(word);
+  if (offset) {
+    const [, sign, hours = 0, minutes = 0] = offset;
+    const size = Number(hours) * 60 + Number(minutes);
+    if (size > MAX_OFFSET_MINUTES)
+      throw new TimeError("no time zone has that offset", "give one from -12:00 to +14:00");
+    return fixed((sign === "-" ? -size : size) * MINUTE_MS);
+  }
+  if (/^[a-z]+\/[\w/+-]+$/.test(word)) return named(word);
+  if (!/^[a-z]{3,4}$/.test(word)) return null;
+  const [name, known, choices] = [word.toUpperCase(), ABBREVIATIONS[word], AMBIGUOUS[word]];
+  if (known) return abbreviated(name, ...known);
+  if (choices) throw new TimeError(`${name} names several time zones`, `give an offset, or a name such as ${choices}`);
+  throw unknownZone(name);
+}
+
+function unknownZone(name: string): TimeError {
+  return new TimeError(
+    `the time zone ${name} is unknown`,
+    "give an offset such as +01:00, or a name such as Europe/Berlin",
+  );
+}
+
+function fixed(offsetMs: number): Zone {
+  return { readingAt: (wallMs) => wallMs + offsetMs, instantOf: (reading) => reading - offsetMs };
+}
+
+/** `09:00 CET` in July is meant as +01:00 by some, and as the time in Berlin by others. */
+function abbreviated(name: string, hours: number, region?: string): Zone {
+  const zone = fixed(hours * 60 * MINUTE_MS);
+  if (region === undefined) return zone;
+  const instantOf = (reading: number): number => {
+    const wallMs = zone.instantOf(reading);
+    if (named(region).readingAt(wallMs) === reading) return wallMs;
+    throw new TimeError(
+      `${name} is standard time, and ${region} has daylight saving time then`,
+      `give ${region} or ${offsetText(reading - wallMs)} in its place`,
+    );
+  };
+  return { ...zone, instantOf };
+}
+
+function named(timeZone: string): Zone {
+  let format: Intl.DateTimeFormat;
+  try {
+    format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
+  } catch {
+    throw unknownZone(timeZone);
+  }
+  const offsetAt = (wallMs: number): number => {
+    const [, sign, hours = 0, minutes = 0] = /GMT([+-])(\d\d):(\d\d)/.exec(format.format(wallMs)) ?? [];
+    return (sign === "-" ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * MINUTE_MS;
+  };
+  const instantOf = (reading: number): number => {
+    const around = [...new Set([offsetAt(reading - DAY_MS), offsetAt(reading + DAY_MS)])];
+    const [offset, second] = around.filter((each) => offsetAt(reading - each) === each);
+    if (offset !== undefined && second === undefined) return reading - offset;
+    throw new TimeError(
+      offset === undefined
+        ? "clocks there skip that time when daylight saving time begins"
+        : "clocks there show that time twice when daylight saving time ends",
+      `give an offset in place of the zone: ${around.map(offsetText).join(" before the change, ")} after it`,
+    );
+  };
+  return { readingAt: (wallMs) => wallMs + offsetAt(wallMs), instantOf };
+}
+
+/** `+05:30` */
+export function offsetText(offsetMs: number): string {
+  return `${offsetMs < 0 ? "-" : "+"}${new Date(Math.abs(offsetMs)).toISOString().slice(11, 16)}`;
+}

@@ -1,0 +1,114 @@
+import { expect, test } from "vitest";
+import { TimeError } from "#shared/domain/time-zones.ts";
+import { parseTime } from "#shared/domain/times.ts";
+
+/** A Sunday, ten minutes after midnight. */
+const nowMs = Date.parse("2026-03-15T00:10:00Z");
+
+function read(text: string, notBefore?: string): string {
+  try {
+    const wallMs = parseTime(text, { nowMs, ...(notBefore && { notBeforeMs: Date.parse(notBefore) }) });
+    return new Date(wallMs).toISOString().replace(/(?::00)?\.000Z$/, "");
+  } catch (error) {
+    if (error instanceof TimeError) return `${error.message}; ${error.remedy}`;
+    throw error;
+  }
+}
+
+test.each([
+  "2026-03-14 08:26",
+  "2026-03-1408:26",
+  "2026-3-14 8:26",
+  "2026-03-14T08:26:00Z",
+  "2026-03-14 08:26:00,000 UTC",
+  "2026-03-14 09:26 CET",
+  "2026-03-14 09:26:00+01",
+  "2026-03-14 09:26 +0100",
+  "2026-03-14 13:56 UTC+5:30",
+  "2026-03-14 04:26 −04:00",
+  "2026-03-14 04:26-04",
+  "2026-03-14 04:26 EDT",
+  "2026-03-14 04:26 America/New_York",
+  "2026-03-14T09:26[europe/berlin]",
+  "[2026/03/14 08:26:00 AM UTC]",
+  "14.03.2026, 09:26 MEZ",
+  "14/03/2026 8:26",
+  "3/14/2026, 8:26:00\u202fAM",
+  "Mar 14, 09:26:00 GMT+1",
+  "14 Mar, 08:26:00 GMT",
+  "March 14th, 2026 at 8:26 a.m.",
+  "Sat Mar 14 09:26:00 CET 2026",
+  "Sat 14 Mar 2026 08:26:00 AM UTC",
+  "Sat, 14 Mar 2026 08:26:00 +0000",
+  "Sat 2026-03-14 08:26:00 UTC",
+  "20260314T082600Z",
+  "20260314T082600000Z-db1",
+  "8:26",
+  "yesterday 08:26",
+  "8:26 yesterday",
+  "@1773476760",
+  "1773476760000",
+  "15h44m",
+  "15 hours 44 minutes ago",
+  "-944min",
+])("%s is 08:26 UTC on 14 March", (text) => {
+  expect(read(text)).toBe("2026-03-14T08:26");
+});
+
+test.each([
+  ["23:50", "2026-03-14T23:50"],
+  ["00:05", "2026-03-15T00:05"],
+  ["00:11", "2026-03-15T00:11"],
+  ["12:05 AM", "2026-03-15T00:05"],
+  ["12pm", "2026-03-14T12:00"],
+  ["00:30 +01:00", "2026-03-14T23:30"],
+  ["19:00 America/New_York", "2026-03-14T23:00"],
+  ["today", "2026-03-15T00:00"],
+  ["now", "2026-03-15T00:10"],
+  ["1.5h", "2026-03-14T22:40"],
+  ["an hour ago", "2026-03-14T23:10"],
+  ["2026-03-14", "2026-03-14T00:00"],
+  ["2026-03-14 +01", "2026-03-13T23:00"],
+  ["2026-03-14 24:00", "2026-03-15T00:00"],
+  ["2026-03-14 08:26:07.123456", "2026-03-14T08:26:07.123Z"],
+  ["Dec 31 23:00", "2025-12-31T23:00"],
+  ["03.04.2026", "2026-04-03T00:00"],
+  ["2024-02-29", "2024-02-29T00:00"],
+  ["2026-03-29 03:00 Europe/Berlin", "2026-03-29T01:00"],
+  ["2026-10-25 02:30 CEST", "2026-10-25T00:30"],
+  ["2026-10-25 02:30 CET", "2026-10-25T01:30"],
+])("%s is %s", (text, instant) => {
+  expect(read(text)).toBe(instant);
+});
+
+test("the end of a period is not put before its beginning", () => {
+  expect(read("23:50", "2026-03-14T23:40Z")).toBe("2026-03-14T23:50");
+  expect(read("01:00", "2026-03-14T23:40Z")).toBe("2026-03-15T01:00");
+});
+
+test.each([
+  ["2026-02-30", "February 2026 has 28 days; give a day from 1 to 28"],
+  ["2026-14-03", "there is no month 14"],
+  ["03/04/2026", "give 2026-03-04 or 2026-04-03"],
+  ["24:01", "no such time of day"],
+  ["9:60", "no such time of day"],
+  ["13:00 PM", "no such time of day"],
+  ["Mon 14 Mar 2026", "that date is a Saturday"],
+  ["09:26 CST", "America/Chicago or Asia/Shanghai"],
+  ["09:26 IST", "IST names several time zones"],
+  ["09:26 XYZ", "XYZ is unknown"],
+  ["09:26 Europe/Nowhere", "is unknown"],
+  ["09:00-17:00", "no time zone has that offset"],
+  ["2026-07-14 09:26 CET", "give Europe/Berlin or +01:00"],
+  ["2026-03-29 02:30 Europe/Berlin", "skip that time"],
+  [
+    "2026-10-25 02:30 Europe/Berlin",
+    "twice when daylight saving time ends; give an offset in place of the zone: +02:00",
+  ],
+  ["20260314-082600F", "pgBackRest's label"],
+  ...["", "15", "1,5h", "9h11", "9.11", "03/04/26", "UTC", "monday", "monday 9:11", "2026-03-14 9", "3 months"].map(
+    (text) => [text, "give an age such as 15min"],
+  ),
+])("'%s' is refused: %s", (text, why) => {
+  expect(read(text)).toContain(why);
+});
