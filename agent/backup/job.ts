@@ -36,7 +36,7 @@ export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground =
         deadline: new Deadline(Number.POSITIVE_INFINITY),
       });
       if (end.ok) return end.output;
-      throw new Error(`${basename(words[0])}: ${withoutSecrets(lastOutput(end))}`);
+      throw new Error(`${basename(words[0])}: ${lastOutput(end)}`);
     },
   };
 }
@@ -49,11 +49,4 @@ export function runScript(
   variables: Record<string, string> = {},
 ): Promise<string> {
   return job.run(["sh", "-c", 'eval "$INTERREX_SCRIPT"', "sh", ...args], { ...variables, INTERREX_SCRIPT: script });
-}
-
-/** Tools quote their options and addresses when they fail. */
-function withoutSecrets(text: string): string {
-  return text
-    .replaceAll(/((?:pass|pwd|secret|token|key)[\w-]*=)(?:'[^']*'|"[^"]*"|\S+)/gi, "$1***")
-    .replaceAll(/(:\/\/[^:@/\s]*:)[^@\s]*@/g, "$1***@");
 }

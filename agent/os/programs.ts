@@ -1,6 +1,7 @@
 /** Runs a program of the server's, or a command of the operator's, to its end or to a deadline. */
 import { spawn, type ChildProcess, type StdioOptions } from "node:child_process";
 import type { Readable, Writable } from "node:stream";
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import type { Deadline } from "./deadline.ts";
 import { inOrderOfMemory, stepBack } from "./priority.ts";
 import type { Command } from "./account.ts";
@@ -33,6 +34,7 @@ export interface ProgramEnd {
 
 const KEPT_OUTPUT_CHARS = 65_536;
 const TOLD_LINES = 5;
+const MAX_LINE_CHARS = 4_000;
 /** `pg_basebackup --progress` writes such a line every second. */
 const PROGRESS = /^\d+\/\d+ kB \(/;
 /** Node cannot wait for longer. */
@@ -108,11 +110,11 @@ export function run(program: Run): Promise<ProgramEnd> {
   });
 }
 
-/** How a program ended and the last lines of its output, on one line. */
+/** How a program ended and the last lines of its output, on one line. Viewers may read it, so passwords are masked. */
 export function lastOutput({ how, output }: ProgramEnd): string {
   const lines = output.split(/[\r\n]+/).map((line) => line.trim());
   const told = lines.filter((line) => line !== "" && !PROGRESS.test(line));
-  return [how, ...told.slice(-TOLD_LINES)].join(" | ");
+  return [how, ...told.slice(-TOLD_LINES).map((line) => withoutPasswords(line.slice(0, MAX_LINE_CHARS)))].join(" | ");
 }
 
 function start({ command, workingDirectory, stdin, stdout }: Run): ChildProcess {

@@ -18,3 +18,25 @@ export function withoutSecrets(text: string): string {
       .replaceAll(/\bwhsec_[\w+/=-]+/g, "whsec_...")
   );
 }
+
+const VALUE = String.raw`(?:'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\S)+`;
+const SECRET = String.raw`(?:pass(?:word|wd|phrase)?|pwd|secret|token|[_-]key)`;
+
+/** What stands before a secret in the options, addresses and configuration that tools quote when they fail. */
+const BEFORE_SECRETS = [
+  String.raw`(?:pass|pwd|secret|token|key|signature|\bsig)[\w-]{0,40}(?:=| = )`,
+  // The servers' own `(using password: YES)` tells nothing.
+  String.raw`${SECRET}["']?[ \t]*:[ \t]*(?![ \t]|(?:YES|NO)\))`,
+  String.raw`--[\w-]{0,40}${SECRET} +(?!-)`,
+  String.raw`(?<![^\s'"[(])-p(?=\S)`,
+  String.raw`\bsshpass +-p +`,
+  String.raw`(?:\bidentified(?: with \w+)? by|\bpassword) +(?=')`,
+  String.raw`\bauthorization: *\w+ +`,
+  String.raw`(?<!\S)(?:-u|--user)[ =]?[^\s:]+:`,
+].map((before) => new RegExp(`(${before})${VALUE}`, "gi"));
+
+/** Masks the passwords and keys in a line of another program's output. In doubt it masks too much. */
+export function withoutPasswords(line: string): string {
+  const text = line.replaceAll(/(:\/\/[^:@/\s]*:)\S*@/g, "$1***@");
+  return BEFORE_SECRETS.reduce((masked, pattern) => masked.replaceAll(pattern, "$1***"), text);
+}

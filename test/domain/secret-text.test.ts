@@ -1,6 +1,6 @@
 /** Secrets that must not stand in a text for people. */
 import { expect, it } from "vitest";
-import { withoutSecrets } from "#shared/domain/secret-text.ts";
+import { withoutPasswords, withoutSecrets } from "#shared/domain/secret-text.ts";
 
 const tokenOf = (dataservice: string): string => `rex_operator_${dataservice}_0123456789ab_${"4eac".repeat(16)}`;
 
@@ -20,4 +20,36 @@ it("so are the administrator's token and the secrets of webhooks", () => {
   expect(withoutSecrets(`${"0123abcd".repeat(6)} and whsec_${btoa("a secret of a webhook")}`)).toBe(
     "... and whsec_...",
   );
+});
+
+it.each([
+  "password: X",
+  "db_password:X",
+  '{"password": X }',
+  "mysqldump -uroot -pX app",
+  "mariadb-backup --password X --backup",
+  "--repo1-s3-key-secret=X",
+  "PGPASSWORD=X psql",
+  "password = X",
+  "sshpass -p X ssh",
+  "curl -u me:X https://store",
+  "Authorization: Bearer X",
+  "https://me:X@store/a",
+])("a tool's `%s` is masked", (line) => {
+  expect(withoutPasswords(line.replace("X", "s3@cr/et"))).toBe(line.replace("X", "***"));
+});
+
+it("a quoted password is masked whole", () => {
+  expect(withoutPasswords(`-p'a b' IDENTIFIED BY 'c d' password: "e f" g`)).toBe(
+    "-p*** IDENTIFIED BY *** password: *** g",
+  );
+});
+
+it.each([
+  "Access denied for user 'a'@'b' (using password: YES)",
+  'FATAL: password authentication failed for user "a"',
+  "pg_basebackup -h db1 -p 5432 --no-password --progress",
+  "fe_sendauth: no password supplied",
+])("a tool's `%s` is left", (line) => {
+  expect(withoutPasswords(line)).toBe(line);
 });
