@@ -47,13 +47,29 @@ function choice<const T extends string>(...choices: T[]) {
   }, z.enum(choices));
 }
 
+function isHost(host: string): boolean {
+  return isIP(host) !== 0 || (/^[\p{L}\d_.-]+$/u.test(host) && !/^\d+(?:\.\d+){3,}$/.test(host));
+}
+
+function whyNoHost(text: string): string {
+  const [, bracketed, host = bracketed, port] = /^(?:\[(.+)\]|([^:]+)):(\d+)$/.exec(text) ?? [];
+  return host === undefined
+    ? 'must be one IP address or host name, such as "10.0.0.1"'
+    : `has a port: write host = "${host}" and port = ${port}`;
+}
+
 const zBoolean = typed("boolean", z.boolean("must be true or false"));
 const AT_LEAST_ONE = "must be a whole number of at least 1";
 const zPort = typed("count", z.int().min(1, "must be a port, 1 to 65535").max(65_535, "must be a port, 1 to 65535"));
 /** 0 lets the system choose. */
 const zOpenPort = typed("count", z.int().min(0).max(65_535));
 const zText = z.string().min(1, "must not be empty");
-const zListenHost = zText.default("127.0.0.1").describe("the address that it listens on");
+const zHost = z
+  .string()
+  .trim()
+  .overwrite((host) => host.replace(/^\[(.*)\]$/, "$1"))
+  .refine(isHost, { error: ({ input }) => whyNoHost(String(input)) });
+const zListenHost = zHost.default("127.0.0.1").describe("the address that it listens on");
 
 export const zServer = z.strictObject({
   engine: choice(...(Object.keys(ENGINES) as EngineName[]))
@@ -67,7 +83,7 @@ export const zServer = z.strictObject({
     .regex(/^[^/]*$/, "must be a file's name: server.socket_directory says where it is")
     .optional()
     .describe("MariaDB and MySQL: the name of that socket; by default `mysqld.sock`"),
-  host: zText.default("127.0.0.1").describe("the address at which clients, replicas and the other hosts reach it"),
+  host: zHost.default("127.0.0.1").describe("the address at which clients, replicas and the other hosts reach it"),
   port: zPort.describe("its port"),
   user: zText
     .optional()
@@ -226,7 +242,7 @@ export const zConnector = z
   });
 
 const zPeer = z.strictObject({
-  host: zText.optional().describe("the address that it listens on; by default that of `[server]`"),
+  host: zHost.optional().describe("the address that it listens on; by default that of `[server]`"),
   port: zOpenPort
     .default(0)
     .describe("the port, open between the members' hosts. 0: any free one. `rex agent setup` writes 7432"),
@@ -251,7 +267,7 @@ const zHooks = z.strictObject({
     .describe("how long it may run before its process group is killed"),
 });
 
-const zTypedName = z.string().toLowerCase().pipe(zName);
+const zTypedName = z.string().trim().toLowerCase().pipe(zName);
 
 export const zConfig = z.strictObject({
   dataservice: zTypedName.describe("the dataservice that this host belongs to"),

@@ -1,11 +1,12 @@
 /** The agent's configuration file. Every error message names the key, its value and the remedy. */
-import { readFileSync, statSync } from "node:fs";
+import { existsSync, readFileSync, statSync } from "node:fs";
 import { dirname, isAbsolute, join, resolve } from "node:path";
 import { closest, distance } from "fastest-levenshtein";
 import { TomlError } from "smol-toml";
 import type * as z from "zod";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
+import { whyNotToml } from "#shared/domain/misprints.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { certificatesIn } from "#shared/net/certificates.ts";
 import { backupComplaints } from "./backup/config.ts";
@@ -54,7 +55,8 @@ export class ConfigError extends Error {
 
 /** Reads and checks a configuration file. Relative paths in it are relative to the file. */
 export function readConfig(path: string): AgentConfig {
-  const raw = readToml(path);
+  const text = readText(path);
+  const raw = readToml(path, text);
   const parsed = zConfig.safeParse(raw);
   if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => complaints(path, issue, raw)));
   const { token: inline, token_file, server, ...config } = parsed.data;
@@ -67,6 +69,7 @@ export function readConfig(path: string): AgentConfig {
   const { hooks } = config;
   if (hooks && !server) throw new ConfigError([`${path}: [hooks]: a host without [server] has no role: remove it`]);
   const base = dirname(resolve(path));
+  refuseUnexpanded(path, base, parsed.data);
   const connector = config.connector && placeConnector(speaking(config.connector, server?.engine), base);
   const token = readToken(path, base, inline, token_file);
   const state_directory = within(base, config.state_directory);
@@ -76,7 +79,7 @@ export function readConfig(path: string): AgentConfig {
     ...(hooks && { hooks: { ...hooks, on_role_change: within(base, hooks.on_role_change) } }),
     ...(config.ca_file !== undefined && { ca: readCa(path, base, config.ca_file) }),
     token,
-    warnings: inline === undefined ? [] : exposedToken(path),
+    warnings: [...(inline === undefined ? [] : exposedToken(path)), ...doubtfulNumbers(path, text)],
     state_directory,
     ...(server && { server: placeServer(server, { path, base, state_directory }) }),
   };
@@ -145,12 +148,56 @@ function within(base: string, path: string): string {
   return isAbsolute(path) ? path : resolve(base, path);
 }
 
-function readToml(path: string): unknown {
+/**
+ * No shell reads this file, so `~/data` would be a directory named `~`. Where an earlier version has made that directory, it
+ * stays in use.
+ */
+function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zConfig>): void {
+  const { server, connector, hooks } = config;
+  const paths = {
+    state_directory: config.state_directory,
+    token_file: config.token_file,
+    ca_file: config.ca_file,
+    ...Object.fromEntries(SERVER_PATHS.map((key) => [`server.${key}`, server?.[key]])),
+    "connector.password_file": connector?.password_file,
+    "connector.server_ca_file": connector?.server_ca_file,
+    "hooks.on_role_change": hooks?.on_role_change,
+  };
+  const lines = Object.entries(paths).flatMap(([key, value = ""]) => {
+    const doubtful = /^[~$][^/]*|^\s.*|.*\s$/s.exec(value)?.[0];
+    if (doubtful === undefined || existsSync(within(base, doubtful))) return [];
+    const why = /^[~$]/.test(value)
+      ? `${doubtful} is not expanded here: write the whole path`
+      : "begins or ends with a space: remove that";
+    return [`${path}: ${key} = ${JSON.stringify(value)}: ${why}`];
+  });
+  if (lines.length > 0) throw new ConfigError(lines);
+}
+
+/** In TOML `15.000` is 15. Only a warning: an agent that runs with such a file must come back from its next restart. */
+function doubtfulNumbers(path: string, text: string): Fault[] {
+  return [...text.matchAll(/^[ \t]*([\w.]+)[ \t]*=[ \t]*([1-9]\d{0,2})\.000[ \t]*(?:#|\r?$)/gm)].map(
+    ([, key, number]) => ({
+      found: `${path}: ${key} = ${number}.000 is read as ${number}`,
+      remedy: `write ${number}000 or ${number}`,
+    }),
+  );
+}
+
+function readText(path: string): string {
   try {
-    return parseToml(readFileSync(path, "utf8"));
+    return readFileSync(path, "utf8");
   } catch (error) {
-    if (error instanceof TomlError) throw new ConfigError([`${path}:${error.line}: ${error.message.split("\n")[0]}`]);
     throw new ConfigError([`${path}: cannot be read (${(error as NodeJS.ErrnoException).code ?? "unreadable"})`]);
+  }
+}
+
+function readToml(path: string, text: string): unknown {
+  try {
+    return parseToml(text);
+  } catch (error) {
+    if (!(error instanceof TomlError)) throw error;
+    throw new ConfigError([`${path}:${error.line}: ${whyNotToml(text, error.line) ?? error.message.split("\n")[0]}`]);
   }
 }
 

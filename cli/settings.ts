@@ -3,6 +3,7 @@ import { existsSync, readFileSync, statSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { parse } from "smol-toml";
+import { whyNotToml } from "#shared/domain/misprints.ts";
 import { isName, NAME_RULE } from "#shared/domain/names.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { certificatesIn } from "#shared/net/certificates.ts";
@@ -170,7 +171,7 @@ function parseToml(path: string, text: string): Record<string, unknown> {
     throw failure(
       "invalid-configuration",
       `${path} is no TOML${line === undefined ? "" : ` (line ${line})`}`,
-      "correct the line",
+      whyNotToml(text, line ?? 0) ?? "correct the line",
     );
   }
 }

@@ -4,6 +4,7 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { askCoordinator } from "./coordinator.ts";
 import { checkHook } from "./hooks.ts";
 import { hostChecks } from "./host.ts";
+import { checkPasswordFiles } from "./password-files.ts";
 import { checkPeers } from "./peers.ts";
 import { Backups } from "../backup/backups.ts";
 import type { AgentConfig } from "../config.ts";
@@ -68,7 +69,7 @@ export async function agentChecks(
     }
     if (config.hooks) parts.push(["the hook", checkHook(config.hooks.on_role_change).then((check) => [check])]);
     const found = await Promise.all(parts.map((each) => part(each)));
-    return [...checkFile(config), ...hostChecks(config), ...found.flat()];
+    return [...checkFile(config), ...checkPasswordFiles(config), ...hostChecks(config), ...found.flat()];
   } finally {
     clearInterval(timer);
     await engine?.close();

@@ -1,4 +1,4 @@
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -197,5 +197,42 @@ describe("MySQL", () => {
     expect(complaintsAbout(`${MYSQL}rebuild = "rewind"\n`).join()).toMatch(/MySQL has no such thing: use "clone"/);
     expect(complaintsAbout(`${MYSQL}clone_command = "copy"\n`).join()).toMatch(/MySQL copies servers by itself/);
     expect(complaintsAbout(`${MYSQL}member_slots = "on"\n`).join()).toMatch(/not supported for MySQL: remove it/);
+  });
+});
+
+describe("a file as people type it", () => {
+  test.each([
+    ["host = “10.0.0.1”", "host has curly quotes: type straight ones"],
+    ['host =\u00a0"10.0.0.1"', "host has a no-break space"],
+    ["host = 10.0.0.1", "host has a value without quotes"],
+    ["probe_timeout_ms = 1,000", "probe_timeout_ms has separators between thousands"],
+    ['host = "10.0.0.1:5432"', 'server.host = "10.0.0.1:5432": has a port: write host = "10.0.0.1" and port = 5432'],
+    ['host = "[::1]:5432"', 'write host = "::1" and port = 5432'],
+    ['host = "10.0.0.1/24"', "must be one IP address or host name"],
+    ['host = "10.0.0.256"', "must be one IP address or host name"],
+    ['password_file = "~/.pgpass"', 'server.password_file = "~/.pgpass": ~ is not expanded'],
+    ['password_file = "$HOME/.pgpass"', "$HOME is not expanded"],
+    ['password_file = "/etc/passwords "', "begins or ends with a space"],
+  ])("%s is refused", (line, why) => {
+    expect(complaintsAbout(GOOD + line)).toEqual([expect.stringContaining(why)]);
+  });
+
+  test.each([
+    ["10.0.0.1 ", "10.0.0.1"],
+    ["[fd00::1]", "fd00::1"],
+    ["DB_1.example.com.", "DB_1.example.com."],
+  ])("the host '%s' is %s", (typed, host) => {
+    expect(readConfig(written(`${GOOD}host = "${typed}"`)).server?.host).toBe(host);
+  });
+
+  test("a directory named ~ that an earlier version has made stays in use", () => {
+    mkdirSync(join(directory, "~old"));
+    const config = readConfig(written(GOOD.replace('"state"', '"~old/state"')));
+    expect(config.state_directory).toBe(join(directory, "~old/state"));
+  });
+
+  test("15.000 draws a warning", () => {
+    const { warnings } = readConfig(written(`${GOOD}[connector]\nport = 1\nhold_timeout_ms = 15.000\n`));
+    expect(warnings.at(-1)?.found).toContain("hold_timeout_ms = 15.000 is read as 15");
   });
 });

@@ -18,8 +18,16 @@ export function passwordOf(file: string | null, account: string): string {
  * call, so that a changed password needs no restart.
  */
 export function optionsOf(file: string | null, account: string): Map<string, string> {
-  const options = file === null ? [] : readGroup(file, account);
-  return new Map(options.map(([name, value]) => [name.replaceAll("_", "-").replace(/^loose-/, ""), value ?? "1"]));
+  // Only the agent reads this file, so it may take more than the servers' tools do: CR as the line end, and `PASSWORD`.
+  const text = file === null ? "" : readFileSync(file, "utf8");
+  const options = groupIn(text.includes("\n") ? text : text.replaceAll("\r", "\n"), account, 0);
+  const plainName = (name: string) =>
+    name
+      .trim()
+      .toLowerCase()
+      .replaceAll("_", "-")
+      .replace(/^loose-/, "");
+  return new Map(options.map(([name, value]) => [plainName(name), value ?? "1"]));
 }
 
 /**
@@ -47,13 +55,15 @@ export type Option = [name: string, value: string | null];
 
 /** The options of one group or several, in their order. Names are compared without letter case. Throws if `file` cannot be read. */
 export function readGroup(file: string, group: string | readonly string[], depth = 0): Option[] {
+  return groupIn(readFileSync(file, "utf8"), group, depth);
+}
+
+function groupIn(text: string, group: string | readonly string[], depth: number): Option[] {
   const names = new Set<unknown>([group].flat().map((name) => name.toLowerCase()));
   const options: Option[] = [];
   let isInGroup = false;
   // Some editors begin a file with a byte order mark.
-  const lines = readFileSync(file, "utf8")
-    .replace(/^\uFEFF/, "")
-    .split("\n");
+  const lines = text.replace(/^\uFEFF/, "").split("\n");
   for (const line of lines.map(trimmed)) {
     if (line.startsWith("!")) options.push(...(depth < MAX_INCLUDE_DEPTH ? readIncluded(line, group, depth + 1) : []));
     else if (line.startsWith("[")) isInGroup = names.has(/^\[(.*?)\s*]/.exec(line)?.[1]?.toLowerCase());

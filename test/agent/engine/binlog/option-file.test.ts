@@ -30,8 +30,13 @@ test.each(EXAMPLES)("%j has the password %j", (text, password) => {
   expect(passwordOf(write(text), "replicator")).toBe(password);
 });
 
-test("a byte order mark is skipped", () => {
-  expect(passwordOf(write("\uFEFF[replicator]\npassword = secret\n"), "replicator")).toBe("secret");
+test.each([
+  "\uFEFF[replicator]\npassword = secret\n",
+  "[replicator]\rpassword = secret\r",
+  "[replicator]\nPASSWORD = secret \n",
+  "[replicator]\npassword\u00a0= secret\n",
+])("%j is read as it is meant", (text) => {
+  expect(passwordOf(write(text), "replicator")).toBe("secret");
 });
 
 test("a file that includes itself is read to an end", () => {

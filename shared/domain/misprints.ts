@@ -1,0 +1,32 @@
+/** What word processors, web pages and other systems' editors leave in a file, and people cannot see. */
+
+export interface Misprint {
+  found: string;
+  remedy: string;
+}
+
+const MISPRINTS: [RegExp, Misprint][] = [
+  [/\0/, { found: "is in UTF-16", remedy: "save the file as UTF-8" }],
+  [/\r[^\r]/, { found: "has CR alone as a line end", remedy: "save the file with LF as the line end" }],
+  [/[‘’‚“”„«»]/, { found: "has curly quotes", remedy: 'type straight ones (") in their place' }],
+  [
+    /[\p{Cf}\u00a0\u2000-\u200a\u202f\u3000]/u,
+    { found: "has a no-break space or another invisible character", remedy: "type the line again" },
+  ],
+];
+
+/** It does not quote the line, which may hold a secret. */
+export function misprintIn(line: string): Misprint | undefined {
+  return MISPRINTS.find(([pattern]) => pattern.test(line))?.[1];
+}
+
+/** What to say of a line that is no TOML: its key, the cause and the remedy. Undefined if the parser knows better. */
+export function whyNotToml(text: string, lineNumber: number): string | undefined {
+  const line = text.replace(/^\uFEFF/, "").split("\n")[lineNumber - 1] ?? "";
+  const [, key = "the line", value = ""] = /^\s*([\w.-]+)\s*=\s*(.*)/.exec(line) ?? [];
+  const misprint = misprintIn(line.replace(/ #[^\r]*/, ""));
+  if (misprint) return `${key} ${misprint.found}: ${misprint.remedy}`;
+  if (/^\d+(?:[,' ]\d{3})+\s*(?:#|$)/.test(value)) return `${key} has separators between thousands: leave them out`;
+  const isBare = /^(?!(?:true|false|\d+)\s*(?:#|$))[\w/~.]/.test(value);
+  return isBare ? `${key} has a value without quotes: put it between " and "` : undefined;
+}

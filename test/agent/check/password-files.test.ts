@@ -1,0 +1,37 @@
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, expect, test } from "vitest";
+import { checkPasswordFiles } from "../../../agent/check/password-files.ts";
+import type { ServerConfig } from "../../../agent/config.ts";
+
+const directory = mkdtempSync(join(tmpdir(), "interrex-passwords-"));
+afterAll(() => rmSync(directory, { recursive: true }));
+
+function saidOf(engine: string, text: string): string {
+  const password_file = join(directory, "passwords");
+  writeFileSync(password_file, text, { mode: 0o600 });
+  return JSON.stringify(checkPasswordFiles({ server: { engine, password_file } as ServerConfig }));
+}
+
+test.each([
+  ["postgres", "*:*:*:a:s3cret\r*:*:*:b:s3cret\r", "line 1 has CR alone"],
+  ["postgres", "# note\r*:*:*:b:s3cret\r", "line 1 has CR alone"],
+  ["postgres", "# note\n*:*:*:a:s3cret \n", "line 2 has a space before or after the password"],
+  ["postgres", "*:*:*: a:s3cret\n", "line 1 has a space before or after the user"],
+  ["postgres", "*:*:*:a:s3cret\u00a0\r\n", "line 1 has a no-break space"],
+  ["mysql", "[a]\npassword = s3cret\u00a0\n", "line 2 has a no-break space"],
+  ["mariadb", "[a]\npassword = “s3cret”\n", "line 2 has curly quotes"],
+  ["mariadb", "[\0a\0]\0\n\0", "line 1 is in UTF-16"],
+])("%s: %j: %s", (engine, text, found) => {
+  const said = saidOf(engine, text);
+  expect(said).toContain(found);
+  expect(said).not.toContain("s3cret");
+});
+
+test.each([
+  ["postgres", "# “note” \r\n*:*:*:a:two wörds\\: x\r\n\r\n"],
+  ["mysql", "\uFEFF[a]\rPASSWORD\u00a0= s3cret \r# “note”\r"],
+])("%s: %j is read as it is meant", (engine, text) => {
+  expect(saidOf(engine, text)).toBe("[]");
+});
