@@ -1,4 +1,4 @@
-import { usageFailure, type Failure } from "../failure.ts";
+import type { Failure } from "../failure.ts";
 import { renderCommandHelp, renderHelp } from "../render/help.ts";
 import { writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
@@ -15,7 +15,7 @@ export interface Table {
 
 /** Lists the commands, or explains one. */
 export function helpCommand(table: Table): CommandSpec {
-  const spec: CommandSpec = {
+  return {
     ...ORDINARY,
     name: "help",
     operands: "[COMMAND]",
@@ -23,7 +23,7 @@ export function helpCommand(table: Table): CommandSpec {
     example: "help switch",
     next: (before) => (before.length === 0 ? table.commandsIn("session").map(({ name }) => name) : []),
     run: async ({ operands }, session) => {
-      if (operands.length > 1) throw usageFailure(`'${operands[1]}' is not understood after 'help'`, usageOf(spec));
+      // Further words are those of the command, as in `help set durability`.
       const [word] = operands;
       const place = placeOf(session);
       if (word === undefined) return showAll(session, table.commandsIn(place));
@@ -33,7 +33,6 @@ export function helpCommand(table: Table): CommandSpec {
       else session.screen.write(renderCommandHelp(wanted));
     },
   };
-  return spec;
 }
 
 function showAll(session: Session, commands: CommandSpec[]): void {

@@ -2,6 +2,7 @@ import { describe, expect, test } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import type { ClusterStep, SyncPolicy } from "#shared/core/cluster/state.ts";
+import { step } from "#shared/core/cluster/step.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import type { Settings } from "#shared/domain/settings.ts";
 import { ask, type Cluster, MEMBERS, phaseOf, poll, position, ROUTER, runningCluster, send } from "./builders.ts";
@@ -183,6 +184,13 @@ describe("a failover to another site", () => {
     run(cluster, 1_000);
     run(cluster, 12_000, { silent: [...EAST, "db4"] });
     expect(saidBy(setSite(cluster, null, ["db3"]))).toMatch(/^no-active-primary/);
+    const add = (site: string) => {
+      const change = { kind: "add-member", name: "db5", priority: 100, neverPrimary: false, site } as const;
+      return step(cluster.state, { kind: "hosts", at: cluster.atMs, wallMs: cluster.atMs, change, by: "operator" });
+    };
+    expect(saidBy(add("east"))).toMatch(/^no-active-primary/);
+    for (const host of ["db1", "db5"]) expect(saidBy(add(host))).toContain("cannot name a site");
+    expect(add("east").state.durable.members).not.toHaveProperty("db5");
     const events = ask(cluster, TO_WEST).events.filter((event) => "site" in event);
     expect(events).toMatchObject([{ kind: "operator-command", site: "west" }, { lacksReplicas: true }]);
   });

@@ -75,17 +75,22 @@ export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "
   }
 }
 
-function refuseSite(
-  { durable }: StepContext,
-  { hosts, site }: Extract<HostChange, { kind: "set-site" }>,
-): Answer | null {
-  if (site !== null && Object.hasOwn(durable.identities, site))
-    return refused(
-      "wrong-state",
-      `'${site}' is a host, and cannot name a site: the site comes first, as in \`site set east ${site}\``,
-    );
-  // Spec: SITE-3
-  if (durable.phase.kind !== "vacant" || !hosts.some((host) => Object.hasOwn(durable.members, host))) return null;
+function refuseSite(ctx: StepContext, { hosts, site }: Extract<HostChange, { kind: "set-site" }>): Answer | null {
+  const movesMember = hosts.some((host) => Object.hasOwn(ctx.durable.members, host));
+  return (site === null ? null : refuseSiteName(ctx, site)) ?? (movesMember ? refuseMove(ctx) : null);
+}
+
+/** `added`: a host that is about to be added. */
+function refuseSiteName({ durable }: StepContext, site: SiteName, added?: HostName): Answer | null {
+  if (site !== added && !Object.hasOwn(durable.identities, site)) return null;
+  const remedy =
+    added === undefined ? `the site comes first, as in \`site set east ${site}\`` : "give --site another name";
+  return refused("wrong-state", `'${site}' is a host, and cannot name a site: ${remedy}`);
+}
+
+/** Spec: SITE-3 */
+function refuseMove({ durable }: StepContext): Answer | null {
+  if (durable.phase.kind !== "vacant") return null;
   return refused(
     "no-active-primary",
     "while there is no primary, another site for a member could start a failover whose loss nobody has seen: type `failover to site SITE` first",
@@ -116,7 +121,8 @@ function addMember(
   by: string,
 ): Answer {
   const { members } = ctx.durable;
-  const unfit = refuseName(ctx, name);
+  const unfit =
+    refuseName(ctx, name) ?? (site === undefined ? null : (refuseSiteName(ctx, site, name) ?? refuseMove(ctx)));
   if (unfit) return unfit;
   if (Object.keys(members).length >= MAX_MEMBERS) {
     return refused("wrong-state", `'${ctx.durable.dataservice}' has ${MAX_MEMBERS} members, and cannot have more`);
@@ -225,7 +231,7 @@ function changeMember(
 
 function addRouter(ctx: StepContext, { name, site }: Extract<HostChange, { kind: "add-router" }>, by: string): Answer {
   const { dataservice, identities, members } = ctx.durable;
-  const unfit = refuseName(ctx, name);
+  const unfit = refuseName(ctx, name) ?? (site === undefined ? null : refuseSiteName(ctx, site, name));
   if (unfit) return unfit;
   if (Object.keys(identities).length - Object.keys(members).length >= MAX_ROUTERS) {
     return refused("wrong-state", `'${dataservice}' has ${MAX_ROUTERS} router hosts, and cannot have more`);
