@@ -178,6 +178,10 @@ export interface ServerHealth {
   repairs?: Repair[] | undefined;
   /** What the server has and the primary of `Reply.diverged` lacks; protocol version 3. */
   errant?: Errant | undefined;
+  /** How many transactions this replica lacks that its primary has, and never logged: no stream brings them. Protocol version 4. */
+  unlogged?: number | undefined;
+  /** How long the server has been starting, and how much it has read and written meanwhile. Protocol version 4. */
+  start?: { forMs: number; bytes: number } | undefined;
 }
 
 export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;

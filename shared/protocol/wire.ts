@@ -167,6 +167,8 @@ export const zHealth = z.strictObject({
   paddingBytes: zCount,
   paddingEnd: zLsn.optional(),
   partialBytes: zCount.optional(),
+  unlogged: zCount.optional(),
+  start: z.strictObject({ forMs: zCount, bytes: zCount }).optional(),
   repairs: z
     .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))
     .max(MAX_TROUBLES.repairs)
