@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import type { Task } from "#shared/core/member/state.ts";
 import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { copyProgressValue, type CopyProgress } from "#shared/domain/copy-progress.ts";
+import { BUSY_TIMES } from "#shared/domain/timing.ts";
 import type { Restore } from "./backup-driver.ts";
 import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, Saving, TailRange } from "./engine.ts";
 import type { Retention } from "./retention.ts";
@@ -64,7 +65,12 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
     case "sync":
       return engine.sync(task.set, task.deadlineMs);
     case "fetch-tail":
-      return engine.takeTail(task.until, (range) => fetchTail(task, range), task.deadlineMs);
+      // A promotion would wait for this host's server as well. Only a silent peer is given up at the task's own deadline.
+      return engine.takeTail(
+        task.until,
+        (range) => fetchTail(task, { ...range, withinMs: task.deadlineMs }),
+        BUSY_TIMES * task.deadlineMs,
+      );
     case "rebuild":
     case "provision":
       return replaceData(engine, task, means);

@@ -1,5 +1,6 @@
 /** This agent on the peer channel: what it has learnt of the others, how it answers them, and what it asks them. */
 import type { LookupFunction, Socket } from "node:net";
+import { setTimeout as pause } from "node:timers/promises";
 import type {
   Endpoint,
   Peer,
@@ -9,6 +10,8 @@ import type {
   Route,
   Upstream,
 } from "#shared/domain/messages.ts";
+import { BUSY_TIMES } from "#shared/domain/timing.ts";
+import { Deadline, OutOfTime } from "../os/deadline.ts";
 import { SpacedSignal } from "../connector/spaced-signal.ts";
 import type { CopyRequest, CopySource } from "../engine/engine.ts";
 import { type AddressBookPort, withNewest } from "./address-book.ts";
@@ -16,7 +19,7 @@ import type { Addressed, Question } from "./asking.ts";
 import { tunnelThrough } from "./connect.ts";
 import { CopyGiver, fetchCopy } from "./copy.ts";
 import { Links } from "./links.ts";
-import { PROMISE, type PeerHandlers, READER, readReader, readRoute, ROUTE } from "./requests.ts";
+import { HELLO, PROMISE, type PeerHandlers, READER, readReader, readRoute, ROUTE } from "./requests.ts";
 import { PeerSender } from "./sender.ts";
 import { listenToPeers } from "./server.ts";
 import { LONGEST_ANSWER_BYTES, TAIL, type TailRequest } from "./tail.ts";
@@ -27,6 +30,8 @@ const NUDGE_SPACING_MS = 20;
 /** A promise is asked for again after a tenth of a lease; an answer that takes longer counts from its own request. */
 const ASK_TIMEOUT_MS = 1_000;
 const ROUTE_TIMEOUT_MS = 500;
+/** After this share of its time, a peer that has not sent a tail is asked whether it is there. */
+const HELLO_SHARE = 0.1;
 /** Through how many peers a poll goes at once. */
 const MAX_TUNNELS = 3;
 
@@ -185,16 +190,36 @@ export class PeerChannel {
     return this.#wordOf(member, { ...READER, body: JSON.stringify(question) }, readReader);
   }
 
-  /** Asks a peer for a piece of its dead server's log. Rejects when it does not arrive in time. Spec: PEER-2 */
+  /**
+   * Asks a peer for a piece of its dead server's log. Rejects when the peer has been silent for `withinMs`. One that answers
+   * other requests meanwhile is still reading, and has `BUSY_TIMES` as long.
+   * Spec: PEER-2, CHOOSE-10
+   */
   async fetchTail({ host: to, endpoint }: Peer, wanted: TailRequest, withinMs: number): Promise<Buffer> {
     const { key } = this.#learnt;
     if (key === null) throw new Error("no key for the peer channel yet");
     const question = { ...TAIL, body: JSON.stringify(wanted) };
-    const timeoutMs = Math.max(1, Math.floor(withinMs));
-    const limits = { timeoutMs, isStrict: true, maxBytes: LONGEST_ANSWER_BYTES };
-    const { status, body } = await this.#links.ask({ from: this.#self, to, endpoint, key }, question, limits);
+    const peer = { from: this.#self, to, endpoint, key };
+    const limits = { timeoutMs: Math.ceil(BUSY_TIMES * withinMs), isStrict: true, maxBytes: LONGEST_ANSWER_BYTES };
+    const answered = new AbortController();
+    const { status, body } = await Promise.race([
+      this.#links.ask(peer, question, limits),
+      this.#untilSilent(peer, withinMs, answered.signal),
+    ]).finally(() => answered.abort());
     if (status !== 200) throw new Error(`${to} answers HTTP ${status}`);
     return Buffer.from(body, "base64");
+  }
+
+  /** Rejects when a peer has answered nothing for `ms`, or the signal is aborted. */
+  async #untilSilent(peer: Addressed, ms: number, signal: AbortSignal): Promise<never> {
+    const deadline = new Deadline(ms);
+    for (;;) {
+      await pause(ms * HELLO_SHARE, undefined, { signal });
+      const limits = { timeoutMs: deadline.remainingMs, isStrict: true };
+      const isAlive = await this.#links.ask(peer, { ...HELLO, body: "" }, limits).catch(() => null);
+      if (isAlive) deadline.beginAgain();
+      else if (deadline.isOver) throw new OutOfTime(`the agent of '${peer.to}'`);
+    }
   }
 
   /** Has the agent of `member` send a copy of its server. Spec: PEER-5 */

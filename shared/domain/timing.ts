@@ -29,3 +29,6 @@ export const TIMINGS: Readonly<Record<TimingName, Timing>> = {
 export function timingOf(settings: Timing): TimingName | null {
   return TIMING_NAMES.find((name) => KEYS.every((key) => settings[key] === TIMINGS[name][key])) ?? null;
 }
+
+/** The fetch of a tail has this many times `salvageMs` for a step while both agents answer. Spec: CHOOSE-10 */
+export const BUSY_TIMES = 5;

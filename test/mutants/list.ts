@@ -1518,8 +1518,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-10",
     what: "a tail is fetched from a primary that has not vouched for its end",
     file: SALVAGE,
-    search: 'if (proof !== "released" || isForced ||',
-    replace: "if (proof === undefined || isForced ||",
+    search: 'return proof === "released" && !isForced &&',
+    replace: "return proof !== undefined && !isForced &&",
   },
   {
     id: "tail-of-the-living",
@@ -1568,8 +1568,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-10",
     what: "when its fetcher has died nobody else fetches the tail",
     file: SALVAGE,
-    search:
-      'return salvage.kind === "fetching" && isUnanswered(state, phase) && ineligible(state, phase, salvage.winner) !== null;',
+    search: "return isUnanswered(state, phase) && ineligible(state, phase, salvage.winner) !== null;",
     replace: "return false;",
   },
   {

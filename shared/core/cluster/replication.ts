@@ -157,6 +157,13 @@ export function refusesAgent({ health }: MemberServerReport): boolean {
   return health.troubles.some(({ code }) => REFUSALS.has(code));
 }
 
+/** Whether a replica's server has just missed its agent's timeout, as on a busy host. One that does so for longer hangs. */
+export function isSlowToAnswer(state: ClusterState, name: MemberName): boolean {
+  const { poll, stalledAt = null } = state.live.hosts[name] ?? {};
+  if (poll?.server?.report.state !== "unresponsive" || refusesAgent(poll.server)) return false;
+  return stalledAt !== null && state.live.at - stalledAt < recentMs(state);
+}
+
 function isPrimaryHeard(state: ClusterState): boolean {
   const { phase } = state.durable;
   if (phase.kind !== "reigning" || state.live.hosts[phase.primary] === undefined) return false;

@@ -1,6 +1,7 @@
 /** The end of a dead server's log, asked for over real sockets. */
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
+import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
 import { PeerChannel } from "../../../agent/peer/channel.ts";
 import type { TailRequest } from "../../../agent/peer/tail.ts";
@@ -36,6 +37,23 @@ describe("a piece of the tail", () => {
     const piece = await successor.fetchTail({ host: "db1", endpoint: dead.endpoint }, WANTED, WITHIN_MS);
     expect(piece.equals(Buffer.alloc(WANTED.bytes, 7))).toBe(true);
     expect(asked).toEqual([WANTED]);
+  });
+
+  // Spec: CHOOSE-10
+  test("is waited for beyond its time while the agent that reads it answers", async () => {
+    const dead = await open("db1", ({ bytes }) => pause(1.5 * WITHIN_MS, Buffer.alloc(bytes)));
+    const successor = await open("db2", nothing);
+    const piece = await successor.fetchTail({ host: "db1", endpoint: dead.endpoint }, WANTED, WITHIN_MS);
+    expect(piece.length).toBe(WANTED.bytes);
+  });
+
+  test("is given up for the silence of an agent that answers nothing", async () => {
+    const silent = createServer().on("clientError", () => {});
+    await new Promise<void>((resolve) => silent.listen(0, "127.0.0.1", resolve));
+    opened.push({ close: async () => silent.close().closeAllConnections() });
+    const endpoint = { host: "127.0.0.1", port: (silent.address() as AddressInfo).port };
+    const successor = await open("db2", nothing);
+    await expect(successor.fetchTail({ host: "db1", endpoint }, WANTED, 300)).rejects.toThrow("the agent of 'db1'");
   });
 
   test("is not given by an agent that may not", async () => {

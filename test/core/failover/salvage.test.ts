@@ -170,6 +170,16 @@ describe("the tail of a dead primary's log", () => {
     expect(events.map(({ kind }) => kind)).toContain("tail-salvaged");
   });
 
+  test("is waited for while its fetcher polls, and the replies with the command are lost", () => {
+    const cluster = dead();
+    for (let turn = 0; turn < 4; turn += 1) {
+      pass(cluster, salvageMs / 2);
+      for (const host of ["db3", "db4"]) poll(cluster, host);
+    }
+    const { events } = poll(cluster, "db3", answered(cluster, "done", tailOf(cluster).until.lsn));
+    expect(events.map(({ kind }) => kind)).toContain("tail-salvaged");
+  });
+
   test("is fetched by another when its fetcher falls silent at work", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });

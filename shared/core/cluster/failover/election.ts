@@ -6,7 +6,9 @@ import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, coversPosition, wentThrough } from "../../../domain/position.ts";
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
+import { BUSY_TIMES } from "../../../domain/timing.ts";
 import { abort } from "./abort.ts";
+import { isCandidateAtWork } from "./at-work.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import {
   type Candidate,
@@ -27,7 +29,14 @@ import { hasReleased } from "../identity/duplicate-agents.ts";
 import { awaitMembers, isLastAwaited } from "./outage.ts";
 import { inquire } from "./inquiry.ts";
 import { whyNobodySucceeds } from "./policy.ts";
-import { beginSalvage, hasLostFetcher, isFetcherAtWork, isFetching, emitTailOutcome } from "./salvage.ts";
+import {
+  beginSalvage,
+  hasLostFetcher,
+  isFetcherAtWork,
+  isFetching,
+  isTailBeingRead,
+  emitTailOutcome,
+} from "./salvage.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { judgeHandover, STOP_TIMEOUT_MS } from "./handover.ts";
@@ -83,7 +92,8 @@ function awaitCandidates(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   if (awaitBudget(ctx, phase, { waited, ready })) return;
   if (holder !== null && !isHolderReady && awaitsHolder !== "while-held-back" && waited < returnMs) return;
   const complete = ready.length > 0 && ready.length === eligible.length && !isUnheardAwaited(ctx, phase);
-  const mayDecide = complete || (ready.length > 0 && waited >= patienceMs(ctx, phase));
+  const isMoreToCome = isCandidateAtWork(ctx, phase, { eligible, ready }) || isTailBeingRead(ctx, phase);
+  const mayDecide = !isMoreToCome && (complete || (ready.length > 0 && waited >= patienceMs(ctx, phase)));
   if (mayDecide && lacksWinnerInSite(ctx, phase, ready)) return awaitSite(ctx, phase);
   const isAwaitingTarget =
     phase.target !== null && (!ready.includes(phase.target) || awaitCatchUp(ctx, phase, phase.target));
@@ -191,7 +201,10 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   if (plan?.kind !== "switch") throw new Error("a handover without its plan");
   const verdict = judgeHandover(ctx, plan);
   const isFinal = ineligible(ctx, phase, plan.target) === null && notFinal(ctx, phase, plan.target) === null;
-  if (isFetching(ctx, phase) && !hasLostFetcher(ctx, phase)) return;
+  const waited = ctx.live.at - ctx.live.phaseAt;
+  // Clients wait, and the old primary has the tail too: so this fetch does not last while there is progress.
+  const isAtWork = isFetcherAtWork(ctx, phase) && waited < BUSY_TIMES * ctx.durable.settings.salvageMs;
+  if ((isFetching(ctx, phase) || isAtWork) && !hasLostFetcher(ctx, phase)) return;
   if (verdict === "complete" && isFinal) {
     emitTailOutcome(ctx, phase, plan.target);
     succeed(ctx, phase, plan.target);
@@ -203,7 +216,6 @@ function handOver(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   // A target whose stream has ended too early fetches the rest.
   const mayFetch = verdict === "waiting" && isFinal;
   if (mayFetch && beginSalvage(ctx, phase, [plan.target])) return;
-  const waited = ctx.live.at - ctx.live.phaseAt;
   const isLost = !isHeard(ctx, plan.primary);
   const isBehind = verdict === "waiting" || verdict === "complete";
   // To start the old primary again takes longer than a busy host needs for its report.

@@ -33,6 +33,6 @@ export function judgeHandover(
 }
 
 /** Without a shutdown checkpoint, the agent must first read the log to its end. */
-function isStillRead({ report, isWhole }: MemberServerReport): boolean {
+export function isStillRead({ report, isWhole }: MemberServerReport): boolean {
   return report.state === "stopped" && !isWhole;
 }

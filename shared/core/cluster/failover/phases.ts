@@ -11,6 +11,7 @@ import { isStandby } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { hasReached, isPageBorder } from "../../../domain/position.ts";
 import { seenOpen } from "../../../domain/reign.ts";
+import { atWorkMs } from "./at-work.ts";
 import { heldBackMs } from "./budget.ts";
 import { hasToApply } from "./candidates.ts";
 import { collect, patienceMs } from "./election.ts";
@@ -356,7 +357,8 @@ function phaseDue(state: ClusterState): number | null {
     case "collecting": {
       const stages = [
         ...(phase.inquiry.kind === "asking" ? [since + inquiryMs(state)] : []),
-        ...(phase.salvage.kind === "fetching" ? [since + settings.salvageMs] : []),
+        since + settings.salvageMs,
+        since + atWorkMs(state),
         ...(phase.cause === "switch" ? [since + STOP_TIMEOUT_MS] : []),
         since + heldBackMs(state, phase),
         since + patienceMs(state, phase),

@@ -1,11 +1,15 @@
 /**
  * The tail of a dead primary's log: acknowledged commits that were sent to no replica. They are on its disk, and its
  * agent lives. The likely winner fetches them before it is promoted. No client can write meanwhile, so it is
- * given up after `salvageMs` without progress.
+ * given up after `salvageMs` without a sign of life.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, comparePositions, lsnDistance } from "../../../domain/position.ts";
+import { BUSY_TIMES } from "../../../domain/timing.ts";
+import { isHeard } from "../datasources.ts";
+import { isStillRead } from "./handover.ts";
 import { candidatesOf, choose, ineligible, winnerInSite } from "./candidates.ts";
+import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, PhaseOf, Salvage } from "../state.ts";
 import { isOver, resultOf } from "../operations/switchover.ts";
 import { type StepContext, emit, setPhase } from "../context.ts";
@@ -31,20 +35,43 @@ export function isFetching(state: ClusterState, phase: Electing): boolean {
 
 /**
  * Whether the member that fetches the tail has last said that it is still at it, for `recoverMs` at most. It goes
- * on while its server applies log, and gives up by itself after `salvageMs` without that.
+ * on while its server applies log, and gives up by itself without that. One that polls, and has not taken the command
+ * yet, is given it again.
  * Spec: CHOOSE-10
  */
-export function isFetcherAtWork(state: ClusterState, { salvage, op }: Electing): boolean {
+export function isFetcherAtWork(state: ClusterState, phase: Electing): boolean {
+  const { salvage, op } = phase;
   const { durable, live } = state;
   if (salvage.kind !== "fetching") return false;
   const isTaken = resultOf(state, salvage.winner, { kind: "fetch-tail", op })?.outcome === "accepted";
-  return isTaken && live.wallMs - (durable.operation?.startedWallMs ?? 0) < durable.settings.recoverMs;
+  const sinceMs = live.wallMs - (durable.operation?.startedWallMs ?? 0);
+  if (isTaken) return sinceMs < durable.settings.recoverMs;
+  const isPolling = live.hosts[salvage.winner]?.handledAt === live.at && isUnanswered(state, phase);
+  return isPolling && sinceMs < BUSY_TIMES * durable.settings.salvageMs;
+}
+
+/**
+ * Whether the old primary's agent still reads the dead server's binary log, to find its end. PostgreSQL's agent reports
+ * nothing before it has read the WAL.
+ * Spec: CHOOSE-10
+ */
+export function isTailBeingRead(state: ClusterState, phase: Electing): boolean {
+  const { peer, server } = state.live.hosts[phase.deposed]?.poll ?? {};
+  if (!maySalvage(state, phase) || !peer || !server || !isHeard(state, phase.deposed)) return false;
+  const { salvageMs, failoverMs } = state.durable.settings;
+  const isInTime = state.live.at - state.live.phaseAt < Math.min(salvageMs, failoverMs);
+  return isInTime && server.engine !== "postgres" && isStillRead(server);
+}
+
+function maySalvage({ durable }: ClusterState, { proof, isForced, salvage }: Electing): boolean {
+  return proof === "released" && !isForced && salvage.kind === "none" && durable.settings.salvageMs > 0;
 }
 
 /** Whether the member that fetches the tail can no longer be elected. The next best candidate may then fetch it. */
 export function hasLostFetcher(state: ClusterState, phase: Electing): boolean {
   const { salvage } = phase;
-  return salvage.kind === "fetching" && isUnanswered(state, phase) && ineligible(state, phase, salvage.winner) !== null;
+  if (salvage.kind !== "fetching" || isSlowToAnswer(state, salvage.winner)) return false;
+  return isUnanswered(state, phase) && ineligible(state, phase, salvage.winner) !== null;
 }
 
 function isUnanswered(state: ClusterState, { salvage, op }: Electing): boolean {
@@ -69,9 +96,8 @@ export function emitTailOutcome(ctx: StepContext, { salvage, op }: Electing, win
  * server dead. A winner that has everything does not wait.
  */
 function tailFor(state: ClusterState, phase: Electing, ready: readonly MemberName[]): Fetching | null {
-  const { proof, deposed, isForced, salvage } = phase;
-  if (proof !== "released" || isForced || salvage.kind !== "none" || state.durable.settings.salvageMs === 0)
-    return null;
+  const { deposed } = phase;
+  if (!maySalvage(state, phase)) return null;
   const dead = state.live.hosts[deposed]?.poll;
   const { tail, position: reported, report } = dead?.server ?? {};
   // After a clean stop the reported position is where the shutdown checkpoint begins. Without that record in its

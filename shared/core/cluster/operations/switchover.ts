@@ -15,6 +15,7 @@ import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
+import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
 import { areSessionsLeaving, areSessionsParked, emitSessionsMoved, noteSavedSessions } from "./moving-sessions.ts";
@@ -159,6 +160,8 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
   if (!isOnline(ctx, target) || isStoppedByHost(ctx, target)) return true;
   if (host === undefined) return false;
   if (!isHeard(ctx, target)) return true;
+  // The primary is not stopped before the target is seen to stream again.
+  if (isSlowToAnswer(ctx, target)) return false;
   const receiver = host.poll.server?.receiver;
   const isTrying = receiver?.state === "ended" && receiver.upstream === primary;
   const isReconnecting = isTrying && isStandby(host.poll.server?.report) && host.stalledAt !== null;

@@ -1,0 +1,52 @@
+/**
+ * Tells a candidate that is slow from one that is dead. `collectMs` is short, so that a dead one delays no failover. On a busy
+ * host a living one needs longer for its final position, and it may have the most log.
+ */
+import type { MemberName } from "../../../domain/names.ts";
+import { isHeard, isOnline } from "../datasources.ts";
+import { counterOf } from "../identity/duplicate-agents.ts";
+import { isElectable } from "../lease/electorate.ts";
+import { resultOf } from "../operations/switchover.ts";
+import { isSlowToAnswer, recentMs } from "../replication.ts";
+import type { ClusterState, PhaseOf } from "../state.ts";
+
+type Electing = PhaseOf<"collecting">;
+
+/** A silence proves nothing until another member has got this many polls through: the coordinator itself may be slow. */
+const MIN_POLLS = 3;
+
+/** How long an election waits for candidates that are at work. */
+export function atWorkMs(state: ClusterState): number {
+  return Math.min(recentMs(state), state.durable.settings.failoverMs);
+}
+
+/** Whether a member without a final position is about to report one. Spec: CHOOSE-3 */
+export function isCandidateAtWork(
+  state: ClusterState,
+  phase: Electing,
+  { eligible, ready }: { eligible: readonly MemberName[]; ready: readonly MemberName[] },
+): boolean {
+  // The candidates were waited for before the tail was fetched.
+  if (phase.salvage.kind !== "none" || state.live.at - state.live.phaseAt >= atWorkMs(state)) return false;
+  const isSilenceProof = ready.some((name) => pollsSinceTheEnd(state, name) >= MIN_POLLS);
+  return state.durable.electorate.members.some((name) => {
+    if (name === phase.deposed || ready.includes(name) || !isHeard(state, name)) return false;
+    if (isSilenceProof && pollsSinceTheEnd(state, name) === 0) return false;
+    if (eligible.includes(name)) return !hasFailedToFreeze(state, phase, name);
+    return isOnline(state, name) && isElectable(state, name) && isSlowToAnswer(state, name);
+  });
+}
+
+/** Counts the poll that is being handled, too. */
+function pollsSinceTheEnd({ live }: ClusterState, name: MemberName): number {
+  const host = live.hosts[name];
+  if (!host) return 0;
+  const answered = host.issued.filter(({ nonce }) => (counterOf(live, nonce) ?? 0) > live.endNonce).length;
+  return answered + Number(host.reply === null && host.handledAt === live.at);
+}
+
+/** A freeze that has only run out of time is ordered again. */
+function hasFailedToFreeze(state: ClusterState, { op }: Electing, name: MemberName): boolean {
+  const result = resultOf(state, name, { kind: "freeze", op });
+  return (result?.outcome === "failed" || result?.outcome === "refused") && result.code !== "not-in-time";
+}
