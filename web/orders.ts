@@ -10,6 +10,8 @@ export interface Order {
   label: string;
   /** What will happen, in sentences. */
   effects: string[];
+  /** The operation that it cancels. */
+  op?: number;
 }
 
 type Policy = Status["policy"];
@@ -31,6 +33,17 @@ export function orderOf(words: string, status: Status): Order | null {
     ...ofMembers,
   ];
   return all.find((order) => order.words === words) ?? null;
+}
+
+/** Null if no operation is under way that can be cancelled. */
+export function cancelOrder({ operation }: Status): Order | null {
+  if (!operation?.canCancel) return null;
+  const effect =
+    operation.kind === "switch"
+      ? "The switch is undone, and the primary stays where it is."
+      : "The operation ends. A member that it has not brought back stays out until it is recovered or provisioned.";
+  const { op } = operation;
+  return { words: "cancel", command: { command: "cancel" }, label: `Cancel operation ${op}`, effects: [effect], op };
 }
 
 const VERBS = ["recover", "online", "shun", "welcome", "acknowledge"] as const;

@@ -44,3 +44,19 @@ export function verdictOf(status: Status): Verdict {
   }
   return { tone: "good", headline: `Clients can write to ${primary}` };
 }
+
+/**
+ * Where to look if this coordinator is lost or does not decide; null if it has no other. The page cannot ask the other, so it
+ * does not claim that a takeover has happened.
+ */
+export function otherCoordinatorOf({ coordinator }: Status, isLost: boolean): { why: string; url: string } | null {
+  const { standby, standing, otherUrl } = coordinator;
+  const url = otherUrl ?? (isLost ? standby?.url : undefined);
+  if (url === undefined || !/^https?:\/\//.test(url) || (standing === "taking-over" && !isLost)) return null;
+  if (standing) return { url, why: "This coordinator does not decide. Give commands at the other one." };
+  const why =
+    standby?.state === "online"
+      ? "Its standby takes over when the members get no answer either."
+      : "It has a standby, which had no current copy when this coordinator last answered.";
+  return { url, why };
+}

@@ -2,7 +2,7 @@ import type { Status } from "#shared/protocol/api.ts";
 import { usageFailure } from "../failure.ts";
 import { datasourceOf, draw, fetchStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
-import { renderBeside, renderProblems } from "../render/problems.ts";
+import { renderBeside, renderProblems, renderUnderWay } from "../render/problems.ts";
 import { renderVersions } from "../render/versions.ts";
 import { writeJson } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
@@ -18,7 +18,7 @@ export const LS: CommandSpec = {
   details: [
     "Roles appear as master and slave, times in UTC. With --json: the status as the coordinator tells it.",
     "What is wrong stands under the screen, the most pressing first, each with what to type; it goes to standard error,",
-    "as does what is promised of commits where the durability is not async.",
+    "as do the operation under way, with what it waits for, and what is promised of commits where the durability is not async.",
     "A last line there has the versions of coordinator and agents: on a terminal, with --long, and whenever they differ.",
   ],
   example: "ls db1",
@@ -34,7 +34,11 @@ export const LS: CommandSpec = {
     // Operators' transcripts have an empty line between the typed command and the screen.
     session.screen.write((session.input === "prompt" ? "\n" : "") + draw(shown, session, name !== null));
     const width = session.screen.width();
-    session.screen.note(name === null ? renderBeside(status, width) : renderProblems(shown.problems ?? [], width));
+    session.screen.note(
+      name === null
+        ? renderBeside(status, width)
+        : renderUnderWay(status, width) + renderProblems(shown.problems ?? [], width),
+    );
     session.screen.note(renderVersions(shown, session.screen.isNoteTerminal || call.options["long"] === true));
   },
 };

@@ -1,6 +1,7 @@
 /** The problems and their remedies, below the status screen. */
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
+import { describeOperation } from "#shared/protocol/running-operation.ts";
 import { plain } from "./text.ts";
 import { timeText } from "#shared/domain/copy-progress.ts";
 
@@ -78,8 +79,9 @@ function linesOf(findings: Readiness["findings"], width: number): string[] {
 // The text below the status screen. Scripts rely on the screen's exact bytes, so this is separate. Empty if nothing is
 // wrong or unusual.
 
-/** The problems, and what durability promises, unless that is nothing. `width` is the length of a line. */
-export function renderBeside({ founding, durability, problems }: Status, width: number): string {
+/** The operation under way, the problems, and what durability promises, unless that is nothing. `width` is the length of a line. */
+export function renderBeside(status: Status, width: number): string {
+  const { founding, durability, problems } = status;
   // An older coordinator reports no problems, but does say what the bootstrap waits for.
   const wrong =
     problems === undefined && founding !== null
@@ -87,7 +89,21 @@ export function renderBeside({ founding, durability, problems }: Status, width: 
       : renderProblems(problems ?? [], width);
   // Before the bootstrap there is no commit for which anything could be promised.
   const promised = founding !== null || isPlain(durability) ? "" : `Durability: ${promiseOf(durability)}.\n`;
-  return wrong + (wrong !== "" && promised !== "" ? "\n" : "") + promised;
+  const above = renderUnderWay(status, width) + wrong;
+  return above + (above !== "" && promised !== "" ? "\n" : "") + promised;
+}
+
+/** Empty without an operation, and at a coordinator that does not decide: what that has stored may have ended long ago. */
+export function renderUnderWay({ operation, coordinator }: Status, width: number): string {
+  if (operation === null || coordinator.standing) return "";
+  const { sentence, sessions } = describeOperation(operation);
+  const hint = `\`rex operations ${operation.op}\` shows its transcript.${operation.canCancel ? " `rex cancel` ends it." : ""}`;
+  const lines = [
+    ...bulleted([{ detail: sentence, remedy: "" }], width),
+    ...sessions.map((session) => `    ${plain(session)}`),
+    ...bulleted([{ detail: hint, remedy: "" }], width, "  "),
+  ];
+  return ["", "UNDER WAY:", ...lines, ""].join("\n");
 }
 
 function isPlain({ mode, goal, settled }: Status["durability"]): boolean {

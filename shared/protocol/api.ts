@@ -2,7 +2,7 @@
 import * as z from "zod";
 import { SEVERITIES } from "../domain/problems/declare.ts";
 import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domain/settings.ts";
-import { zEndpoint, zName, zPosition } from "./wire.ts";
+import { zEndpoint, zName, zPosition, zTransaction } from "./wire.ts";
 import { type CommandName, OPERATOR_COMMANDS } from "../domain/commands.ts";
 import { zBackupSummary } from "./backups.ts";
 
@@ -199,6 +199,8 @@ export const zStatus = z.strictObject({
     standby: z
       .strictObject({ url: z.string(), state: z.enum(["online", "missing"]), unknownTo: z.array(zName) })
       .optional(),
+    /** Only with `standing`: the address of the other coordinator of its pair. */
+    otherUrl: z.string().optional(),
     generation: z.int(),
     /** Missing from an older coordinator. */
     version: z.string().optional(),
@@ -223,7 +225,19 @@ export const zStatus = z.strictObject({
     doubt: z.strictObject({ kind: z.enum(["broken", "unseen"]), detail: z.string() }).optional(),
   }),
   /** The operation under way. */
-  operation: z.strictObject({ op: z.int(), kind: z.string(), step: z.string(), copy: zCopy.optional() }).nullable(),
+  operation: z
+    .strictObject({
+      op: z.int(),
+      kind: z.string(),
+      step: z.string(),
+      /** For people: it completes "It waits for". Missing from an older coordinator, like `canCancel`. */
+      waitsFor: z.string().optional(),
+      canCancel: z.boolean().optional(),
+      /** Those that a switch waits for, as they were when the wait began. */
+      transactions: z.strictObject({ count: z.int(), oldest: z.array(zTransaction) }).optional(),
+      copy: zCopy.optional(),
+    })
+    .nullable(),
   datasources: z.array(
     z.strictObject({
       member: zName,

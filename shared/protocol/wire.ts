@@ -95,7 +95,7 @@ export const zReleaseCause = z.enum([
 ]);
 
 const zClientText = z.string().max(MAX_TRANSACTIONS.text);
-const zTransaction = z.strictObject({
+export const zTransaction = z.strictObject({
   session: zCount,
   user: zClientText,
   database: zClientText,

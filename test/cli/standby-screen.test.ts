@@ -39,6 +39,11 @@ test("the coordinator that decides names both addresses, and none without a stan
   expect(screenAt(standby())).toContain(":STANDBY]\n\nROUTERS");
 });
 
+test("the status of a standby leads to the other coordinator", () => {
+  expect(statusAt(standby()).coordinator.otherUrl).toBe("https://mon1");
+  expect(statusAt(paired()).coordinator).not.toHaveProperty("otherUrl");
+});
+
 test("a standby that waits shows the members that poll it, and does not know the others", () => {
   const cluster = standby();
   for (const host of [...REPLICAS, ROUTER]) poll(cluster, host, { unansweredMs: 60_000 });

@@ -5,6 +5,8 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { schemaOf, zTokenSpec } from "#shared/protocol/api.ts";
 import { readConfig } from "../../agent/config.ts";
+import { runWords } from "../../cli/run.ts";
+import { freshState, type Screen } from "../../cli/session.ts";
 import { parseScript } from "../../cli/script.ts";
 import { parseSeconds } from "../../cli/settings.ts";
 import { parsePairs } from "../../cli/commands/operands.ts";
@@ -19,6 +21,15 @@ test.each([
       ?.map((pair) => pair.join(":"))
       .join(" "),
   ).toBe(pairs);
+});
+
+test("help takes the further words of a command", async () => {
+  let said = "";
+  const print = (text: string) => (said += text);
+  const screen = { write: print, note: print } as unknown as Screen;
+  const how = { input: "script", signal: new AbortController().signal } as const;
+  await runWords({ screen, state: freshState(), environment: {}, flags: {} }, ["help", "set", "durability"], how);
+  expect(said).toMatch(/^usage: set /);
 });
 
 test("quotes keep a label together, and an apostrophe is a letter", () => {

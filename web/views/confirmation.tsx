@@ -7,15 +7,18 @@ import type { Order } from "../orders.ts";
 const ASK_EVERY_MS = 200;
 const UNANSWERED =
   "The coordinator did not answer. It may have carried the command out all the same: look before you repeat it.";
+const OUTDATED = "The dataservice has changed, or its coordinator does not answer. Close this, and look again.";
 
 interface ConfirmationProps {
   order: Order;
+  /** Whether what the order was chosen for no longer holds. */
+  isOutdated: boolean;
   api: Api;
   service: string;
   close: () => void;
 }
 
-export function Confirmation({ order, api, service, close }: ConfirmationProps) {
+export function Confirmation({ order, isOutdated, api, service, close }: ConfirmationProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [operation, setOperation] = useState<OperationStatus | null>(null);
   const [trouble, setTrouble] = useState<string | null>(null);
@@ -62,17 +65,17 @@ export function Confirmation({ order, api, service, close }: ConfirmationProps) 
         <Outcome operation={operation} />
       )}
       <p class="trouble" role="alert">
-        {trouble}
+        {trouble ?? (isOutdated && !isAsked ? OUTDATED : null)}
       </p>
       <div class="buttons">
         {operation === null ? (
-          <button type="button" class="main" disabled={isAsked} onClick={() => void carryOut()}>
+          <button type="button" class="main" disabled={isAsked || isOutdated} onClick={() => void carryOut()}>
             {order.label}
           </button>
         ) : null}
         {/* The first to have the keyboard: nobody confirms with a key that was meant for something else. */}
         <button type="button" autofocus onClick={() => dialog.current?.close()}>
-          {operation === null ? "Cancel" : "Close"}
+          {operation === null && order.op === undefined ? "Cancel" : "Close"}
         </button>
       </div>
     </dialog>
@@ -80,7 +83,8 @@ export function Confirmation({ order, api, service, close }: ConfirmationProps) 
 }
 
 function Outcome({ operation: { state, code, op, transcript } }: { operation: OperationStatus }) {
-  const words = { running: "Under way…", succeeded: "Done.", failed: `It failed: ${code}.` };
+  const failed = code === "cancelled" ? "It was cancelled." : `It failed: ${code}.`;
+  const words = { running: "Under way…", succeeded: "Done.", failed };
   return (
     <>
       <p role="status" class={`outcome ${state}`}>

@@ -9,6 +9,8 @@ import { Commands } from "./commands.tsx";
 import { Confirmation } from "./confirmation.tsx";
 import { Events } from "./events.tsx";
 import { Headline } from "./headline.tsx";
+import { Operation } from "./operation.tsx";
+import { OtherCoordinator } from "./other-coordinator.tsx";
 import { Problems } from "./problems.tsx";
 import { Successions } from "./succession.tsx";
 import { Topology } from "./topology.tsx";
@@ -37,7 +39,6 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
   }, [api, service]);
 
   const { status, events, hasOlder, samples, trouble } = snapshot;
-  const ask = mayCommand ? setOrder : null;
   if (!status) {
     return (
       <p role="status" class="soft">
@@ -45,11 +46,16 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
       </p>
     );
   }
+  // A command is chosen by what the page shows, so that must be current, and from the coordinator that decides.
+  const ask = mayCommand && trouble === null && !status.coordinator.standing ? setOrder : null;
+  const isOutdated = ask === null || (order?.op !== undefined && order.op !== status.operation?.op);
   const members = status.datasources.map(({ member }) => member).toSorted();
   const engine = status.datasources.find(({ position }) => position !== null)?.position?.engine ?? "postgres";
   return (
     <>
       <Headline snapshot={snapshot} status={status} />
+      <OtherCoordinator status={status} isLost={trouble !== null} />
+      <Operation status={status} ask={ask} />
       <Problems status={status} ask={ask} />
       <Topology status={status} ask={ask} />
       {ask ? <Commands status={status} ask={ask} /> : null}
@@ -57,7 +63,14 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
       <Charts samples={samples} members={members} unit={unitOf(engine)} />
       <Events events={events} members={members} loadOlder={hasOlder ? () => void live.current?.loadOlder() : null} />
       {order ? (
-        <Confirmation key={order.words} order={order} api={api} service={service} close={() => setOrder(null)} />
+        <Confirmation
+          key={order.words}
+          order={order}
+          isOutdated={isOutdated}
+          api={api}
+          service={service}
+          close={() => setOrder(null)}
+        />
       ) : null}
     </>
   );

@@ -46,19 +46,10 @@ const POLICY_WORDS: Record<Status["policy"], string> = {
 
 const DOUBT_WORDS = { broken: "not synchronous as promised", unseen: "ordered synchronous, not observed now" };
 
-function factsOf({
-  policy,
-  durability,
-  epoch,
-  coordinator,
-  operation,
-  sites = [],
-  backups,
-}: Status): [string, string][] {
+function factsOf({ policy, durability, epoch, coordinator, sites = [], backups }: Status): [string, string][] {
   const { mode, k, members, doubt } = durability;
   const synchronous = doubt ? DOUBT_WORDS[doubt.kind] : `synchronous: ${k} of ${members.join(", ")}`;
   return [
-    ...(operation ? [["Under way", `${operation.kind}: ${operation.step}`] as [string, string]] : []),
     ["Policy", POLICY_WORDS[policy]],
     ["Replication", mode === "async" ? "asynchronous" : synchronous],
     ...sites.filter(({ isActive }) => isActive).map(({ name }): [string, string] => ["Active site", name]),

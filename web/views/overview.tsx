@@ -4,6 +4,7 @@ import type { Status } from "#shared/protocol/api.ts";
 import { messageOf, type Api } from "../api.ts";
 import { verdictOf, type Verdict } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
+import { OtherCoordinator } from "./other-coordinator.tsx";
 
 const REFRESH_MS = 5_000;
 const URGENCY = { bad: 0, busy: 1, good: 2 };
@@ -18,6 +19,8 @@ type Answers = Record<string, Status | string | undefined>;
 
 export function Overview({ api, names }: OverviewProps) {
   const [answers, setAnswers] = useState<Answers>({});
+  /** The last status of each: it names the standby when the coordinator no longer answers. */
+  const [known, setKnown] = useState<Record<string, Status>>({});
   useEffect(() => {
     document.title = "Dataservices · Interrex";
     const asked = new Set<string>();
@@ -25,6 +28,7 @@ export function Overview({ api, names }: OverviewProps) {
       asked.add(name);
       const answer = await api.status(name).catch(messageOf);
       asked.delete(name);
+      if (typeof answer === "object") setKnown((before) => ({ ...before, [name]: answer }));
       setAnswers((before) => ({ ...before, [name]: answer }));
     };
     const refresh = (): void => {
@@ -46,6 +50,7 @@ export function Overview({ api, names }: OverviewProps) {
               <a href={`#${name}`}>{name}</a> {headline}
             </p>
             <p class="soft">{summary}</p>
+            {known[name] && <OtherCoordinator status={known[name]} isLost={typeof answers[name] === "string"} />}
           </li>
         ))}
       </ul>

@@ -66,7 +66,14 @@ import { firstState, warningsOf, refuseSettingsChange } from "./creation.ts";
 import { Dataservice } from "./dataservice.ts";
 import { EventPrinter } from "./event-printer.ts";
 import { EventStreams } from "./event-stream.ts";
-import { failedRecoveries, operationStatus, isForced, refuseCommand, requestOf } from "./operations.ts";
+import {
+  failedRecoveries,
+  operationStatus,
+  isForced,
+  refuseCommand,
+  requestOf,
+  withTransactions,
+} from "./operations.ts";
 import { changeHosts, hostsOf, hostViewOf, signedNumber, signedReply } from "./hosts.ts";
 import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
 import type { Deletion } from "./registry.ts";
@@ -254,7 +261,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!done.ok) return done;
     const { state } = done.value;
     const status = statusOf(state, this.env.COORDINATOR_NAME, failedRecoveries(this.#store, state));
-    return { ok: true, value: this.#versions.addTo(status) };
+    return { ok: true, value: this.#versions.addTo(withTransactions(status, this.#store, state)) };
   }
 
   /** What monitoring wants to know. */

@@ -6,8 +6,9 @@ import {
   type ClusterState,
   type OperationRecord,
 } from "#shared/core/cluster/state.ts";
-import type { DurabilityChange, OperatorCommand, OperationStatus } from "#shared/protocol/api.ts";
-import { copyOf } from "#shared/core/cluster/status.ts";
+import type { DurabilityChange, OperatorCommand, OperationStatus, Status } from "#shared/protocol/api.ts";
+import { copyOf } from "#shared/core/cluster/operation-view.ts";
+import { stageOf } from "#shared/core/cluster/operations/long-transactions.ts";
 import { transcriptOf } from "#shared/protocol/transcript.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import { refuse, type Refused } from "../answer.ts";
@@ -59,6 +60,16 @@ export function operationStatus(
     ...(state.durable.operation?.op === record.op && copyOf(state)),
     transcript: transcriptOf(store.transcript(record.op), { ...names, operation: command }),
   };
+}
+
+/** Adds the transactions that a switch waits for. Only its transcript keeps them. */
+export function withTransactions(status: Status, store: Pick<Store, "transcript">, { durable }: ClusterState): Status {
+  const { plan } = durable;
+  const stage = plan?.kind === "switch" ? stageOf(plan.step)?.kind : undefined;
+  if (!status.operation || (stage !== "waiting" && stage !== "rolling-back")) return status;
+  const named = store.transcript(status.operation.op).findLast((entry) => entry.kind === "open-transactions");
+  if (!named) return status;
+  return { ...status, operation: { ...status.operation, transactions: { count: named.count, oldest: named.oldest } } };
 }
 
 /** How many operations are searched, the newest first. Older failures no longer matter. */

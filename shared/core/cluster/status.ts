@@ -20,8 +20,7 @@ import { type BootstrapView, bootstrapOf } from "./requests/bootstrap-commands.t
 import { isDeciding, isStandby } from "./identity/installation.ts";
 import { standbyOf, type StandbyView } from "./identity/standby.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
-import { copyLeftMs } from "../../domain/copy-progress.ts";
-import { copyInto } from "./operations/copies.ts";
+import { type OperationView, operationView } from "./operation-view.ts";
 import { problemsOf } from "./problems.ts";
 import type { FailedRecovery } from "./problems/member.ts";
 import { dataAgeMs } from "./replication.ts";
@@ -87,7 +86,7 @@ export interface DataserviceView {
   coordinator: CoordinatorView;
   lease: LeaseView | null;
   durability: DurabilityView;
-  operation: { op: number; kind: string; step: string; copy?: CopyView } | null;
+  operation: OperationView | null;
   datasources: DatasourceView[];
   routers: RouterView[];
   problems: Problem[];
@@ -104,6 +103,8 @@ export interface CoordinatorView {
   /** Its own address, if it has a standby. */
   url?: string;
   standby?: StandbyView;
+  /** The other one of its pair, while this one does not decide. */
+  otherUrl?: string;
   generation: number;
 }
 
@@ -112,14 +113,6 @@ export interface LeaseView {
   member: MemberName;
   epoch: number;
   ttlMs: number;
-  leftMs: number | null;
-}
-
-/** How far a member's data directory has been rebuilt. */
-export interface CopyView {
-  member: MemberName;
-  copiedBytes: number;
-  totalBytes: number | null;
   leftMs: number | null;
 }
 
@@ -142,7 +135,7 @@ export function statusOf(
   failures: readonly FailedRecovery[] = [],
 ): DataserviceView {
   const { durable, live } = state;
-  const { operation, phase } = durable;
+  const { phase } = durable;
   const standby = standbyOf(state);
   const heard = pollsHeard(state);
   return {
@@ -158,15 +151,11 @@ export function statusOf(
       ...coordinatorState(state),
       generation: live.generation,
       ...(standby && durable.pair && { url: durable.pair.own.url, standby }),
+      ...(!isDeciding(state) && durable.pair && { otherUrl: durable.pair.other.url }),
     },
     lease: leaseView(state),
     durability: durabilityView(state),
-    operation: operation && {
-      op: operation.op,
-      kind: operation.kind,
-      step: durable.plan?.step.kind ?? durable.durabilityChange?.step.kind ?? phase.kind,
-      ...copyOf(state),
-    },
+    operation: operationView(state),
     datasources: Object.values(durable.members).map((record) => datasourceView(state, record, heard)),
     routers: routerViews(state, heard),
     problems: problemsOf(state, failures),
@@ -181,16 +170,6 @@ function leaseView(state: ClusterState): LeaseView | null {
   const { member, epoch, ttlMs } = lease;
   const leftMs = hasNoExpiry(state) ? null : Math.max(0, live.leaseAt + ttlMs - live.at);
   return { member, epoch, ttlMs, leftMs };
-}
-
-/** Nothing if no copy is being made, or its agent has not reported it yet. */
-export function copyOf(state: ClusterState): { copy?: CopyView } {
-  const { plan } = state.durable;
-  if (plan?.kind !== "recover") return {};
-  const progress = copyInto(state, plan.member)?.progress ?? null;
-  if (progress === null) return {};
-  const { copiedBytes, totalBytes } = progress;
-  return { copy: { member: plan.member, copiedBytes, totalBytes, leftMs: copyLeftMs(progress) } };
 }
 
 function durabilityView(state: ClusterState): DurabilityView {

@@ -6,6 +6,7 @@ import { cancelRecovery } from "../operations/recovery.ts";
 import { postponeRejoin } from "../operations/rejoin.ts";
 import { isUndoable, rollBack } from "../operations/switchover.ts";
 import { type StepContext, beginOperation, emit, nextOp, setPlan } from "../context.ts";
+import type { Plan } from "../state.ts";
 
 interface Asked {
   by: string;
@@ -21,7 +22,7 @@ export function cancelOperation(ctx: StepContext, { by, tell }: Asked): Answer {
   const { operation, plan } = ctx.durable;
   if (operation === null) return cancelCopy(ctx, { by, tell });
   const { op } = operation;
-  if (plan === null || (plan.kind === "switch" && !isUndoable(plan.step))) {
+  if (plan === null || !isCancellable(plan)) {
     return refused("operation-under-way", `operation ${op} can no longer be undone: wait for its end`);
   }
   tell();
@@ -32,6 +33,10 @@ export function cancelOperation(ctx: StepContext, { by, tell }: Asked): Answer {
     cancelRecovery(ctx, plan);
   }
   return { kind: "accepted", op };
+}
+
+export function isCancellable(plan: Plan | null): boolean {
+  return plan !== null && (plan.kind !== "switch" || isUndoable(plan.step));
 }
 
 /** A recovery of its own tells the agent to end the copy. */

@@ -1,0 +1,127 @@
+/** The operation under way as `ls` and the status page show it: what it waits for, and whether it can be cancelled. */
+import { copyLeftMs, timeText } from "../../domain/copy-progress.ts";
+import type { MemberName } from "../../domain/names.ts";
+import { copyInto } from "./operations/copies.ts";
+import { isCancellable } from "./requests/cancel-command.ts";
+import type { ClusterState, DurabilityStep, DurableState, Phase, RecoverPlan, SwitchPlan } from "./state.ts";
+
+export interface OperationView {
+  op: number;
+  kind: string;
+  step: string;
+  /** Completes "It waits for". */
+  waitsFor?: string;
+  canCancel: boolean;
+  copy?: CopyView;
+}
+
+/** How far a member's data directory has been rebuilt. */
+export interface CopyView {
+  member: MemberName;
+  copiedBytes: number;
+  totalBytes: number | null;
+  leftMs: number | null;
+}
+
+export function operationView(state: ClusterState): OperationView | null {
+  const { operation, plan, durabilityChange, phase } = state.durable;
+  if (operation === null) return null;
+  const waitsFor = awaitedBy(state.durable);
+  return {
+    op: operation.op,
+    kind: operation.kind,
+    step: plan?.step.kind ?? durabilityChange?.step.kind ?? phase.kind,
+    ...(waitsFor !== null && { waitsFor }),
+    canCancel: isCancellable(plan),
+    ...copyOf(state),
+  };
+}
+
+/** Nothing if no copy is being made, or its agent has not reported it yet. */
+export function copyOf(state: ClusterState): { copy?: CopyView } {
+  const { plan } = state.durable;
+  if (plan?.kind !== "recover") return {};
+  const progress = copyInto(state, plan.member)?.progress ?? null;
+  if (progress === null) return {};
+  const { copiedBytes, totalBytes } = progress;
+  return { copy: { member: plan.member, copiedBytes, totalBytes, leftMs: copyLeftMs(progress) } };
+}
+
+function awaitedBy({ plan, durabilityChange, phase }: DurableState): string | null {
+  const succession = awaitedInPhase(phase);
+  if (succession !== null) return succession;
+  if (plan) return plan.kind === "switch" ? awaitedInSwitch(plan) : awaitedInRecovery(plan);
+  return durabilityChange && AWAITED_FOR_DURABILITY[durabilityChange.step.kind];
+}
+
+function awaitedInPhase(phase: Phase): string | null {
+  switch (phase.kind) {
+    case "deposing":
+      return `proof that ${phase.primary} accepts no more writes`;
+    case "collecting":
+      return phase.salvage.kind === "fetching"
+        ? `${phase.salvage.winner} to fetch the changes that it lacks`
+        : "the replicas' positions, to elect the next primary";
+    case "reigning":
+      return phase.opened ? null : `${phase.primary} to accept writes`;
+    case "founding":
+    case "vacant":
+      return null;
+  }
+}
+
+function awaitedInSwitch({ step, primary, target }: SwitchPlan): string {
+  switch (step.kind) {
+    case "preparing":
+      switch (step.stage?.kind) {
+        case undefined:
+          return `${primary} to prepare its stop, and for ${target} to catch up`;
+        case "waiting":
+          return `open transactions on ${primary} to end, for up to ${timeText(step.stage.forMs)} in all`;
+        case "terminating":
+          return `${primary} to terminate open transactions`;
+        case "rolling-back":
+          return `${primary} to roll back the terminated transactions`;
+        case "applying":
+          return `${target} to catch up`;
+      }
+    case "holding":
+    case "settling":
+      return "the connectors to hold new connections";
+    case "draining":
+      return `the sessions on ${primary} to end`;
+    case "flushing":
+      return `${target} to receive the last changes of ${primary}`;
+    case "stopping":
+      return `${primary} to stop`;
+    case "returning":
+      return `${primary} to replicate from ${target}`;
+    case "undoing":
+      return `${primary} to confirm that the switch is undone`;
+  }
+}
+
+function awaitedInRecovery({ step, member }: RecoverPlan): string {
+  switch (step.kind) {
+    case "verifying":
+      return `the server of ${member} to run and to report its position`;
+    case "rebuilding":
+      return `${member} to be rebuilt`;
+    case "following":
+      return `${member} to catch up`;
+    case "provisioning":
+      return `${member} to be ${step.fromBackup ? "restored from a backup" : `copied from ${step.source}`}`;
+    case "restarting":
+      return `the server of ${member} to restart`;
+    case "cancelling":
+      return `${member} to end its work`;
+  }
+}
+
+const AWAITED_FOR_DURABILITY: Record<DurabilityStep["kind"], string> = {
+  preparing: "the replicas to take the new settings",
+  arming: "the primary to ask replicas for acknowledgements",
+  covering: "enough replicas to receive the earlier commits",
+  adjusting: "the primary to take the new settings",
+  relaxing: "the primary to stop asking for acknowledgements",
+};

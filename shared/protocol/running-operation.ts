@@ -1,0 +1,18 @@
+/** The operation under way, in the words of `ls` and the status page. */
+import { copyText } from "../domain/copy-progress.ts";
+import { transactionLines } from "../domain/transactions.ts";
+import type { Status } from "./api.ts";
+
+export interface OperationText {
+  sentence: string;
+  sessions: string[];
+}
+
+/** An older coordinator tells only the step. */
+export function describeOperation(operation: NonNullable<Status["operation"]>): OperationText {
+  const { op, kind, step, waitsFor, copy, transactions } = operation;
+  const doing = waitsFor === undefined ? `is at the step '${step}'` : `waits for ${waitsFor}`;
+  const sentence = `Operation ${op} (${kind}) ${doing}${copy ? `: ${copyText(copy)}` : ""}.`;
+  if (!transactions) return { sentence, sessions: [] };
+  return { sentence: `${sentence} When the wait began, these were open:`, sessions: transactionLines(transactions) };
+}

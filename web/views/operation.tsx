@@ -1,0 +1,37 @@
+/** The operation under way: what it waits for, and the button that cancels it. */
+import type { Status } from "#shared/protocol/api.ts";
+import { describeOperation } from "#shared/protocol/running-operation.ts";
+import { cancelOrder, type Order } from "../orders.ts";
+
+interface OperationProps {
+  status: Status;
+  /** Null for a visitor who may only look. */
+  ask: ((order: Order) => void) | null;
+}
+
+export function Operation({ status, ask }: OperationProps) {
+  // What a coordinator that does not decide has stored may have ended long ago.
+  if (status.operation === null || status.coordinator.standing) return null;
+  const { sentence, sessions } = describeOperation(status.operation);
+  const order = cancelOrder(status);
+  return (
+    <section aria-labelledby="operation">
+      <h2 id="operation">Under way</h2>
+      <div class="card operation">
+        <div>
+          <p>{sentence}</p>
+          {sessions.map((session) => (
+            <p key={session} class="soft">
+              {session}
+            </p>
+          ))}
+        </div>
+        {ask && order ? (
+          <button type="button" onClick={() => ask(order)}>
+            {order.label}
+          </button>
+        ) : null}
+      </div>
+    </section>
+  );
+}
