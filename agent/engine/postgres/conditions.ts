@@ -119,6 +119,22 @@ const SESSIONS_WAIT: Row = {
   },
 };
 
+const SUBSCRIPTIONS_WAIT: Row = {
+  code: "subscriptions-do-not-wait",
+  guarantees: ["G2"],
+  must: "`synchronous_commit` is `on` or `remote_apply` for each enabled subscription",
+  judge({ subscriptions }) {
+    const [first, ...others] = subscriptions.filter(({ value }) => !waitsForReplicas(value));
+    if (!first) return null;
+    const { name, database, value } = first;
+    const more = others.length > 0 ? `, and is not on for ${others.length} more` : "";
+    return {
+      found: `synchronous_commit is ${value} for subscription ${name} in database ${database}${more}: its publisher is told of rows that no replica may have, and does not send them again after a failover`,
+      remedy: `ALTER SUBSCRIPTION ${name} SET (synchronous_commit = on); -- in database ${database}`,
+    };
+  },
+};
+
 const FSYNC: Row = {
   code: "fsync-off",
   guarantees: ["G2", "G5"],
@@ -246,6 +262,7 @@ export const POSTGRES_CONDITIONS: ConditionTable<Facts, Facts, Means> = {
     NO_STRANGER,
     COMMITS_WAIT,
     SESSIONS_WAIT,
+    SUBSCRIPTIONS_WAIT,
     FSYNC,
     NO_RESTART,
     STARTS_READ_ONLY,

@@ -11,7 +11,8 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { launchServer } from "../../../harness/server.ts";
+import { openArchive } from "../../../agent/engine/postgres/archive/restore-command.ts";
+import { engineOf, launchServer } from "../../../harness/server.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "../support/servers.ts";
 
@@ -103,6 +104,24 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     expect(await successor.engine.promote(4, STEP_MS)).toEqual({ ok: true });
     expect(await cluster.count(successor)).toBe(2000);
     expect(restoringOf(successor)).toEqual([]);
+  });
+
+  // Spec: FREEZE-2
+  test("a standby whose command is too slow for it ever to pause still reports where its WAL ends", async () => {
+    const node = cluster.node(0);
+    mustBeOk(await cluster.fence(node));
+    // As on a primary that was taken over, and never promoted.
+    openArchive(node.member.dataDirectory);
+    cluster.configure(node, ["restore_command = 'sleep 0.7; false'"]);
+    mustBeOk(await node.engine.start(STEP_MS));
+    // The archive is shut while a server starts. An agent that is busy, or starts later, misses the pauses of that time.
+    await node.engine.close();
+    await cluster.eventually("the command runs", () => restoringOf(node).length > 0);
+    node.engine = engineOf(node.member, cluster);
+    await cluster.eventually("its position", async () => (await node.engine.observe()).isWhole);
+    const [row] = await cluster.sql(node, "SELECT pg_last_wal_replay_lsn()::text AS lsn");
+    expect((await node.engine.observe()).position?.lsn).toBe(row?.["lsn"]);
+    mustBeOk(await cluster.fence(node));
   });
 
   // Version 13 reads the setting at a start alone: the agent's next start keeps it from the archive.

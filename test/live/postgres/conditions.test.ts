@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { ServerHealth } from "#shared/domain/messages.ts";
 import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
 import { configuredConninfo, configuredSetting } from "../../../agent/engine/postgres/files/configuration.ts";
-import { launchServer, stopServer } from "../../../harness/server.ts";
+import { engineOf, launchServer, stopServer } from "../../../harness/server.ts";
 import { until } from "../../../harness/until.ts";
 import {
   configure,
@@ -18,6 +18,7 @@ import {
   setStage,
   type Stage,
   STEP_MS,
+  untilSeen,
 } from "./members.ts";
 import { server } from "../support/servers.ts";
 
@@ -30,7 +31,7 @@ let replica: Node;
 let following: Orders;
 
 beforeAll(async () => {
-  stage = await setStage(server, 2);
+  stage = await setStage(server, 2, ["wal_level = logical"]);
   await replicate(stage);
   // The engine that has promoted would reload the server a second later, in the middle of a test.
   await setOptions(stage, {});
@@ -155,6 +156,49 @@ test("sessions that have kept a default are named after its reset, and the remed
   await untilWell(primary, PRIMARY);
   await expect(older()).rejects.toThrow(/terminat|not queryable/);
   expect(await newer()).toBe("on");
+});
+
+// Spec: WATCH-1
+test("a subscription with the defaults is named; after the remedy its publisher hears only of rows that the replica has", async () => {
+  const { socketDirectory, port } = primary.member;
+  await query(primary.member, "CREATE DATABASE source");
+  const source = await connect(primary.member, { database: "source", options: "-c synchronous_commit=local" });
+  onTestFinished(() => source.end());
+  await source.query("CREATE TABLE fed (n int); CREATE PUBLICATION feed FOR TABLE fed");
+  // Within one server the slot must be made first.
+  await source.query("SELECT pg_create_logical_replication_slot('feed', 'pgoutput')");
+  const conninfo = `host=${socketDirectory} port=${port} user=postgres dbname=source`;
+  await type(
+    primary,
+    `CREATE TABLE fed (n int); CREATE SUBSCRIPTION "Feed" CONNECTION '${conninfo}' PUBLICATION feed WITH (create_slot = false, slot_name = feed, copy_data = false);`,
+  );
+  const code = "subscriptions-do-not-wait";
+  const trouble = await problemReport(primary, PRIMARY, code);
+  expect(trouble).toMatchObject({ detail: expect.stringContaining('off for subscription "Feed"'), breaks: ["G2"] });
+  expect((await primary.engine.check()).find(({ name }) => name === code)).toMatchObject({ remedy: trouble?.remedy });
+
+  // As DROP SUBSCRIPTION does while its publisher is out of reach. A new probe asks at once.
+  const locking = await connect(primary.member);
+  await locking.query("BEGIN; LOCK pg_subscription");
+  await primary.engine.close();
+  primary.engine = engineOf(primary.member, stage);
+  await untilSeen(primary.engine, "an answer", ({ report }) => report.state === "running");
+  await locking.end();
+
+  await query(primary.member, (await problemReport(primary, PRIMARY, code))?.remedy ?? "");
+  await untilWell(primary, PRIMARY);
+  const [receiver] = await query(replica.member, "SELECT pid FROM pg_stat_wal_receiver");
+  process.kill(Number(receiver?.["pid"]), "SIGSTOP");
+  try {
+    await source.query("INSERT INTO fed VALUES (1)");
+    await until("the worker waits for the replica", { deadlineMs: STEP_MS, everyMs: 20 }, async () => {
+      const sql = "SELECT FROM pg_stat_activity WHERE backend_type ~ '^logical replication' AND wait_event = 'SyncRep'";
+      return (await query(primary.member, sql)).length > 0 ? { found: true } : { missing: "no such worker" };
+    });
+  } finally {
+    process.kill(Number(receiver?.["pid"]), "SIGCONT");
+  }
+  await query(primary.member, 'DROP SUBSCRIPTION "Feed"');
 });
 
 test("a replica that is given another member's name or slot gets its own back", async () => {

@@ -111,6 +111,12 @@ export class ServerConnection {
     return (await client.query<Row>(sql)).rows;
   }
 
+  /** Like `ask`, for several statements: the rows of the last. */
+  async askLast(sql: string): Promise<Row[]> {
+    const { client } = await this.#open();
+    return [await client.query<Row>(sql)].flat().at(-1)?.rows ?? [];
+  }
+
   /** Like `ask`, for what is asked again and again: the server plans it only once for each connection. */
   async askOften(sql: string): Promise<Row[]> {
     const { client, prepared } = await this.#open();

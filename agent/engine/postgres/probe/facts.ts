@@ -2,6 +2,7 @@
 import type { Row } from "../connection/connection.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { KeptDefault } from "./session-defaults.ts";
+import type { Subscription } from "./subscriptions.ts";
 import { textOrNull } from "./query.ts";
 import type { Contested } from "./foreign-standbys.ts";
 
@@ -37,6 +38,7 @@ export interface Facts {
   loaded: Loaded;
   commitDefaults: CommitDefault[];
   keptDefaults: readonly KeptDefault[];
+  subscriptions: readonly Subscription[];
   contested: readonly Contested[];
 }
 

@@ -28,10 +28,12 @@ import {
   type LogPoint,
 } from "../wal/end-of-log.ts";
 import { TimelineHistories } from "../wal/history.ts";
+import { ReplayRest } from "../wal/replay-rest.ts";
 import { LogExtent } from "../wal/extent.ts";
 import { factsOf, namesItsEnd, numberOrNull, pointOf, PROBE_SQL, textOrNull, writtenOf } from "./query.ts";
 import { type CommitDefault, type Facts, type Loaded, LOADED_SQL, loadedOf, withServersCommit } from "./facts.ts";
 import { KeptDefaults, SESSIONS_SQL } from "./session-defaults.ts";
+import { Subscriptions, SUBSCRIPTIONS_SQL } from "./subscriptions.ts";
 import { Strangers, STREAMS_SQL } from "./foreign-standbys.ts";
 import { livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { isArchiveShut, RestoreWatch } from "../archive/restore-command.ts";
@@ -64,8 +66,10 @@ export class Probe {
   readonly #extent: LogExtent;
   readonly #target: ConnectionTarget;
   readonly #keptDefaults = new KeptDefaults();
+  readonly #subscriptions = new Subscriptions();
   readonly #archive = new ArchiveWatch();
   readonly #restores: RestoreWatch;
+  readonly #rest: ReplayRest;
   readonly #commits: CommitWatch;
   readonly #accepts: AcceptWatch;
   #pending: Promise<Answer> | null = null;
@@ -102,6 +106,7 @@ export class Probe {
     this.#extent = new LogExtent(options.dataDirectory);
     this.#certificate = new ServerCertificate(options.dataDirectory);
     this.#restores = new RestoreWatch(options.dataDirectory);
+    this.#rest = new ReplayRest(options.dataDirectory);
     this.#target = options.target;
     this.#commits = new CommitWatch({ ...options.target, applicationName: "interrex-commit" });
     const socketPath = socketPathOf({ socketDirectory: options.target.host, port: options.target.port });
@@ -112,6 +117,7 @@ export class Probe {
       this.#hasReachedTheEnd = false;
       this.#streamedTimeline = 0;
       this.#archive.forget();
+      this.#rest.forget();
       options.onLost();
     };
     const target = { ...options.target, options: () => withServersCommit(options.target.options?.() ?? "") };
@@ -232,6 +238,8 @@ export class Probe {
       this.#loaded = loadedOf((await connection.ask(LOADED_SQL))[0], loaded, this.#dataDirectory);
     if (row["in_recovery"] === true) this.strangers.forget();
     else await this.strangers.look(textOrNull(row["senders"])?.split("\n") ?? [], () => connection.ask(STREAMS_SQL));
+    if (row["in_recovery"] === true) this.#subscriptions.forget();
+    else await this.#subscriptions.look(() => connection.askLast(SUBSCRIPTIONS_SQL));
     const commitDefaults = (row["commit_defaults"] ?? []) as CommitDefault[];
     await this.#keptDefaults.look(commitDefaults, () => connection.ask(SESSIONS_SQL));
     this.#facts = this.#factsOf(row, commitDefaults);
@@ -248,6 +256,7 @@ export class Probe {
       loaded: this.#loaded,
       commitDefaults,
       keptDefaults: this.#keptDefaults.kept,
+      subscriptions: this.#subscriptions.enabled,
       contested: this.strangers.contested,
     };
   }
@@ -275,19 +284,24 @@ export class Probe {
     this.#hbaFile = textOrNull(row["hba_file"]);
     this.#slot = textOrNull(row["slot"]) ?? "";
     this.#isReplayDelayed = facts.startupWaitsFor === "RecoveryApplyDelay";
-    this.#hasReadItsLog ||= hasReadItsLog(facts);
-    this.#hasReachedTheEnd ||= waitsAtTheEnd(facts.startupWaitsFor);
+    const streams = row["streams"] === true;
+    // An archive that a freeze has shut delivers nothing more.
+    const asksArchive = facts.inRecovery && row["restore_command"] !== "" && !isArchiveShut(this.#dataDirectory);
+    if (streams || !asksArchive) this.#rest.forget();
+    const restMs = this.#rest.after(facts);
+    this.#hasReadItsLog ||= hasReadItsLog(facts) || restMs !== null;
+    this.#hasReachedTheEnd ||= waitsAtTheEnd(facts.startupWaitsFor) || restMs !== null;
     const end = this.#hasReadItsLog ? endOfLog(facts) : null;
     const systemId = String(row["system_id"]);
-    const streams = row["streams"] === true;
     const position = end && this.#positionOf(systemId, end);
     this.#conninfo = textOrNull(row["conninfo"]) ?? "";
     const configured = endpointOfConninfo(this.#conninfo);
+    const hasArchive = asksArchive && configured !== null;
+    const hanging = this.#restores.after(hasArchive && !streams);
     const reception = {
       streams,
-      // An archive that a freeze has shut delivers nothing more.
-      hasArchive:
-        facts.inRecovery && configured !== null && row["restore_command"] !== "" && !isArchiveShut(this.#dataDirectory),
+      hasArchive,
+      restMs: hanging ? null : restMs,
       startupWaitsFor: facts.startupWaitsFor,
       retryMs: Number(row["retry_ms"]),
     };
@@ -309,7 +323,7 @@ export class Probe {
       health: {
         ...this.#healthOf(position, [
           fullTrouble(row),
-          this.#restores.after(reception.hasArchive && !streams),
+          hanging,
           pauseTrouble(row, this.#dataDirectory),
           standbyNamesTrouble(row, this.#dataDirectory),
           this.#certificate.trouble(row),

@@ -71,19 +71,25 @@ export interface Reception {
   startupWaitsFor: string | null;
   /** How long the standby pauses at most before it tries its sources again. */
   retryMs: number;
+  /** For how long it has replayed all that it has, while its archive answers; null otherwise. */
+  restMs: number | null;
 }
+
+/** An archive that has answered for this long, and delivered nothing, has no more. */
+const ARCHIVE_EMPTY_MS = 10_000;
 
 /**
  * Whether a standby may still receive log. If it has an archive, it asks that when its stream has ended, after a pause
  * if the archive has failed a moment ago. So it counts as receiving until it is seen pausing more than `retryMs` after
- * the end of its stream: by then it has tried all its sources.
+ * the end of its stream: by then it has tried all its sources. With a slow archive it never pauses, and its rest counts.
  */
 export class ArchiveWatch {
   #state: "idle" | "streaming" | { endedMs: number } = "idle";
 
-  receives({ streams, hasArchive, startupWaitsFor, retryMs }: Reception, nowMs = performance.now()): boolean {
+  receives(reception: Reception, nowMs = performance.now()): boolean {
+    const { streams, hasArchive, startupWaitsFor, retryMs, restMs } = reception;
     if (streams) this.#state = "streaming";
-    else if (!hasArchive) this.#state = "idle";
+    else if (!hasArchive || (restMs ?? 0) >= ARCHIVE_EMPTY_MS) this.#state = "idle";
     else if (this.#state === "streaming") this.#state = { endedMs: nowMs };
     else if (this.#state !== "idle" && startupWaitsFor === "RecoveryRetrieveRetryInterval") {
       if (nowMs - this.#state.endedMs > retryMs) this.#state = "idle";
