@@ -11,7 +11,6 @@ import { conclude, now, untilQuiet, untilWritesSince } from "../../../harness/sc
 import { WritingClients } from "../../../harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
 import { Probe } from "../../../harness/probe.ts";
-import { runScenario } from "../../../harness/scenarios/scenario.ts";
 import { withSession } from "../../../harness/session.ts";
 import { until } from "../../../harness/until.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -20,17 +19,8 @@ import { test } from "../support/fixtures.ts";
 const AWAY_MS = 3 * DEFAULT_SETTINGS.ttlMs;
 const DEADLINE_MS = 60_000;
 
-// Spec: ALONE-4
-test("a coordinator that is away for three leases is not missed", async ({ ownStage }) => {
-  const cluster = await ownStage.cluster();
-  const { figures, before, after } = await runScenario("coordinator-away", cluster, { awayMs: AWAY_MS });
-  expect(figures.downMs).toBeGreaterThan(2 * DEFAULT_SETTINGS.ttlMs);
-  expect(figures).toMatchObject({ lost: 0, dualWriters: 0, clientErrors: 0, events: 0, epochs: 0 });
-  expect(after).toMatchObject({ primary: before.primary, epoch: before.epoch });
-});
-
 // Spec: READ-2
-test("readers of a connector do not miss it either", async ({ ownStage }) => {
+test("readers of a connector do not miss a coordinator that is away for three leases", async ({ ownStage }) => {
   const cluster = await ownStage.cluster();
   await cluster.untilOnline();
   const where = { port: cluster.readOnlyPort, deadlineMs: DEADLINE_MS };

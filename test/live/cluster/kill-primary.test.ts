@@ -22,7 +22,8 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     expect(figures.dualWriters).toBe(0);
     expect(figures.clientErrors).toBe(0);
     expect(figures.acked).toBeGreaterThan(300);
-    expect(Number.isInteger(figures.lost)).toBe(true);
+    // Replication is asynchronous, but the host lives: what the successor lacks is fetched from its disk. Spec: CHOOSE-10
+    expect(figures.lost).toBe(0);
     expect(figures.outageMs).toBeGreaterThan(0);
 
     // What was struck is the server alone.

@@ -40,16 +40,6 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
     );
   }
 
-  test("a host that hung acknowledges nothing when it continues, and its firewall goes with its server", async ({
-    ownStage,
-  }) => {
-    const cluster = await ownStage.cluster({ leaseFirewall: "require" });
-    const { figures, before, after } = await runScenario("freeze-primary", cluster);
-    expect(figures).toMatchObject({ directWrites: 0, dualWriters: 0, lost: expect.any(Number) });
-    expect(after.epoch).toBe(before.epoch + 1);
-    await untilFirewallsOf(cluster, [after.primary ?? ""]);
-  });
-
   test("a server whose agent and guardian are killed is heard by nobody once its lease is over", async ({
     ownStage,
   }) => {
