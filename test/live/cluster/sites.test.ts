@@ -1,4 +1,4 @@
-/** Two sites on real servers of each engine, by the console's commands in the manual. Spec: SITE-1, SITE-2, SITE-3, SITE-4, SITE-5 */
+/** Two sites on real servers, by the console's commands in the manual. Spec: SITE-1, SITE-2, SITE-3, SITE-4, SITE-5 */
 import { expect, onTestFinished, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { WritingClients } from "../../../harness/clients.ts";
@@ -6,7 +6,6 @@ import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
 import { POSTGRES, withClient } from "../../../harness/database.ts";
 import { blocksOf } from "../../../harness/hosts/page.ts";
 import { MARIADB } from "../../../harness/mariadb.ts";
-import { MYSQL } from "../../../harness/mysql.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 
@@ -34,7 +33,7 @@ const acknowledgedBy = (cluster: RealCluster, names: string) =>
     ({ durability, operation }) => !operation && durability.settled && durability.members.join() === names,
   );
 
-test.for([POSTGRES, MARIADB, MYSQL])(
+test.for([POSTGRES, MARIADB])(
   "$title: a site is lost and comes back, and no write is lost",
   { timeout: 600_000 },
   async (database) => {

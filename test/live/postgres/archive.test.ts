@@ -17,11 +17,11 @@ import {
   type Stage,
 } from "./members.ts";
 import { killServer } from "./kill-server.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 const RETRY_MS = 1_000;
 
-describe.each(servers)("PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let primary: Node;
   let replica: Node;

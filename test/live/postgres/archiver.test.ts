@@ -7,12 +7,12 @@ import { serverProcesses } from "../../../agent/os/processes.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
 import { rebuild } from "../../../agent/engine/postgres/rebuild/rebuild.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 const SEGMENT_BYTES = 16 * 1_024 * 1_024;
 
 // Spec: FENCE-1
-describe.each(servers)("on PostgreSQL $major", (server) => {
+describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
   let archive: string;
   let primary: Node;

@@ -6,13 +6,13 @@ import type { EngineCheck, OtherMember, Surroundings } from "../../../agent/engi
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
 import { accountName, giveCertificate, reload, setLogins } from "./members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 
 /** What a test of its own needs, whatever else it forbids. */
 const BACKDOOR = "host postgres postgres 127.0.0.1/32 trust";
 
-describe.each(servers)("PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Replicated;
   let primary: Node;
   let replica: Node;

@@ -13,7 +13,7 @@ import { until } from "../../../harness/until.ts";
 import { AUTHORITY, GOOD } from "../../agent/certificates.ts";
 import { eventually } from "../support/eventually.ts";
 import { mustSucceed, query, setLogins, setStage, STEP_MS, untilSeen, type Node, type Stage } from "./members.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
@@ -22,7 +22,7 @@ const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
 const RULES = ["local all all trust", "hostssl replication replicator 127.0.0.1/32 scram-sha-256"];
 
 // Spec: FOUND-10
-describe.each(servers)("PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let nodes: [Node, Node, Node];
   let newest = 1;

@@ -3,9 +3,9 @@ import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { mustBeOk, Replicated, STEP_MS } from "./replicated.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
-describe.each(servers)("on PostgreSQL $major", (server) => {
+describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
 
   beforeAll(async () => {

@@ -9,9 +9,9 @@ import { signal } from "../../../agent/os/processes.ts";
 import { isReceiver } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { eventually } from "../support/eventually.ts";
 import { mustSucceed, postmasterOf, query, replicate, setStage, STEP_MS, type Node } from "./members.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
-test.each(servers)("PostgreSQL $major opens without waiting for its next attempt to stream", async (tested) => {
+test.each(newestOnly)("PostgreSQL $major opens without waiting for its next attempt to stream", async (tested) => {
   const stage = await setStage(tested, 2, []);
   onTestFinished(() => stage.close());
   await replicate(stage);

@@ -7,9 +7,9 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { launchServer } from "../../../harness/server.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
-describe.each(servers)("on PostgreSQL $major", (server) => {
+describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;
   let archive: string;
   /** A backup from before everything. */

@@ -3,13 +3,13 @@ import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from "vite
 import { stopServer } from "../../../harness/server.ts";
 import { until } from "../../../harness/until.ts";
 import { mustSucceed, query, replicate, setOptions, setStage, STEP_MS, type Node, type Stage } from "./members.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 const FENCE = { fastMs: 30_000, killMs: 35_000, deadlineMs: 45_000 };
 const LOOK = { deadlineMs: 10_000, everyMs: 50 };
 const HOUR_MS = 3_600_000;
 
-describe.each(servers)("PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let first: Node;
   let second: Node;

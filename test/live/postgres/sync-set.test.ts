@@ -14,11 +14,11 @@ import {
   type Node,
   type Stage,
 } from "./members.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 const MEMBERS = ["db2", "db3"];
 
-describe.each(servers)("PostgreSQL $major", (tested) => {
+describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   let stage: Stage;
   let primary: Node;
   let replica: Node;

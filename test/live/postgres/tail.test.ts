@@ -8,11 +8,11 @@ import { comparePositions, lsnDistance, type Position } from "#shared/domain/pos
 import type { TailRange } from "../../../agent/engine/engine.ts";
 import { eventually } from "../support/eventually.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 import { OUTLASTED_MS, withSlowReplay } from "./slow-replay.ts";
 
 // Spec: CHOOSE-10
-describe.each(servers)("the tail of a killed primary of version $major", (server) => {
+describe.each(newestOnly)("the tail of a killed primary of version $major", (server) => {
   let cluster: Replicated;
   let pair: { primary: Node; replica: Node };
 

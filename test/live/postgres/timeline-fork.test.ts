@@ -13,7 +13,7 @@ import { historyFile, newestTimeline, parseHistory } from "../../../agent/engine
 import type { TailRange } from "../../../agent/engine/engine.ts";
 import { repairFork } from "../../../agent/engine/postgres/wal/timeline-fork.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
-import { servers } from "../support/servers.ts";
+import { newestOnly } from "../support/servers.ts";
 
 /** All of it is in the log's first segment, with room for the fork. */
 const ROWS = 60_000;
@@ -55,7 +55,7 @@ class ThinLine {
 }
 
 // Spec: OPEN-10
-describe.each(servers)("a standby of version $major that is cut off near a fork", (server) => {
+describe.each(newestOnly)("a standby of version $major that is cut off near a fork", (server) => {
   let cluster: Replicated;
   let first: Node;
   let second: Node;

@@ -13,7 +13,7 @@ const SOON_MS = 30_000;
 const POLL_EVERY_MS = 50;
 const SQL_MS = 20_000;
 
-/** Each story is told on both. MySQL starts slowly, and has all its stories in `mysql.test.ts`. */
+/** For stories whose course depends on the engine. MySQL starts slowly, and shares most of its driver with MariaDB. */
 export const ENGINES = [POSTGRES, MARIADB];
 
 /**

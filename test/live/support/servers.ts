@@ -15,8 +15,8 @@ export const isNamed = namedPostgres() !== null;
 /** Another version where one is installed, else the same. */
 export const oldest: TestedServer = allPostgres().at(-1) ?? server;
 
-/** What reads a server's files is tried on two versions. */
+/** What parses a server's WAL is tried on two versions. */
 export const servers: TestedServer[] = oldest.major === server.major ? [server] : [server, oldest];
 
-/** For long tests that `npm run test:versions` repeats on the other versions. */
+/** For tests that `npm run test:versions` repeats on the other versions. */
 export const newestOnly: TestedServer[] = [server];
