@@ -99,7 +99,7 @@ export function provideAll(): string[] {
   return (Object.keys(SERVERS) as EngineName[]).flatMap((engine) => provide(engine) ?? []);
 }
 
-export function whatIsMissing(find: () => unknown): string | null {
+function whatIsMissing(find: () => unknown): string | null {
   try {
     find();
     return null;

@@ -6,7 +6,7 @@ import { fromApt } from "./fetch/apt.mjs";
 import { cached, fetchOnce, isInstalled, NotFetched, runShown } from "./fetch/cache.mjs";
 import { condaName, fromConda } from "./fetch/conda.mjs";
 import { hostImage } from "./hosts/image.ts";
-import { FETCH_VARIABLE, whatIsMissing } from "./provide.ts";
+import { FETCH_VARIABLE } from "./provide.ts";
 
 /** Exact, so that two runs are of the same servers. */
 const MYSQL = { "8.0": "mysql-server=8.0.33", "9": "mysql-server=9.6.0" };
@@ -30,11 +30,6 @@ export function mysqlOfVersion(version: keyof typeof MYSQL): string {
 export function withMariadbOfDebian13(): Record<string, string> {
   const usr = join(obtain(MARIADB, unpackMariadb), "usr");
   return { [MARIADB_VARIABLE]: join(usr, "sbin"), PATH: [join(usr, "bin"), process.env["PATH"]].join(delimiter) };
-}
-
-/** Fetches those that `npm run test:all` needs. Returns a line for each that cannot be had. */
-export function provideVersions(): string[] {
-  return [withMariadbOfDebian13, () => mysqlOfVersion("8.0")].flatMap((find) => whatIsMissing(find) ?? []);
 }
 
 function obtain(name: string, fetch: () => string): string {

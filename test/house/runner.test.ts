@@ -6,15 +6,21 @@ import { addWitness } from "../../harness/evidence.ts";
 import { makeTempdir } from "../../harness/tempdir.ts";
 import { until } from "../../harness/until.ts";
 import { runInLanes } from "../runner/lanes.ts";
-import { BY_COMMAND, filesOf, type Job, jobsOf, PATTERNS, suites } from "../runner/suites.ts";
+import { ELSEWHERE, filesOf, forRoot, type Job, jobsOf, PATTERNS, suites } from "../runner/suites.ts";
 import { failureOf, summaryOf } from "../runner/summary.ts";
 
 describe("the suites", () => {
-  const { short, all } = suites();
+  const { short, gate, rest, all } = suites();
 
   test("hold every test file once", () => {
-    const files = [...all.live, ...all.others, ...filesOf(BY_COMMAND)];
+    const files = [...all.live, ...all.others, ...filesOf(ELSEWHERE)];
     expect(files.toSorted()).toEqual(filesOf(["test/**/*.test.ts"]));
+  });
+
+  test("the gate and the rest are all, and only what needs root runs twice", () => {
+    const files = [short, gate, rest].flatMap(({ live, others }) => live.concat(others));
+    expect(files.toSorted()).toEqual([...all.live, ...all.others, ...forRoot()].toSorted());
+    expect(forRoot()).toContain("test/agent/state/lock.test.ts");
   });
 
   test("name no file that is gone", () => {
@@ -22,23 +28,27 @@ describe("the suites", () => {
   });
 
   test.each([1, 5, 11])(
-    "run each file once, in two lanes, and keep apart what must be (durations %i)",
+    "run each file once, in two lanes and one for waiting, and keep apart what must be (durations %i)",
     async (stride) => {
       const running = new Set<Job>();
       const moments: Job[][] = [];
       const ended: string[] = [];
-      for (const suite of [short, all])
+      for (const suite of [short, gate, all])
         await runInLanes(jobsOf(suite), async (job) => {
           const turns = (moments.push([...running.add(job)]) * stride) % 13;
           for (let turn = 0; turn <= turns; turn += 1) await new Promise(setImmediate);
           running.delete(job);
           ended.push(...job.files);
         });
-      expect(ended.toSorted()).toEqual([short, all].flatMap(({ live, others }) => live.concat(others)).toSorted());
+      expect(ended.toSorted()).toEqual(
+        [short, gate, all].flatMap(({ live, others }) => live.concat(others)).toSorted(),
+      );
       const count = (jobs: Job[], name: RegExp) =>
         jobs.filter(({ files }) => files.some((file) => name.test(file))).length;
       const most = (name: RegExp) => Math.max(...moments.map((jobs) => count(jobs, name)));
-      expect(Math.max(...moments.map((jobs) => jobs.filter(({ isComputing }) => !isComputing).length))).toBe(2);
+      const atOnce = (counts: (job: Job) => boolean) => Math.max(...moments.map((jobs) => jobs.filter(counts).length));
+      expect(atOnce(({ isComputing, isWaiting }) => !isComputing && !isWaiting)).toBe(2);
+      expect(atOnce(({ isComputing }) => !isComputing)).toBe(3);
       expect(most(/./)).toBeGreaterThan(2);
       expect(most(/live.(postgres.packaged|setup|stories.installed)/)).toBe(1);
       expect(most(/^test.(hosts|package)|live.*-disk/)).toBe(1);
@@ -49,7 +59,7 @@ describe("the suites", () => {
 describe("a run", () => {
   const passed = { file: "a.test.ts", ms: 2_000, passed: 2, failures: [], skipped: [] };
   const skipped = { ...passed, file: "b.test.ts", ms: 9_000, passed: 1, skipped: ["it fails over"] };
-  const plain = { isChosen: false, isCi: false, lacking: ["install it"] };
+  const plain = { isChosen: false, isCi: false, lacking: ["install it"], leftToRoot: [] };
 
   test("ends with the slowest files, what was skipped, how to get it, and the sums", () => {
     expect(summaryOf([passed, skipped], plain)).toEqual({
@@ -70,6 +80,7 @@ describe("a run", () => {
     expect([isGreen, ...lines.slice(-2)]).toEqual([false, "failed: c.test.ts: it was not run", "2 passed, 1 failed"]);
     expect(summaryOf([], plain).isGreen).toBe(false);
     expect(summaryOf([skipped], { ...plain, isCi: true }).isGreen).toBe(false);
+    expect(summaryOf([skipped], { ...plain, isCi: true, leftToRoot: [skipped.file] }).isGreen).toBe(true);
   });
 });
 

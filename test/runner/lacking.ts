@@ -44,6 +44,6 @@ export function lackingTools(): string[] {
       ? [`Some tests need Debian's packages: \`sudo apt-get install ${packages.join(" ")}\``]
       : []),
     ...(findConda() === undefined ? ["The tests of the package on each Node need micromamba, mamba or conda."] : []),
-    ...(process.getuid?.() === 0 ? [] : ["Some tests need root."]),
+    ...(process.getuid?.() === 0 ? [] : ["Some tests need root. `.ci/run` runs them so."]),
   ];
 }

@@ -1,4 +1,4 @@
-/** Runs jobs from one queue in two lanes, and beside them one that only computes. */
+/** Runs jobs from one queue in two lanes, and beside them one that mostly waits and one that only computes. */
 
 /** One for each core of CI. */
 const LANES = 2;
@@ -8,6 +8,8 @@ export interface Limits {
   locks: string[];
   /** It has no deadline, so it can do with the processor time that the lanes leave. */
   isComputing: boolean;
+  /** It leaves the processors idle most of the time. */
+  isWaiting: boolean;
 }
 
 /** Whenever a job ends, starts all that fit, in the order of the queue. */
@@ -30,5 +32,6 @@ export async function runInLanes<Job extends Limits>(jobs: Job[], run: (job: Job
 function fits(job: Limits, running: Limits[]): boolean {
   const inLanes = running.filter(({ isComputing }) => !isComputing);
   if (job.isComputing) return inLanes.length === running.length || running.length < LANES;
-  return inLanes.length < LANES && running.every(({ locks }) => !locks.some((lock) => job.locks.includes(lock)));
+  const lanes = [job, ...inLanes].some(({ isWaiting }) => isWaiting) ? LANES + 1 : LANES;
+  return inLanes.length < lanes && running.every(({ locks }) => !locks.some((lock) => job.locks.includes(lock)));
 }

@@ -1,19 +1,20 @@
 /**
- * Runs the tests, and ends with one plain line of the real counts. Without arguments the short suite runs; with `--all`
- * the rest runs too. Other arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`.
+ * Runs the tests, and ends with one plain line of the real counts. Without arguments the short suite runs; `--gate`,
+ * `--rest` and `--all` name the others. Other arguments go to vitest: `npm test -- test/core`, `npm test -- --project unit`.
  */
 import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../../harness/binaries.ts";
 import { FETCH_VARIABLE, provideAll } from "../../harness/provide.ts";
 import { BUNDLED_VARIABLE } from "../../harness/rex.ts";
-import { provideVersions } from "../../harness/versions.ts";
 import { isOldNode, lackingTools } from "./lacking.ts";
 import { runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
-import { type Job, jobsOf, leftOut, type Suite, suites } from "./suites.ts";
+import { forRoot, type Job, jobsOf, leftByGate, leftOut, type Suite, suites } from "./suites.ts";
 import { failureOf, type FileOutcome, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
+/** Where `.ci/install` puts it. At the end of PATH, its other programs hide none of the distribution's. */
+const NEWEST_POSTGRES = "/opt/interrex-postgresql-18/bin";
 /** What gives way to the tests of real servers may take its time. */
 const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
 const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
@@ -60,25 +61,30 @@ async function run(): Promise<FileOutcome[]> {
   process.env[BUNDLED_VARIABLE] = layOutRex();
   if (isChosen) return runVitest(words);
   try {
-    lacking.push(...provideAll(), ...(isAll ? provideVersions() : []), ...lackingTools());
+    lacking.push(...provideAll(), ...lackingTools());
   } catch (error) {
     if (error instanceof BinariesError) return [failureOf("the servers", error.message)];
     throw error;
   }
   // What could not be fetched now is not tried by every batch.
   process.env[FETCH_VARIABLE] = "no";
-  const { short, all } = suites();
-  if (!isAll) return runSuite("npm test", short);
-  notes.push(...leftOut());
-  return runSuite("all tests", all);
+  if (suite === undefined) return runSuite("npm test", suites().short);
+  notes.push(...(suite === "gate" ? leftByGate() : []), ...leftOut());
+  return runSuite(`test:${suite}`, suites()[suite]);
 }
 
-const isAll = process.argv.includes("--all");
-const words = process.argv.slice(2).filter((word) => word !== "--all");
+const suite = (["gate", "rest", "all"] as const).find((name) => process.argv.includes(`--${name}`));
+const words = process.argv.slice(2).filter((word) => word !== `--${suite}`);
 const isChosen = words.length > 0;
 const lacking: string[] = [];
 const notes: string[] = [];
-process.env["PATH"] = `${dirname(process.execPath)}${delimiter}${process.env["PATH"]}`;
+const leftToRoot = process.getuid?.() === 0 || suite !== undefined ? [] : forRoot();
+process.env["PATH"] = [dirname(process.execPath), process.env["PATH"], NEWEST_POSTGRES].join(delimiter);
 
-const { lines, isGreen } = summaryOf(await run(), { isChosen, isCi: process.env["CI"] === "true", lacking });
+const { lines, isGreen } = summaryOf(await run(), {
+  isChosen,
+  isCi: process.env["CI"] === "true",
+  lacking,
+  leftToRoot,
+});
 process.stdout.write(`${[...notes, ...lines].join("\n")}\n`, () => process.exit(isGreen ? 0 : 1));

@@ -1,6 +1,6 @@
-/** Which test files `npm test` runs, and which files may run at the same time. */
+/** Which test files each command runs, and which files may run at the same time. */
 import { readdirSync, readFileSync } from "node:fs";
-import { join, matchesGlob } from "node:path";
+import { basename, dirname, join, matchesGlob } from "node:path";
 import type { Limits } from "./lanes.ts";
 
 export const ROOT = join(import.meta.dirname, "..", "..");
@@ -20,21 +20,35 @@ const SHORT_LIVE = [
   "test/agent/connector/postgres.test.ts",
 ];
 
-/** Of all other tests, those that are left to `npm run test:all`. */
+/** Of all other tests, those that `npm test` leaves out. */
 const LONG_OTHERS = [
   "test/package/**/*.test.ts",
   "test/cli/rex.test.ts",
   "test/sim/{seeds-251-*,seeds-501-*,seeds-751-*,mutants,worlds,attack,older-data,copies,living-servers}.test.ts",
 ];
 
+/** What `.ci/run` runs after `npm test`. docs/internals/testing.md says which of them attacks which guarantee. */
+const GATE = [
+  "test/live/guarantees/*.test.ts",
+  "test/live/cluster/{adoption,alone,durability,failed-operations,guardian,older-data,replicating,salvage,standby-coordinator}.test.ts",
+  "test/live/{connector/frozen,firewall/failover,firewall/rules,postgres/tail}.test.ts",
+  "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
+  "test/live/released/{agents,peers}.test.ts",
+  "test/live/stories/{by-hand,states,switch}.test.ts",
+  "test/cli/rex.test.ts",
+  "test/sim/{worlds,mutants}.test.ts",
+];
+
 /** They read no clock, start no process and change no global, so they can share a process and be held up for any time. */
 const COMPUTING = ["test/{core,domain,trace}/**/*.test.ts", "test/sim/!(command).test.ts"];
 
-/** These take long, mostly waiting for a lease or a deadline to end. */
+/** They mostly wait for a lease or a deadline to end, and can use a third lane. */
 const WAITING = [
-  "test/live/{cluster/alone,postgres/archive-backlog,cluster/ordinary-faults,firewall/failover,cluster/guardian,cluster/older-data,postgres/rebuild,cluster/replicating}.test.ts",
-  "test/live/{cluster/moved-coordinator,cluster/standby-coordinator,cluster/restarted-alone,postgres/slots,cluster/problems,cluster/upgrade}.test.ts",
-  "test/live/stories/states.test.ts",
+  "test/live/guarantees/{postgres,mariadb}.test.ts",
+  "test/live/cluster/{alone,failed-operations,guardian,hooks,moved-coordinator,older-data,operations-end,ordinary-faults}.test.ts",
+  "test/live/cluster/{problems,replicating,restarted-alone,standby-coordinator,upgrade,validate}.test.ts",
+  "test/live/{connector/frozen,connector/read-only-fallback,firewall/failover,firewall/rules,stories/states}.test.ts",
+  "test/live/postgres/{archive-backlog,slots,slow-consumer,standby-feedback}.test.ts",
 ];
 
 /** Files with the same lock never run at the same time. */
@@ -62,11 +76,19 @@ const LIVE_FILES_PER_JOB = 4;
 const OTHER_JOBS = 4;
 const COMPUTING_JOBS = 8;
 
-/** Each installs five hosts. Only `npm run test:hosts` runs them. */
-export const BY_COMMAND = ["test/hosts/{mariadb,serving,upgrade,ansible,socket,keepalived,sites}.test.ts"];
+/** What `npm run test:all` leaves to other commands. */
+const BY_COMMAND = {
+  /** Each installs five hosts. */
+  "test:hosts": ["test/hosts/{mariadb,serving,upgrade,ansible,socket,keepalived,sites}.test.ts"],
+  /** They need other versions of the servers. */
+  "test:versions": ["test/live/versions/*.test.ts"],
+};
+
+export const ELSEWHERE = Object.values(BY_COMMAND).flat();
 
 export const PATTERNS = [
-  ...BY_COMMAND,
+  ...ELSEWHERE,
+  ...GATE,
   ...SHORT_LIVE,
   ...LONG_OTHERS,
   ...COMPUTING,
@@ -86,22 +108,50 @@ export function filesOf(patterns: string[]): string[] {
     .toSorted();
 }
 
-/** `all` has every test file but those of `BY_COMMAND`. */
-export function suites(): { short: Suite; all: Suite } {
+/** `short`, `gate` and `rest` together are `all`. Only the files of `forRoot` are in two of them. */
+export function suites(): Record<"short" | "gate" | "rest" | "all", Suite> {
   const live = filesOf(LIVE);
-  const others = without(filesOf(["test/**/*.test.ts"]), live);
-  const [shortLive, longOthers] = [filesOf(SHORT_LIVE), filesOf(LONG_OTHERS)];
+  const suiteOf = (files: string[]) => ({
+    others: without(files, live),
+    live: files.filter((file) => live.includes(file)),
+  });
+  const all = without(filesOf(["test/**/*.test.ts"]), filesOf(ELSEWHERE));
+  const short = shortFiles();
+  const gate = [...filesOf(GATE), ...forRoot()];
   return {
-    short: { others: without(others, longOthers), live: shortLive },
-    all: { others, live: without(live, filesOf(BY_COMMAND)) },
+    short: suiteOf(short),
+    gate: suiteOf(gate),
+    rest: suiteOf(without(all, [...short, ...gate])),
+    all: suiteOf(all),
   };
+}
+
+function shortFiles(): string[] {
+  return [...without(filesOf(["test/**/*.test.ts"]), filesOf([...LIVE, ...LONG_OTHERS])), ...filesOf(SHORT_LIVE)];
+}
+
+/** The files of `npm test` with a test that only root can run. The gate runs them again, as root. */
+export function forRoot(): string[] {
+  const condition = /\b(?:runIf|skipIf)\(.*\b(?:getuid|isRoot)\b/;
+  return shortFiles().filter((file) => condition.test(readFileSync(join(ROOT, file), "utf8")));
+}
+
+/** What the gate leaves to `npm run test:all`, a line for each folder. */
+export function leftByGate(): string[] {
+  const { others, live } = suites().rest;
+  const files = [...others, ...live].toSorted();
+  const namesIn = (folder: string) =>
+    files.filter((file) => dirname(file) === folder).map((file) => basename(file, ".test.ts"));
+  return [...new Set(files.map((file) => dirname(file)))].map(
+    (folder) => `left to npm run test:all: ${folder}/ ${namesIn(folder).join(" ")}`,
+  );
 }
 
 /** What `npm run test:all` leaves to other commands, a line for each. */
 export function leftOut(): string[] {
   const once = filesOf(LIVE).filter((file) => readFileSync(join(ROOT, file), "utf8").includes("each(newestOnly)"));
   return [
-    `left to npm run test:hosts: ${filesOf(BY_COMMAND).join(" ")}`,
+    ...Object.entries(BY_COMMAND).map(([command, files]) => `left to npm run ${command}: ${filesOf(files).join(" ")}`),
     `left to npm run test:versions, on older versions of PostgreSQL: ${once.join(" ")}`,
   ];
 }
@@ -113,32 +163,39 @@ export interface Job extends Limits {
 }
 
 /**
- * The queue. The short suite's live tests run beside the tests without servers, which give way. Then what keeps the cores busy runs beside
- * what mostly waits. Of the rest, the files with a lock come first, and the short ones last.
+ * The queue. The short suite's live tests run beside the tests without servers, which give way. Then comes what keeps the cores busy, and
+ * what has a lock. What mostly waits is last: it has its own lane from the start, and the others when they are free.
  */
 export function jobsOf({ others, live }: Suite): Job[] {
   const holders = Object.entries(LOCKS).map(([lock, patterns]) => ({ lock, held: filesOf(patterns) }));
   const jobOf = (files: string[]): Job => {
     const locks = holders.filter(({ held }) => files.some((file) => held.includes(file))).map(({ lock }) => lock);
     const isLive = files.some((file) => live.includes(file));
-    return { files, isLive, locks, isComputing: files.every((file) => computing.includes(file)) };
+    const areAll = (kind: string[]) => files.every((file) => kind.includes(file));
+    return { files, isLive, locks, isComputing: areAll(computing), isWaiting: areAll(waiting) };
   };
   const left = new Set([...live, ...others]);
   const take = (files: string[]) => files.filter((file) => left.delete(file));
   const singly = (files: string[]) => take(files).map((file) => [file]);
   const computing = take(filesOf(COMPUTING));
+  const waiting = filesOf(WAITING);
   const batches = [
     take(filesOf(SHORT_LIVE)),
     take(others.filter((file) => file.startsWith("test/worker/"))),
     ...dealt(take(without(others, filesOf(LOCKS.cores))), OTHER_JOBS),
     ...singly(others),
     ...singly(filesOf(LOCKS.cores)),
-    ...singly(filesOf(WAITING)),
-    ...holders.map(({ held }) => take(held)),
-    ...dealt([...left], Math.ceil(left.size / LIVE_FILES_PER_JOB)),
+    ...holders.map(({ held }) => take(without(held, waiting))),
+    ...singly(without(filesOf(GATE), waiting)),
+    ...inFewJobs(take(without([...left], waiting))),
+    ...singly(waiting),
     ...dealt(computing, COMPUTING_JOBS),
   ];
   return batches.filter(({ length }) => length > 0).map(jobOf);
+}
+
+function inFewJobs(files: string[]): string[][] {
+  return dealt(files, Math.ceil(files.length / LIVE_FILES_PER_JOB));
 }
 
 function dealt(files: string[], parts: number): string[][] {

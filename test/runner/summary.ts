@@ -18,6 +18,8 @@ export interface Circumstances {
   isCi: boolean;
   /** What this machine lacks, each with the line that installs it. */
   lacking: string[];
+  /** Files whose skipped tests the gate runs afterwards, as root. */
+  leftToRoot: string[];
 }
 
 /** A failure that belongs to no test. */
@@ -31,12 +33,12 @@ export function skipOf(file: string): FileOutcome {
 
 export function summaryOf(
   outcomes: FileOutcome[],
-  { isChosen, isCi, lacking }: Circumstances,
+  { isChosen, isCi, lacking, leftToRoot }: Circumstances,
 ): { lines: string[]; isGreen: boolean } {
   const passed = outcomes.reduce((sum, outcome) => sum + outcome.passed, 0);
   const failures = outcomes.flatMap((outcome) => outcome.failures);
   const skipped = outcomes.flatMap(({ file, skipped: names }) => names.map((name) => `${file} > ${name}`));
-  const isSkipRefused = isCi && skipped.length > 0;
+  const isSkipRefused = isCi && outcomes.some((each) => each.skipped.length > 0 && !leftToRoot.includes(each.file));
   const slowest = outcomes.toSorted((a, b) => b.ms - a.ms).slice(0, SLOWEST);
   return {
     lines: [

@@ -24,6 +24,7 @@ export const BINLOG_VERSIONS: BinlogVersion[] = [
     provide: () => ({ [MYSQL_VARIABLE]: mysqlOfVersion("8.0") }),
     files: ["contract/mysql", "mysql/cluster", "mysql/sync"],
   },
+  { name: "mysql-8.4", provide: () => ({}), files: ["versions/mysql-upgrade"] },
   { name: "mysql-9", provide: () => ({ [MYSQL_VARIABLE]: mysqlOfVersion("9") }), files: ["contract/mysql"] },
 ];
 

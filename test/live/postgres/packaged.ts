@@ -23,7 +23,7 @@ const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 20_000 };
 export const hasPackages = existsSync("/usr/bin/pg_createcluster") && process.getuid?.() === 0 && !isNamed;
 
 if (process.env["CI"] && process.getuid?.() === 0 && !existsSync("/usr/bin/pg_createcluster"))
-  throw new Error("pg_createcluster is not there: install postgresql-common, which .ci/run does");
+  throw new Error("pg_createcluster is not there: install postgresql-common, which .ci/install does");
 
 export class PackagedServer {
   readonly name: string;
