@@ -125,7 +125,7 @@ describe("a backup", () => {
     await foundedService();
     await pair();
     const whole = await give();
-    const { answered_requests: _answers, deliveries: _deliveries, ...tables } = whole.tables;
+    const { answered_requests: _answers, deliveries: _deliveries, problems: _problems, ...tables } = whole.tables;
     await forget();
     expect(await (await take({ ...whole, migration: 4, tables }, "restore")).json()).toMatchObject({
       role: "taking-over",

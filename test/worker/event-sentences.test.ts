@@ -4,7 +4,6 @@ import first from "../fixtures/released/1/api.json" with { type: "json" };
 import second from "../fixtures/released/2/api.json" with { type: "json" };
 import third from "../fixtures/released/3/api.json" with { type: "json" };
 import { eventLine, type LoggedEvent } from "../../worker/object/events.ts";
-import { newsOf } from "../../worker/webhooks/news.ts";
 
 test("every recorded event has a whole sentence", () => {
   const recorded = [first, second, third].flatMap(({ dataservices }) =>
@@ -23,5 +22,4 @@ test.each([
 ] as const)("a successor that lacks log with %o alarms: %s", (more, isAlarm) => {
   const event = { kind: "possible-loss", op: 3, member: "db2", bytes: 96, ...more } as const;
   expect(eventLine({ id: 1, wallMs: 1, event }).text?.includes("may be lost")).toBe(isAlarm);
-  expect(newsOf({ id: 1, event, dataservice: "alpha" }, null)[0] !== null).toBe(isAlarm);
 });

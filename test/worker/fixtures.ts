@@ -6,7 +6,8 @@ import { createService, foundedService } from "./service.ts";
 export const it = test
   // Fixtures are set up in this order: the clock does not advance before anything is created.
   .extend("clock", { auto: true }, ({}, { onCleanup }) => {
-    vi.useFakeTimers({ toFake: ["Date"] });
+    // In the future, so that no alarm fires by itself: it would be set for the same moment again and again.
+    vi.useFakeTimers({ toFake: ["Date"], now: Date.now() + 3_600_000 });
     onCleanup(async () => {
       vi.useRealTimers();
       await reset();

@@ -83,15 +83,14 @@ describe("rows written", () => {
     expect((await rowsChanged()) - before).toBe(1);
   });
 
-  it("are none for an alarm at rest, because there is none", async ({ service }) => {
-    pass(1_000);
-    await round(service);
-    // The one that watched over the bootstrap may still be armed: it fires once and arms no other.
+  // Spec: PROBLEM-3
+  it("are none for the alarm at rest, until it fires", async ({ service }) => {
+    const alarm = () => runInDurableObject(stub(), (_, { storage }) => storage.getAlarm());
     await runDurableObjectAlarm(stub());
-    expect(await runInDurableObject(stub(), (_, { storage }) => storage.getAlarm())).toBeNull();
+    const due = Date.now() + 10_000;
     pass(1_000);
     await round(service);
-    expect(await runInDurableObject(stub(), (_, { storage }) => storage.getAlarm())).toBeNull();
+    expect(await alarm()).toBe(due);
   });
 });
 

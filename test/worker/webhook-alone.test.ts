@@ -17,7 +17,7 @@ it("a webhook that fails gets no event of a start that only its own retries have
   }
   // The first request since the webhook was created: it gets the start that answers this one.
   const { pending } = await deliveries(webhook);
-  expect(pending.map(({ type }) => type)).toEqual(["webhook-created", "coordinator-started"]);
+  expect(pending.map(({ type }) => type)).toEqual(["webhook-created", "problem-raised", "coordinator-started"]);
   expect(pending[0]!.tries).toBeGreaterThanOrEqual(4);
   expect(await eventsOf("coordinator-started")).toHaveLength(2);
 });

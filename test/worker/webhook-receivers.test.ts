@@ -179,7 +179,7 @@ describe("an outage", () => {
     return events.map((event, id) => {
       const [news, next] = newsOf({ id, event, dataservice: "alpha" }, outage);
       outage = next;
-      return news && `${news.outage?.since ?? "-"} ${news.text}`;
+      return news && `${news.incident?.key.replace("outage/", "") ?? "-"} ${news.text}`;
     });
   };
   const changed = (reason: string, change: object = {}) => ({
@@ -196,12 +196,19 @@ describe("an outage", () => {
 
   test("is one story over all its failovers, and nothing is said twice", () => {
     const opened = { kind: "primary-opened", member: "db3" };
-    expect(story(opened, changed("manager-stopped"), aborted, again, opened, opened)).toEqual([
+    const problem = { code: "no-candidate", member: null, severity: "critical", detail: "", cause: "outage" };
+    const [raised, resolved] = [
+      { kind: "problem-raised", ...problem },
+      { kind: "problem-resolved", ...problem },
+    ];
+    expect(story(opened, changed("manager-stopped"), aborted, again, raised, opened, resolved, opened)).toEqual([
       null,
       "1 db1, the primary of alpha, has failed: its agent is silent.",
       "1 alpha accepts no writes: nobody could take over from db1 (no-candidate).",
       null,
+      null,
       "1 alpha accepts writes again: db3 is the primary.",
+      null,
       null,
     ]);
   });

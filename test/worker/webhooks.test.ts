@@ -374,7 +374,7 @@ describe("between commit and delivery", () => {
 
 describe("at rest", () => {
   // Spec: HOOK-2
-  it("a webhook costs nothing: no alarm, and one row for each lease extension", async ({ service }) => {
+  it("a webhook costs nothing: one row for each lease extension", async ({ service }) => {
     const webhook = await subscribe();
     await until(isEmpty, webhook);
     await round(service, { apartMs: 333 });
@@ -382,11 +382,9 @@ describe("at rest", () => {
       const [lease] = (await stored())["lease"] as { body: string }[];
       return (JSON.parse(lease!.body) as { serial: number }).serial;
     };
-    expect(await alarm()).toBeNull();
     const before = { rows: await rowsChanged(), serial: await serial() };
     for (let second = 0; second < 20; second += 1) await round(service, { apartMs: 333 });
     expect((await rowsChanged()) - before.rows).toBe((await serial()) - before.serial);
-    expect(await alarm()).toBeNull();
   });
 
   it("what was delivered is kept for a while only, and so is what nobody takes", async () => {

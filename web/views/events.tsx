@@ -12,6 +12,7 @@ const TOPICS: Record<Topic, string> = {
   primary: "The primary",
   members: "States of members",
   durability: "Durability",
+  problems: "Problems",
   operators: "What operators did",
   coordinator: "The coordinator",
 };

@@ -2,9 +2,8 @@
  * When the platform wakes the object although no request comes.
  *
  * The alarm is a backstop: every poll advances the state machine's time, so no operation depends on it. Setting it
- * costs a write. A dataservice at rest has nothing to do before the next poll, so it has no alarm, unless deliveries to
- * webhooks are pending. An alarm that is too early stays set until it fires, or until a delivery has ended. Then it is set
- * for what is due next.
+ * costs a write. At rest it fires only to review the problems, which finds that all members are silent, and for deliveries to
+ * webhooks. An alarm that is too early stays set until it fires, or until a delivery has ended. Then it is set for what is due next.
  */
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
@@ -68,21 +67,19 @@ export class Alarm {
 }
 
 /**
- * The wall time by which the object must be awake: for the state machine, or for the delivery that is due at
- * `deliveryMs` (null: none is pending). Null if it has nothing to do before the next request. Spec: POLL-7
+ * The wall time by which the object must be awake: for the state machine, or for one of `othersMs`. Null if it has nothing to do
+ * before the next request. Spec: POLL-7
  */
-export function dueAt(state: ClusterState, { deliveryMs }: { deliveryMs: number | null }): number | null {
-  const deadlineMs = deadlineOf(state);
-  if (deadlineMs === null || deliveryMs === null) return deadlineMs ?? deliveryMs;
-  return Math.min(deadlineMs, deliveryMs);
+export function dueAt(state: ClusterState, othersMs: readonly (number | null)[]): number | null {
+  const deadline = isAtRest(state) ? null : nextDeadline(state);
+  const deadlineMs = deadline === null ? null : Math.ceil(state.live.wallMs + deadline - state.live.at);
+  const due = [deadlineMs, ...othersMs].filter((ms) => ms !== null);
+  return due.length === 0 ? null : Math.min(...due);
 }
 
-function deadlineOf(state: ClusterState): number | null {
-  const deadline = nextDeadline(state);
-  if (deadline === null) return null;
-  const { phase, plan } = state.durable;
-  const isAtRest = phase.kind === "reigning" && phase.opened && plan === null;
-  return isAtRest ? null : Math.ceil(state.live.wallMs + deadline - state.live.at);
+/** Whether the state machine has nothing to do before the next poll. */
+export function isAtRest({ durable: { phase, plan } }: ClusterState): boolean {
+  return phase.kind === "reigning" && phase.opened && plan === null;
 }
 
 /** Whether an alarm that is set for `setMs` (null: none) must be set again in order to fire by `dueMs`. */

@@ -19,6 +19,7 @@ const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[]
   reigns: null,
   tokens: null,
   webhooks: null,
+  problems: null,
   events: { key: "id", changed: "id > ?", by: ["event"] },
   operations: { key: "op", changed: "op >= ?", by: ["op"] },
   transcript: { key: "op", changed: "op >= ?", by: ["op"] },

@@ -11,8 +11,9 @@ import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/
 import { refuse, type Answer, type Refused } from "../answer.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
-import { Alarm, dueAt } from "./alarm.ts";
+import { Alarm, dueAt, isAtRest } from "./alarm.ts";
 import { refusedEvent } from "./events.ts";
+import { ProblemWatch } from "./problem-watch.ts";
 import { StaleInstance, type Instance, type Store } from "./store.ts";
 
 export interface DataserviceOptions {
@@ -30,6 +31,7 @@ export class Dataservice {
   readonly #alarm: Alarm;
   readonly #deliverer: Deliverer;
   readonly #instance: Instance;
+  readonly #problems: ProblemWatch;
   readonly #waits = new Waits();
   readonly #shell: CoordinatorShell;
   #isStartLogged = false;
@@ -54,6 +56,7 @@ export class Dataservice {
       disable: (webhook, why) => disableWebhook(store, webhook, { why, wallMs: clock.read().wallMs }),
     });
     this.#instance = store.nextInstance();
+    this.#problems = new ProblemWatch(store, (change) => this.#transaction(change));
     this.#shell = new CoordinatorShell(
       { clock, step, store: (before, next, { wallMs }) => store.save(before, next, wallMs) },
       { ...store.load(), generation: this.#instance.generation, place, random: Math.random() },
@@ -83,6 +86,7 @@ export class Dataservice {
   replace(write: () => void): void {
     this.#transaction(write);
     this.#shell.continueOn(this.#store.load());
+    this.#problems.reload();
     this.#deliverer.reset();
   }
 
@@ -118,6 +122,7 @@ export class Dataservice {
     );
     if (!done.ok) return done;
     const { answer, hasAdvanced } = done.value;
+    this.#review(() => this.#problems.afterStep(done.value, this.#clock.last));
     this.#waits.check();
     if (hasAdvanced) this.startDue();
     return answer.kind === "refused" ? (this.referral ?? refuse(answer.refusal.code, answer.refusal.detail)) : done;
@@ -137,12 +142,17 @@ export class Dataservice {
     return done;
   }
 
-  /** Called when the alarm fires: advances the state machine's time although no request comes. */
+  /**
+   * Called when the alarm fires. At rest the state machine gets no event: a coordinator that hears nobody may itself be cut off, and must
+   * not count that time against the members. Spec: PROBLEM-3
+   */
   wake(): void {
     this.#alarm.setBackstop(this.#clock.read().wallMs);
-    const done = this.step({ kind: "tick" });
+    const isStepped = isAtRest(this.state) || this.step({ kind: "tick" }).ok;
+    this.#review(() => this.#problems.atAlarm(this.state, this.#clock.last));
+    this.#waits.check();
     this.startDue();
-    if (done.ok) this.#alarm.postpone(this.#dueMs());
+    if (isStepped) this.#alarm.postpone(this.#dueMs());
   }
 
   /**
@@ -176,7 +186,13 @@ export class Dataservice {
   }
 
   #dueMs(): number | null {
-    return this.referral ? null : dueAt(this.#shell.state, { deliveryMs: this.#deliverer.dueMs() });
+    if (this.referral) return null;
+    return dueAt(this.state, [this.#deliverer.dueMs(), this.#problems.dueMs(this.state, this.#clock.last)]);
+  }
+
+  /** A review that fails does not fail the request, and the next one makes up for it. Only the active coordinator of a pair reviews. */
+  #review(review: () => void): void {
+    if (!this.referral) attempt("review", review);
   }
 
   /** Spec: ID-8 */

@@ -3,9 +3,10 @@ import { cutText } from "#shared/domain/kept-sessions.ts";
 import { transactionLines } from "#shared/domain/transactions.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { ineligibleText } from "#shared/core/cluster/failover/candidates.ts";
+import type { ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { LogAmount } from "#shared/domain/position.ts";
-import { listed } from "#shared/domain/problems/declare.ts";
+import { listed, sentence } from "#shared/domain/problems/declare.ts";
 import { recoveryCause } from "#shared/domain/problems/members.ts";
 import { fallOf } from "#shared/domain/problems/primary.ts";
 import { typedName } from "#shared/domain/settings.ts";
@@ -13,7 +14,7 @@ import type { EventLine } from "#shared/protocol/api.ts";
 import { personOf, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
 import { HIDDEN } from "../webhooks/url.ts";
-import { STANDBY_NEWS, type WebhookEvent, WHY } from "../webhooks/news.ts";
+import { SEVERITY_WORDS, type WebhookEvent, WHY } from "../webhooks/news.ts";
 import { siteFieldsOf } from "#shared/core/cluster/requests/site-failover.ts";
 
 type Commanded = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
@@ -21,6 +22,7 @@ type RefusedEvent = Commanded & { kind: "operator-refused"; code: string };
 
 export type LoggedEvent =
   | LogEvent
+  | ProblemEvent
   | RefusedEvent
   | { kind: "dataservice-created"; by: string }
   | TokenEvent
@@ -37,6 +39,8 @@ type Row<E> = [topic: Topic, sentence: (event: E) => string, internal?: typeof I
 
 /** A step of the protocol, which the console and the page show only when asked. */
 const INTERNAL = "internal";
+
+const STANDBY_NEWS = { current: "has a current copy", missing: "has no current copy", removed: "was removed" };
 
 const amount = ({ bytes, unit }: LogAmount): string => `${bytes} ${unit ?? "bytes"}`;
 const seconds = (ms: number): string => `${Math.round(ms / 100) / 10} s`;
@@ -261,6 +265,9 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     (e) => `Durability is ${e.to}, but not yet in effect everywhere: ${words(e.code)}.`,
   ],
 
+  "problem-raised": ["problems", (e) => `${SEVERITY_WORDS[e.severity]}: ${sentence(e.detail)}`],
+  "problem-resolved": ["problems", (e) => `${e.replacedBy ? "Replaced" : "Resolved"}: ${sentence(e.detail)}`],
+
   "operator-command": ["operators", (e) => `${who(e)} gave the command ${typed(e)}.`],
   "operator-refused": ["operators", (e) => `${who(e)} was refused the command ${typed(e)}: ${words(e.code)}.`],
   "operation-cancelled": ["operators", (e) => `${who(e)} cancelled operation ${e.op}.`],
@@ -320,6 +327,6 @@ export function withoutOrigin(stored: StoredEvent): StoredEvent {
 export function eventLine({ id, wallMs, event }: StoredEvent): EventLine {
   const { kind, ...data } = event;
   if (!Object.hasOwn(EVENTS, kind)) return { id, wallMs, kind, data };
-  const [topic, sentence, internal] = EVENTS[kind] as Row<LoggedEvent>;
-  return { id, wallMs, kind, data, text: sentence(event), topic, isInternal: internal !== undefined };
+  const [topic, textOf, internal] = EVENTS[kind] as Row<LoggedEvent>;
+  return { id, wallMs, kind, data, text: textOf(event), topic, isInternal: internal !== undefined };
 }

@@ -75,8 +75,12 @@ export const MIGRATIONS: readonly Migration[] = [
   },
   // No table changes. An earlier version would decide although members have not confirmed it, so it must refuse this storage.
   { id: 7, name: "the installation in the state", statements: [] },
-  // No table changes. Version 0.3.0 would ignore what later versions add to the state, so it must refuse this storage.
-  { id: 8, name: "the state of version 0.4.0", statements: [] },
+  // Version 0.3.0 would ignore what later versions add to the state, so it must refuse this storage.
+  {
+    id: 8,
+    name: "the state of version 0.4.0, and the problems that are raised",
+    statements: ["CREATE TABLE problems (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT NOT NULL)"],
+  },
 ];
 
 /** Whether this object has tables. Only reads, because a write would make the platform store the object. */

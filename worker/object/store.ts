@@ -3,6 +3,7 @@
  * write must be called in the transaction of their event.
  */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
+import { NONE_RAISED, type Raised } from "#shared/core/cluster/problems/raised.ts";
 import type { ClusterStep, DurableState, LeaseRecord, OperationRecord } from "#shared/core/cluster/state.ts";
 import type { Reign } from "#shared/domain/reign.ts";
 import { TokenTable } from "../auth/token-table.ts";
@@ -153,6 +154,15 @@ export class Store {
       .exec<{ body: string }>("SELECT body FROM transcript WHERE op = ? ORDER BY line", op)
       .toArray()
       .map(({ body }) => JSON.parse(body) as LogEvent);
+  }
+
+  raised(): Raised {
+    const [row] = this.#sql.exec<{ body: string }>("SELECT body FROM problems").toArray();
+    return row ? (JSON.parse(row.body) as Raised) : NONE_RAISED;
+  }
+
+  saveRaised(raised: Raised): void {
+    this.#write("INSERT OR REPLACE INTO problems (id, body) VALUES (1, ?)", JSON.stringify(raised));
   }
 
   /** When the named timer is due, wall time; null when it is not set. */

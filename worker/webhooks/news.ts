@@ -1,11 +1,16 @@
 /**
  * Turns events into sentences, for receivers that show text to people. Events that need no attention have none.
  *
- * An outage begins when the primary fails, and ends when a primary accepts writes again. All messages in between belong to
- * the same outage, however many failovers are tried, and no message is repeated.
+ * What lasts is reported by `problem-raised` and `problem-resolved`. Other events have a message only if no problem says the same.
+ *
+ * An outage begins when the primary fails, or with a problem that keeps clients from writing, and ends when a primary accepts writes
+ * again. All messages in between belong to the same outage, however many failovers are tried, and no message is repeated.
+ * Spec: PROBLEM-4
  */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
+import { OUTAGE, type ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
 import { isSetByOperator, type StateReason } from "#shared/domain/datasource.ts";
+import { sentence, type Severity } from "#shared/domain/problems/declare.ts";
 
 /** An outage that was reported to a webhook, and is not over. */
 export interface Outage {
@@ -13,12 +18,14 @@ export interface Outage {
   since: number;
   /** The last message about it. */
   lastText: string;
+  /** The problems that would only repeat that message. */
+  covers?: string[];
 }
 
 export interface News {
   text: string;
-  /** The outage that the message belongs to; null if it belongs to none. */
-  outage: { since: number; isOver: boolean } | null;
+  /** The incident that the message belongs to; null if nobody is to be paged. */
+  incident: { key: string; isOver: boolean } | null;
 }
 
 export interface Happening {
@@ -28,82 +35,88 @@ export interface Happening {
   dataservice: string;
 }
 
+export const SEVERITY_WORDS: Record<Severity, string> = { critical: "Critical", warning: "Warning", info: "Notice" };
+
 /** The message for an event, and the outage that is open after it. `outage` is the one that was open before. */
 export function newsOf({ id, event, dataservice }: Happening, outage: Outage | null): [News | null, Outage | null] {
   // Events of other kinds match no case below.
   const happened = event as KnownEvent;
-  if (happened.kind === "primary-opened") {
-    if (outage === null) return [null, null];
-    const text = `${dataservice} accepts writes again: ${happened.member} is the primary.`;
-    return [{ text, outage: { since: outage.since, isOver: true } }, null];
-  }
-  const harm = outageText(happened, dataservice);
-  if (harm === null) {
-    const text = noteText(happened, dataservice);
-    return [text === null ? null : { text, outage: null }, outage];
-  }
-  if (outage?.lastText === harm) return [null, outage];
+  const end = outageEnd(happened, dataservice);
+  if (end !== null) return [outage && { text: end, incident: { key: `outage/${outage.since}`, isOver: true } }, null];
+  const harm = outageHarm(happened, dataservice);
+  if (harm === null) return [otherNews(happened, dataservice), outage];
+  const isCovered = happened.kind === "problem-raised" && outage?.covers?.includes(happened.code) === true;
+  if (isCovered || outage?.lastText === harm.lastText) return [null, outage];
   const since = outage?.since ?? id;
   return [
-    { text: harm, outage: { since, isOver: false } },
-    { since, lastText: harm },
+    { text: harm.lastText, incident: { key: `outage/${since}`, isOver: false } },
+    { since, ...harm },
   ];
 }
 
+function outageEnd(event: KnownEvent, dataservice: string): string | null {
+  if (event.kind === "primary-opened") return `${dataservice} accepts writes again: ${event.member} is the primary.`;
+  const isOver = event.kind === "problem-resolved" && event.cause === OUTAGE && event.replacedBy === undefined;
+  return isOver ? problemText(event, dataservice) : null;
+}
+
+const OF_FAILOVER = ["primary-silent", "primary-ending", "failover-under-way", "primary-opening"];
+
 /** The message if the event begins or continues an outage; else null. */
-function outageText(event: KnownEvent, dataservice: string): string | null {
+function outageHarm(event: KnownEvent, dataservice: string): Omit<Outage, "since"> | null {
+  if (event.kind === "problem-raised")
+    return event.cause === OUTAGE ? { lastText: problemText(event, dataservice) } : null;
   if (event.kind === "failover-aborted") {
-    return `${dataservice} accepts no writes: nobody could take over from ${event.deposed} (${event.code}).`;
+    const lastText = `${dataservice} accepts no writes: nobody could take over from ${event.deposed} (${event.code}).`;
+    return { lastText, covers: [...OF_FAILOVER, event.code] };
   }
   if (event.kind !== "datasource-changed" || event.role !== "primary" || event.from !== "online") return null;
   const hasFailed = event.to === "failed" || event.to === "shunned";
   // It is no outage if an operator excluded the primary, or if another one has replaced it already.
   if (!hasFailed || isSetByOperator(event.reason) || event.reason.kind === "failed-over-to") return null;
-  return `${event.member}, the primary of ${dataservice}, has failed: ${WHY[event.reason.kind]}.`;
+  const lastText = `${event.member}, the primary of ${dataservice}, has failed: ${WHY[event.reason.kind]}.`;
+  return { lastText, covers: OF_FAILOVER };
 }
 
-type KnownEvent = LogEvent | WebhookEvent;
+function otherNews(event: KnownEvent, dataservice: string): News | null {
+  if (event.kind !== "problem-raised" && event.kind !== "problem-resolved") {
+    const text = noteText(event, dataservice);
+    return text === null ? null : { text, incident: null };
+  }
+  const isOver = event.kind === "problem-resolved";
+  if (event.severity === "info" || (isOver && event.replacedBy !== undefined)) return null;
+  const incident = event.severity === "critical" ? { key: event.cause, isOver } : null;
+  return { text: problemText(event, dataservice), incident };
+}
+
+function problemText(event: ProblemEvent, dataservice: string): string {
+  if (event.kind === "problem-resolved") return `Resolved in ${dataservice}: ${sentence(event.detail)}`;
+  return `${SEVERITY_WORDS[event.severity]} in ${dataservice}: ${sentence(event.detail)} ${event.remedy}`.trim();
+}
+
+type KnownEvent = LogEvent | ProblemEvent | WebhookEvent;
 type Notes = {
   [K in KnownEvent["kind"]]?: (event: Extract<KnownEvent, { kind: K }>, dataservice: string) => string | null;
 };
 
 /** The messages about everything else that needs attention. */
 const NOTES: Notes = {
-  "datasource-changed": ({ member, role, to, reason }, s) =>
-    role === "replica" && to === "failed" && !isSetByOperator(reason)
-      ? `${member}, a replica of ${s}, has failed: ${WHY[reason.kind]}.`
-      : null,
   "recovery-rebuilding": ({ member }, s) => `${member} of ${s} is being rebuilt. What only it has is saved first.`,
   "provision-started": ({ member, source, fromBackup }, s) =>
     `${member} of ${s} is being rebuilt ${fromBackup ? "from a backup" : `as a copy of ${source}`}.`,
-  "backup-failed": ({ member, code }, s) =>
-    code === "cancelled" ? null : `A backup of ${s} on ${member} has failed (${code}): \`backups\` says why.`,
-  "writes-lost": ({ member }, s) =>
-    `${s} lacks writes of ${member} that clients may have seen committed. They stay saved on its host at least until you type \`datasource ${member} acknowledge\`.`,
   "recovery-completed": ({ member }, s) => `${member} is back in ${s}.`,
   "switch-completed": ({ member }, s) => `The primary of ${s} was moved to ${member}.`,
-  "possible-loss": ({ member, bytes, unit = "bytes", isUnacknowledged }, s) =>
-    isUnacknowledged
-      ? null
-      : `${member} lacks ${bytes} ${unit} written by the last primary of ${s}: writes may be lost.`,
-  "sync-degraded": ({ available, k, onLoss }, s) =>
-    `Only ${available} instead of ${k} replicas acknowledge the commits of ${s}.${onLoss === "block" ? " Commits wait." : ""}`,
   "durability-broken": ({ member, detail }, s) => `Commits of ${s} do not wait as promised: on ${member}, ${detail}.`,
   "durability-regained": (_, s) => `Commits of ${s} wait for replicas again.`,
-  "commits-unprotected": ({ member, deposed }, s) =>
-    `${member} may lack commits of ${s} that ${deposed} has acknowledged without waiting for a replica.`,
-  "durability-unobserved": ({ member, deposed, forMs }, s) =>
-    `${deposed} did not answer its agent for ${Math.round(forMs / 1_000)} s. If its commits stopped waiting for replicas in that time, ${member} may lack commits of ${s}.`,
   "coordinator-behind-members": (_, s) => `The coordinator's storage is older than what the members of ${s} know.`,
   "coordinator-taking-over": (_, s) =>
     `A coordinator takes ${s} over. Nothing fails over until its members confirm that.`,
   "coordinator-took-over": (_, s) => `The coordinator has taken ${s} over, and decides.`,
   "coordinator-superseded": (_, s) => `A coordinator of ${s} has stopped deciding, because another has taken over.`,
-  "standby-changed": ({ url, to }, s) => `The standby coordinator of ${s} at ${url} ${STANDBY_NEWS[to]}.`,
+  "standby-changed": ({ url, to }, s) =>
+    to === "removed" ? `The standby coordinator of ${s} at ${url} was removed.` : null,
   "webhook-disabled": ({ origin }, s) => `The webhook to ${origin} is disabled, and gets no more events of ${s}.`,
 };
-
-export const STANDBY_NEWS = { current: "has a current copy", missing: "has no current copy", removed: "was removed" };
 
 function noteText(event: KnownEvent, dataservice: string): string | null {
   const note = NOTES[event.kind] as ((event: KnownEvent, dataservice: string) => string | null) | undefined;

@@ -62,7 +62,7 @@ function isOwnCreation({ id }: StoredWebhook, { event }: TimedHappening): boolea
 /** The first message shows at once whether the receiver accepts any. PagerDuty alerts nobody for it. */
 function firstBody({ template, routingKey }: StoredWebhook, { id, dataservice }: TimedHappening): string {
   if (template === "slack") return slackText(`Interrex reports failures and switches of ${dataservice} here.`);
-  return JSON.stringify({ ...incidentOf(routingKey, dataservice, id), event_action: "resolve" });
+  return JSON.stringify({ ...incidentOf(routingKey, dataservice, `outage/${id}`), event_action: "resolve" });
 }
 
 function standardBody({ event, wallMs, dataservice }: TimedHappening): string {
@@ -83,15 +83,15 @@ function escaped(text: string): string {
   return text.replaceAll("&", "&amp;").replaceAll("<", "&lt;").replaceAll(">", "&gt;");
 }
 
-/** Only outages alert people. Each is one incident, which is resolved when the outage is over. */
+/** Only what is critical alerts people. Each cause is one incident, which is resolved when the cause is gone. */
 function pagerDutyBody(
   { routingKey }: StoredWebhook,
   { event, wallMs, dataservice }: TimedHappening,
   news: News | null,
 ): string | null {
-  if (!news?.outage) return null;
-  const { since, isOver } = news.outage;
-  const incident = incidentOf(routingKey, dataservice, since);
+  if (!news?.incident) return null;
+  const { key, isOver } = news.incident;
+  const incident = incidentOf(routingKey, dataservice, key);
   if (isOver) return JSON.stringify({ ...incident, event_action: "resolve" });
   return JSON.stringify({
     ...incident,
@@ -108,6 +108,6 @@ function pagerDutyBody(
 }
 
 /** PagerDuty takes messages with the same `dedup_key` for the same incident. */
-function incidentOf(routingKey: string | null, dataservice: string, since: number): Record<string, string | null> {
-  return { routing_key: routingKey, dedup_key: `interrex/${dataservice}/outage/${since}` };
+function incidentOf(routingKey: string | null, dataservice: string, key: string): Record<string, string | null> {
+  return { routing_key: routingKey, dedup_key: `interrex/${dataservice}/${key}` };
 }

@@ -83,6 +83,11 @@ export function problemOf<Code extends string, F extends Facts>(
   return { member, code, severity, detail: row.detail(facts), remedy: text, commands, facts };
 }
 
+/** What an agent or a tool has said may lack its full stop. */
+export function sentence(text: string): string {
+  return /[.!?]$/.test(text) ? text : `${text}.`;
+}
+
 /** `a`, `a and b`, `a, b and c`. */
 export function listed(words: readonly string[]): string {
   const last = words.at(-1) ?? "nobody";

@@ -1,0 +1,169 @@
+/**
+ * Turns the list of present problems into the events `problem-raised` and `problem-resolved`. Problems with one cause share an
+ * entry, so that one of them is raised at a time. No decision about the cluster rests on this.
+ * Spec: PROBLEM-1, PROBLEM-2
+ */
+import type { MemberName } from "../../../domain/names.ts";
+import { type Problem, SEVERITIES, type Severity } from "../../../domain/problems/declare.ts";
+import { STATES } from "../../../domain/problems/members.ts";
+import { isHeard, livingPrimary } from "../datasources.ts";
+import { recentMs } from "../replication.ts";
+import type { ClusterState } from "../state.ts";
+import { installationProblem, isolationProblem } from "./dataservice.ts";
+
+/** How long a problem must last. A failover, a switch and the restart of a server take less. */
+export const RAISE_AFTER_MS: Record<Severity, number> = { critical: 15_000, warning: 30_000, info: 30_000 };
+export const RESOLVE_AFTER_MS = 5_000;
+/** The problems are reviewed at least this often, even if no request comes. */
+export const REVIEW_EVERY_MS = 10_000;
+/** Of a longer time between two reviews only this much counts: the coordinator was away, and has observed nothing. */
+const MAX_COUNTED_MS = REVIEW_EVERY_MS + 2_000;
+
+/** The cause of every problem that keeps clients from writing. */
+export const OUTAGE = "outage";
+
+interface Announced extends Pick<Problem, "code" | "member" | "severity" | "detail"> {
+  /** The same for problems that replace each other. */
+  cause: string;
+}
+
+export type ProblemEvent =
+  | (Announced & { kind: "problem-raised"; remedy: string })
+  /** `replacedBy`: it is no better. A problem with this code and the same cause is raised next. */
+  | (Announced & { kind: "problem-resolved"; replacedBy?: string });
+
+interface Entry {
+  /** Null while no problem of this cause has lasted long enough. */
+  raised: (Announced & { version: string; epoch: number; isReported: boolean }) | null;
+  /** How long a problem has been waiting to be raised; null if none is. */
+  waitingMs: number | null;
+  /** How long the cause has been gone; null while it is not. */
+  goneMs: number | null;
+}
+
+/** By cause. It is stored, so that another instance of the coordinator neither repeats nor forgets a problem. */
+export interface Raised {
+  reviewedWallMs: number;
+  entries: Record<string, Entry>;
+}
+
+export const NONE_RAISED: Raised = { reviewedWallMs: 0, entries: {} };
+
+/** The ways in which a member is out of service, or does not replicate. */
+const OF_SERVICE: ReadonlySet<string> = new Set([
+  ...Object.keys(STATES),
+  "agent-silent",
+  "no-answer",
+  "stopped-by-host",
+  "server-stopping",
+  "provisioning",
+  "not-streaming",
+  "replay-paused",
+  "replay-failed",
+  "replica-behind",
+  "replicator-offline",
+  "errant-transactions",
+]);
+
+function causeOf({ code, member, severity, facts }: Problem): string {
+  if (severity === "critical" && code !== "writes-lost") return OUTAGE;
+  if (member !== null && OF_SERVICE.has(code)) return `member/${member}`;
+  const subject = member ?? facts["host"];
+  return typeof subject === "string" ? `${code}/${subject}` : code;
+}
+
+/** Changes when a problem must be raised again. Each further loss of writes is news. */
+function versionOf({ code, member, severity, facts: { losses } }: Problem): string {
+  return [code, member, severity, Array.isArray(losses) ? losses.length : 0].join();
+}
+
+const rank = ({ severity }: Pick<Problem, "severity">): number => SEVERITIES.indexOf(severity);
+
+interface Review {
+  state: ClusterState;
+  passedMs: number;
+  events: ProblemEvent[];
+}
+
+/** `problems` are those of `state`, the most urgent first. */
+export function reviewProblems(
+  before: Raised,
+  state: ClusterState,
+  problems: readonly Problem[],
+): { raised: Raised; events: ProblemEvent[] } {
+  const { wallMs } = state.live;
+  const passedMs = Math.min(Math.max(0, wallMs - before.reviewedWallMs), MAX_COUNTED_MS);
+  const review: Review = { state, passedMs, events: [] };
+  const entries: Raised["entries"] = {};
+  for (const cause of new Set([...Object.keys(before.entries), ...problems.map(causeOf)])) {
+    const present = problems.filter((problem) => causeOf(problem) === cause).toSorted((a, b) => rank(a) - rank(b));
+    const known = withoutEndedOutage(review, before.entries[cause] ?? { raised: null, waitingMs: null, goneMs: null });
+    const entry = present[0] ? whilePresent(review, known, present[0], present) : whileAbsent(review, known, cause);
+    if (entry && (entry.raised !== null || entry.waitingMs !== null)) entries[cause] = entry;
+  }
+  return { raised: { reviewedWallMs: wallMs, entries }, events: review.events };
+}
+
+/** Whether a review can have no news before a request comes. */
+export function isSilenceRaised({ entries }: Raised, state: ClusterState): boolean {
+  return entries[OUTAGE]?.raised?.code === "no-member-heard" && isolationProblem(state) !== null;
+}
+
+function openedEpoch({ durable }: ClusterState): number {
+  return durable.reigns.findLast(({ opened }) => opened)?.epoch ?? 0;
+}
+
+/** An outage ends when a primary opens. What keeps clients from writing after that is another one. */
+function withoutEndedOutage(review: Review, entry: Entry): Entry {
+  const { raised } = entry;
+  if (raised?.cause !== OUTAGE || raised.epoch === openedEpoch(review.state)) return entry;
+  resolve(review, raised);
+  return { raised: null, waitingMs: null, goneMs: null };
+}
+
+function whilePresent(review: Review, entry: Entry, worst: Problem, all: readonly Problem[]): Entry {
+  const { raised } = entry;
+  const isKnown = all.some((each) => versionOf(each) === raised?.version && each.severity === worst.severity);
+  if (isKnown || (raised && isBeingRecovered(review.state, worst))) return { raised, waitingMs: null, goneMs: null };
+  const waitingMs = entry.waitingMs === null ? 0 : entry.waitingMs + review.passedMs;
+  if (waitingMs < RAISE_AFTER_MS[worst.severity]) return { raised, waitingMs, goneMs: null };
+  if (raised) resolve(review, raised, rank(worst) <= rank(raised) ? worst.code : undefined);
+  const { code, member, severity, detail, remedy, facts } = worst;
+  const announced = { code, member, severity, detail, cause: causeOf(worst) };
+  review.events.push({ kind: "problem-raised", ...announced, remedy });
+  const marks = { version: versionOf(worst), epoch: openedEpoch(review.state), isReported: "advice" in facts };
+  return { raised: { ...announced, ...marks }, waitingMs: null, goneMs: null };
+}
+
+/** A recovery stops and starts a server, and takes its member through several states. They are no news. */
+function isBeingRecovered({ durable: { plan } }: ClusterState, problem: Problem): boolean {
+  const isPlanned = plan?.kind === "recover" && plan.member === problem.member;
+  return causeOf(problem).startsWith("member/") && (isPlanned || problem.code === "provisioning");
+}
+
+function whileAbsent(review: Review, entry: Entry, cause: string): Entry | null {
+  const { state, passedMs } = review;
+  const { raised } = entry;
+  if (isHidden(state, cause, raised?.isReported === true ? raised.member : null)) return { ...entry, goneMs: null };
+  if (raised === null) return null;
+  // A new instance of the coordinator needs this long to find again what takes time to show.
+  const isTooEarly = state.live.at < state.durable.settings.silentMs + recentMs(state);
+  const goneMs = isTooEarly ? null : entry.goneMs === null ? 0 : entry.goneMs + passedMs;
+  if (goneMs === null || goneMs < RESOLVE_AFTER_MS) return { raised, waitingMs: null, goneMs };
+  resolve(review, raised);
+  return null;
+}
+
+/** Whether the list would lack a problem even if it lasted. `reporter` is the member whose agent has reported it. */
+function isHidden(state: ClusterState, cause: string, reporter: MemberName | null): boolean {
+  if (installationProblem(state) ?? isolationProblem(state)) return true;
+  if (reporter !== null && Object.hasOwn(state.durable.members, reporter) && !isHeard(state, reporter)) return true;
+  const primary = livingPrimary(state);
+  if (primary !== null && isHeard(state, primary)) return false;
+  // Most problems are defined by the primary. A loss ends by an operator's command alone.
+  return cause === OUTAGE || (state.durable.phase.kind !== "founding" && !cause.startsWith("writes-lost"));
+}
+
+function resolve({ events }: Review, { code, member, severity, detail, cause }: Announced, replacedBy?: string): void {
+  events.push({ kind: "problem-resolved", code, member, severity, detail, cause, ...(replacedBy && { replacedBy }) });
+}
