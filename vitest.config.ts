@@ -45,7 +45,7 @@ export default defineConfig({
           fileParallelism: false,
           globalSetup: ["test/runner/servers.ts"],
           runner: "test/runner/skipping.ts",
-          setupFiles: ["test/live/support/tell-failures.ts", "test/live/support/patience.ts"],
+          setupFiles: ["test/live/support/tell-failures.ts", "test/live/support/pace.ts"],
           // Longer than any wait in a test, which says better what is missing.
           testTimeout: 300_000,
           hookTimeout: 300_000,

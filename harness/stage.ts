@@ -1,6 +1,5 @@
 /** What a demo, test or benchmark has started so far, so that all of it can be removed at any moment. */
 import { join } from "node:path";
-import type { Settings } from "#shared/domain/settings.ts";
 import { RealCluster, type StartOptions } from "./cluster.ts";
 import { type Database, POSTGRES } from "./database.ts";
 import { preparePristine, type Pristine } from "./pristine.ts";
@@ -9,9 +8,6 @@ import { clearAbandoned, clearDirectory, makeTempdir } from "./tempdir.ts";
 const CLEARINGS = 3;
 
 export class Stage {
-  /** Settings of every dataservice in this process, unless it is started with others. */
-  static settings: Partial<Settings> = {};
-
   readonly tempdir: string;
   readonly #database: Database;
   #pristine: Pristine | null = null;
@@ -34,11 +30,7 @@ export class Stage {
   async cluster(options: StartOptions = {}): Promise<RealCluster> {
     const pristine = await this.pristine();
     this.#clusters += 1;
-    const create = { ...options.create, settings: { ...Stage.settings, ...options.create?.settings } };
-    this.#cluster = await RealCluster.start(join(this.tempdir, `run-${this.#clusters}`), pristine, {
-      ...options,
-      create,
-    });
+    this.#cluster = await RealCluster.start(join(this.tempdir, `run-${this.#clusters}`), pristine, options);
     return this.#cluster;
   }
 

@@ -3,7 +3,6 @@ import { expect, test } from "vitest";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { blocksOf } from "../../harness/hosts/page.ts";
 import { until } from "../../harness/until.ts";
-import { PATIENT } from "../live/support/patience.ts";
 import type { Company } from "./company.ts";
 import { onHosts } from "./story.ts";
 
@@ -29,7 +28,6 @@ onHosts("a virtual address before two connectors, and a hook", "postgres", (get)
     for (const step of ["1.", "2."]) await company.follow("install/postgresql.md", step);
     await company.settled();
     await company.follow("install/postgresql.md", "3.");
-    await company.rex(`set collect_ms ${PATIENT.collectMs}`);
     await company.rex("set policy maintenance");
     await paste(company, "operate/hooks.md", "Set one up");
     for (const step of ["1.", "2."]) await paste(company, "operate/virtual-ip.md", step);

@@ -1,7 +1,6 @@
 /** The pages about sites and disaster recovery, typed on hosts with systemd under a writing client. */
 import { expect, test } from "vitest";
 import type { Machine } from "../../harness/hosts/machine.ts";
-import { PATIENT } from "../live/support/patience.ts";
 import type { Company } from "./company.ts";
 import { onHosts } from "./story.ts";
 
@@ -32,7 +31,6 @@ onHosts(
       for (const step of ["1.", "2."]) await company.follow(INSTALL, step);
       await company.settled();
       await company.follow(INSTALL, "3.");
-      await company.rex(`set collect_ms ${PATIENT.collectMs}`);
       await company.follow("operate/sites.md", "Name");
       await company.followOnFourth(INSTALL);
       await company.settled();

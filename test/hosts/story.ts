@@ -4,7 +4,6 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { type HostOptions, whyNoHosts } from "../../harness/hosts/hosts.ts";
-import { PATIENT } from "../live/support/patience.ts";
 import { Company, type Engine } from "./company.ts";
 import { ROOT } from "../../harness/hosts/page.ts";
 
@@ -73,9 +72,6 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
         await company.shows(host, "rex agent setup", /Everything is as it should be|nothing else to do/);
         expect(await host.type("rex agent --check")).toMatch(/^ok +lease firewall: table inet/m);
       }
-      // All hosts share one busy machine.
-      await company.rex(`set salvage_ms ${PATIENT.salvageMs}`);
-      await company.rex(`set collect_ms ${PATIENT.collectMs}`);
       await company.follow(page, "3.");
       await company.startWriting();
       expect(await company.rex("validate")).not.toMatch(/plain http/i);

@@ -17,7 +17,6 @@ import type { RealMember } from "../../../harness/postgres.ts";
 import { emptyDirectory, MEMBERS, type Pristine } from "../../../harness/pristine.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
-import { LONG_LEASE } from "../support/patience.ts";
 
 /** Backups run at a low priority, beside other tests. */
 const LOOK = { deadlineMs: 180_000, everyMs: 100 };
@@ -126,7 +125,7 @@ export function tellStory(plot: Plot): Story {
     }
     story.cluster = await story.stage.cluster({
       ...plot.optionsOf("alpha", story.storage),
-      create: { durability: "sync", settings: LONG_LEASE },
+      create: { durability: "sync" },
     });
     await story.untilWhole();
     await story.sql("CREATE TABLE orders (n int PRIMARY KEY)");
@@ -208,7 +207,6 @@ export function tellStory(plot: Plot): Story {
     story.cluster = await story.stage.cluster({
       ...plot.optionsOf("beta", storage),
       count: 1,
-      create: { settings: LONG_LEASE },
       startServers: async ([spare], pristine) => {
         emptyDirectory(spare!.dataDirectory);
         await plot.recover(spare!, { time, backup, storage, pristine });

@@ -5,6 +5,7 @@ import { connect, createServer, type AddressInfo, type Server } from "node:net";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, expect } from "vitest";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { HeldLease } from "#shared/core/member/state.ts";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
@@ -13,8 +14,7 @@ import type { RealHost } from "../../../harness/host.ts";
 import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
-/** Long enough for an agent to be restarted in, on a busy machine. */
-const LEASE_MS = 10_000;
+const LEASE_MS = DEFAULT_SETTINGS.ttlMs;
 const POLL_EVERY_MS = 1;
 const ONLINE_MS = 30_000;
 const figures: string[] = [];
@@ -22,7 +22,7 @@ const figures: string[] = [];
 let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
-  cluster = await stage.cluster({ create: { settings: { ttlMs: LEASE_MS } } });
+  cluster = await stage.cluster();
   await cluster.untilOnline();
 });
 

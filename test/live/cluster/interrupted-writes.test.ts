@@ -8,7 +8,6 @@ import { sendPartialRecord, stallCheckpoint } from "../postgres/interrupted.ts";
 import { killServer } from "../postgres/kill-server.ts";
 import { configure, query } from "../postgres/members.ts";
 import { test } from "../support/fixtures.ts";
-import { LONG_LEASE } from "../support/patience.ts";
 
 const SETTINGS = ["shared_buffers = 256MB", "autovacuum = off", "archive_mode = on", "archive_command = 'true'"];
 
@@ -16,7 +15,6 @@ let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
   cluster = await stage.cluster({
-    create: { settings: LONG_LEASE },
     startServers: (members, pristine) => {
       for (const member of members) configure(member, SETTINGS);
       return startReadOnly(members, pristine);

@@ -12,8 +12,6 @@ import { untilShown } from "../support/coordinators.ts";
 import { test } from "../support/fixtures.ts";
 import { Writers } from "../support/writers.ts";
 
-/** Agents are restarted under a running lease, also on a busy machine. */
-const SETTINGS = { ...DEFAULT_SETTINGS, ttlMs: 12_000, silentMs: 15_000 };
 const LOOKING = { deadlineMs: 60_000, everyMs: 100 };
 
 async function writableMembers({ servers }: RealCluster): Promise<string[]> {
@@ -38,7 +36,7 @@ async function split(cluster: RealCluster): Promise<RealCoordinator> {
 
 // Spec: ONE-1, ONE-2, ONE-3, ONE-4
 test("one of the two decides, and clients write on in the same epoch", async ({ ownStage }) => {
-  const cluster = await ownStage.cluster({ create: { settings: SETTINGS } });
+  const cluster = await ownStage.cluster();
   const { epoch } = await cluster.untilOnline();
   const writers = new Writers(cluster.connectorPort);
   await writers.start({ count: 2, pauseMs: 20 });
@@ -58,7 +56,7 @@ test("one of the two decides, and clients write on in the same epoch", async ({ 
   expect(stdout).toContain(":TAKING-OVER]");
   expect(stderr.replaceAll(/\s+/g, " ")).toContain("until it has heard db2 and db3");
   expect((await atCopy("validate")).status).not.toBe(0);
-  const overMs = performance.now() + expiryWaitMs(SETTINGS, SETTINGS);
+  const overMs = performance.now() + expiryWaitMs(DEFAULT_SETTINGS, DEFAULT_SETTINGS);
   while (performance.now() < overMs) await writers.more(50);
   expect(await writableMembers(cluster)).toEqual(["db1"]);
 
@@ -92,7 +90,7 @@ test("one of the two decides, and clients write on in the same epoch", async ({ 
 // Spec: UPSTREAM-1, KERNEL-4
 describe.skipIf(process.getuid?.() !== 0)("behind a lease firewall (needs root)", () => {
   test("a clone that cannot know that it is one promotes nobody beside the primary", async ({ ownStage }) => {
-    const cluster = await ownStage.cluster({ create: { settings: SETTINGS }, leaseFirewall: "require" });
+    const cluster = await ownStage.cluster({ leaseFirewall: "require" });
     const { epoch } = await cluster.untilOnline();
     await cluster.coordinator.end();
     const clone = await cluster.coordinator.copyTo(join(cluster.directory, "clone"));

@@ -21,7 +21,7 @@ let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
   cluster = await stage.cluster({
-    create: { durability: "sync", sync: { k: 1, onLoss: "degrade" }, settings: { silentMs: 4_000, collectMs: 2_000 } },
+    create: { durability: "sync", sync: { k: 1, onLoss: "degrade" }, settings: { silentMs: 4_000 } },
     startServers: (members, pristine) => {
       for (const member of members) configure(member, [RESTORE_COMMAND]);
       return startReadOnly(members, pristine);

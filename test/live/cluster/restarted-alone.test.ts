@@ -11,10 +11,8 @@ import { until } from "../../../harness/until.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { test } from "../support/fixtures.ts";
 
-/** Long enough for an agent to be started in, on a machine that is busy with much else. */
-const TTL_MS = 2 * DEFAULT_SETTINGS.ttlMs;
 /** From when on nobody can write on what the coordinator gave. */
-const AWAY_MS = 1.5 * TTL_MS;
+const AWAY_MS = 2 * DEFAULT_SETTINGS.ttlMs;
 const DEADLINE_MS = 60_000;
 
 /** SIGKILL to the agent alone, and another one in its place. */
@@ -48,7 +46,7 @@ async function actorsOn(cluster: RealCluster): Promise<Actors & { probe: Probe }
 test("the agents of the primary, a replica and the connector, restarted in an outage, are not missed", async ({
   ownStage,
 }) => {
-  const cluster = await ownStage.cluster({ create: { settings: { ttlMs: TTL_MS } } });
+  const cluster = await ownStage.cluster();
   const actors = await actorsOn(cluster);
   const { clients } = actors;
   try {

@@ -9,9 +9,6 @@ import { clientAt, type Reached, rexAt, untilShown, wranglerDev } from "../suppo
 import { test } from "../support/fixtures.ts";
 import { Writers } from "../support/writers.ts";
 
-/** No write may fail, also on a busy machine. */
-const CREATE = { settings: { ttlMs: 12_000, silentMs: 15_000 } };
-
 async function writing(cluster: RealCluster) {
   const { epoch } = await cluster.untilOnline();
   const writers = new Writers(cluster.connectorPort);
@@ -35,7 +32,7 @@ const hearsAll = ({ coordinator, routers, datasources }: Status) =>
 
 // Spec: STANDBY-1, STANDBY-2, STANDBY-3, STANDBY-4
 test("the standby takes over, fails over, and is followed by the first", async ({ ownStage }) => {
-  const cluster = await ownStage.cluster({ create: CREATE });
+  const cluster = await ownStage.cluster();
   const { coordinator: first } = cluster;
   const { epoch, writers, file } = await writing(cluster);
   await typed(first, "coordinator", "backup", file);
@@ -92,7 +89,7 @@ test("the standby takes over, fails over, and is followed by the first", async (
 
 // Spec: STORAGE-1, STORAGE-2
 test("a dataservice moves to Cloudflare and back, and no write fails", { timeout: 400_000 }, async ({ ownStage }) => {
-  const cluster = await ownStage.cluster({ create: CREATE });
+  const cluster = await ownStage.cluster();
   const { coordinator: first } = cluster;
   const before = join(cluster.directory, "before.json");
   await typed(first, "coordinator", "backup", before);

@@ -16,8 +16,7 @@ const LOOK = { deadlineMs: 60_000, everyMs: 100 };
 let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
-  // A busy machine must not fail a replica.
-  cluster = await stage.cluster({ create: { settings: { silentMs: LOOK.deadlineMs } } });
+  cluster = await stage.cluster();
   await cluster.untilOnline();
 });
 
@@ -117,7 +116,7 @@ test("on MariaDB: sync_binlog = 0 is said once, and so is what only a check know
   await cluster.end();
   const stage = await Stage.open(() => {}, MARIADB);
   onTestFinished(async () => void (await stage.end()));
-  cluster = await stage.cluster({ count: 2, create: { settings: { silentMs: LOOK.deadlineMs } } });
+  cluster = await stage.cluster({ count: 2 });
   await cluster.untilOnline();
   const { host, port } = memberOf("db1");
   const connection = await createConnection({ host, port, user: AGENT });

@@ -19,7 +19,6 @@ import { AGENT, CLIENT, MARIADB, optionFileOf, REPLICATOR } from "../../../harne
 import type { RealMember } from "../../../harness/postgres.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
-import { PATIENT } from "../support/patience.ts";
 import { wordsForEmpty } from "../remedies/printed.ts";
 import { OUTLASTED_MS, slowTransaction } from "./slow-transaction.ts";
 import { statementsIn } from "../binlog/watched.ts";
@@ -259,7 +258,7 @@ test("it is killed while its replicas still apply a transaction that takes longe
 // Spec: SYNC-8
 test("made synchronous, it loses no acknowledged write with the primary's whole host", async () => {
   expect(await cluster.rex(["set", "promote_ms", String(DEFAULT_SETTINGS.promoteMs)])).toMatchObject({ status: 0 });
-  expect(await cluster.rex(["set", "salvage_ms", String(PATIENT.salvageMs)])).toMatchObject({ status: 0 });
+  expect(await cluster.rex(["set", "salvage_ms", String(DEFAULT_SETTINGS.salvageMs)])).toMatchObject({ status: 0 });
   expect(await cluster.rex(["recover"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   expect(await cluster.rex(["set", "durability", "sync", "1"])).toMatchObject({ status: 0 });

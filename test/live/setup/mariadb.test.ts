@@ -15,7 +15,6 @@ import { REX } from "../../../harness/rex.ts";
 import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
 import { until } from "../../../harness/until.ts";
 import { hasMariadb, PackagedMariadb } from "../mariadb/packaged.ts";
-import { LONG_LEASE, PATIENT } from "../support/patience.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 
 const run = promisify(execFile);
@@ -139,7 +138,6 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       members: sites.map(({ name }) => ({ name })),
       primary: "db1",
       routers: [],
-      settings: { ...PATIENT, ...LONG_LEASE },
     });
     for (const { host, token } of tokens) writeFileSync(join(directory, `${host}.token`), token, { mode: 0o600 });
     await siteOf("db1").server.sql("CREATE TABLE shop.old (id INT) ENGINE=MyISAM");

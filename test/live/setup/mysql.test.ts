@@ -18,7 +18,6 @@ import { REX } from "../../../harness/rex.ts";
 import { clearDirectory, makeTempdir } from "../../../harness/tempdir.ts";
 import { until } from "../../../harness/until.ts";
 import { type Layout, PackagedMysql } from "../mysql/packaged.ts";
-import { LONG_LEASE, PATIENT } from "../support/patience.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 
 const PATIENCE = { deadlineMs: 90_000, everyMs: 50 };
@@ -86,7 +85,6 @@ describe.skipIf(process.getuid?.() !== 0)(
         members: sites.map(({ name }) => ({ name })),
         primary: "db1",
         routers: [],
-        settings: { ...PATIENT, ...LONG_LEASE },
       });
       for (const { host, token } of tokens) {
         const line = joinLine({ coordinator: coordinator.url, fingerprint: null, dataservice: "shop", host, token });

@@ -15,7 +15,6 @@ import { clientFor, RealCoordinator } from "../../../harness/coordinator.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
 import { REX } from "../../../harness/rex.ts";
 import { until } from "../../../harness/until.ts";
-import { LONG_LEASE } from "../support/patience.ts";
 import { AgentByHand } from "./agent-by-hand.ts";
 
 const BIN = "/usr/lib/postgresql/15/bin";
@@ -135,7 +134,6 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
         members: [{ name: "db1" }],
         primary: "db1",
         routers: [],
-        settings: LONG_LEASE,
       });
       writeFileSync(join(directory, "token"), `${created.tokens[0]?.token}\n`, { mode: 0o600 });
       const { status, text } = await saying(() => setupMain(words(), LOOK, host));

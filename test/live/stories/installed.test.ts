@@ -21,7 +21,6 @@ import {
   type Company,
 } from "../support/company.ts";
 import { BIN, hasPackages, type PackagedServer } from "../postgres/packaged.ts";
-import { PATIENT } from "../support/patience.ts";
 import { Writers } from "../support/writers.ts";
 
 const SHOP = "shop";
@@ -73,7 +72,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
       routers: ["app1"],
       durability: "sync",
       sync: { k: 1, onLoss: "block" },
-      settings: { ...PATIENT, budget: 1_000 },
+      settings: { budget: 1_000 },
     });
     for (const { host, token } of tokens) hosts.set(host, hostOf(host, token));
     await Promise.all([...hosts.values()].map((host) => host.startAgent()));
