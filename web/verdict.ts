@@ -53,7 +53,7 @@ export function otherCoordinatorOf({ coordinator }: Status, isLost: boolean): { 
   const { standby, standing, otherUrl } = coordinator;
   const url = otherUrl ?? (isLost ? standby?.url : undefined);
   if (url === undefined || !/^https?:\/\//.test(url) || (standing === "taking-over" && !isLost)) return null;
-  if (standing) return { url, why: "This coordinator does not decide. Give commands at the other one." };
+  if (standing) return { url, why: "This coordinator does not decide. The other one of its pair has the same page." };
   const why =
     standby?.state === "online"
       ? "Its standby takes over when the members get no answer either."

@@ -3,6 +3,8 @@ import { existsSync } from "node:fs";
 import type * as z from "zod";
 import { resolve } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
+import { TomlError } from "smol-toml";
+import { whyNotToml } from "#shared/domain/misprints.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { proxyFor } from "#shared/net/proxy.ts";
 import { SERVER_PATHS } from "../config.ts";
@@ -26,8 +28,9 @@ export function readConfigured(host: Host): ConfigValues | null {
       tables: { ...tables, ...(server && { server: { ...server, ...placed(host, server, SERVER_PATHS) } }) },
     };
   } catch (error) {
+    const misprint = error instanceof TomlError ? whyNotToml(text, error.line) : undefined;
     throw new SetupError([
-      `${path} is there and cannot be understood (${String(error).split("\n")[0]}): fix it, or move it away`,
+      `${path} is there and cannot be understood (${misprint ?? String(error).split("\n")[0]}): fix it, or move it away`,
     ]);
   }
 }

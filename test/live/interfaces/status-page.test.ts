@@ -1,7 +1,12 @@
 /** The status page in a real browser, before a real dataservice: through a failover, and with commands given on it. */
+import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import type { Browser } from "playwright-core";
-import { afterAll, beforeAll, describe, expect } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished } from "vitest";
+import { LONG_TRANSACTION_MS } from "#shared/domain/transactions.ts";
+import { POSTGRES } from "../../../harness/database.ts";
 import { hasBrowser, launchBrowser, Visitor } from "./browser.ts";
+import { rexAt, untilShown } from "../support/coordinators.ts";
 import { test as base } from "../support/fixtures.ts";
 
 const test = base.extend("cluster", { scope: "file" }, async ({ stage }) => {
@@ -46,7 +51,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(await events.innerText()).not.toMatch(/admin created|command=switch/);
     await events.getByLabel("Internal events and details").check();
     await events.getByText("command=switch").waitFor();
-    expect(await events.locator("time").first().innerText()).toMatch(/\d\d:\d\d:\d\d\.\d{3} \w/);
+    expect(await events.locator("time").first().innerText()).toMatch(/\d\d:\d\d:\d\d\.\d{3} [\w+-]/);
     expect(await page.getByRole("article", { name: "db1" }).innerText()).toContain(
       `127.0.0.1:${cluster.servers[0]?.port}`,
     );
@@ -92,6 +97,41 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(390);
   });
 
+  test("names the session that a switch waits for, as `ls` does, and cancels the switch", async ({ cluster }) => {
+    await cluster.untilOnline();
+    const job = POSTGRES.open(cluster.connectorPort);
+    onTestFinished(() => job.cut("the test is over"));
+    const { client } = job;
+    await client.connect();
+    const { rows } = await client.query("select pg_backend_pid() as id");
+    const session = `session ${Number(rows[0]?.["id"])} (user=`;
+    await client.query("begin");
+    await client.query("create table job (n int)");
+    const begunMs = performance.now();
+    await cluster.client.changeSettings("alpha", { transactionWaitMs: 120_000 });
+    const visitor = await Visitor.open(browser, cluster.coordinator.url);
+    const { page } = visitor;
+    await visitor.signIn(await cluster.createToken("operator"));
+    await pause(Math.max(0, begunMs + LONG_TRANSACTION_MS - performance.now()));
+
+    const switched = cluster.rex(["switch"]);
+    const underWay = page.getByRole("region", { name: "Under way" });
+    await underWay.getByText(session).waitFor();
+    const { stdout, stderr } = await cluster.rex(["ls"]);
+    expect(stderr).toContain("(switch) waits for open transactions on db1");
+    expect(stderr).toContain(session);
+    expect(stdout).not.toContain("UNDER WAY");
+
+    await underWay.getByRole("button", { name: "Cancel operation" }).click();
+    await page.getByRole("dialog").locator("button.main").click();
+    await page.getByText("It was cancelled.").waitFor();
+    expect((await switched).status).toBe(1);
+    await client.query("commit");
+    await underWay.waitFor({ state: "detached" });
+    expect(await cluster.status()).toMatchObject({ primary: "db1" });
+    expect(visitor.troubles).toEqual([]);
+  });
+
   test("lets a viewer look, and forgets a token that was revoked", async ({ cluster }) => {
     const visitor = await Visitor.open(browser, cluster.coordinator.url);
     await visitor.signIn("no-token-of-ours");
@@ -107,5 +147,40 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     await cluster.client.revokeToken("alpha", tokens.find(({ kind }) => kind === "viewer")?.id ?? "");
     await visitor.page.getByText(/was revoked/).waitFor();
     expect(await visitor.page.evaluate("sessionStorage.length")).toBe(0);
+  });
+
+  test("leads to the standby when the coordinator is lost, and when it is back", async ({ cluster }) => {
+    const { coordinator: first } = cluster;
+    const token = await cluster.createToken("operator");
+    const file = join(cluster.directory, "backup.json");
+    expect(await rexAt(first, "coordinator", "backup", file)).toMatchObject({ status: 0 });
+    const second = await first.beside(join(cluster.directory, "second"), "--standby", file);
+    onTestFinished(() => second.end());
+    await second.start();
+    await untilShown(
+      first,
+      "the standby is known",
+      ({ coordinator: { standby } }) => standby?.state === "online" && standby.unknownTo.length === 0,
+    );
+    const visitor = await Visitor.open(browser, first.url);
+    const { page } = visitor;
+    await visitor.signIn(token);
+    await page.getByRole("button", { name: "Move the primary" }).waitFor();
+    const link = page.getByRole("link", { name: second.url });
+    const commands = page.locator(".buttons button, .choice button");
+    expect(await link.count()).toBe(0);
+
+    await first.kill();
+    await link.waitFor();
+    expect(await commands.count()).toBe(0);
+    await untilShown(second, "the standby decides", ({ coordinator }) => coordinator.state === "online");
+
+    await first.start();
+    await visitor.untilHeadline("This is the standby coordinator");
+    expect(await commands.count()).toBe(0);
+    await link.click();
+    await page.waitForURL(`${second.url}/#alpha`);
+    await visitor.signIn(token);
+    await page.getByRole("button", { name: "Move the primary" }).waitFor();
   });
 });
