@@ -1,6 +1,6 @@
 /** The checker of `npm run chaos`, on histories that are written by hand. */
 import { describe, expect, test } from "vitest";
-import type { Entry, Sample, Write } from "./history.ts";
+import type { Alarm, Entry, Sample, Write } from "./history.ts";
 import { reportOf } from "./report.ts";
 
 const MEMBERS = ["db1", "db2"];
@@ -101,6 +101,61 @@ test.each([
   ["the run was cut short", [START, ...FAILOVER]],
 ])("not healed: %s", (_, history) => {
   expect(failed(history)).toEqual(["not-healed"]);
+});
+
+describe("with a receiver of webhooks", () => {
+  const alarm = (to: Alarm["to"], at: number, more: Partial<Alarm> = {}): Alarm => ({
+    kind: "alarm",
+    atMs: at * 1_000,
+    id: String(at),
+    to,
+    code: "no-member-heard",
+    member: null,
+    severity: "critical",
+    detail: "",
+    ...more,
+  });
+  const heard = (entries: Entry[], ending?: Ending) =>
+    failed(whole([{ kind: "listening", atMs: 0 }, ...entries], ending));
+  const well = (at: number): Entry => ({ kind: "well", atMs: at * 1_000 });
+  const LOSS = { code: "writes-lost", member: "db1" };
+
+  test.each([
+    ["of a minute needs no alarm", [], 61, []],
+    ["of more needs one", [], 62, ["silent-outage"]],
+    ["is announced in time", [alarm("raised", 61)], 200, []],
+    ["is announced too late", [alarm("raised", 62)], 200, ["silent-outage"]],
+    ["gets only a warning", [alarm("raised", 20, { severity: "warning" })], 200, ["silent-outage"]],
+    ["is not announced by a loss", [alarm("raised", 20, LOSS)], 200, ["silent-outage"]],
+    ["is called over too early", [alarm("raised", 20), alarm("resolved", 30)], 200, ["silent-outage"]],
+    ["has one alarm after another", [alarm("raised", 20), alarm("resolved", 30), alarm("raised", 80)], 200, []],
+  ])("an outage %s", (_, alarms, end, checks) => {
+    expect(heard([write("db1", 1), fault(2, 300), ...alarms, write("db2", end)])).toEqual(checks);
+  });
+
+  test.each<[string, Entry[], string[]]>([
+    ["without a problem", [], ["silent-loss"]],
+    ["with another problem", [alarm("raised", 8)], ["silent-loss"]],
+    ["with a standing problem", [alarm("raised", 8, LOSS), well(9)], []],
+    ["whose problem ends by itself", [alarm("raised", 8, LOSS), alarm("resolved", 9, LOSS)], ["silent-loss"]],
+    [
+      "that a person acknowledges",
+      [alarm("raised", 8, LOSS), { kind: "person", atMs: 8_500, why: "" }, alarm("resolved", 9, LOSS)],
+      ["not-healed"],
+    ],
+  ])("a lost row %s", (_, entries, checks) => {
+    expect(heard([...FAILOVER, ...entries], { rows: { db1: [7], db2: [7] } })).toEqual(["lost-write", ...checks]);
+  });
+
+  test.each([
+    ["is resolved", [alarm("resolved", 5), well(8)], []],
+    ["stays, and is reported once", [well(8), well(9)], ["unresolved-alarm"]],
+    ["is resolved for another member", [alarm("resolved", 5, { member: "db2" }), well(8)], ["unresolved-alarm"]],
+    ["is resolved only in a later episode", [well(8), alarm("resolved", 9), well(10)], ["unresolved-alarm"]],
+    ["is delivered again after its end", [alarm("resolved", 5), alarm("raised", 6, { id: "3" }), well(8)], []],
+  ])("an alarm %s", (_, entries, checks) => {
+    expect(heard([...FAILOVER, alarm("raised", 3), ...entries])).toEqual(checks);
+  });
 });
 
 test.each<[string, number, (minute: number) => Partial<Sample>, string]>([

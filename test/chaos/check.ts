@@ -1,7 +1,16 @@
-/** Judges a history. It imports nothing of the product, and reads none of its logs or events. */
+/** Judges a history. It imports nothing of the product, and reads none of its logs. */
+import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
 
-export type Check = "lost-write" | "two-writers" | "outage" | "not-healed" | "growth";
+export type Check =
+  | "lost-write"
+  | "two-writers"
+  | "outage"
+  | "not-healed"
+  | "growth"
+  | "silent-outage"
+  | "silent-loss"
+  | "unresolved-alarm";
 
 export interface Violation {
   check: Check;
@@ -10,6 +19,8 @@ export interface Violation {
 
 /** A pause up to this length is no outage. */
 const MIN_OUTAGE_MS = 1_000;
+/** For so long clients may be unable to write while no critical alarm stands. */
+const MAX_SILENCE_MS = 60_000;
 
 export function violationsOf(history: readonly Entry[]): Violation[] {
   const as = (check: Check, details: string[]) => details.map((detail) => ({ check, detail }));
@@ -23,6 +34,13 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ...as("two-writers", twoWriters(history)),
     ...as("outage", longOutages(history)),
     ...as("not-healed", notHealed(history)),
+    ...(entriesOf(history, "listening").length === 0
+      ? []
+      : [
+          ...as("silent-outage", silentOutages(history)),
+          ...as("silent-loss", silentLoss(history, lost)),
+          ...as("unresolved-alarm", unresolvedAlarms(history)),
+        ]),
   ];
 }
 
@@ -109,4 +127,52 @@ function notHealed(history: readonly Entry[]): string[] {
     return copy.ids.size < all.size ? [`${member} lacks ${all.size - copy.ids.size} rows that another member has`] : [];
   });
   return [...people, ...members];
+}
+
+/** The parts of outages in which no critical alarm stood. One that is resolved too early starts the count again. */
+export function silencesOf(history: readonly Entry[]): { fromMs: number; toMs: number }[] {
+  const critical = alarmsOf(history).filter(({ severity, code }) => severity === "critical" && code !== WRITES_LOST);
+  return outagesOf(history).flatMap((outage) => {
+    const silences = [];
+    let { fromMs } = outage;
+    for (const alarm of critical.filter((each) => each.fromMs < outage.toMs)) {
+      if (alarm.fromMs > fromMs) silences.push({ fromMs, toMs: alarm.fromMs });
+      fromMs = Math.max(fromMs, alarm.toMs);
+    }
+    if (fromMs < outage.toMs) silences.push({ fromMs, toMs: outage.toMs });
+    return silences;
+  });
+}
+
+function silentOutages(history: readonly Entry[]): string[] {
+  return silencesOf(history)
+    .filter(({ fromMs, toMs }) => toMs - fromMs > MAX_SILENCE_MS)
+    .map(
+      ({ fromMs, toMs }) => `no write and no critical alarm for ${(toMs - fromMs) / 1_000} s from ${clockOf(fromMs)}`,
+    );
+}
+
+/** The alarm must stand after the write, and until the end or until a person has come. */
+function silentLoss(history: readonly Entry[], lost: readonly Write[]): string[] {
+  const people = entriesOf(history, "person");
+  const kept = alarmsOf(history).filter(
+    ({ code, fromMs, toMs }) =>
+      code === WRITES_LOST && (toMs === Infinity || people.some(({ atMs }) => fromMs <= atMs && atMs <= toMs)),
+  );
+  const untold = lost.filter(({ atMs }) => !kept.some(({ toMs }) => atMs < toMs));
+  return untold
+    .slice(0, 1)
+    .map(
+      ({ id, atMs }) => `no problem stood for ${untold.length} lost rows; the first is row ${id}, at ${clockOf(atMs)}`,
+    );
+}
+
+/** Judged after each episode: the same problem in a later one would resolve it. */
+function unresolvedAlarms(history: readonly Entry[]): string[] {
+  const all = entriesOf(history, "well").flatMap(({ atMs }) => standingAt(history, atMs));
+  const details = all.map(
+    ({ code, member, fromMs }) =>
+      `${code}${member === null ? "" : ` of ${member}`}, raised at ${clockOf(fromMs)}, was not resolved when all was well`,
+  );
+  return [...new Set(details)];
 }

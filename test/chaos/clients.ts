@@ -11,12 +11,15 @@ import { monotonicMs, type Entry } from "./history.ts";
 export interface ClientOptions {
   isPostgres: boolean;
   originMs: number;
+  /** How often the clients were started before: they end with the power of their host. */
+  restarts: number;
   /** The members' addresses. */
   servers: Record<string, string>;
 }
 
-const { isPostgres, originMs, servers } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
+const { isPostgres, originMs, restarts, servers } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
 const LOGIN = { user: "app", password: "secret", database: "app" };
+const IDS_PER_START = 10_000_000;
 const WRITE_EVERY_MS = 200;
 /** The socket is closed, and no cancel is sent: a cancelled commit would report success. */
 const ANSWER_TIMEOUT_MS = 15_000;
@@ -27,7 +30,7 @@ type Query = (sql: string) => Promise<Record<string, unknown>[]>;
 
 const now = () => monotonicMs() - originMs;
 const note = (entry: Entry) => process.stdout.write(`${JSON.stringify(entry)}\n`);
-let lastId = 0;
+let lastId = restarts * IDS_PER_START;
 
 async function withSession<T>(via: string, work: (query: Query) => Promise<T>): Promise<T> {
   const where = { host: servers[via] ?? "127.0.0.1", port: isPostgres ? (via in servers ? 5432 : 6432) : 3306 };
@@ -97,7 +100,7 @@ async function rowsOf(server: string): Promise<{ server: string; ids: number[] }
 
 process.stdin.resume();
 const members = Object.keys(servers);
-await withSession("connector", (query) => query("CREATE TABLE t (id int PRIMARY KEY)"));
+if (restarts === 0) await withSession("connector", (query) => query("CREATE TABLE t (id int PRIMARY KEY)"));
 await Promise.all(["connector", "connector", ...members].map(write));
 for (const dueMs = now() + CATCH_UP_TIMEOUT_MS; ; await pause(1_000)) {
   const copies = (await Promise.all(members.map(rowsOf))).flat();

@@ -12,15 +12,21 @@ import { administer, installMysql } from "../../harness/hosts/mysql.ts";
 import { until } from "../../harness/until.ts";
 import type { Sample } from "./history.ts";
 
-/** All hosts share one busy machine. The budget would delay nearly every failover, by up to a minute. */
-const SETTINGS = { autoRebuild: true, collectMs: 3_000, budget: 1_000 };
+/** The budget would delay nearly every failover, by up to a minute. */
+const SETTINGS = { autoRebuild: true, budget: 1_000 };
+
+/** The receiver of webhooks has a private address. */
+const ALLOW_RECEIVER = `mkdir -p /etc/systemd/system/interrex-coordinator.service.d; cd "$_"
+printf '[Service]\\nEnvironment=REX_ALLOW_INSECURE_WEBHOOKS=true\\n' > webhooks.conf`;
 
 const LINK_ROUND_TRIP_MS = 40;
 
 /** L1's longest case, a server that hangs and survives SIGKILL, and then the connector's attempt to connect. */
 export function outageBoundMs(): number {
   const settings = { ...DEFAULT_SETTINGS, ...SETTINGS };
-  const { stallMs, pollMs, pollInOperationMs, collectMs, promoteMs } = settings;
+  const { stallMs, pollMs, pollTimeoutMs, pollInOperationMs, promoteMs } = settings;
+  // An election waits this long for a candidate that is at work.
+  const collectMs = 2 * (pollMs + pollTimeoutMs);
   const silentHostMs = expiryWaitMs({ ...settings, hasLeaseDoor: true }, settings) + pollMs + collectMs + promoteMs;
   return stallMs + 2_000 + pollMs + silentHostMs + 3 * pollInOperationMs + 1_000;
 }
@@ -61,6 +67,7 @@ export class Dataservice extends Installation {
 
   async install(): Promise<void> {
     const { mon1, mon2, db1, app1 } = this.at;
+    for (const host of this.coordinators) await host.type(ALLOW_RECEIVER);
     await this.follow("install/postgresql.md", "1.");
     const page = `install/${this.engine === "postgres" ? "postgresql" : "mariadb"}.md`;
     const setUp = (host: Machine) =>

@@ -28,6 +28,11 @@ function cut({ hosts: { network } }: Dataservice, side: Machine | Machine[], oth
   return () => repairs.forEach((repair) => repair());
 }
 
+async function powerOff(hosts: Machine[]): Promise<Repair> {
+  await Promise.all(hosts.map((each) => each.powerOff()));
+  return () => Promise.all(hosts.map((each) => each.powerOn()));
+}
+
 async function command(host: Machine, line: string): Promise<void> {
   const { status, output } = await host.run(line);
   if (status !== 0) throw new Refused(`${host.name}: ${line}: ${output.trim()}`);
@@ -51,10 +56,9 @@ export const FAULTS = {
     host.setFrozen(true);
     return () => host.setFrozen(false);
   },
-  "power-off": async (host) => {
-    await host.powerOff();
-    return () => host.powerOn();
-  },
+  "power-off": (host) => powerOff([host]),
+  /** Also the connector's host and the standby's, so that no request at all reaches the coordinator. */
+  "power-off-others": (host, { hosts }) => powerOff(hosts.all.filter((each) => each !== host)),
   reboot: (host) => host.reboot(),
   isolate: (host, service) => cut(service, host, peersOf(host, service)),
   "cut-link": (host, service, random) => cut(service, host, [random.pick(peersOf(host, service))]),
@@ -79,11 +83,7 @@ export const FAULTS = {
     const { inside, other } = service.siteOf(host);
     return cut(service, inside, [...service.sites[other], ...service.coordinators]);
   },
-  "power-off-site": async (host, service) => {
-    const { inside } = service.siteOf(host);
-    await Promise.all(inside.map((each) => each.powerOff()));
-    return () => Promise.all(inside.map((each) => each.powerOn()));
-  },
+  "power-off-site": (host, service) => powerOff(service.siteOf(host).inside),
   "switch-site": (host, service) => command(service.at.mon1, `rex switch to site ${service.siteOf(host).other}`),
   /** It accepts no loss, and asserts nothing. */
   "failover-site": (_, { at, passiveSite }) => command(at.mon1, `rex --yes failover to site ${passiveSite}`),

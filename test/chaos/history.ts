@@ -30,6 +30,18 @@ export interface Sample {
   diskKb: number;
 }
 
+/** A webhook `problem-raised` or `problem-resolved` has arrived. A repeated delivery has the same `id`. */
+export interface Alarm {
+  kind: "alarm";
+  atMs: number;
+  id: string;
+  to: "raised" | "resolved";
+  code: string;
+  member: string | null;
+  severity: "critical" | "warning" | "info";
+  detail: string;
+}
+
 export type Entry =
   | { kind: "start"; engine: string; seed: number; time: string; members: string[]; boundMs: number }
   | Write
@@ -42,6 +54,11 @@ export type Entry =
   | { kind: "refused"; atMs: number; why: string }
   | { kind: "person"; atMs: number; why: string }
   | Sample
+  /** The receiver of webhooks has started. */
+  | { kind: "listening"; atMs: number }
+  | Alarm
+  /** Between episodes: all is well, and alarms have had their time to be resolved. */
+  | { kind: "well"; atMs: number }
   /** The clients stop writing. */
   | { kind: "end"; atMs: number; online: string[] }
   /** All rows of a server, after the end. */

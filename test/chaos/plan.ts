@@ -108,6 +108,11 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
     ...singles("coordinator", OF_ANY_HOST),
     ...singles("standby", ["power-off", "isolate"]),
     ...Object.entries(overlapping).map(([name, steps]) => ({ name, steps })),
+    // Longer than the minute within which an alarm is due.
+    {
+      name: "all-hosts",
+      steps: [{ fault: "power-off-others", role: "coordinator", afterMs: 0, lastsMs: 65_000, ...beyond }],
+    },
     { name: "upgrade", steps: [step("upgrade", "coordinator")] },
   ];
 }

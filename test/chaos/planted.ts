@@ -47,6 +47,18 @@ const POLLS_LEAK = {
   replace: 'require("node:fs").openSync("/dev/null"); const asked = { poll,',
 };
 
+const NOTHING_IS_RAISED = {
+  file: "shared/core/cluster/problems/raised.ts",
+  search: "waitingMs < RAISE_AFTER_MS[",
+  replace: "-Infinity < RAISE_AFTER_MS[",
+};
+
+const NOTHING_IS_RESOLVED = {
+  file: "shared/core/cluster/problems/raised.ts",
+  search: 'events.push({ kind: "problem-resolved"',
+  replace: 'events.slice().push({ kind: "problem-resolved"',
+};
+
 const SPLIT_BRAIN = {
   patches: [...COMMITS_WAIT_FOR_NOBODY, LEASE_LASTS_TOO_LONG],
   only: ["primary:isolate"],
@@ -58,6 +70,9 @@ export const PLANTED: Record<Check, Planted> = {
   "two-writers": SPLIT_BRAIN,
   outage: { patches: [HANGING_PRIMARY_STAYS], only: ["primary:freeze-server"], minutes: 0 },
   "not-healed": { patches: [NOBODY_REJOINS], only: ["primary:kill-server"], minutes: 0 },
+  "silent-outage": { patches: [NOTHING_IS_RAISED], only: ["all-hosts"], minutes: 0 },
+  "silent-loss": { ...SPLIT_BRAIN, patches: [...SPLIT_BRAIN.patches, NOTHING_IS_RAISED] },
+  "unresolved-alarm": { patches: [NOTHING_IS_RESOLVED], only: ["all-hosts"], minutes: 0 },
   growth: { patches: [POLLS_LEAK], only: ["standby:isolate"], minutes: 16 },
 };
 

@@ -1,5 +1,6 @@
 /** The figures and the verdict of a history. */
-import { lostWrites, outagesOf, violationsOf, type Violation } from "./check.ts";
+import { alarmsOf } from "./alarms.ts";
+import { lostWrites, outagesOf, silencesOf, violationsOf, type Violation } from "./check.ts";
 import { clockOf, entriesOf, type Entry } from "./history.ts";
 import { trendsOf } from "./resources.ts";
 
@@ -41,6 +42,8 @@ export function reportOf(history: readonly Entry[]) {
         const first = entriesOf(history, "write").find((write) => write.via === "connector" && write.atMs > atMs);
         return first ? first.atMs - atMs : [];
       }),
+    alarmsRaised: alarmsOf(history).length,
+    longestSilenceMs: Math.max(0, ...silencesOf(history).map(({ fromMs, toMs }) => toMs - fromMs)),
     personNeeded: entriesOf(history, "person").length,
     resources,
     fullestDiskKb: Math.max(0, ...samples.map(({ diskKb }) => diskKb)),
@@ -66,6 +69,8 @@ export function textOf(report: Report): string {
     ...(report.siteFailoversMs.length > 0
       ? [row("from `failover to site` to a write", ...report.siteFailoversMs.map(seconds))]
       : []),
+    row("alarms raised", report.alarmsRaised),
+    row("longest outage without an alarm", seconds(report.longestSilenceMs)),
     row("times a person was needed", report.personNeeded),
     row("most used of a host's disk, MB", Math.round(report.fullestDiskKb / 1_024)),
     "",

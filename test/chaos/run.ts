@@ -8,18 +8,26 @@ import type { Readable, Writable } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
+import { until } from "../../harness/until.ts";
 import { seededRandom, type Random } from "../../sim/random.ts";
+import { standingAt } from "./alarms.ts";
 import { violationsOf } from "./check.ts";
 import type { ClientOptions } from "./clients.ts";
 import { outageBoundMs, type Dataservice } from "./dataservice.ts";
 import { FAULTS, Refused } from "./faults.ts";
 import { clockOf, monotonicMs, type Entry, type Write } from "./history.ts";
 import { MAX_BRIEF_MS, planOf, type Episode, type Role, type Step } from "./plan.ts";
+import type { ReceiverOptions } from "./receiver.ts";
 
 /** After the last repair: then a person is called. An operation that is under way gets as much again. */
 const HEAL_TIMEOUT_MS = 120_000;
 const REMEDY_TIMEOUT_MS = 30_000;
 const LOOK_EVERY_MS = 4_000;
+/** After `ls` has shown that all is well. */
+const RESOLVE_TIMEOUT_MS = 60_000;
+const RECEIVER = { host: "10.77.0.1", port: 8080 };
+
+type Child = ChildProcessByStdio<Writable, Readable, null>;
 
 export interface RunOptions {
   seed: number;
@@ -33,7 +41,9 @@ export class Run {
   readonly #service: Dataservice;
   readonly #options: RunOptions;
   readonly #originMs = monotonicMs();
-  readonly #clients: ChildProcessByStdio<Writable, Readable, null>;
+  readonly #receiver: Child;
+  #clients: Child;
+  #clientStarts = 0;
   readonly #stopped = new AbortController();
   /** The hosts with a fault that is not repaired yet. */
   readonly #struck = new Set<Machine>();
@@ -42,42 +52,62 @@ export class Run {
 
   constructor(service: Dataservice, options: RunOptions) {
     [this.#service, this.#options] = [service, options];
-    const { engine, members, at } = service;
-    const servers = Object.fromEntries(members.map(({ name, address }) => [name, address]));
+    const { engine, members, hosts } = service;
     this.#note({
       kind: "start",
       engine,
       seed: options.seed,
       time: new Date().toISOString(),
-      members: Object.keys(servers),
+      members: members.map(({ name }) => name),
       boundMs: outageBoundMs(),
     });
-    const told: ClientOptions = { isPostgres: engine === "postgres", originMs: this.#originMs, servers };
-    const program = [
-      process.execPath,
-      ...process.execArgv,
-      join(import.meta.dirname, "clients.ts"),
-      JSON.stringify(told),
-    ];
-    this.#clients = spawn("nsenter", [`--net=/run/netns/${at.app1.namespace}`, ...program], {
+    const told: ReceiverOptions = { ...RECEIVER, originMs: this.#originMs };
+    this.#receiver = this.#start("receiver.ts", hosts.network.addAddress(RECEIVER.host), told);
+    this.#clients = this.#startClients();
+  }
+
+  #startClients(): Child {
+    const { engine, members, at } = this.#service;
+    const told: ClientOptions = {
+      isPostgres: engine === "postgres",
+      originMs: this.#originMs,
+      restarts: this.#clientStarts,
+      servers: Object.fromEntries(members.map(({ name, address }) => [name, address])),
+    };
+    this.#clientStarts += 1;
+    return this.#start("clients.ts", at.app1.namespace, told);
+  }
+
+  /** A program that prints entries of the history. The run fails if it exits unasked. */
+  #start(file: string, namespace: string, told: object): Child {
+    const program = [process.execPath, ...process.execArgv, join(import.meta.dirname, file), JSON.stringify(told)];
+    const child = spawn("nsenter", [`--net=/run/netns/${namespace}`, ...program], {
       stdio: ["pipe", "pipe", "inherit"],
     });
-    createInterface({ input: this.#clients.stdout }).on("line", (line) => this.#note(JSON.parse(line) as Entry));
+    createInterface({ input: child.stdout }).on("line", (line) => this.#note(JSON.parse(line) as Entry));
+    return child.on("exit", () => {
+      if (!child.killed && !child.stdin.writableEnded) this.#stopped.abort(new Error(`${file} has exited`));
+    });
   }
 
   async complete(): Promise<void> {
-    const closed = once(this.#clients, "close");
-    await Promise.race([this.#playAll(), closed.then(() => Promise.reject(new Error("the clients have exited")))]);
+    await until("the receiver of webhooks", { deadlineMs: 60_000, everyMs: 100 }, () =>
+      this.history.some(({ kind }) => kind === "listening") ? { found: true } : { missing: "it does not listen" },
+    );
+    const url = `http://${RECEIVER.host}:${RECEIVER.port}/`;
+    await this.#service.rex(`webhook create ${url} --events problem-raised,problem-resolved`);
+    await this.#playAll();
+    this.#stopped.signal.throwIfAborted();
     const online = this.#status?.datasources.filter(({ state }) => state === "online") ?? [];
     this.#note({ kind: "end", atMs: this.#now, online: online.map(({ member }) => member) });
     this.#say("reading every server's rows");
     this.#clients.stdin.end();
-    await closed;
+    await once(this.#clients, "close");
   }
 
   stop(): void {
     this.#stopped.abort();
-    this.#clients.kill("SIGKILL");
+    for (const child of [this.#clients, this.#receiver]) child.kill("SIGKILL");
   }
 
   async #playAll(): Promise<void> {
@@ -86,6 +116,7 @@ export class Run {
     for (let count = 0, known = violationsOf(this.history).length; ; count += 1) {
       const wrong = await this.#awaitHealing();
       if (wrong !== null) this.#note({ kind: "person", atMs: this.#now, why: wrong });
+      else await this.#awaitResolution();
       // At once, because a later power-off may cost a host the end of its journal.
       const found = violationsOf(this.history).length;
       if (found > known) await this.#saveEvidence();
@@ -125,6 +156,11 @@ export class Run {
         this.#note({ kind: "repair", atMs: this.#now, fault, host: host.name });
         this.#say(`  end of ${fault} ${host.name}`);
         await repair();
+        if (fault === "power-off-others") {
+          // The network of their host is a new one.
+          this.#clients.kill("SIGKILL");
+          this.#clients = this.#startClients();
+        }
       }
       this.#struck.delete(host);
     };
@@ -157,6 +193,14 @@ export class Run {
       if (!this.#hasWritten(lookedMs - 1_000)) wrong.push("no writes");
       if (wrong.length === 0) return null;
       if (this.#now > sinceMs + timeoutMs * (status?.operation ? 2 : 1)) return wrong.join(", ");
+    }
+  }
+
+  async #awaitResolution(): Promise<void> {
+    const dueMs = this.#now + RESOLVE_TIMEOUT_MS;
+    for (let atMs = this.#now; ; atMs = this.#now) {
+      if (atMs >= dueMs || standingAt(this.history, atMs).length === 0) return this.#note({ kind: "well", atMs });
+      await this.#pause(500);
     }
   }
 
@@ -197,6 +241,7 @@ export class Run {
   #note(entry: Entry): void {
     this.history.push(entry);
     if (entry.kind === "write" && entry.via === "connector") this.#lastWrite = entry;
+    if (entry.kind === "alarm") this.#say(`  ${entry.to}: ${entry.severity} ${entry.code} ${entry.member ?? ""}`);
     appendFileSync(join(this.#options.out, "history.jsonl"), `${JSON.stringify(entry)}\n`);
   }
 
@@ -206,7 +251,8 @@ export class Run {
   }
 
   #pause(ms: number): Promise<void> {
-    return pause(ms, undefined, { signal: this.#stopped.signal });
+    const { signal } = this.#stopped;
+    return pause(ms, undefined, { signal }).catch(() => signal.throwIfAborted());
   }
 
   get #standbyUrl(): string {

@@ -9,11 +9,12 @@ import { whyNoChaos } from "../chaos/dataservice.ts";
 import { readHistory } from "../chaos/history.ts";
 import { reportOf } from "../chaos/report.ts";
 
-const EPISODES = "coordinator-then-primary,two-crashes,primary:mute,primary:switch,replica:full-disk,primary:delay";
+const EPISODES =
+  "all-hosts,coordinator-then-primary,two-crashes,primary:mute,primary:switch,replica:full-disk,primary:delay";
 
 // Spec: G1, G2, L1
 test.skipIf(whyNoChaos() !== null)(
-  "three minutes of chaos lose no write, and need nobody",
+  "three minutes of chaos lose no write, announce the long outage, and need nobody",
   async ({ signal }) => {
     const out = mkdtempSync("/var/tmp/interrex-chaos-");
     const words = ["scripts/run.mjs", "test/chaos/main.ts", "--seed", "1", "--only", EPISODES, "--out", out, "--json"];
@@ -22,8 +23,9 @@ test.skipIf(whyNoChaos() !== null)(
     const report = reportOf(readHistory(`${out}/history.jsonl`));
     expect(report.violations).toEqual([]);
     expect([status, JSON.parse(printed)]).toEqual([0, report]);
-    expect(report.faultsInjected).toBeGreaterThanOrEqual(2);
-    expect(report.longestOutageMs).toBeGreaterThan(0);
+    expect(report.faultsInjected).toBeGreaterThanOrEqual(1);
+    expect(report.longestBeyondL1Ms).toBeGreaterThan(60_000);
+    expect(report.alarmsRaised).toBeGreaterThan(0);
     rmSync(out, { recursive: true });
   },
   1_800_000,
