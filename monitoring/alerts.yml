@@ -4,7 +4,9 @@ groups:
   - name: interrex
     rules:
       - alert: InterrexNoPrimary
-        expr: (sum by (dataservice) (interrex_primary) == 0) and on (dataservice) interrex_founded == 1
+        expr: |
+          (sum by (dataservice) (interrex_primary) == 0) and on (dataservice) interrex_founded == 1
+            unless on (dataservice) sum by (dataservice) (interrex_member_agent_up) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -13,14 +15,16 @@ groups:
 
       - alert: InterrexNobodyHeard
         expr: (sum by (dataservice) (interrex_member_agent_up) == 0) and on (dataservice) interrex_founded == 1
-        for: 1m
+        for: 30s
         labels: { severity: critical }
         annotations:
           summary: "No agent of {{ $labels.dataservice }} is heard"
           description: All its hosts are down, or cannot reach the coordinator.
 
       - alert: InterrexCommitsHang
-        expr: interrex_problem{code=~"commits-wait|commit-stalled|own-standby-names"} == 1
+        expr: |
+          interrex_problem{code=~"commits-wait|commit-stalled|own-standby-names"} == 1
+            unless on (dataservice, member, code) interrex_problem_info{severity="warning"}
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -28,18 +32,44 @@ groups:
           description: Clients are connected, and their commits get no answer. `ls` says what they wait for.
 
       - alert: InterrexWritesLost
-        expr: interrex_problem{code="writes-lost"} == 1
-        labels: { severity: warning }
+        expr: interrex_problem_info{code="writes-lost", severity="critical"} == 1
+        labels: { severity: critical }
         annotations:
           summary: "{{ $labels.dataservice }} has lost writes of {{ $labels.member }}"
-          description: An automatic rebuild has saved them on its host. Read them, then type `datasource MEMBER acknowledge`.
+          description: "`ls` says what is known of them. Take what you need, then type `datasource MEMBER acknowledge`."
+
+      - alert: InterrexWritesLost
+        expr: interrex_problem{code="writes-lost"} == 1 unless on (dataservice, member, code) interrex_problem_info{severity="critical"}
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.dataservice }} may have lost writes of {{ $labels.member }}"
+          description: "`ls` says what is known of them. Take what you need, then type `datasource MEMBER acknowledge`."
+
+      - alert: InterrexCriticalProblem
+        # Every critical problem that has no alert of its own.
+        expr: |
+          interrex_problem_info{severity="critical", code!~"commits-wait|commit-stalled|own-standby-names|disk-full|writes-lost"} == 1
+            unless on (dataservice) sum by (dataservice) (interrex_primary) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Clients of {{ $labels.dataservice }} may be unable to write ({{ $labels.code }})"
+          description: "`ls` says why, and which command ends it."
 
       - alert: InterrexDiskFull
-        expr: interrex_problem{code="disk-full"} == 1
+        expr: interrex_problem{code="disk-full"} == 1 unless on (dataservice, member, code) interrex_problem_info{severity="warning"}
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "A disk of {{ $labels.member }} in {{ $labels.dataservice }} is full"
+          description: PostgreSQL stops when it cannot write its log. Never delete files in pg_wal.
+
+      - alert: InterrexDiskFull
+        expr: interrex_problem_info{code="disk-full", severity="warning"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A disk of the replica {{ $labels.member }} in {{ $labels.dataservice }} is full"
           description: PostgreSQL stops when it cannot write its log. Never delete files in pg_wal.
 
       - alert: InterrexNobodyCanTakeOver
@@ -136,7 +166,8 @@ groups:
       - alert: InterrexProblem
         # A member that is out has an alert of its own, InterrexMemberOut.
         expr: |
-          interrex_problem{code!~"commits-wait|commit-stalled|own-standby-names|disk-full|standby-missing|writes-lost"} == 1
+          interrex_problem{code!~"commits-wait|commit-stalled|disk-full|standby-missing|writes-lost|replica-behind|backup-old|backup-failed"} == 1
+            unless on (dataservice, member, code) interrex_problem_info{severity="critical"}
             unless on (dataservice, member) interrex_member_state{state=~"failed|shunned"} == 1
         for: 15m
         labels: { severity: warning }

@@ -34,7 +34,8 @@ export function verdictOf(status: Status): Verdict {
     return { tone: "bad", headline: "Nobody can write" };
   }
   if (problems.some(({ code }) => code === "primary-silent")) {
-    return { tone: "busy", headline: `${primary} is the primary, and its agent is silent` };
+    const tone = status.policy === "automatic" ? "busy" : "bad";
+    return { tone, headline: `${primary} is the primary, and its agent is silent` };
   }
   if (problems.some(({ code }) => code === "not-accepting")) {
     return { tone: "bad", headline: `New connections to ${primary} hang` };
@@ -42,6 +43,8 @@ export function verdictOf(status: Status): Verdict {
   if (problems.some(({ code, member }) => HANGING.has(code) && (member === null || member === primary))) {
     return { tone: "bad", headline: `Writes to ${primary} may hang` };
   }
+  if (problems.some(({ code, severity }) => severity === "critical" && code !== "writes-lost"))
+    return { tone: "bad", headline: `Clients may be unable to write to ${primary}` };
   return { tone: "good", headline: `Clients can write to ${primary}` };
 }
 

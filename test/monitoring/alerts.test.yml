@@ -114,8 +114,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, dataservice: alpha, member: db1, code: writes-lost }
             exp_annotations:
-              summary: alpha has lost writes of db1
-              description: An automatic rebuild has saved them on its host. Read them, then type `datasource MEMBER acknowledge`.
+              summary: alpha may have lost writes of db1
+              description: "`ls` says what is known of them. Take what you need, then type `datasource MEMBER acknowledge`."
       - { eval_time: 10m, alertname: InterrexProblem }
       - eval_time: 16m
         alertname: InterrexProblem

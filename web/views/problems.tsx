@@ -15,13 +15,16 @@ export function Problems({ status, ask }: ProblemsProps) {
     <section aria-labelledby="problems">
       <h2 id="problems">What is wrong</h2>
       <ol class="card problems">
-        {problems.map(({ code, member, detail, remedy, commands = [] }) => {
+        {problems.map(({ code, member, severity, detail, remedy, commands = [] }) => {
           const parts = remedy.split("`");
           const orders = commands.flatMap((command) => orderOf(command, status) ?? []);
           return (
             <li key={`${code} ${member}`}>
               <div>
-                <p>{detail}</p>
+                <p>
+                  {severity ? <span class={`severity ${severity}`}>{severity}</span> : null}
+                  {detail}
+                </p>
                 {remedy === "" ? null : (
                   <p class="soft">{parts.map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part))}</p>
                 )}

@@ -51,8 +51,8 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     one(status.coordinator.generation),
   ),
   gauge("epoch", "The newest epoch. Each term as primary has a new one.", ({ status }) => one(status.epoch)),
-  gauge("primary", "1 for the member that is the primary. 0 for all: nobody can write.", ({ status }) =>
-    ofMembers(status, ({ member }) => member === status.primary),
+  gauge("primary", "1 for the primary. 0 for all: nobody can write, or the primary's agent is silent.", ({ status }) =>
+    ofMembers(status, (datasource) => datasource.member === status.primary && mayServeWrites(datasource)),
   ),
   gauge("lease_remaining_seconds", "What is left of the primary's right to write; +Inf in MAINTENANCE.", (view) =>
     one(view.measures.leaseLeftMs / 1_000),
@@ -63,7 +63,10 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge(
     "problem",
     "1 for every problem that `ls` lists, by its code. docs/reference/problems.md explains each.",
-    ({ status }) => problemsOf(status),
+    ({ status }) => problemsOf(status, () => ({})),
+  ),
+  gauge("problem_info", "The same, with the severity of each problem.", ({ status }) =>
+    problemsOf(status, ({ severity = "warning" }) => ({ severity })),
   ),
   gauge("sync_replicas", "How many replicas acknowledge each commit; 0 is asynchronous.", ({ status }) =>
     one(status.durability.mode === "sync" && status.durability.doubt?.kind !== "broken" ? status.durability.k : 0),
@@ -159,13 +162,16 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   gauge("site_active", "1 for the site of the present or last primary.", ({ status: { sites = [] } }) =>
     sites.map(({ name, isActive }) => ({ labels: { site: name }, value: Number(isActive) })),
   ),
-  gauge("site_members_online", "How many members of the site are ONLINE.", ({ status: { sites = [], datasources } }) =>
-    sites
-      .filter(({ members }) => members.length > 0)
-      .map(({ name, members }) => ({
-        labels: { site: name },
-        value: datasources.filter(({ member, state }) => members.includes(member) && state === "online").length,
-      })),
+  gauge(
+    "site_members_online",
+    "How many members of the site are ONLINE and heard.",
+    ({ status: { sites = [], datasources } }) =>
+      sites
+        .filter(({ members }) => members.length > 0)
+        .map(({ name, members }) => ({
+          labels: { site: name },
+          value: datasources.filter((each) => members.includes(each.member) && isSeenOnline(each)).length,
+        })),
   ),
   gauge("host_site_info", "1, with the site of each member and router that has one.", ({ status: { sites = [] } }) =>
     sites.flatMap(({ name, members, routers }) =>
@@ -236,10 +242,22 @@ function ofMembers(status: Status, valueOf: (member: DatasourceStatus) => number
   });
 }
 
+/** A server that does not answer its agent may still serve its clients. */
+function mayServeWrites({ manager, dataserver, writable }: DatasourceStatus): boolean {
+  return manager.state === "online" && (writable || dataserver.state === "unknown");
+}
+
+function isSeenOnline({ state, manager }: DatasourceStatus): boolean {
+  return state === "online" && manager.state === "online";
+}
+
 /** One sample for each code and member: a member can have one problem in several ways. */
-function problemsOf({ problems = [] }: Status): Sample[] {
+function problemsOf({ problems = [] }: Status, more: (problem: (typeof problems)[number]) => Labels): Sample[] {
   const labels = new Map<string, Labels>();
-  for (const { code, member } of problems) labels.set(`${code} ${member}`, { code, member: member ?? "" });
+  for (const problem of problems.toReversed()) {
+    const { code, member } = problem;
+    labels.set(`${code} ${member}`, { code, member: member ?? "", ...more(problem) });
+  }
   return [...labels.values()].map((each) => ({ labels: each, value: 1 }));
 }
 

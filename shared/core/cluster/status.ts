@@ -22,6 +22,7 @@ import { standbyOf, type StandbyView } from "./identity/standby.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import { type OperationView, operationView } from "./operation-view.ts";
 import { problemsOf } from "./problems.ts";
+import { isolationProblem } from "./problems/dataservice.ts";
 import type { FailedRecovery } from "./problems/member.ts";
 import { dataAgeMs } from "./replication.ts";
 import { heardAt } from "./silence.ts";
@@ -41,7 +42,7 @@ export interface DatasourceView {
   /** The exact reason, even if it was added after the first release. */
   cause: string;
   status: StatusWord;
-  /** A coordinator that does not decide does not hear it. `state` is then only what was stored. */
+  /** It is not heard by a coordinator that does not decide, or hears no member. `state` is then only what was stored. */
   isUnknown?: true;
   sinceWallMs: number;
   position: Position | null;
@@ -221,7 +222,7 @@ function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record
     reason: publishedReason(record.reason),
     cause: record.reason.kind,
     status: statusWord(record, isMaintained || (isHeard && replicator.state !== "offline" && dataserver === "online")),
-    ...(!isHeard && !isDeciding(state) && { isUnknown: true }),
+    ...(!isHeard && isOnlyStored(state, record) && { isUnknown: true }),
     sinceWallMs: record.sinceWallMs,
     position: server?.position ?? null,
     progress: server?.applied ?? (server?.position ? positionNumber(server.position) : null),
@@ -235,6 +236,11 @@ function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record
     connections: connectionsOf(heard, record.name),
     tags: [],
   };
+}
+
+/** A coordinator that hears no member at all cannot say that one is ONLINE. */
+function isOnlyStored(state: ClusterState, record: MemberRecord): boolean {
+  return !isDeciding(state) || (record.state === "online" && isolationProblem(state) !== null);
 }
 
 /** The agent names the newest nonce that it had when it began to look. Spec: REPLICATOR-3 */

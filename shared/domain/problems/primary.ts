@@ -243,6 +243,14 @@ export const PRIMARY_PROBLEMS = {
     ...LOSING,
     note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE nobody does.",
   }),
+  "primary-not-writable": rowsWith({ member: "db1", isRunning: false })({
+    detail: ({ member, isRunning }) =>
+      `Nobody can write: the server of the primary, ${member}, is ${isRunning ? "read-only" : "not running"}.`,
+    remedy: ({ member }) =>
+      say`Its error log and its agent's log say why. To give it up, type ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`,
+    severity: "critical",
+    note: "Usually its agent ends its term within a second. In MAINTENANCE it does not undo what an operator has done to the server.",
+  }),
   "primary-ending": rowsWith(PRIMARY)({ ...LOSING, note: "Clients wait." }, { isReporting: true }),
   "failover-under-way": rowsWith(ELECTION)({
     detail: (facts) => {

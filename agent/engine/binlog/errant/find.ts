@@ -57,6 +57,8 @@ export interface Found {
   difference: Difference;
   /** The files that hold them, oldest first. */
   files: string[];
+  /** When those that were read were written, oldest first. */
+  wallMs: number[];
 }
 
 const ANSWER_MS = 5_000;
@@ -101,10 +103,14 @@ export async function findErrant(comparing: Comparing): Promise<Found | null> {
     unread: count - read.length,
     isHarmless: read.length === count && read.every(({ isHarmless }) => isHarmless),
   };
-  return { errant, difference, files: inFiles.map(({ file }) => file) };
+  const wallMs = read
+    .map((each) => each.wallMs)
+    .filter((ms) => ms > 0)
+    .toSorted((a, b) => a - b);
+  return { errant, difference, files: inFiles.map(({ file }) => file), wallMs };
 }
 
-type Read = ErrantTransaction & { isHarmless: boolean };
+type Read = ErrantTransaction & { isHarmless: boolean; wallMs: number };
 
 /** `isWhole`: whether the log was read back to a place before all of them. */
 async function readLog(difference: Difference, dataDirectory: string) {
@@ -132,7 +138,11 @@ async function readAll(path: string, places: readonly Located[]): Promise<Read[]
     const events = new Events(file);
     await events.description();
     const read: Read[] = [];
-    for (const place of places) read.push({ gtid: place.gtid, ...(await describe(events, place)) });
+    for (const place of places) {
+      // Each event begins with its time.
+      const wallMs = ((await events.at(place.from))?.bytes.readUInt32LE(0) ?? 0) * 1_000;
+      read.push({ gtid: place.gtid, wallMs, ...(await describe(events, place)) });
+    }
     return read;
   } finally {
     await file.close();

@@ -7,6 +7,7 @@ import { rename, rm } from "node:fs/promises";
 import { basename, dirname, join, relative } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
+import { commitTimesText } from "#shared/domain/commit-times.ts";
 import { errantText } from "#shared/domain/errant.ts";
 import { lockData } from "../../../state/lock.ts";
 import { sizeOf, syncDirectory } from "../../../os/files.ts";
@@ -162,7 +163,7 @@ export function momentNow(): string {
 }
 
 /** Where the transactions that only this server had are now, and how to read them. `outside`: where a log is kept that was not in `old`. */
-function whereErrant({ errant, files, difference }: Found, { data, old }: Places, outside: string): string {
+function whereErrant({ errant, files, difference, wallMs }: Found, { data, old }: Places, outside: string): string {
   const kept = files.map((file) =>
     relative(data, file).startsWith("..") ? join(outside, basename(file)) : join(old, relative(data, file)),
   );
@@ -170,7 +171,11 @@ function whereErrant({ errant, files, difference }: Found, { data, old }: Places
     kept.length === 0
       ? "A server that is started in that directory has their data"
       : `To read them: \`${difference.reader} ${kept.join(" ")}\``;
-  return `It had ${errantText(errant)}. ${reading}`;
+  const [first, last] = [wallMs[0], wallMs.at(-1)];
+  const which = errant.unread > 0 ? "Those that were read" : "They";
+  const when =
+    first === undefined || last === undefined ? "" : ` ${which} were written ${commitTimesText(first, last)}.`;
+  return `It had ${errantText(errant)}.${when} ${reading}`;
 }
 
 /** Whether a data directory holds no data, but at most what the agent has written there. */

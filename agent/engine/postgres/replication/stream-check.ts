@@ -6,7 +6,7 @@ import { type Endpoint, isStandby, type ProblemReport } from "#shared/domain/mes
 import type { Position } from "#shared/domain/position.ts";
 import { type Observation, AWAITS_ITS_DELAY, problemReport } from "../../engine.ts";
 import { codeOf, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
-import { Deadline } from "../../../os/deadline.ts";
+import { Deadline, OutOfTime } from "../../../os/deadline.ts";
 import { pointOf } from "../probe/query.ts";
 
 /** A receiver that merely restarts is back by then. */
@@ -19,6 +19,8 @@ const REFUSAL_MS = 500;
 const IN_USE = "55006";
 /** The slot does not exist, or the log that it kept is gone. */
 const SLOT_LACKING = /^(42704|55000)$/;
+
+const NO_ANSWER = "does not answer";
 
 export interface StreamCheckOptions {
   targetOf: (upstream: Endpoint) => ConnectionTarget;
@@ -87,8 +89,11 @@ export class StreamCheck {
       return;
     }
     const from = `${upstream.host}:${upstream.port}`;
-    const detail = why ?? `${from} would let it stream; its error log says why it does not: ${this.#options.logFile}`;
-    this.#found = why === "" ? null : problemReport("not-streaming", why === null ? detail : `${from}: ${detail}`);
+    const detail =
+      why === null
+        ? `${from} would let it stream; its error log says why it does not: ${this.#options.logFile}`
+        : `${from}${why === NO_ANSWER ? "" : ":"} ${why}`;
+    this.#found = why === "" ? null : problemReport("not-streaming", detail);
   }
 }
 
@@ -115,6 +120,7 @@ async function whyNot(
   } catch (error) {
     if (codeOf(error) === IN_USE) return "";
     if (slot !== "" && SLOT_LACKING.test(codeOf(error))) onSlotLacking();
+    if (error instanceof OutOfTime) return NO_ANSWER;
     return error instanceof Error ? error.message : String(error);
   }
 }

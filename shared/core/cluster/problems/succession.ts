@@ -70,7 +70,8 @@ function problemOfPhase(state: ClusterState): Problem | null {
     case "reigning": {
       const { primary: member, opened, how } = phase;
       if (!opened) return how === "adopt" ? null : problemOf(PRIMARY_PROBLEMS, "primary-opening", { member });
-      if (isHeard(state, member) || state.live.at - state.live.phaseAt < settings.pollMs) return null;
+      if (isHeard(state, member)) return notWritable(state, member);
+      if (state.live.at - state.live.phaseAt < settings.pollMs) return null;
       return problemOf(PRIMARY_PROBLEMS, "primary-silent", primaryFacts(state, member));
     }
     case "deposing":
@@ -80,6 +81,13 @@ function problemOfPhase(state: ClusterState): Problem | null {
     case "vacant":
       return outage(state, phase);
   }
+}
+
+/** A server that does not answer its agent may still serve its clients. */
+function notWritable({ live }: ClusterState, member: MemberName): Problem | null {
+  const report = live.hosts[member]?.poll.server?.report;
+  if (!report || report.state === "unresponsive" || (report.state === "running" && report.writable)) return null;
+  return problemOf(PRIMARY_PROBLEMS, "primary-not-writable", { member, isRunning: report.state === "running" });
 }
 
 function primaryFacts(state: ClusterState, member: MemberName): Primary {
