@@ -13,6 +13,8 @@ import {
   zOperations,
   zRetried,
   zSettingsInForce,
+  zShownLoss,
+  UNCONFIRMED_HEADER,
   zStatus,
   zTokenCreated,
   zTokens,
@@ -88,7 +90,10 @@ export interface Client {
   create(dataservice: CreateRequest): Promise<Created>;
   settings(service: string): Promise<SettingsInForce>;
   /** Returns all settings that are then in force. */
-  changeSettings(service: string, change: SettingsChange): Promise<SettingsInForce>;
+  changeSettings(
+    service: string,
+    change: SettingsChange,
+  ): Promise<{ settings: SettingsInForce; unconfirmed: string | null }>;
   /** Newest first. */
   backups(service: string): Promise<Backup[]>;
   beginBackup(service: string, spec: { member?: string }): Promise<Backup>;
@@ -145,8 +150,15 @@ export function createClient(settings: Access, signal: AbortSignal): Client {
       checked(zOperation, await get(`${service(name)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
     command: async (name, command) => checked(zAccepted, await post(`${service(name)}/commands`, command)).operation,
     settings: async (name) => checked(zSettingsInForce, await get(`${service(name)}/settings`)),
-    changeSettings: async (name, change) =>
-      checked(zSettingsInForce, await ask({ method: "PATCH", path: `${service(name)}/settings`, body: change })),
+    changeSettings: async (name, body) => {
+      let unconfirmed: string | null = null;
+      const onHeaders = (headers: Headers): void => void (unconfirmed = headers.get(UNCONFIRMED_HEADER));
+      const settings = checked(
+        zSettingsInForce,
+        await ask({ method: "PATCH", path: `${service(name)}/settings`, body, onHeaders }),
+      );
+      return { settings, unconfirmed };
+    },
     create: async (dataservice) => checked(zCreated, await post("/v1/dataservices", dataservice)),
     backups: async (name) => checked(zBackups, await get(`${service(name)}/backups`)).backups,
     beginBackup: async (name, spec) => checked(zBackup, await post(`${service(name)}/backups`, spec)),
@@ -209,6 +221,8 @@ interface Request {
   method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   body?: unknown;
+  /** Gets the headers of a successful answer. */
+  onHeaders?: (headers: Headers) => void;
 }
 
 /** Throws a Failure if no coordinator is named. */
@@ -240,6 +254,7 @@ async function send(settings: Access, signal: AbortSignal, request: Request): Pr
     });
     const text = await response.text();
     if (!response.ok) throw refusal(response.status, text, url);
+    request.onHeaders?.(response.headers);
     return text;
   } catch (error) {
     throw error instanceof Failure
@@ -269,13 +284,14 @@ export function refusal(status: number, text: string, url: URL): Failure {
       retryable: status >= 500,
     });
   }
-  const { code, detail, retryable } = problem.data;
+  const { code, detail, retryable, loss } = problem.data;
   const isKnown = Object.hasOwn(ERRORS, code);
   return new Failure({
     code: isKnown ? (code as ErrorCode) : "unexpected-answer",
     detail: isKnown ? detail : `${code}: ${detail}`,
     remedy: isKnown ? remedyFor(code as ErrorCode, detail) : "upgrade rex: this refusal is newer than it",
     retryable,
+    ...(loss && { loss }),
   });
 }
 
@@ -284,7 +300,12 @@ function remedyFor(code: ErrorCode, detail: string): string {
   return detail.includes("`") ? "" : REMEDIES[code];
 }
 
-const zProblem = z.object({ code: z.string(), detail: z.string(), retryable: z.boolean() });
+const zProblem = z.object({
+  code: z.string(),
+  detail: z.string(),
+  retryable: z.boolean(),
+  loss: zShownLoss.optional(),
+});
 
 interface Silence {
   settings: Access;

@@ -18,22 +18,26 @@ const ASK_EVERY_MS = 1_000;
 export async function failOver(session: Session, command: Failover): Promise<void> {
   const service = serviceOf(session);
   await confirmExpert(session, "failover");
-  const send = (given: Failover) =>
-    withProgress(
-      session,
-      "asking for the failover",
-      untilProved(session, () => clientOf(session).command(service, given)),
-    );
-  const operation = await send(command).catch(async (error: unknown) => {
+  await followOperation(session, await sendWithConsent(session, service, command));
+}
+
+/** The answer covers the loss that was shown. If that has grown meanwhile, the question comes again. */
+async function sendWithConsent(session: Session, service: string, command: Failover): Promise<OperationStatus> {
+  const send = () => clientOf(session).command(service, command);
+  try {
+    return await withProgress(session, "asking for the failover", untilProved(session, send));
+  } catch (error) {
     const { ask, write } = session.screen;
     // --yes answers no question that it has not seen.
     if (!isRefusal(error, "loss-not-accepted") || !ask || session.json || session.isAssumingYes) throw error;
+    // An older coordinator states the loss in its sentence only.
+    const acceptLoss = error.parts.loss ?? (command.acceptLoss === undefined || null);
+    if (acceptLoss === null) throw error;
     write(`\nWARNING: ${plain(error.parts.detail)}, or answer here.\n\n`);
     if (!isYes(await ask("Do you accept this loss? (y/n)> ")))
       throw failure("not-confirmed", "'failover' was not carried out", "");
-    return send({ ...command, acceptLoss: true });
-  });
-  await followOperation(session, operation);
+    return sendWithConsent(session, service, { ...command, acceptLoss });
+  }
 }
 
 async function untilProved({ signal }: Session, send: () => Promise<OperationStatus>): Promise<OperationStatus> {

@@ -1,4 +1,5 @@
 /** What can go wrong for an operator: a stable code, what happened, and what to do about it. */
+import type { ShownLoss } from "#shared/domain/commands.ts";
 import type { ErrorCode } from "#shared/protocol/errors.ts";
 
 /** The failures that the console itself detects. */
@@ -28,6 +29,8 @@ export interface FailureParts {
   remedy: string;
   /** Whether a retry can help. */
   retryable: boolean;
+  /** What a refused failover would lose. */
+  loss?: ShownLoss;
 }
 
 /** An expected failure of a command: printed by its parts, without a stack, with exit status 1. */

@@ -32,7 +32,8 @@ function nameOf({ op, kind, command = kind }: OperationStatus): string {
 
 /** With how far a copy has come, if the operation makes one. */
 function progressOf(operation: OperationStatus): string {
-  const { copy } = operation;
+  const { copy, unconfirmed } = operation;
+  if (unconfirmed) return `${nameOf(operation)}: waiting for ${unconfirmed.join(", ")}`;
   if (!copy) return nameOf(operation);
   const { copiedBytes, totalBytes, leftMs } = copy;
   return `${nameOf(operation)}: ${copyText({ copiedBytes, totalBytes, leftMs })}`;

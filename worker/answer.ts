@@ -2,15 +2,10 @@
  * What a method of a Durable Object returns: a value or a refusal. A refusal is an expected outcome, not an error, so
  * it is returned as data. The HTTP API turns it into problem details.
  */
-import type { Address } from "#shared/domain/standby.ts";
-import type { ErrorCode } from "#shared/protocol/errors.ts";
+import type { ErrorCode, Problem } from "#shared/protocol/errors.ts";
 
-export interface Refused {
+export interface Refused extends Pick<Problem, "code" | "detail" | "coordinator" | "loss"> {
   ok: false;
-  code: ErrorCode;
-  detail: string;
-  /** The coordinator to ask instead. */
-  coordinator?: Address;
 }
 
 export type Answer<T> = { ok: true; value: T } | Refused;

@@ -133,7 +133,9 @@ export class Supervisor implements Engine, Supervision {
     return this.#attempt(() => this.#driver.blockSessions(task));
   }
 
+  /** The switch is undone, so its wait for transactions ends too. */
   unblockSessions(deadlineMs: number): Promise<EngineOutcome> {
+    this.#preparation.abort();
     return this.#attempt(() => this.#driver.unblockSessions(deadlineMs));
   }
 

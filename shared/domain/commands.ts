@@ -2,6 +2,33 @@
  * The commands that the coordinator carries out as operations. From a row come the schema and type of its request, and
  * for a datasource also the console's help and completion. `shared/core/cluster/requests/` has what each does.
  */
+import type { MemberName } from "./names.ts";
+import type { LogAmount } from "./position.ts";
+
+/**
+ * What can hold when a command has succeeded. The simulator checks each against its hosts and connectors at that moment. Hosts
+ * that the operation names as `unconfirmed` are excepted.
+ * Spec: COMMAND-1
+ */
+export const POSTCONDITIONS = {
+  "primary-open": "A primary accepts writes: the member that was named, or one in the site that was named.",
+  "primary-moved": "It is another member than before, and has every write that the old primary acknowledged.",
+  "transactions-spared": "With `noKill`, no transaction was terminated.",
+  "loss-as-accepted": "If `acceptLoss` names a member, the new primary has all that this member had.",
+  "members-serve": "Every member that was FAILED or SHUNNED has replicated from the primary.",
+  "member-serves": "The member replicates from the primary, or is the primary.",
+  "no-clients": "Its server accepts no writes, and no connector sends it new readers.",
+  "policy-known": "The agents have stored the policy. In MAINTENANCE no firewall closes the primary's port by itself.",
+  "commits-wait-as-set": "The primary's commits wait for that many replicas.",
+  "data-replaced": "The member has a new data directory.",
+  restarted: "The servers concerned have been started again.",
+  "receives-nothing": "The member's server has stopped receiving.",
+  "work-ended": "No host works for the cancelled operation any more, and no session is blocked.",
+  "coordinator-obeyed": "The primary's agent has chosen this coordinator, unless you continued without it by force.",
+  recorded: "The coordinator has stored it. What follows from it is an operation of its own.",
+} as const;
+
+export type Postcondition = keyof typeof POSTCONDITIONS;
 
 export interface CommandRow {
   /** The fields of its request. */
@@ -19,6 +46,8 @@ export interface CommandRow {
     | "site"
     | "acceptLoss"
   )[];
+  /** What holds when it has succeeded. */
+  ensures: readonly [Postcondition, ...Postcondition[]];
   summary: string;
   /** Whether the console asks for confirmation. */
   isExpert?: true;
@@ -27,98 +56,131 @@ export interface CommandRow {
 }
 
 export const OPERATOR_COMMANDS = {
-  switch: { takes: ["to", "site", "noKill"], summary: "moves the primary to a replica, losing nothing" },
+  switch: {
+    takes: ["to", "site", "noKill"],
+    ensures: ["primary-open", "primary-moved", "transactions-spared"],
+    summary: "moves the primary to a replica, losing nothing",
+  },
   failover: {
     takes: ["to", "site", "force", "acceptLoss"],
+    ensures: ["primary-open", "loss-as-accepted"],
     summary: "promotes a replica in place of a FAILED primary. With force you assert that a silent primary is dead",
     isExpert: true,
   },
-  recover: { takes: [], summary: "brings every FAILED or SHUNNED member back as a replica" },
+  recover: {
+    takes: [],
+    ensures: ["members-serve"],
+    summary: "brings every FAILED or SHUNNED member back as a replica",
+  },
   "coordinator-restored": {
     takes: ["force"],
+    ensures: ["recorded"],
     summary: "says that the coordinator's storage was restored. With force it waits for no further member",
     isExpert: true,
   },
   "coordinator-takeover": {
     takes: ["force"],
+    ensures: ["coordinator-obeyed"],
     summary: "makes this coordinator decide in place of its copies. With force you assert that no other one runs",
     isExpert: true,
     listedAs: "coordinator-restored",
   },
-  "set-policy": { takes: ["policy"], summary: "sets what happens without an operator" },
-  "set-durability": { takes: ["durability", "sync"], summary: "sets how many replicas acknowledge each commit" },
+  "set-policy": { takes: ["policy"], ensures: ["policy-known"], summary: "sets what happens without an operator" },
+  "set-durability": {
+    takes: ["durability", "sync"],
+    ensures: ["commits-wait-as-set"],
+    summary: "sets how many replicas acknowledge each commit",
+  },
   "datasource-fail": {
     takes: ["member"],
+    ensures: ["no-clients"],
     summary: "marks it FAILED. A primary is fenced, and AUTOMATIC replaces it",
     isExpert: true,
   },
   "datasource-shun": {
     takes: ["member", "force", "drainMs"],
+    ensures: ["no-clients"],
     summary:
       "keeps it out until you say otherwise; replication continues. With force also the primary: it is fenced, and nobody takes over",
   },
   "datasource-welcome": {
     takes: ["member", "force"],
+    ensures: ["recorded"],
     summary:
-      "ends a shun without any repair: it is then OFFLINE. With force, while there is no primary, it becomes the primary with what it holds",
+      "ends a shun without any repair: it is then OFFLINE. With force, while there is no primary, it is chosen as the next one with what it holds: AUTOMATIC opens it, and so does `recover`",
     isExpert: true,
   },
-  "datasource-online": { takes: ["member"], summary: "takes it in again after `offline`" },
+  "datasource-online": { takes: ["member"], ensures: ["member-serves"], summary: "takes it in again after `offline`" },
   "datasource-offline": {
     takes: ["member", "force"],
+    ensures: ["no-clients"],
     summary: "takes it out for now; in AUTOMATIC it comes back by itself. With force also the primary, as with `shun`",
   },
   "datasource-recover": {
     takes: ["member", "force"],
+    ensures: ["member-serves"],
     summary:
       "brings a FAILED or SHUNNED one back as a replica, or reopens the last primary if nobody has replaced it. With force also one whose agent has lost its state file",
   },
   "datasource-provision": {
     takes: ["member", "from", "force"],
+    ensures: ["data-replaced", "member-serves"],
     summary:
       "replaces its data directory by a copy of the least busy replica, or of the member after `from`. With force also if synchronous commits would wait meanwhile, or its agent has lost its state file",
     listedAs: "datasource-recover",
   },
   "datasource-restore": {
     takes: ["member", "force"],
+    ensures: ["data-replaced", "member-serves"],
     summary:
       "replaces a replica's data directory by the newest backup that its host finds; it then catches up. Force as with `provision`",
     listedAs: "datasource-recover",
   },
   "datasource-restart": {
     takes: ["member"],
+    ensures: ["restarted", "member-serves"],
     summary: "restarts the server of a replica, for settings or a minor version",
     listedAs: "datasource-recover",
   },
   "datasource-upgraded": {
     takes: ["member"],
+    ensures: ["member-serves"],
     summary: "accepts the cluster that pg_upgrade has made of the last primary's, and opens it",
     isExpert: true,
     listedAs: "datasource-recover",
   },
   "datasource-acknowledge": {
     takes: ["member"],
+    ensures: ["recorded"],
     summary:
       "says that you know of the writes that it lost in automatic rebuilds. Their saved copies may be deleted from then on",
     listedAs: "datasource-recover",
   },
   "replicator-offline": {
     takes: ["member", "force"],
+    ensures: ["receives-nothing"],
     summary:
       "orders a replica to stop receiving; `replicator.order` in the status says when it has. With force also if synchronous commits would wait",
     listedAs: "datasource-offline",
   },
   "replicator-online": {
     takes: ["member"],
+    ensures: ["member-serves"],
     summary: "orders a replica to replicate from the primary again",
     listedAs: "datasource-online",
   },
   restart: {
     takes: ["onlyPending"],
+    ensures: ["restarted", "primary-open"],
     summary: "restarts the replicas' servers one after the other, then the primary's by a switch",
     listedAs: "recover",
   },
-  cancel: { takes: [], summary: "cancels the operation under way; the answer is that operation", listedAs: "recover" },
+  cancel: {
+    takes: [],
+    ensures: ["work-ended"],
+    summary: "cancels the operation under way; the answer is that operation",
+    listedAs: "recover",
+  },
 } as const satisfies Record<string, CommandRow>;
 
 export type CommandName = keyof typeof OPERATOR_COMMANDS;
@@ -127,4 +189,9 @@ export type DatasourceCommand = Extract<CommandName, `datasource-${string}`>;
 /** Null for a name that is no command. */
 export function commandRow(name: string): CommandRow | null {
   return Object.hasOwn(OPERATOR_COMMANDS, name) ? OPERATOR_COMMANDS[name as CommandName] : null;
+}
+
+/** What a failover to a site would lose, as its refusal states it: `member` is the best candidate, and lacks this much log. */
+export interface ShownLoss extends LogAmount {
+  member: MemberName;
 }

@@ -291,6 +291,8 @@ export interface Poll {
   hasLeaseDoor: boolean;
   electorateVersion: number;
   policyVersion: number;
+  /** The policy is MAINTENANCE, and the lease firewall may still close the port by itself; protocol version 4. */
+  awaitsFirewall?: true | undefined;
   /** The version of the newest sync set that this member has received. */
   syncSeen: number;
   /** What is left of the lease; null without a lease. */

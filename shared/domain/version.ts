@@ -21,6 +21,7 @@
  *   A poll says which rebuilds its host allows and what it holds (`RebuildReport`), and a command that no operator asked for one (`AutomaticRebuild`).
  * - 4: since release 0.4.0.
  *   A poll says what a replica cannot get from its primary's log (`unlogged`), and how far a server's start is (`start`).
+ *   A poll says that MAINTENANCE has not reached the lease firewall yet (`awaitsFirewall`).
  */
 export const PROTOCOL_VERSION = 4;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -136,6 +136,10 @@ export const zOperation = z.strictObject({
   code: z.string(),
   startedWallMs: z.number(),
   endedWallMs: z.number().nullable(),
+  unconfirmed: z
+    .array(zName)
+    .optional()
+    .describe("the hosts that have not confirmed their part; absent if there is none"),
   transcript: z.array(z.string()),
 });
 
@@ -306,12 +310,27 @@ const zPolicy = z.enum(["automatic", "manual", "maintenance"]);
  */
 export const zDurabilityChange = z.strictObject({ durability: zDurability, sync: zSync.optional() });
 
+/** What a failover to a site would lose: its best candidate is known to lack this much log. */
+export const zShownLoss = z.strictObject({
+  member: zName,
+  bytes: z.int().min(0),
+  unit: z.literal("transactions").optional(),
+});
+
+/** In the answer to a change of settings: the hosts that have not confirmed it, separated by commas. */
+export const UNCONFIRMED_HEADER = "Interrex-Unconfirmed";
+
 /** The fields that commands can take. */
 const zFields = zDurabilityChange.extend({
   member: zName,
   to: zName.optional(),
   site: zName.optional().describe("instead of `to`: the best member of this site"),
-  acceptLoss: z.boolean().optional().describe("acknowledged writes may be lost; unlike force it asserts nothing"),
+  acceptLoss: z
+    .union([z.boolean(), zShownLoss])
+    .optional()
+    .describe(
+      "acknowledged writes may be lost; unlike force it asserts nothing. The `loss` of a refusal accepts that loss and no greater one; true accepts what is known when the command arrives",
+    ),
   from: zName.optional(),
   force: z.boolean().default(false),
   policy: zPolicy,

@@ -1,3 +1,4 @@
+import type { ShownLoss } from "../domain/commands.ts";
 import type { Address } from "../domain/standby.ts";
 
 /**
@@ -64,6 +65,8 @@ export interface Problem {
   retryable: boolean;
   /** From a standby, and after a move: the coordinator that decides. */
   coordinator?: Address;
+  /** With `loss-not-accepted`: the value for `acceptLoss` that accepts this loss and no greater one. */
+  loss?: ShownLoss;
 }
 
 export function problem(code: ErrorCode, detail: string): Problem {

@@ -52,6 +52,8 @@ export type TranscriptEvent =
   | { kind: "failover-completed"; member: MemberName; deposed: MemberName }
   | { kind: "failover-aborted"; deposed: MemberName; code: string; members: MemberName[] }
   | { kind: "prior-primary-returning" | "prior-primary-not-back" | "switch-completed"; member: MemberName }
+  | { kind: "switch-target-failed"; member: MemberName }
+  | { kind: "hosts-unconfirmed"; hosts: HostName[]; awaited: string }
   | { kind: "switch-rolled-back"; member: MemberName; step: string; code: string }
   | { kind: "switch-undone"; member: MemberName; serving: MemberName | null }
   | { kind: "service-recovering" | "no-active-primary" }
@@ -83,6 +85,7 @@ export interface TranscriptContext {
   /** The coordinator's name. It stands where other consoles name the host that coordinates. */
   coordinator: string;
   operation: string;
+  isRunning?: boolean;
 }
 
 /** What the transcript has said so far, as far as it changes the wording of the next reason. */
@@ -92,6 +95,8 @@ interface Telling extends TranscriptContext {
   /** The primary that the newest failover replaces, and why. */
   deposed: MemberName | null;
   cause: string | null;
+  /** The switch has failed, and no primary was seen to serve afterwards. */
+  isPrimaryInDoubt: boolean;
 }
 
 /** The reasons of kind `K`; some kinds share a shape. */
@@ -226,6 +231,12 @@ const WORDS: Words = {
     `THE PRIOR MASTER '${member}@${s}' IS NOT BACK AS A SLAVE YET. IF IT STAYS AWAY: datasource ${member} recover`,
   ],
   "switch-completed": ({ member }, { dataservice: s }) => [`SWITCH TO '${member}@${s}' WAS SUCCESSFUL`],
+  "switch-target-failed": ({ member }, { dataservice: s }) => [
+    `THE NEW MASTER '${member}@${s}' HAS FAILED: ls SHOWS WHAT FOLLOWS`,
+  ],
+  "hosts-unconfirmed": ({ hosts, awaited }) => [
+    `WARNING: NOT CONFIRMED BY ${hosts.join(", ")}. ${UNCONFIRMED[awaited] ?? "IT TAKES EFFECT THERE WHEN THE AGENT REPORTS AGAIN"}`,
+  ],
   "switch-rolled-back": (reason, telling) => [rolledBack(reason, telling)],
   "switch-undone": ({ member, serving }, { dataservice: s }) => {
     if (serving === null) return [`NO MASTER OF '${s}' WAS SEEN TO SERVE SINCE THE SWITCH FAILED: ls SHOWS WHY`];
@@ -318,12 +329,25 @@ const PROOFS: Record<string, string> = {
   asserted: "THE OPERATOR SAYS SO, WITHOUT A PROOF",
 };
 
+/** What follows if a host has not confirmed a request. */
+const UNCONFIRMED: Record<string, string> = {
+  policy: "THE OLD POLICY APPLIES THERE UNTIL THE AGENT REPORTS AGAIN",
+  routes: "A CONNECTOR THERE MAY SEND READERS TO THIS DATA SOURCE UNTIL IT HEARS OF THE CHANGE",
+  replicator: "ls SHOWS THE STATE OF ITS REPLICATOR",
+  takeover: "THIS COORDINATOR DOES NOT DECIDE YET",
+  work: "THE WORK MAY CONTINUE THERE UNTIL THE AGENT CAN END IT",
+};
+
 const ROLES: Record<Role, string> = { primary: "master", replica: "slave" };
 
 /** The transcript of one operation's reasons, in order. It only grows at its end, so that clients can follow it. */
 export function transcriptOf(reasons: readonly { kind: string }[], context: TranscriptContext): string[] {
-  let telling: Telling = { ...context, isLocked: false, deposed: null, cause: null };
-  return reasons.filter(isTold).flatMap((reason, index, told) => {
+  const all = reasons.filter(isTold);
+  const isPrimaryInDoubt = all.some((reason) => reason.kind === "switch-undone" && reason.serving === null);
+  // Whether the primary still serves is known only when the switch has been undone. Spec: SWITCH-9
+  const undoing = all.findIndex((reason) => reason.kind === "switch-rolled-back" && reason.step !== "stopping");
+  let telling: Telling = { ...context, isLocked: false, deposed: null, cause: null, isPrimaryInDoubt };
+  return (context.isRunning && undoing >= 0 ? all.slice(0, undoing) : all).flatMap((reason, index, told) => {
     // A completed failover reports the opening itself, after the shunning, because operators' scripts expect that
     // order.
     const isTwice = reason.kind === "primary-opened" && told[index + 1]?.kind === "failover-completed";
@@ -378,12 +402,12 @@ function failoverStarted(
 /** At which step the switch was undone, why, and which member is the master. */
 function rolledBack(
   { member, step, code }: Extract<TranscriptEvent, { kind: "switch-rolled-back" }>,
-  { dataservice: s }: Telling,
+  { dataservice: s, isPrimaryInDoubt }: Telling,
 ): string {
   const why = `THE SWITCH WAS ROLLED BACK WHILE ${step.toUpperCase()}: ${spelled(code)}`;
   if (code === "primary-lost") return `${why}. THE MASTER '${member}@${s}' HAS FAILED MEANWHILE`;
-  const isStopped = step === "stopping";
-  return `${why}. '${member}@${s}' ${isStopped ? "IS TO BE MADE THE MASTER AGAIN" : "IS STILL THE MASTER"}`;
+  if (step === "stopping") return `${why}. '${member}@${s}' IS TO BE MADE THE MASTER AGAIN`;
+  return isPrimaryInDoubt ? why : `${why}. '${member}@${s}' IS STILL THE MASTER`;
 }
 
 /** `96 BYTES` */

@@ -266,6 +266,7 @@ export const zPoll = z.strictObject({
   hasLeaseDoor: z.boolean(),
   electorateVersion: zCount,
   policyVersion: zCount,
+  awaitsFirewall: z.literal(true).optional(),
   /** The version of the newest sync set that this member has received. */
   syncSeen: zCount,
   /** What is left of the lease; null without a lease. */

@@ -82,9 +82,9 @@ describe("the poll interval", () => {
     const cluster = healthy();
     set(cluster, SLOW);
     expect(replyTo(cluster, "app1").nextPollMs).toBeLessThan((DEFAULT_SETTINGS.ttlMs * 2) / 3);
-    const { lease, nextPollMs } = replyTo(cluster, "db1");
-    expect([lease?.ttlMs, nextPollMs]).toEqual([20_000, 6_000]);
+    expect(replyTo(cluster, "db1").lease?.ttlMs).toBe(20_000);
     pass(cluster, 100);
+    expect(replyTo(cluster, "db1").nextPollMs).toBe(6_000);
     expect(replyTo(cluster, "app1").nextPollMs).toBe(6_000);
   });
 
@@ -130,6 +130,7 @@ describe("timings", () => {
   test("a short lease is extended with every poll at rest, whatever interval is set", () => {
     const cluster = fast(3);
     set(cluster, { pollMs: 350 });
+    replyTo(cluster, "db1");
     for (let count = 0; count < 3; count += 1) {
       pass(cluster, 200);
       expect(replyTo(cluster, "db1")).toMatchObject({ lease: { ttlMs: 1_800, hasLeaseDoor: true }, nextPollMs: 200 });

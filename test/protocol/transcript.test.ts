@@ -178,6 +178,22 @@ describe("a switch that is rolled back", () => {
     ]);
   });
 
+  // Spec: SWITCH-9
+  it("does not call a primary the master that has died meanwhile, not even for a moment", () => {
+    const failed: LogEvent = {
+      kind: "switch-rolled-back",
+      op: 2,
+      member: "db1",
+      step: "preparing",
+      code: "target-lost",
+    };
+    expect(told([failed], { isRunning: true })).toEqual([]);
+    expect(told([failed, { kind: "switch-undone", op: 2, member: "db1", serving: null }])).toEqual([
+      "THE SWITCH WAS ROLLED BACK WHILE PREPARING: TARGET LOST",
+      "NO MASTER OF 'alpha' WAS SEEN TO SERVE SINCE THE SWITCH FAILED: ls SHOWS WHY",
+    ]);
+  });
+
   it("after the stop opens the prior master again", () => {
     const events: LogEvent[] = [
       { kind: "failover-started", op: 2, epoch: 1, deposed: "db1", cause: "switch" },

@@ -5,33 +5,36 @@
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
-import type { Address } from "#shared/domain/standby.ts";
-import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
+import { problem, type ErrorCode, type Problem } from "#shared/protocol/errors.ts";
 import type { Answer } from "../answer.ts";
 import { RETRY_AFTER_S } from "../auth/request-rate.ts";
+
+/** What some refusals say besides their code and detail. */
+type Extras = Pick<Problem, "coordinator" | "loss">;
 
 /** Ends a request with the problem of this code. */
 export class Refusal extends Error {
   readonly code: ErrorCode;
-  readonly coordinator: Address | undefined;
+  readonly extras: Extras;
 
-  constructor(code: ErrorCode, detail: string, coordinator?: Address) {
+  constructor(code: ErrorCode, detail: string, extras: Extras = {}) {
     super(detail);
     this.name = "Refusal";
     this.code = code;
-    this.coordinator = coordinator;
+    this.extras = extras;
   }
 }
 
 /** The value of an object's answer; throws its refusal. */
 export function valueOf<T>(answer: Answer<T>): T {
   if (answer.ok) return answer.value;
-  throw new Refusal(answer.code, answer.detail, answer.coordinator);
+  const { ok: _, code, detail, ...extras } = answer;
+  throw new Refusal(code, detail, extras);
 }
 
 /** The response to a request that ended with `error`. */
 export function problemOf(error: Error, c: Context): Response {
-  if (error instanceof Refusal) return problemResponse(c, error.code, error.message, error.coordinator);
+  if (error instanceof Refusal) return problemResponse(c, error.code, error.message, error.extras);
   if (error instanceof SyntaxError || (error instanceof HTTPException && error.status < 500)) {
     return problemResponse(
       c,
@@ -44,8 +47,8 @@ export function problemOf(error: Error, c: Context): Response {
   return problemResponse(c, "coordinator-unavailable", "the dataservice's object did not answer: try again");
 }
 
-export function problemResponse(c: Context, code: ErrorCode, detail: string, coordinator?: Address): Response {
-  const body = { ...problem(code, detail), coordinator };
+export function problemResponse(c: Context, code: ErrorCode, detail: string, extras: Extras = {}): Response {
+  const body = { ...problem(code, detail), ...extras };
   if (code === "unauthorized") c.header("WWW-Authenticate", "Bearer");
   if (code === "too-many-requests") c.header("Retry-After", String(RETRY_AFTER_S));
   return c.body(JSON.stringify(body), body.status as ContentfulStatusCode, {

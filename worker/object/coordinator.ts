@@ -84,6 +84,7 @@ import { AgentVersions } from "./versions.ts";
 import type { BackupRequest } from "#shared/core/cluster/backups.ts";
 import { backupList } from "#shared/core/cluster/problems/backups.ts";
 import type { Backup } from "#shared/protocol/backups.ts";
+import { isRunning, unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */
@@ -319,6 +320,17 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return done.ok ? { ok: true, value: done.value.state.durable.settings } : done;
   }
 
+  /** The hosts that have not confirmed the last change of settings, when the wait for them is over, or after `waitMs`. */
+  async awaitSettings(caller: Caller, waitMs: number): Promise<Answer<string[]>> {
+    const found = this.#find(caller, "read");
+    if (!found.ok) return found;
+    const dataservice = found.value;
+    const pending = () => dataservice.state.durable.confirmations?.filter(({ operation }) => operation === null) ?? [];
+    const last = pending().at(-1) ?? { awaited: { kind: "settings" } as const, version: 0 };
+    await dataservice.until(() => pending().every(({ version }) => version > last.version), waitMs);
+    return { ok: true, value: unconfirmedHosts(dataservice.state, last) };
+  }
+
   hosts(caller: Caller): Answer<Hosts> {
     const found = this.#find(caller, "read");
     return found.ok ? { ok: true, value: hostsOf(found.value.state.durable) } : found;
@@ -366,7 +378,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   async awaitOperation(caller: Caller, op: number, waitMs: number): Promise<Answer<OperationStatus>> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
-    await found.value.until(() => found.value.state.durable.operation?.op !== op, waitMs);
+    await found.value.until(() => !isRunning(found.value.state, op), waitMs);
     // The token may have been revoked meanwhile, or the dataservice deleted.
     if (this.#dataservice !== found.value) return this.operation(caller, op);
     return this.#rights.refuse(caller, "read") ?? this.#operation(found.value, op);

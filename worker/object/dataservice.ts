@@ -125,7 +125,7 @@ export class Dataservice {
     this.#review(() => this.#problems.afterStep(done.value, this.#clock.last));
     this.#waits.check();
     if (hasAdvanced) this.startDue();
-    return answer.kind === "refused" ? (this.referral ?? refuse(answer.refusal.code, answer.refusal.detail)) : done;
+    return answer.kind === "refused" ? (this.referral ?? { ok: false, ...answer.refusal }) : done;
   }
 
   /** Settles when `hasHappened`, which is asked after each change, or after `ms`. */

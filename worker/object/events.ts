@@ -171,6 +171,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "prior-primary-returning": ["primary", (e) => `${e.member} is being restarted as a replica.`, INTERNAL],
   "prior-primary-not-back": ["primary", (e) => `${e.member} did not come back as a replica.`],
   "switch-completed": ["primary", (e) => `The switch to ${e.member} is complete.`],
+  "switch-target-failed": ["primary", (e) => `${e.member} has failed before the switch to it was complete.`],
   "switch-rolled-back": ["primary", (e) => `The switch failed (${words(e.code)}), and is being rolled back.`],
   "switch-undone": [
     "primary",
@@ -271,6 +272,10 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "operator-command": ["operators", (e) => `${who(e)} gave the command ${typed(e)}.`],
   "operator-refused": ["operators", (e) => `${who(e)} was refused the command ${typed(e)}: ${words(e.code)}.`],
   "operation-cancelled": ["operators", (e) => `${who(e)} cancelled operation ${e.op}.`],
+  "hosts-unconfirmed": [
+    "operators",
+    (e) => `An operator's request was not confirmed in time by ${e.hosts.join(", ")}.`,
+  ],
   "policy-changed": ["operators", (e) => `The policy changed from ${e.from.toUpperCase()} to ${e.to.toUpperCase()}.`],
   "setting-changed": [
     "operators",

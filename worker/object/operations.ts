@@ -14,6 +14,7 @@ import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import { refuse, type Refused } from "../answer.ts";
 import type { Store } from "./store.ts";
 import { commandRow } from "#shared/domain/commands.ts";
+import { unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
 
 export function requestOf(command: OperatorCommand): OperatorRequest {
   const { command: kind, force: _, ...fields } = { force: false, ...command };
@@ -53,12 +54,18 @@ export function operationStatus(
   { state, ...names }: { dataservice: string; coordinator: string; state: ClusterState },
 ): OperationStatus {
   const { kind: command } = record;
+  const confirmation = state.durable.confirmations?.find(({ operation }) => operation?.op === record.op);
   return {
     ...record,
     kind: (commandRow(command)?.listedAs ?? command) as OperationStatus["kind"],
     command,
     ...(state.durable.operation?.op === record.op && copyOf(state)),
-    transcript: transcriptOf(store.transcript(record.op), { ...names, operation: command }),
+    ...(confirmation && { unconfirmed: unconfirmedHosts(state, confirmation) }),
+    transcript: transcriptOf(store.transcript(record.op), {
+      ...names,
+      operation: command,
+      isRunning: record.state === "running",
+    }),
   };
 }
 

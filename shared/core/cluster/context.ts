@@ -107,37 +107,35 @@ export function isRecoveringAutomatically({ durable: { plan, operation } }: Pick
   return plan?.kind === "recover" && operation?.requestedBy === "automatic";
 }
 
+export function newOperation(
+  ctx: StepContext,
+  op: number,
+  kind: OperationRecord["kind"],
+  byOperator: boolean,
+): OperationRecord {
+  const requestedBy = byOperator ? "operator" : "automatic";
+  return { op, kind, requestedBy, state: "running", code: "", startedWallMs: ctx.live.wallMs, endedWallMs: null };
+}
+
 export function beginOperation(ctx: StepContext, op: number, kind: OperationRecord["kind"], byOperator: boolean): void {
-  const record: OperationRecord = {
-    op,
-    kind,
-    requestedBy: byOperator ? "operator" : "automatic",
-    state: "running",
-    code: "",
-    startedWallMs: ctx.live.wallMs,
-    endedWallMs: null,
-  };
+  const record = newOperation(ctx, op, kind, byOperator);
   ctx.durable = { ...ctx.durable, operation: record };
   ctx.effects.push({ kind: "operation", record });
 }
 
 /** Records an operation that is finished with the command that asked for it. */
 export function tellOperation(ctx: StepContext, kind: OperationRecord["kind"]): number {
-  const op = nextOp(ctx);
-  const { wallMs } = ctx.live;
-  ctx.effects.push({
-    kind: "operation",
-    record: {
-      op,
-      kind,
-      requestedBy: "operator",
-      state: "succeeded",
-      code: "",
-      startedWallMs: wallMs,
-      endedWallMs: wallMs,
-    },
-  });
-  return op;
+  const begun = newOperation(ctx, nextOp(ctx), kind, true);
+  ctx.effects.push({ kind: "operation", record: { ...begun, state: "succeeded", endedWallMs: ctx.live.wallMs } });
+  return begun.op;
+}
+
+/** Notes that the operation under way ends although `host` may still work for it. Spec: CANCEL-1 */
+export function leaveAtWork(ctx: StepContext, host: HostName): void {
+  const { operation } = ctx.durable;
+  if (!operation) return;
+  emit(ctx, { kind: "hosts-unconfirmed", hosts: [host], awaited: "work" }, operation.op);
+  ctx.durable = { ...ctx.durable, operation: { ...operation, unconfirmed: [host] } };
 }
 
 /** Spec: SWITCH-8 */

@@ -228,11 +228,13 @@ function isReplacedByPlan({ durable: { operation, plan } }: StepContext, name: M
 }
 
 /**
- * Only AUTOMATIC brings a member back by itself. One that was taken offline first stays visibly OFFLINE for a moment.
+ * Only AUTOMATIC brings a member back by itself. One that was taken offline first stays visibly OFFLINE for a moment, and until
+ * the connectors know it.
  * Spec: STATE-3
  */
 function mayReturnByItself({ durable, live }: StepContext, { state, sinceWallMs }: MemberRecord): boolean {
   if (durable.policy !== "automatic") return false;
+  if (durable.confirmations?.some(({ operation }) => operation?.kind === "datasource-offline")) return false;
   if (state === "offline") return live.wallMs - sinceWallMs >= durable.settings.pollMs || live.wallMs < sinceWallMs;
   return state === "failed";
 }

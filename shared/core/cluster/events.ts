@@ -243,6 +243,12 @@ export type LogEvent =
   | { kind: "promises-outstanding"; epoch: Epoch; members: MemberName[] }
   /** No other member can be elected. Time does not end such a reign, only a release or an operator's assertion. */
   | { kind: "electorate-empty"; epoch: Epoch; member: MemberName }
+  /** A request has ended, and these hosts have not confirmed it. `work`: they may still work for a cancelled operation. */
+  | {
+      kind: "hosts-unconfirmed";
+      hosts: HostName[];
+      awaited: "policy" | "settings" | "routes" | "takeover" | "replicator" | "work";
+    }
   | { kind: "policy-changed"; from: Policy; to: Policy; policyVersion: number }
   /** What a `datasource` command did, for the transcript: operators' scripts wait for its words. */
   | { kind: "datasource-set"; op: number; member: MemberName; to: State }
@@ -261,6 +267,8 @@ export type LogEvent =
   | { kind: "transactions-flushing"; op: number; member: MemberName }
   | { kind: "prior-primary-returning"; op: number; member: MemberName }
   | { kind: "prior-primary-not-back"; op: number; member: MemberName }
+  /** The target was opened, and its reign has ended before the switch did. */
+  | { kind: "switch-target-failed"; op: number; member: MemberName }
   | { kind: "switch-completed"; op: number; member: MemberName }
   | { kind: "switch-rolled-back"; op: number; member: MemberName; step: string; code: SwitchFailure }
   /** The end of a failed switch of `member`. `serving` was seen to serve clients since it failed; null if none was. */

@@ -19,7 +19,7 @@ import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events
 import type { HostsEvent } from "./hosts.ts";
 import { type FailoverTimes, NO_FAILOVERS } from "./failover-times.ts";
 import type { SettingsEvent } from "./settings.ts";
-import type { DatasourceCommand } from "../../domain/commands.ts";
+import type { DatasourceCommand, ShownLoss } from "../../domain/commands.ts";
 import type { BackupEvent, Backups } from "./backups.ts";
 
 /** The proofs that can end a reign. */
@@ -43,6 +43,8 @@ export type Salvage =
 export interface SiteOrder {
   site: SiteName;
   acceptedLoss: number | null;
+  /** The candidate on which the operator's consent has counted. */
+  acceptedWith?: MemberName;
 }
 
 /** The phase of the dataservice. Each one carries only its own fields. */
@@ -296,6 +298,24 @@ export interface OperationRecord {
   code: string;
   startedWallMs: number;
   endedWallMs: number | null;
+  /** The hosts that were not seen to have done their part when it ended. Absent if there is none. */
+  unconfirmed?: HostName[];
+}
+
+/** What hosts must confirm: a policy, settings, the routes for readers, an order to a replicator, or a takeover. */
+export type Awaited =
+  | { kind: "policy" | "settings" | "routes" | "takeover" }
+  | { kind: "replicator"; member: MemberName; to: "offline" | "online" };
+
+/** A request that is stored, and that waits for the hosts (confirmations.ts). */
+export interface Confirmation {
+  awaited: Awaited;
+  /** The first version of the state that has the request. */
+  version: number;
+  /** When the wait began, in the time of that instance of the coordinator. */
+  since: { generation: number; at: number };
+  /** Null for a change of settings, which is no operation. */
+  operation: OperationRecord | null;
 }
 
 export interface DurableState {
@@ -333,6 +353,8 @@ export interface DurableState {
   commands: Record<MemberName, Command>;
   /** The operation under way, if any. */
   operation: OperationRecord | null;
+  /** Absent if no request waits for the hosts. */
+  confirmations?: Confirmation[];
   /** The steps of the operation under way, if it has any. */
   plan: Plan | null;
   /**
@@ -521,6 +543,8 @@ export interface LiveState {
   endNonce: number;
   /** The same for the beginning of the plan's present step. */
   stepNonce: number;
+  /** The nonce of the last reply that left a connector's route for readers as it was. */
+  routelessNonce: number;
   hosts: Record<HostName, LiveHost>;
   /** Commands to start a stopped server: how many in a row, and when the next may be given. */
   restarts: Record<MemberName, { attempts: number; notBefore: number }>;
@@ -581,7 +605,12 @@ export type ClusterEvent =
   | { kind: "command"; at: number; wallMs: number; command: OperatorRequest; by: string; force: boolean };
 
 export type OperatorRequest =
-  | { kind: "failover"; to: MemberName | null; site?: SiteName | undefined; acceptLoss?: boolean | undefined }
+  | {
+      kind: "failover";
+      to: MemberName | null;
+      site?: SiteName | undefined;
+      acceptLoss?: boolean | ShownLoss | undefined;
+    }
   | { kind: "switch"; to: MemberName | null; site?: SiteName | undefined; noKill?: boolean | undefined }
   | { kind: "recover" }
   /** The operator says that the storage was restored, or ends the wait for members that have not reported. */
@@ -641,6 +670,8 @@ export interface Refusal {
     | "not-supported"
     | "wrong-state";
   detail: string;
+  /** With `loss-not-accepted`: what `acceptLoss` can accept. */
+  loss?: ShownLoss;
 }
 
 /** The reply to a poll, before the shell adds what only it can make: the MACs and the key of the peer channel. */
@@ -796,6 +827,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     nonceCounter: Math.floor(wallMs),
     endNonce: Math.floor(wallMs),
     stepNonce: Math.floor(wallMs),
+    routelessNonce: 0,
     hosts: {},
     restarts: {},
     awayUntil: null,

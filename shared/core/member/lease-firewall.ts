@@ -58,6 +58,13 @@ export function declaresFirewall({ phase, durable, live }: MemberState): boolean
   return stands?.kind === "lease" || (stands?.kind === "endless" && durable.policy === "maintenance");
 }
 
+/** Whether MAINTENANCE is stored, and the kernel may still close the port when the lease ends. Spec: COMMAND-2 */
+export function awaitsFirewall({ phase, durable, live }: MemberState): boolean {
+  const { stands, isPresumed } = live.leaseFirewall;
+  const staysOpen = !isPresumed && (stands?.kind === "endless" || stands?.kind === "none");
+  return durable.policy === "maintenance" && phase.kind === "open" && !staysOpen;
+}
+
 /** How long until the firewall closes the port; null if it has no end, or none is known to stand. Spec: KERNEL-3 */
 export function firewallLeftMs(
   { phase, durable, live }: Pick<MemberState, "phase" | "durable" | "live">,

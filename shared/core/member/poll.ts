@@ -11,7 +11,7 @@ import {
   type ServerHealth,
 } from "../../domain/messages.ts";
 import { PROTOCOL_VERSION } from "../../domain/version.ts";
-import { declaresFirewall } from "./lease-firewall.ts";
+import { awaitsFirewall, declaresFirewall } from "./lease-firewall.ts";
 import { remainingMs } from "./lease.ts";
 import { missedPromises, promiseLeftMs } from "./promises.ts";
 import type { MemberState } from "./state.ts";
@@ -40,6 +40,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
   return {
     ...headOf(state, sending),
     hasLeaseDoor: declaresFirewall(state),
+    ...(awaitsFirewall(state) && { awaitsFirewall: true }),
     leaseRemainingMs: lease ? Math.max(0, remainingMs(lease, live.bootId, sending.clocks)) : null,
     server: {
       phase: phase.kind,

@@ -302,7 +302,7 @@ describe("the end of a switch that has failed", () => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
     loseTarget(cluster);
-    liveUntil(cluster, () => endOf(told, "switch") === "target-lost", { silent: ["db2"] });
+    liveUntil(cluster, () => endOf(told, "switch") === "primary-lost", { silent: ["db2"] });
     expect(servingOf(told)).toEqual([null]);
   });
 

@@ -1,11 +1,19 @@
 /** Operators' requests: commands, and the policy and durability, which are commands too. */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
-import { zAccepted, zDurabilityChange, zOperatorCommand, zPolicyChange } from "#shared/protocol/api.ts";
+import type { Context } from "hono";
+import {
+  type OperationStatus,
+  type OperatorCommand,
+  zAccepted,
+  zDurabilityChange,
+  zOperatorCommand,
+  zPolicyChange,
+} from "#shared/protocol/api.ts";
 import type { App } from "../env.ts";
 import { refuseInput } from "../invalid-input.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
+import { body, CONFIRMATION_WAIT_MS, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
 import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 
 const commandDataservice = createRoute({
@@ -44,31 +52,28 @@ const changeDurability = createRoute({
 export function serveCommands(app: OpenAPIHono<App>): void {
   app.openapi(
     commandDataservice,
-    async (c) => {
-      const { s } = c.req.valid("param");
-      const operation = valueOf(await makeChange(c, coordinator(c, s), "command", c.var.caller, c.req.valid("json")));
-      return c.json({ operation }, 202);
-    },
+    async (c) => c.json({ operation: await give(c, c.req.valid("param").s, c.req.valid("json")) }, 202),
     (result, c) => refuseInput(result, c, unknownCommand),
   );
 
   app.openapi(changePolicy, async (c) => {
-    const { s } = c.req.valid("param");
-    const { policy } = c.req.valid("json");
-    const operation = valueOf(
-      await makeChange(c, coordinator(c, s), "command", c.var.caller, { command: "set-policy", policy }),
-    );
+    const operation = await give(c, c.req.valid("param").s, { command: "set-policy", ...c.req.valid("json") });
     return c.json({ operation }, 202);
   });
 
   app.openapi(changeDurability, async (c) => {
-    const { s } = c.req.valid("param");
-    const change = c.req.valid("json");
-    const operation = valueOf(
-      await makeChange(c, coordinator(c, s), "command", c.var.caller, { command: "set-durability", ...change }),
-    );
+    const operation = await give(c, c.req.valid("param").s, { command: "set-durability", ...c.req.valid("json") });
     return c.json({ operation }, 202);
   });
+}
+
+/** A command that only waits for the hosts' next polls is answered after those, so programs need not follow it. Spec: COMMAND-2 */
+async function give(c: Context<App>, dataservice: string, command: OperatorCommand): Promise<OperationStatus> {
+  const stub = coordinator(c, dataservice);
+  const operation = valueOf(await makeChange(c, stub, "command", c.var.caller, command));
+  if (operation.state !== "running" || !operation.unconfirmed) return operation;
+  const later = await stub.awaitOperation(c.var.caller, operation.op, CONFIRMATION_WAIT_MS);
+  return later.ok ? later.value : operation;
 }
 
 /** The refusal of a command that does not exist; null if the body is wrong for another reason. */

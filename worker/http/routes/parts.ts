@@ -1,5 +1,6 @@
 /** What the descriptions of the routes have in common. */
 import { z } from "@hono/zod-openapi";
+import { zShownLoss } from "#shared/protocol/api.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
 import { zAddress, zName } from "#shared/protocol/wire.ts";
 
@@ -12,8 +13,12 @@ const zProblem = z
     detail: z.string(),
     retryable: z.boolean(),
     coordinator: zAddress.optional().describe("from a standby, and after a move: the coordinator that decides"),
+    loss: zShownLoss.optional().describe("with `loss-not-accepted`: the value for `acceptLoss` that accepts this loss"),
   })
   .openapi("Problem");
+
+/** How long an answer waits for the hosts to confirm a request. The console gives a request 10 s. */
+export const CONFIRMATION_WAIT_MS = 6_000;
 
 export const zPath = z.object({ s: zName.describe("the dataservice's name") });
 export const zPathWithId = zPath.extend({

@@ -153,11 +153,13 @@ function causeWithin(ctx: StepContext, primary: MemberName, cause: FailoverCause
     return "switch-undone";
   }
   if (plan.step.kind === "undoing" && cause === "switch-undone") return cause;
-  if (plan.step.kind === "returning") emit(ctx, { kind: "switch-completed", op, member: plan.target }, op);
-  else if (plan.step.kind !== "undoing") {
-    emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: plan.step.kind, code: "primary-lost" }, op);
-  }
-  endPlan(ctx, plan.step.kind === "returning" ? "" : plan.step.kind === "undoing" ? plan.step.code : "primary-lost");
+  const { step } = plan;
+  if (step.kind === "returning") emit(ctx, { kind: "switch-target-failed", op, member: plan.target }, op);
+  else if (step.kind !== "undoing")
+    emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: step.kind, code: "primary-lost" }, op);
+  // What has undone a switch before the stop may have been the first sign of this.
+  const isExplained = step.kind === "undoing" && (step.code === "cancelled" || step.isOpen !== true);
+  endPlan(ctx, isExplained ? step.code : "primary-lost");
   return cause;
 }
 

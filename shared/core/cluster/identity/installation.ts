@@ -13,9 +13,10 @@ import type { HostName, MemberName } from "../../../domain/names.ts";
 import { isInForce } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { TakeoverCause } from "../events.ts";
-import { type Answer, refused, setAtOnce, underWay } from "../responses.ts";
+import { type Answer, refused, underWay } from "../responses.ts";
 import { type ClusterEvent, type ClusterState, type DurableState, freshLive, type Installation } from "../state.ts";
 import { isHolder, isRestoring, leaseReportedBy } from "../voucher.ts";
+import { setAndConfirm } from "../confirmations.ts";
 
 /** The protocol version from which on agents store the number of an installation. */
 export const KNOWS_INSTALLATIONS = 3;
@@ -64,7 +65,7 @@ export function takeOver(ctx: StepContext, asked: { random: number; force: boole
     );
   }
   tell();
-  return setAtOnce(ctx, "coordinator-takeover", () => {
+  return setAndConfirm(ctx, { kind: "coordinator-takeover", awaited: { kind: "takeover" } }, () => {
     if (!isUnderWay) beginTakeover(ctx, { random, cause: "operator" });
     if (force) beginToDecide(ctx, awaitedMembers(ctx));
   });

@@ -32,7 +32,7 @@ import { automaticRebuildOf, isAutoRebuilding, rebuildNeeded, rebuildObstacle } 
 import { noteLostWrites } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, copyInto } from "./copies.ts";
 import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
-import { emit, endPlan, member, setMember, setState, setStep, type StepContext } from "../context.ts";
+import { emit, endPlan, leaveAtWork, member, setMember, setState, setStep, type StepContext } from "../context.ts";
 import { isInActiveSite } from "../sites.ts";
 
 /** How long an agent may be silent, or a following server apply nothing, before its member is given up. */
@@ -304,7 +304,7 @@ function restart(ctx: StepContext, plan: RecoverPlan, waited: number): void {
 }
 
 /**
- * Cancels a recovery, a provision or a restart. A copy under way is ended first. What else was begun is not undone: the
+ * Cancels a recovery, a provision or a restart. A copy under way is ended first, and a restart is waited for. What else was begun is not undone: the
  * member is started, and follows, as its state and the policy say.
  * Spec: CANCEL-1
  */
@@ -313,14 +313,16 @@ export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
   if (kind === "cancelling") return;
   const rest: RecoverPlan = { ...plan, waiting: [] };
   const isCopying = kind === "rebuilding" || kind === "provisioning" || copyInto(ctx, plan.member) !== null;
-  if (isCopying) return setStep(ctx, { ...rest, step: { kind: "cancelling" } });
+  if (isCopying || kind === "restarting") return setStep(ctx, { ...rest, step: { kind: "cancelling" } });
   fail(ctx, rest, CANCELLED);
 }
 
 /** `pg_rewind` cannot be interrupted. After a while it is left to itself. */
 function awaitCancelled(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = resultOf(ctx, plan.member, { kind: "cancel", op: plan.op });
-  if (isOver(result) || waited >= TIMEOUT_MS) fail(ctx, plan, CANCELLED);
+  if (!isOver(result) && waited < TIMEOUT_MS) return;
+  if (!isOver(result)) leaveAtWork(ctx, plan.member);
+  fail(ctx, plan, CANCELLED);
 }
 
 function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {

@@ -15,7 +15,9 @@ export const HANGING_COMMIT_MS = 1_000;
  * Whether the primary may block sessions: it says so, or it was told to and has not confirmed a `reopen` since.
  * Spec: SWITCH-9
  */
-export function mayBeBlocked({ durable, live }: ClusterState, { primary, op }: SwitchPlan): boolean {
+export function mayBeBlocked(state: ClusterState, { primary, op, step }: SwitchPlan): boolean {
+  const { durable, live } = state;
+  if (step.kind === "undoing" && mayBePreparing(state, primary)) return true;
   const poll = live.hosts[primary]?.poll;
   if (poll?.server?.door === "shut") return true;
   if (poll && poll.server?.phase !== "open") return false;
@@ -23,6 +25,15 @@ export function mayBeBlocked({ durable, live }: ClusterState, { primary, op }: S
   if (!command || command.op < op || command.epoch !== durable.epoch) return false;
   if (command.kind === "shut") return true;
   return command.kind === "reopen" && !poll?.results.some(({ id, outcome }) => id === command.id && outcome === "done");
+}
+
+/** Whether the primary may still wait for transactions, or terminate them, for a switch. A `reopen` ends that. Spec: CANCEL-1 */
+export function mayBePreparing({ durable, live }: ClusterState, primary: MemberName): boolean {
+  const command = durable.commands[primary];
+  const poll = live.hosts[primary]?.poll;
+  if (command?.kind !== "prepare" || command.epoch !== durable.epoch || (poll && poll.server?.phase !== "open"))
+    return false;
+  return !poll?.results.some(({ id, outcome }) => id === command.id && outcome !== "accepted");
 }
 
 /** Whether a member's report rests on a probe that began after the plan's present step. Spec: SWITCH-9 */

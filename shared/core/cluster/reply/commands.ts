@@ -30,7 +30,7 @@ import { mustCancelCopy } from "../operations/auto-rebuild.ts";
 import { isOldAgent } from "../operations/copies.ts";
 import { stageOf, transactionOrder } from "../operations/long-transactions.ts";
 import { isOver, resultOf, blockForMs } from "../operations/switchover.ts";
-import { mayBeBlocked } from "../operations/undo-switch.ts";
+import { mayBeBlocked, mayBePreparing } from "../operations/undo-switch.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
@@ -108,7 +108,7 @@ function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport):
     case "founding":
       return null;
     case "reigning":
-      if (phase.primary === name) return openingGoal(ctx, phase, server);
+      if (phase.primary === name) return openingGoal(ctx, phase, server) ?? endOfPreparation(ctx, name);
       return replicaGoal(ctx, phase, name, server) ?? earlyQuestion(ctx, phase, name, server);
     case "deposing":
       if (phase.primary !== name) return fenceIfWritable(ctx, name, server);
@@ -118,6 +118,11 @@ function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport):
     case "vacant":
       return fenceIfWritable(ctx, name, server) ?? startingGoal(ctx, phase, name, server);
   }
+}
+
+/** A switch that has ended while its primary was not heard leaves no work there. Spec: CANCEL-1 */
+function endOfPreparation(ctx: StepContext, primary: MemberName): Goal | null {
+  return ctx.durable.plan?.kind !== "switch" && mayBePreparing(ctx, primary) ? { kind: "reopen" } : null;
 }
 
 /** `systemctl start` starts a server in every policy and state, read-only, as a person could. Spec: SERVICE-3 */

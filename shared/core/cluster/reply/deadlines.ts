@@ -7,14 +7,16 @@ import type { ClusterState, MemberRecord } from "../state.ts";
 import { phaseDeadline } from "../failover/phases.ts";
 import { switchDeadlines } from "../operations/switchover.ts";
 import { silentSince } from "../silence.ts";
+import { confirmationDeadlines } from "../confirmations.ts";
 
 /** The next moment, in `at`, at which time alone can change something; null if there is none. Spec: POLL-7 */
 export function nextDeadlineAt(state: ClusterState): number | null {
-  if (!isDeciding(state)) return null;
   let next = Infinity;
   const consider = (moment: number | null): void => {
     if (moment !== null && moment > state.live.at && moment < next) next = moment;
   };
+  if (state.durable.confirmations) for (const moment of confirmationDeadlines(state)) consider(moment);
+  if (!isDeciding(state)) return next === Infinity ? null : next;
   consider(phaseDeadline(state));
   for (const moment of planned(state)) consider(moment);
   consider(durabilityDeadline(state));

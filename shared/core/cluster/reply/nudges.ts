@@ -8,6 +8,7 @@ import { isSilent, livingPrimary, streamsFrom } from "../datasources.ts";
 import { isAwaited } from "./poll-interval.ts";
 import type { WritersRoute, LiveHost } from "../state.ts";
 import type { StepContext } from "../context.ts";
+import { owesConfirmation } from "../confirmations.ts";
 
 /** The hosts to nudge besides `from`; `writersRoute` is the connectors' present route, null if unknown. Spec: PEER-1 */
 export function nudgeTargets(ctx: StepContext, from: HostName, writersRoute: WritersRoute | null): HostName[] {
@@ -15,7 +16,10 @@ export function nudgeTargets(ctx: StepContext, from: HostName, writersRoute: Wri
     .filter(([name]) => name !== from && !isSilent(ctx, name))
     .filter(
       ([name, host]) =>
-        holdsUpOperation(ctx, host) || isRouteNews(host.writersRoute, writersRoute) || isAcknowledger(ctx, name),
+        holdsUpOperation(ctx, host) ||
+        isRouteNews(host.writersRoute, writersRoute) ||
+        isAcknowledger(ctx, name) ||
+        owesConfirmation(ctx, name),
     )
     .map(([name]) => name);
 }

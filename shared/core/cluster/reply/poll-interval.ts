@@ -13,6 +13,7 @@ import { isDeciding } from "../identity/installation.ts";
 import { expiryAt } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
+import { owesConfirmation } from "../confirmations.ts";
 
 /** A command that no poll has listed for this long is not under way: it was lost, or its agent has restarted. */
 const ANSWER_MS = 1_000;
@@ -120,6 +121,7 @@ function isCopying({ durable: { plan } }: ClusterState, { host }: Poll): boolean
 
 /** Whether an operation that involves this host is under way, or may be near. */
 function isOnTheAlert(state: ClusterState, poll: Poll): boolean {
+  if (owesConfirmation(state, poll.host)) return true;
   if (isCopying(state, poll)) return false;
   const { durable, live } = state;
   const { phase, plan } = durable;

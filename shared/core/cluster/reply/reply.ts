@@ -40,7 +40,9 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
   const call = nudgeTargets(ctx, poll.host, writersRoute);
   if (poll.connector) setHost(ctx, poll.host, { writersRoute });
   const { live, nonce } = issueNonce(ctx.live, poll.host, ctx.lease?.serial ?? 0);
-  ctx.live = live;
+  const routes = poll.connector && decides ? routesOf(ctx, writers, poll) : [];
+  const isRouteless = poll.connector !== null && !routes.some(({ service }) => service === "read-only");
+  ctx.live = isRouteless ? { ...live, routelessNonce: live.nonceCounter } : live;
   if (leaseEndedEpoch !== null) ctx.confirm = true;
   return {
     // Each agent is answered in its own protocol version.
@@ -61,7 +63,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
     ...(decides && divergenceOf(ctx, poll)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
     ...(coordinators && { coordinators }),
-    routes: poll.connector && decides ? routesOf(ctx, writers, poll) : [],
+    routes,
     ...(orders && { connector: orders }),
     ...backupOrder(ctx, poll),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),

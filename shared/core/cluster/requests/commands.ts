@@ -7,7 +7,6 @@ import {
   noPrimary,
   refused,
   restoring,
-  setAtOnce,
   underWay,
   unknownMember,
   withoutEnd,
@@ -39,10 +38,12 @@ import {
   type Failover,
   failoverToSite,
   refuseLeavingSite,
+  refuseShownLoss,
   refuseUnknownSite,
   siteAskedFor,
   siteFieldsOf,
 } from "./site-failover.ts";
+import { setAndConfirm } from "../confirmations.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
 export interface Asking {
@@ -91,7 +92,9 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
     case "failover": {
       const site = siteAskedFor(ctx, request);
       const begin = () => failover(ctx, { ...request, site }, { force, tell });
-      return site === undefined ? begin() : failoverToSite(ctx, { ...request, site, force }, begin);
+      return site === undefined
+        ? (refuseShownLoss(request) ?? begin())
+        : failoverToSite(ctx, { ...request, site, force }, begin);
     }
     case "switch":
       return beginSwitch(ctx, request, tell);
@@ -147,11 +150,10 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
   switch (phase.kind) {
     case "deposing":
     case "reigning":
-      return assertDead(ctx, phase, { force, tell, site });
+      return assertDead(ctx, phase, { force, tell, to, site });
     case "vacant": {
       const { deposed } = phase;
-      if (to === deposed)
-        return refused("wrong-state", `'${to}' is the primary that failed: name another member, or none`);
+      if (to === deposed) return refuseDeposed(to);
       if (member(ctx, deposed).state === "online") {
         return refused(
           "primary-is-healthy",
@@ -166,14 +168,8 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
       }
       const leaving = to === null && site === undefined && !force && refuseLeavingSite(ctx, phase);
       if (leaving) return leaving;
-      const obstacle =
-        to === null ? null : ineligible(ctx, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
-      if (obstacle !== null) {
-        return refused(
-          "target-not-eligible",
-          `'${to}@${dataservice}' cannot be promoted: ${ineligibleText(obstacle)}. Name another member, or type \`failover\` alone`,
-        );
-      }
+      const unfit = to !== null && refuseTarget(ctx, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
+      if (unfit) return unfit;
       tell();
       const op = nextOp(ctx);
       beginOperation(ctx, op, "failover", true);
@@ -188,8 +184,8 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
     // Only a failover in its pause gets here: during any other, commands are refused as busy.
     case "collecting":
       tell();
-      ctx.durable = { ...ctx.durable, phase: { ...phase, byOperator: true, target: to ?? phase.target } };
-      return { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
+      ctx.durable = { ...ctx.durable, phase: { ...phase, byOperator: true } };
+      return aimAt(ctx, to) ?? { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
     // `beforeBootstrap` has answered already.
     case "founding":
       return refused("operation-under-way", "a failover is under way: wait for its end");
@@ -203,7 +199,7 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
 function assertDead(
   ctx: StepContext,
   phase: PhaseOf<"reigning" | "deposing">,
-  { force, tell, site }: CommandOptions & Pick<Failover, "site">,
+  { force, tell, to, site }: CommandOptions & Pick<Failover, "to" | "site">,
 ): Answer {
   const { dataservice } = ctx.durable;
   const { primary } = phase;
@@ -230,9 +226,36 @@ function assertDead(
   if (ctx.durable.plan) endPlan(ctx, "primary-lost");
   else if (ctx.durable.operation) endOperation(ctx, "promotion-failed");
   beginOperation(ctx, op, "failover", true);
-  tellPreview(ctx, op, { deposed: primary, to: null, site });
+  tellPreview(ctx, op, { deposed: primary, to, site });
   endReign(ctx, { ...phase, op }, "asserted", "operator-asserted");
-  return { kind: "accepted", op };
+  return aimAt(ctx, to) ?? { kind: "accepted", op };
+}
+
+/** Reserves the election under way for the member that the operator has named, or refuses. Spec: COMMAND-3 */
+function aimAt(ctx: StepContext, to: MemberName | null): Answer | null {
+  const { phase } = ctx.durable;
+  if (to === null || phase.kind !== "collecting") return null;
+  const aimed = { ...phase, target: to };
+  ctx.durable = { ...ctx.durable, phase: aimed };
+  return refuseTarget(ctx, aimed, to);
+}
+
+function refuseDeposed(to: MemberName): Answer {
+  return refused("wrong-state", `'${to}' is the primary that failed: name another member, or none`);
+}
+
+function refuseTarget(
+  ctx: StepContext,
+  phase: Parameters<typeof ineligible>[1] & { deposed: MemberName },
+  to: MemberName,
+): Answer | null {
+  if (to === phase.deposed) return refuseDeposed(to);
+  const obstacle = ineligible(ctx, phase, to);
+  if (obstacle === null) return null;
+  return refused(
+    "target-not-eligible",
+    `'${to}@${ctx.durable.dataservice}' cannot be promoted: ${ineligibleText(obstacle)}. Name another member, or type \`failover\` alone`,
+  );
 }
 
 /** Reports what is known of the candidates when the command is given. Their final positions are reported later. */
@@ -317,7 +340,7 @@ function setPolicy(ctx: StepContext, policy: Policy, tell: () => void): Answer {
   const from = ctx.durable.policy;
   tell();
   if (policy !== "automatic") giveWay(ctx);
-  return setAtOnce(ctx, "set-policy", () => {
+  return setAndConfirm(ctx, { kind: "set-policy", awaited: { kind: "policy" } }, () => {
     // An operator who sets a policy has seen that the coordinator was restored.
     if (ctx.durable.restoration !== null) ctx.durable = { ...ctx.durable, restoration: null };
     if (from === policy) return;

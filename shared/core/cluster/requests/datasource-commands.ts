@@ -12,6 +12,7 @@ import { acceptUpgraded } from "./upgraded-command.ts";
 import type { DatasourceRequest, MemberRecord, OperationRecord, PhaseOf } from "../state.ts";
 import { assertOver } from "../failover/no-primary.ts";
 import { type StepContext, emit, beginOperation, member, nextOp, setMember, setPhase, setState } from "../context.ts";
+import { setAndConfirm } from "../confirmations.ts";
 
 export function datasource(
   ctx: StepContext,
@@ -100,7 +101,7 @@ function excludeByOperator(
     emit(ctx, { kind: "datasource-set", op, member: name, to: EXCLUSIONS[cause].state }, op);
   const isLiving = phase.kind === "reigning" && livingPrimary(ctx) === name;
   if (!isLiving) {
-    return setAtOnce(ctx, kind, (op) => {
+    return setAndConfirm(ctx, { kind, awaited: { kind: "routes" } }, (op) => {
       excludeMember(ctx, name, cause);
       emitSet(op);
     });

@@ -4,7 +4,8 @@ import type { MemberName } from "../../../domain/names.ts";
 import { emit, member, setMember, type StepContext } from "../context.ts";
 import { hasDiverged, isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
 import { refuseFewer } from "../durability/too-few.ts";
-import { type Answer, type CommandOptions, noPrimary, refused, setAtOnce } from "../responses.ts";
+import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
+import { setAndConfirm } from "../confirmations.ts";
 
 /** Spec: REPLICATOR-1 */
 export function stopReplicator(ctx: StepContext, name: MemberName, { force, tell }: CommandOptions): Answer {
@@ -20,11 +21,15 @@ export function stopReplicator(ctx: StepContext, name: MemberName, { force, tell
   const obstacle = refuseNoReplica(ctx, name) ?? (force || !isNews ? null : refuseFewer(ctx, name));
   if (obstacle) return obstacle;
   tell();
-  return setAtOnce(ctx, "replicator-offline", (op) => {
-    if (!isNews) return;
-    setMember(ctx, name, { replicator: "offline" });
-    emit(ctx, { kind: "replicator-set", op, member: name, to: "offline" }, op);
-  });
+  return setAndConfirm(
+    ctx,
+    { kind: "replicator-offline", awaited: { kind: "replicator", member: name, to: "offline" } },
+    (op) => {
+      if (!isNews) return;
+      setMember(ctx, name, { replicator: "offline" });
+      emit(ctx, { kind: "replicator-set", op, member: name, to: "offline" }, op);
+    },
+  );
 }
 
 /** Without a primary it only ends the order, so that the member may be elected. Spec: REPLICATOR-2 */
@@ -36,14 +41,18 @@ export function startReplicator(ctx: StepContext, name: MemberName, { tell }: Co
   const obstacle = isNews && primary !== null ? (refuseNoReplica(ctx, name) ?? refuseDiverged(ctx, name)) : null;
   if (obstacle) return obstacle;
   tell();
-  return setAtOnce(ctx, "replicator-online", (op) => {
-    if (!isNews) return;
-    setMember(ctx, name, { replicator: "starting" });
-    // Only a `follow` that is given from now on completes the start.
-    const { [name]: last, ...others } = ctx.durable.commands;
-    if (last?.kind === "follow") ctx.durable = { ...ctx.durable, commands: others };
-    emit(ctx, { kind: "replicator-set", op, member: name, to: "online" }, op);
-  });
+  return setAndConfirm(
+    ctx,
+    { kind: "replicator-online", awaited: { kind: "replicator", member: name, to: "online" } },
+    (op) => {
+      if (!isNews) return;
+      setMember(ctx, name, { replicator: "starting" });
+      // Only a `follow` that is given from now on completes the start.
+      const { [name]: last, ...others } = ctx.durable.commands;
+      if (last?.kind === "follow") ctx.durable = { ...ctx.durable, commands: others };
+      emit(ctx, { kind: "replicator-set", op, member: name, to: "online" }, op);
+    },
+  );
 }
 
 function refuseNoReplica(ctx: StepContext, name: MemberName): Answer | null {

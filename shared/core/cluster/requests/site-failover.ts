@@ -4,7 +4,7 @@
  * Spec: SITE-3
  */
 import type { MemberName, SiteName } from "../../../domain/names.ts";
-import { unitOf } from "../../../domain/position.ts";
+import { amountOf, unitOf } from "../../../domain/position.ts";
 import { listed } from "../../../domain/problems/declare.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isHeard } from "../datasources.ts";
@@ -46,6 +46,15 @@ export function refuseUnknownSite(ctx: StepContext, site: SiteName): Answer | nu
   if (known.includes(site)) return null;
   const others = known.length === 0 ? "`site set NAME HOSTS` names its sites" : `its members are in ${listed(known)}`;
   return refused("target-not-eligible", `'${ctx.durable.dataservice}' has no member in a site '${site}': ${others}`);
+}
+
+/** The consent to the loss of a site covers no other failover. Spec: COMMAND-3 */
+export function refuseShownLoss({ acceptLoss }: Failover): Answer | null {
+  if (typeof acceptLoss !== "object") return null;
+  return refused(
+    "loss-not-accepted",
+    "this failover would not leave the active site, and the loss was accepted for one that does: `ls` shows the present state",
+  );
 }
 
 /** A failover without a target stays in the active site. */
@@ -123,19 +132,28 @@ function confine(
       `${listed(present)} hold different transactions: type \`datasource MEMBER shun\` for the one whose writes you give up`,
     );
   const acceptedLoss = possibleLoss(ctx, phase, { best: choice.winner, candidates });
-  if (acceptedLoss !== null && acceptLoss !== true) {
+  const shown = typeof acceptLoss === "object" ? acceptLoss : null;
+  const isAsShown = shown !== null && present.includes(shown.member) && (acceptedLoss ?? 0) <= shown.bytes;
+  if (acceptedLoss !== null && acceptLoss !== true && !isAsShown) {
     const statement = lossStatement(ctx, phase.deposed, { best: choice.winner, present, lost: acceptedLoss });
-    return refused(
-      "loss-not-accepted",
-      `${statement} To lose nothing, bring ${phase.deposed} back. To accept the loss, add \`--accept-loss\` to \`${command}\``,
-    );
+    const news = shown ? `the loss may be greater than the one that was accepted with ${shown.member}: ` : "";
+    const detail = `${news}${statement} To lose nothing, bring ${phase.deposed} back. To accept the loss, add \`--accept-loss\` to \`${command}\``;
+    const loss = { member: choice.winner.member, ...amountOf(choice.winner.position, acceptedLoss) };
+    return { kind: "refused", refusal: { code: "loss-not-accepted", detail, loss } };
   }
   const { op, deposed, proof } = phase;
   const mayLose = acceptedLoss !== null;
   const { durability, syncPolicy } = ctx.durable;
   const lacksReplicas = durability === "sync" && syncPolicy.onLoss === "block" && present.length <= syncPolicy.k;
   emit(ctx, { kind: "site-failover", op, site, deposed, proof, mayLose, lacksReplicas }, op);
-  ctx.durable = { ...ctx.durable, phase: { ...phase, mayLose, toSite: { site, acceptedLoss } } };
+  ctx.durable = {
+    ...ctx.durable,
+    phase: {
+      ...phase,
+      mayLose,
+      toSite: { site, acceptedLoss, ...(shown && mayLose && { acceptedWith: shown.member }) },
+    },
+  };
   return null;
 }
 

@@ -1,0 +1,135 @@
+/**
+ * Requests that the coordinator stores at once, and that take effect on the hosts with their next polls. Such a request has
+ * succeeded when the hosts have confirmed it. Hosts that do not are named after a bounded wait, and it succeeds all the same:
+ * MAINTENANCE must be possible with a dead primary. The wait holds up no other operation.
+ * Spec: COMMAND-2
+ */
+import type { HostName } from "../../domain/names.ts";
+import { nextOp, newOperation, type StepContext } from "./context.ts";
+import { hasReported, isSilent, livingPrimary, staysFrozen, streamsFrom } from "./datasources.ts";
+import { counterOf } from "./identity/duplicate-agents.ts";
+import { recentMs } from "./replication.ts";
+import type { Answer } from "./responses.ts";
+import type { Awaited, ClusterState, Confirmation, OperationRecord } from "./state.ts";
+import { silentSince } from "./silence.ts";
+
+/** For an agent that starts, or whose host is busy, beside the time of two polls. */
+const SLACK_MS = 2_000;
+
+/** Carries out a request, whose operation ends when the hosts have confirmed it. */
+export function setAndConfirm(
+  ctx: StepContext,
+  { kind, awaited }: { kind: OperationRecord["kind"]; awaited: Awaited },
+  deed: (op: number) => void,
+): Answer {
+  const operation = newOperation(ctx, nextOp(ctx), kind, true);
+  ctx.effects.push({ kind: "operation", record: operation });
+  deed(operation.op);
+  awaitHosts(ctx, awaited, operation);
+  return { kind: "accepted", op: operation.op };
+}
+
+/** Begins to wait until the hosts have what this step stores. */
+export function awaitHosts(ctx: StepContext, awaited: Awaited, operation: OperationRecord | null): void {
+  const { version, confirmations = [] } = ctx.durable;
+  const { generation, originAt, at } = ctx.live;
+  const added = { awaited, operation, version: version + 1, since: { generation, at: originAt + at } };
+  ctx.durable = { ...ctx.durable, confirmations: [...confirmations, added] };
+}
+
+/** Ends the waits that are over. A coordinator that another has replaced leaves them to that one. */
+export function advanceConfirmations(ctx: StepContext): void {
+  const { confirmations, ...durable } = ctx.durable;
+  if (!confirmations || durable.installation.supersededBy !== null) return;
+  const over = confirmations.filter(
+    (each) => ctx.live.at >= deadlineOf(ctx, each) || unconfirmedHosts(ctx, each).every((host) => isSilent(ctx, host)),
+  );
+  if (over.length === 0) return;
+  for (const each of over) conclude(ctx, each);
+  const left = confirmations.filter((each) => !over.includes(each));
+  ctx.durable = left.length === 0 ? durable : { ...durable, confirmations: left };
+}
+
+function conclude(ctx: StepContext, confirmation: Confirmation): void {
+  const { operation, awaited } = confirmation;
+  const hosts = unconfirmedHosts(ctx, confirmation);
+  if (hosts.length > 0) {
+    const entry = { kind: "hosts-unconfirmed", hosts, awaited: awaited.kind } as const;
+    ctx.events.push(entry);
+    if (operation) ctx.effects.push({ kind: "transcript", op: operation.op, entry });
+  }
+  if (!operation) return;
+  const ended = { state: "succeeded", endedWallMs: ctx.live.wallMs } as const;
+  ctx.effects.push({
+    kind: "operation",
+    record: { ...operation, ...ended, ...(hosts.length > 0 && { unconfirmed: hosts }) },
+  });
+}
+
+/** The hosts whose last poll does not show that the request is in force there. */
+export function unconfirmedHosts(state: ClusterState, wait: Pick<Confirmation, "awaited" | "version">): HostName[] {
+  return Object.keys(state.durable.identities).filter((host) => hasReported(state, host) && owes(state, host, wait));
+}
+
+/** Whether an operation has not ended: it is the one under way, or it waits for the hosts. */
+export function isRunning({ durable }: ClusterState, op: number): boolean {
+  return durable.operation?.op === op || durable.confirmations?.some(({ operation }) => operation?.op === op) === true;
+}
+
+/** Whether a request waits for this host's next poll. */
+export function owesConfirmation(state: ClusterState, host: HostName): boolean {
+  return state.durable.confirmations?.some((each) => owes(state, host, each)) === true;
+}
+
+function owes(
+  state: ClusterState,
+  host: HostName,
+  { awaited, version }: Pick<Confirmation, "awaited" | "version">,
+): boolean {
+  const { durable, live } = state;
+  const poll = live.hosts[host]?.poll;
+  const hasHeard = poll !== undefined && poll.version >= version;
+  const primary = livingPrimary(state);
+  switch (awaited.kind) {
+    case "policy":
+      return !hasHeard || poll.awaitsFirewall === true;
+    case "settings":
+      return !hasHeard || (host === primary && !usesItsSyncSet(state, host));
+    case "routes":
+      if (poll?.connector === null) return false;
+      return !hasHeard || (counterOf(live, poll.nonce) ?? 0) <= live.routelessNonce;
+    case "replicator": {
+      if (host !== awaited.member || host === primary) return false;
+      if (awaited.to === "offline") return !staysFrozen(state, host);
+      return primary !== null && !streamsFrom(state, host, primary);
+    }
+    case "takeover":
+      return durable.installation.standing === "unconfirmed" && host in durable.members && !hasChosen(state, host);
+  }
+}
+
+function usesItsSyncSet({ durable: { syncTold }, live }: ClusterState, primary: HostName): boolean {
+  const told = syncTold[primary];
+  return told === undefined || live.hosts[primary]?.poll.server?.sync?.version === told.version;
+}
+
+function hasChosen({ durable, live }: ClusterState, host: HostName): boolean {
+  return live.hosts[host]?.poll.installation?.number === durable.installation.number;
+}
+
+/** When a wait can end without a poll, in `at`. */
+export function confirmationDeadlines(state: ClusterState): number[] {
+  const { confirmations = [], installation, settings } = state.durable;
+  if (installation.supersededBy !== null) return [];
+  const silences = (each: Confirmation) =>
+    unconfirmedHosts(state, each).map((host) => silentSince(state, host) + settings.silentMs);
+  return confirmations.flatMap((each) => [deadlineOf(state, each), Math.max(0, ...silences(each))]);
+}
+
+/** Another instance of the coordinator waits from its own start. Agents may still poll at an earlier, longer interval. */
+function deadlineOf(state: ClusterState, { since }: Confirmation): number {
+  const { generation, originAt, at } = state.live;
+  const isOwn = since.generation === generation && since.at <= originAt + at;
+  const slowestMs = Math.max(0, ...Object.values(state.durable.identities).map(({ slowPollMs }) => slowPollMs));
+  return (isOwn ? since.at - originAt : 0) + slowestMs + recentMs(state) + SLACK_MS;
+}

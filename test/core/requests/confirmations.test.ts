@@ -1,0 +1,81 @@
+/** Commands that succeed only when the hosts have done their part. Spec: COMMAND-2 */
+import { expect, test } from "vitest";
+import { isRunning } from "#shared/core/cluster/confirmations.ts";
+import { ask, type Cluster, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
+import { listen } from "../listening.ts";
+import { live, liveUntil, restartCoordinator, say } from "../living.ts";
+
+const MAINTENANCE = { kind: "set-policy", policy: "maintenance" } as const;
+
+function begin(cluster: Cluster, request: Parameters<typeof ask>[1]): () => boolean {
+  const { answer } = ask(cluster, request);
+  if (answer.kind !== "accepted") throw new Error(JSON.stringify(answer));
+  return () => !isRunning(cluster.state, answer.op);
+}
+
+function watched(): { cluster: Cluster; named: () => unknown[] } {
+  const cluster = runningCluster();
+  live(cluster, 2_000);
+  const told = listen(cluster);
+  return { cluster, named: () => told.events.flatMap((each) => (each.kind === "hosts-unconfirmed" ? each.hosts : [])) };
+}
+
+test("MAINTENANCE is set when the primary has stored it, and its firewall no longer closes by itself", () => {
+  const { cluster, named } = watched();
+  const hasEnded = begin(cluster, MAINTENANCE);
+  live(cluster, 1_000, { silent: ["db1"] });
+  expect(hasEnded()).toBe(false);
+  say(cluster, "db1", { awaitsFirewall: true });
+  live(cluster, 500);
+  expect(hasEnded()).toBe(false);
+  poll(cluster, "db1", { awaitsFirewall: undefined });
+  expect([hasEnded(), named()]).toEqual([true, []]);
+});
+
+test.each([false, true])("it is set with a dead primary, which is named (coordinator restarted: %s)", (isRestarted) => {
+  const { cluster, named } = watched();
+  const hasEnded = begin(cluster, MAINTENANCE);
+  if (isRestarted) restartCoordinator(cluster);
+  const since = cluster.atMs;
+  liveUntil(cluster, hasEnded, { silent: ["db1"] });
+  expect(cluster.atMs - since).toBeLessThanOrEqual(5_100);
+  expect(named()).toEqual(["db1"]);
+});
+
+test("the wait holds up no other command", () => {
+  const { cluster } = watched();
+  const hasEnded = begin(cluster, MAINTENANCE);
+  expect(ask(cluster, { kind: "switch", to: "db2" }).answer.kind).toBe("accepted");
+  expect(hasEnded()).toBe(false);
+});
+
+test("a replica is shunned when the connectors know it, whether or not its own agent does", () => {
+  const { cluster, named } = watched();
+  const hasEnded = begin(cluster, { kind: "datasource-shun", member: "db3" });
+  live(cluster, 1_000, { silent: [ROUTER, "db3"] });
+  expect(hasEnded()).toBe(false);
+  live(cluster, 150, { silent: ["db3"] });
+  expect([hasEnded(), named()]).toEqual([true, []]);
+});
+
+test("a change of settings names the agents that have not heard it", () => {
+  const { cluster, named } = watched();
+  send(cluster, { kind: "settings", change: { maxLatencyMs: 5_000 }, by: "operator" });
+  live(cluster, 5_100, { silent: [ROUTER] });
+  expect(named()).toEqual([ROUTER]);
+});
+
+// Spec: COMMAND-3
+test("`failover to M --force` against a silent primary promotes M or is refused", () => {
+  const { cluster } = watched();
+  ask(cluster, MAINTENANCE);
+  live(cluster, 500);
+  ask(cluster, { kind: "datasource-shun", member: "db2" });
+  live(cluster, 6_000, { silent: ["db1"] });
+  const to = (name: string) => ask(cluster, { kind: "failover", to: name }, { force: true }).answer;
+  expect(to("db1")).toMatchObject({ refusal: { code: "wrong-state" } });
+  expect(to("db2")).toMatchObject({ refusal: { code: "target-not-eligible" } });
+  expect(to("db4").kind).toBe("accepted");
+  live(cluster, 3_000, { silent: ["db1"] });
+  expect(phaseOf(cluster)).toMatchObject({ primary: "db4", opened: true });
+});
