@@ -21,6 +21,7 @@ import type { Server } from "./server.ts";
 import type { Random } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Appointment, World } from "./world.ts";
+import { Connector } from "./connector.ts";
 
 /** How late a timer of a busy process may fire. */
 const LATEST_TIMER_MS = 20;
@@ -48,6 +49,7 @@ export interface AgentPorts {
 export class Agent {
   isAlive = true;
   readonly engine: Engine;
+  readonly connector: Connector | null;
   readonly #kernel: KernelTools;
   readonly #host: Host;
   readonly #ports: AgentPorts;
@@ -62,6 +64,7 @@ export class Agent {
     this.#host = host;
     const { world, random, scenario } = ports;
     this.#kernel = new KernelTools(ports, host, this);
+    this.connector = scenario.hasConnectors ? new Connector(world) : null;
     this.engine = new Engine({
       world,
       random,
@@ -197,7 +200,8 @@ export class Agent {
         if (!this.#diesHere()) this.#kernel.setFirewall({ rule, ended: then });
       },
       aboutHost: () => ({
-        connector: null,
+        connector: this.connector?.report ?? null,
+        ...(this.connector && { backup: { tool: "command", needsPrimary: false, canRestore: true } }),
         peer: { host: `${name}.example`, port: 7_432 },
         hostOrder: this.#host.service?.order,
         rebuild: { method: "clone" },
@@ -254,6 +258,7 @@ export class Agent {
   #observe(then: (view: MemberState["live"]["view"]) => void): void {
     const { world, random } = this.#ports;
     const view = this.#host.server.view();
+    this.#ports.checkers.commands.observed(view.report);
     const longestMs = world.chaos && random.chance(0.1) ? OBSERVATION_MS.busy : OBSERVATION_MS.asARule;
     world.after(random.between(0, longestMs), () => this.act(() => then(view)));
   }
@@ -261,6 +266,7 @@ export class Agent {
   #run(task: Task, { mayOpen, mayReplace, onProgress }: During, then: (outcome: Outcome) => void): void {
     const { world, checkers } = this.#ports;
     checkers.taskBegins(this.#host, task);
+    if (task.kind === "prepare" && task.transactions?.kind === "terminate") this.#host.terminations += 1;
     const ended = (outcome: Outcome): void => {
       world.note(this.#host.name, `task ${task.id} ${task.kind} ${outcome.ok ? "ok" : outcome.code}`);
       this.act(() => then(outcome));
@@ -310,6 +316,7 @@ export class Agent {
       isOver = true;
       cancel();
       if (reply && poll.hostOrder === "stop") this.#hearAboutStop(reply);
+      if (reply) this.connector?.hear(reply);
       then(reply);
     };
     const hear = (reply: Reply | null): void => {
@@ -345,6 +352,7 @@ export class Agent {
 
   /** A real agent has closed the connection by then. The state machine must be safe even if it gets a late reply. */
   #hearLate(reply: Reply, sent: Clocks): void {
+    this.connector?.hear(reply);
     this.#shell?.handle({ kind: "replied", clocks: this.#host.clock.read(), sent, reply });
   }
 

@@ -16,9 +16,11 @@ import type { Server, Write } from "./server.ts";
 import { UndoneSwitches } from "./undone-switches.ts";
 import type { World } from "./world.ts";
 import { SiteChecker } from "./site-checker.ts";
+import { CommandChecker } from "./command-checker.ts";
 
 export interface Violation {
   rule:
+    | "command"
     | "tail"
     | "site"
     | "policy"
@@ -73,6 +75,7 @@ export class Checkers {
   #servers = new Map<string, Server>();
   readonly #undone = new UndoneSwitches((what) => this.fail("switch", what));
   readonly gaps = new ReportedGaps(this.#servers, (what) => this.fail("G2", what));
+  readonly commands: CommandChecker;
   readonly #sites = new SiteChecker(this.#servers, (what) => this.fail("site", what));
   #answered = new WeakSet<ReplyBody>();
   /** The furthest log position that each agent had stored when its data directory was replaced by an older copy. */
@@ -93,6 +96,7 @@ export class Checkers {
 
   constructor(world: World, scenario: Pick<Scenario, "durability" | "faults" | "isUntimely" | "reignStays">) {
     this.#world = world;
+    this.commands = new CommandChecker(world, (what) => this.fail("command", what));
     this.#promised = scenario.durability;
     const isChanged = scenario.faults.includes("operator-durability");
     this.#mayOnlyOneBeAlone = isChanged ? !scenario.isUntimely : scenario.durability === "async";
@@ -189,6 +193,7 @@ export class Checkers {
   /** The coordinator's storage was restored to the past, so it may use the numbers of later epochs again. */
   restored({ epoch }: DurableState): void {
     this.#undone.restored();
+    this.commands.restored();
     for (const opened of this.#openers.keys()) if (opened > epoch) this.#openers.delete(opened);
   }
 
@@ -203,6 +208,7 @@ export class Checkers {
   serverChanged(host: Host): void {
     const { server, name } = host;
     this.#undone.serverChanged(server);
+    this.commands.look();
     const was = this.#accepting.has(name);
     // A person who opens a server by hand answers for its writes until it is fenced.
     const accepts = server.accepts && !server.isByHand;

@@ -14,6 +14,7 @@ import {
   type DurableState,
   type LeaseRecord,
   type OperatorRequest,
+  type Refusal,
   type ReplyBody,
 } from "#shared/core/cluster/state.ts";
 import { Clock, type ClusterRequest, CoordinatorShell, mustWrite, type Stored } from "#shared/core/cluster/shell.ts";
@@ -240,12 +241,18 @@ export class Coordinator {
 
   /** An operator's command. */
   command(command: OperatorRequest, force = false): void {
-    if (!this.#current) return;
+    this.ask(command, force);
+  }
+
+  /** The same; returns the refusal, if the operator gets one. */
+  ask(command: OperatorRequest, force: boolean): Refusal | null {
+    if (!this.#current) return null;
     const asked = { kind: "command", command, by: "operator", force } as const;
     const result = this.#step(this.#current, asked);
     const how = `${JSON.stringify(command)}${force ? " by force" : ""}`;
     const { answer } = result ?? { answer: { kind: "unanswered" } as const };
     this.#ports.world.note("operator", `${how} ${answer.kind === "refused" ? answer.refusal.code : answer.kind}`);
+    return answer.kind === "refused" ? answer.refusal : null;
   }
 
   /** An operator adds, changes or removes a host. Without an answer it may have been done all the same. */
@@ -318,6 +325,7 @@ export class Coordinator {
     }
     if (!isCurrent || this.#diesHere()) throw new Unanswered();
     checkers.persisted(this.stored.durable, step, event.kind === "command");
+    checkers.commands.stored(this.#ports.name, { event, before: before.durable, step });
     this.stored = { ...this.stored, durable, lease };
     // Chosen by version, not at random: another draw here would change every run.
     if (durable.version % COPY_EVERY === 0) this.#copies = [...this.#copies, this.stored].slice(-COPIES);

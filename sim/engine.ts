@@ -85,10 +85,18 @@ export class Engine {
     return this.#running.some(({ task, deeds }) => task.kind === "promote" && deeds.some((deed) => deed.act !== null));
   }
 
+  /** The tasks that have begun and not ended. */
+  get tasks(): Task[] {
+    return this.#running.filter(({ end }) => end?.act).map(({ task }) => task);
+  }
+
   /** An operator has cancelled the copy under way, or a newer command the fetch of a tail. */
   cancelCopy(): void {
-    const copying = this.#running.filter(({ task, end }) => COPIES.has(task.kind) && end?.act);
-    for (const running of copying) {
+    this.#callOff((kind) => COPIES.has(kind));
+  }
+
+  #callOff(isMeant: (kind: Task["kind"]) => boolean): void {
+    for (const running of this.#running.filter(({ task, end }) => isMeant(task.kind) && end?.act)) {
       this.#ports.world.cancel(running.end);
       for (const deed of running.deeds) this.#ports.world.cancel(deed);
       running.pending = 0;
@@ -103,6 +111,8 @@ export class Engine {
     if (task.kind === "fence") this.#cancelDeeds(() => true);
     // As in the real engines, a block that has not begun yet never does after its end was asked for.
     if (task.kind === "reopen") this.#cancelDeeds((kind) => kind === "shut");
+    if (task.kind === "reopen" || task.kind === "prepare" || task.kind === "fence")
+      this.#callOff((kind) => kind === "prepare");
     const running: RunningTask = { task, during, deeds: [], pending: 0, end: null, finished };
     if (task.kind === "provision") during.onProgress(copyProgressValue({ copiedBytes: 1, totalBytes: null, forMs: 0 }));
     this.#running.push(running);

@@ -29,6 +29,7 @@ import { stopService } from "./services.ts";
 import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
 import { cutSiteOff, leaveSiteBehind, loseSite, moveToSite } from "./sites.ts";
+import { typeAnyCommand } from "./operator.ts";
 
 export interface FaultPorts {
   world: World;
@@ -176,6 +177,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return ports.copy(host, random.chance(0.5));
     case "coordinator-wall-step":
       return coordinator.clock.step(wallStep(random));
+    case "operator-any":
+      return typeAnyCommand(ports, host);
     case "operator-fail":
       return coordinator.command({ kind: "datasource-fail", member: host.name });
     case "operator-failover":

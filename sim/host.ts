@@ -24,6 +24,10 @@ export class Host {
   agent: Agent | null = null;
   /** What has arrived while no process could run. */
   backlog: (() => void)[] = [];
+  /** How often a switch has terminated long transactions here. */
+  terminations = 0;
+  /** Until when its server has last streamed; Infinity while it does. */
+  streamedUntilMs = -Infinity;
   isOn = true;
   isPaused = false;
   isAsleep = false;

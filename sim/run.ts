@@ -147,6 +147,7 @@ function setStage(scenario: Scenario, machines: Machines): Stage {
   };
   for (const host of hosts) {
     if (host !== hosts[0]) host.server.follow(hosts[0]?.server.endpoint ?? null);
+    checkers.commands.watch(host);
     checkers.serverChanged(host);
     host.startAgent();
   }

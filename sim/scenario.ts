@@ -97,7 +97,11 @@ export const REPLICATOR_FAULTS = ["operator-replicator"] as const;
 /** Whole sites fail, and operators move between them. They have worlds of their own (`sites.ts`). */
 export const SITE_FAULTS = ["site-lost", "site-cut-off", "site-left-behind", "operator-site"] as const;
 
+/** An operator types any command, and answers its questions. This has worlds of its own (`operator.ts`). */
+export const COMMAND_FAULTS = ["operator-any"] as const;
+
 export type FaultKind =
+  | (typeof COMMAND_FAULTS)[number]
   | (typeof SITE_FAULTS)[number]
   | (typeof REPLICATOR_FAULTS)[number]
   | (typeof FAULT_KINDS)[number]
@@ -157,6 +161,8 @@ export interface Scenario {
   answersUpstream: boolean;
   /** Whether switches meet long transactions, and operators sometimes forbid to terminate them. */
   hasLongTransactions?: true;
+  /** Whether every host has a connector, and a tool that restores backups. */
+  hasConnectors?: true;
   /** Whether agents can read the end of a dead server's log. */
   readsTails: boolean;
   /** The longest delay of log on its way to a replica. The longer it is, the more only the primary's disk holds. */

@@ -10,6 +10,7 @@ import { FAIR_WEATHER } from "./network.ts";
 import type { Scenario } from "./scenario.ts";
 import { UNATTENDED } from "./unattended.ts";
 import { SITES } from "./sites.ts";
+import { COMMANDS, COMMANDS_IN_SITES } from "./operator.ts";
 
 /** The world that the seed itself determines. */
 export const OWN_WORLD = "as-the-seed-says";
@@ -250,6 +251,9 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ],
   },
   sites: { ...QUIET, ...SITES },
+  commands: { ...QUIET, ...COMMANDS },
+  "commands-mysql": { ...QUIET, ...COMMANDS, engine: "mysql" },
+  "commands-in-sites": { ...QUIET, ...COMMANDS_IN_SITES },
   force: {
     ...QUIET,
     faults: ["operator-force", "operator-datasource", "operator-fail", "operator-recover", "server-crash"],

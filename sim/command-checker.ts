@@ -1,0 +1,130 @@
+/**
+ * Checks what a command declares, at the moment at which its operation succeeds, against the hosts themselves.
+ *
+ * No coordinator can know the present. So a claim may have ceased to hold a moment ago, if no report that the coordinator has
+ * received was observed after that.
+ * Spec: COMMAND-1
+ */
+import type {
+  ClusterEvent,
+  ClusterState,
+  ClusterStep,
+  DurableState,
+  OperationRecord,
+} from "#shared/core/cluster/state.ts";
+import { OPERATOR_COMMANDS, type ShownLoss } from "#shared/domain/commands.ts";
+import type { ServerReport } from "#shared/domain/messages.ts";
+import type { Host } from "./host.ts";
+import type { Log } from "./log.ts";
+import { type Claim, CLAIMS, type Typed } from "./postconditions.ts";
+import type { World } from "./world.ts";
+
+/** The oldest news on which a success may rest. The simulated network delays a poll by up to 5 s. */
+const MAX_NEWS_AGE_MS = 10_000;
+
+interface Watched {
+  claim: Claim;
+  /** Infinity while it holds. */
+  heldUntilMs: number;
+}
+
+interface Pending {
+  coordinator: string;
+  op: number;
+  typed: Typed;
+  typedAtMs: number;
+  claims: Watched[];
+}
+
+export class CommandChecker {
+  /** How often each command has succeeded, and was checked. */
+  readonly checked: Record<string, number> = {};
+  readonly #world: World;
+  readonly #fail: (what: string) => void;
+  readonly #hosts: Host[] = [];
+  readonly #observedAtMs = new WeakMap<ServerReport, number>();
+  readonly #shown = new WeakMap<ShownLoss, Log>();
+  #pending: Pending[] = [];
+
+  constructor(world: World, fail: (what: string) => void) {
+    this.#world = world;
+    this.#fail = fail;
+  }
+
+  watch(host: Host): void {
+    this.#hosts.push(host);
+  }
+
+  observed(report: ServerReport): void {
+    this.#observedAtMs.set(report, this.#world.nowMs);
+  }
+
+  /** An operator is asked to accept `loss`, whose member holds `log`. */
+  shown(loss: ShownLoss, log: Log): void {
+    this.#shown.set(loss, log);
+  }
+
+  /** A restored coordinator gives its operations' numbers out again. */
+  restored(): void {
+    this.#pending = [];
+  }
+
+  /** To be called whenever a server has changed. */
+  look(): void {
+    for (const host of this.#hosts)
+      host.streamedUntilMs = host.server.stream ? Infinity : Math.min(host.streamedUntilMs, this.#world.nowMs);
+    for (const { claims } of this.#pending) {
+      for (const watched of claims)
+        watched.heldUntilMs = watched.claim.holds() ? Infinity : Math.min(watched.heldUntilMs, this.#world.nowMs);
+    }
+  }
+
+  stored(
+    coordinator: string,
+    { event, before, step }: { event: ClusterEvent; before: DurableState; step: ClusterStep },
+  ): void {
+    if (event.kind === "command" && step.answer.kind === "accepted") {
+      const { command: request, force } = event;
+      const consent = request.kind === "failover" ? request.acceptLoss : undefined;
+      const shown = typeof consent === "object" ? this.#shown.get(consent) : undefined;
+      const typed = { request, force, hosts: this.#hosts, before, after: step.state.durable, shown };
+      const claims = OPERATOR_COMMANDS[request.kind].ensures.flatMap((name) => CLAIMS[name](typed));
+      const watched = claims.map((claim) => ({ claim, heldUntilMs: claim.heldUntilMs ?? -Infinity }));
+      this.#pending.push({ coordinator, op: step.answer.op, typed, typedAtMs: this.#world.nowMs, claims: watched });
+    }
+    this.look();
+    for (const effect of step.effects) {
+      if (effect.kind !== "operation" || effect.record.state === "running") continue;
+      const ended = this.#pending.filter((each) => each.coordinator === coordinator && each.op === effect.record.op);
+      this.#pending = this.#pending.filter((each) => !ended.includes(each));
+      for (const each of ended) this.#judge(each, effect.record, step.state);
+    }
+  }
+
+  /** `cancel` has succeeded when the operation has ended as cancelled. */
+  #judge(
+    { typed: { request }, typedAtMs, claims }: Pending,
+    { code, unconfirmed = [] }: OperationRecord,
+    state: ClusterState,
+  ): void {
+    if (code !== (request.kind === "cancel" ? "cancelled" : "")) return;
+    this.checked[request.kind] = (this.checked[request.kind] ?? 0) + 1;
+    const isNamed = ({ name }: Host): boolean => unconfirmed.includes(name);
+    const broken = claims.find(
+      (watched) =>
+        !watched.claim.of.some(isNamed) &&
+        !(watched.claim.isPassing && watched.heldUntilMs >= typedAtMs) &&
+        !this.#isTrue(watched, state),
+    );
+    if (broken) this.#fail(`${JSON.stringify(request)} has succeeded, and it is not so that ${broken.claim.what}`);
+  }
+
+  #isTrue({ claim, heldUntilMs }: Watched, { live }: ClusterState): boolean {
+    if (heldUntilMs === Infinity) return true;
+    const isUnreported = ({ name }: Host): boolean => {
+      const report = live.hosts[name]?.poll.server?.report;
+      return (report === undefined ? 0 : (this.#observedAtMs.get(report) ?? 0)) <= heldUntilMs;
+    };
+    return this.#world.nowMs - heldUntilMs <= MAX_NEWS_AGE_MS && claim.of.some(isUnreported);
+  }
+}

@@ -1,0 +1,35 @@
+/** A host's connector, as far as operators' commands concern it: where it leads new clients, by the newest routes that it has heard. */
+import type { ConnectorReport, Reply } from "#shared/domain/messages.ts";
+import type { World } from "./world.ts";
+
+export class Connector {
+  readonly #world: World;
+  #answeredSeq = 0;
+  #isHolding = false;
+  #readers = { members: [] as string[], untilMs: 0 };
+
+  constructor(world: World) {
+    this.#world = world;
+  }
+
+  get report(): ConnectorReport {
+    return { pid: 1, state: this.#isHolding ? "on-hold" : "online", created: 0, active: 0, targets: [] };
+  }
+
+  /** Whether a new reader can be led to this member. */
+  leadsReadersTo(member: string): boolean {
+    return this.#world.nowMs < this.#readers.untilMs && this.#readers.members.includes(member);
+  }
+
+  hear({ answersSeq, routes, connector }: Reply): void {
+    if (answersSeq <= this.#answeredSeq) return;
+    this.#answeredSeq = answersSeq;
+    for (const route of routes) {
+      if (route.service === "read-write") this.#isHolding = route.hold;
+      else {
+        const members = route.targets.map(({ member }) => member).filter((name) => !connector?.draining.includes(name));
+        this.#readers = { members, untilMs: this.#world.nowMs + route.validMs };
+      }
+    }
+  }
+}

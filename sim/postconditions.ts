@@ -1,0 +1,169 @@
+/** What each postcondition of a command means for the simulated hosts and connectors. Spec: COMMAND-1 */
+import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { Postcondition } from "#shared/domain/commands.ts";
+import type { Host } from "./host.ts";
+import { isPrefixOf, type Log } from "./log.ts";
+
+/** A command at the moment at which it is accepted. */
+export interface Typed {
+  request: OperatorRequest;
+  force: boolean;
+  hosts: readonly Host[];
+  /** What the operator's screen showed before the command, and shows after it. */
+  before: DurableState;
+  after: DurableState;
+  /** The log of the member that the question had named, when it was asked. */
+  shown: Log | undefined;
+}
+
+export interface Claim {
+  /** Completes "it is not so that". */
+  what: string;
+  holds: () => boolean;
+  /** The hosts that can report that it no longer holds, and that excuse it by being named as unconfirmed. */
+  of: readonly Host[];
+  /** It is enough that it held once: the operation has gone on to other members since. */
+  isPassing?: true;
+  /** Until when it held before the command, if the coordinator may rely on a report from that time. */
+  heldUntilMs?: number;
+}
+
+export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
+  "primary-open": ({ request, hosts, before }) => {
+    // Before the bootstrap `failover` only names the first primary.
+    if (before.phase.kind === "founding") return [];
+    const { to = null, site } = request.kind === "switch" || request.kind === "failover" ? request : {};
+    const named = hosts.filter(
+      ({ name }) => (to ?? name) === name && (!site || before.identities[name]?.site === site),
+    );
+    return [{ what: `${to ?? site ?? "a member"} accepts writes`, holds: () => named.some(admitsWriters), of: named }];
+  },
+  "primary-moved": ({ hosts, before: { phase } }) => {
+    const old = hosts.find(({ name }) => "primary" in phase && name === phase.primary);
+    const others = hosts.filter((host) => host !== old);
+    const hasAll = (host: Host): boolean => old?.server.hasHandedAllTo(host.server) === true && isOpen(host);
+    return [
+      { what: `another member has all of ${old?.name}`, holds: () => others.some(hasAll), of: [], isPassing: true },
+    ];
+  },
+  "transactions-spared": ({ request, hosts }) =>
+    request.kind === "switch" && request.noKill
+      ? hosts.map((host) => unchanged(`${host.name} has terminated nothing`, () => host.terminations))
+      : [],
+  "loss-as-accepted": ({ hosts, shown }) => {
+    if (!shown) return [];
+    const holds = (): boolean => hosts.some((host) => isOpen(host) && isPrefixOf(shown, host.server.log));
+    return [{ what: "the primary has what the operator was shown", holds, of: [], isPassing: true }];
+  },
+  "members-serve": ({ hosts, before: { members, phase } }) =>
+    hosts
+      .filter(({ name }) => members[name]?.state === "failed" || members[name]?.state === "shunned")
+      // Without a primary it opens the member that was welcomed, and no more.
+      .filter(({ name, service }) => (phase.kind === "vacant" ? phase.welcomed === name : service?.order !== "stop"))
+      .map((host) => Object.assign(serves(host), { isPassing: true as const })),
+  "member-serves": (typed) => {
+    const { request, before } = typed;
+    // Before the bootstrap, and without a primary to replicate from, these only take an obstacle away.
+    const isIdle =
+      request.kind === "replicator-online" &&
+      (before.phase.kind !== "reigning" || !before.phase.opened || before.phase.primary === request.member);
+    return before.phase.kind === "founding" || isIdle ? [] : membersOf(typed).map(serves);
+  },
+  "no-clients": (typed) =>
+    membersOf(typed).flatMap((host) => [
+      // A server that writes without a reign is fenced whatever its state is.
+      ...(typed.before.phase.kind === "reigning" && typed.before.phase.primary === host.name
+        ? [{ what: `${host.name} accepts no writes`, holds: () => !host.server.accepts, of: [host] }]
+        : []),
+      ...typed.hosts.map((router) => ({
+        what: `the connector of ${router.name} sends no readers to ${host.name}`,
+        holds: () => !router.agent?.isAlive || !router.agent.connector?.leadsReadersTo(host.name),
+        of: [router],
+      })),
+    ]),
+  "policy-known": ({ hosts, after: { policy, policyVersion, members } }) =>
+    hosts
+      .filter(({ name }) => name in members)
+      .flatMap((host) => [
+        {
+          what: `${host.name} has stored ${policy}`,
+          holds: () => host.disk.synced.policyVersion >= policyVersion,
+          of: [host],
+        },
+        {
+          what: `the port of ${host.name} stays open without its agent`,
+          holds: () =>
+            host.disk.synced.policy !== "maintenance" ||
+            host.disk.synced.policyVersion !== policyVersion ||
+            host.agent?.state?.phase.kind !== "open" ||
+            !host.leaseFirewall.shutsBySelf,
+          of: [host],
+        },
+      ]),
+  "commits-wait-as-set": ({ request, hosts, before: { phase } }) => {
+    const k = request.kind === "set-durability" ? (request.sync?.k ?? 0) : 0;
+    const primary = hosts.filter(({ name }) => "primary" in phase && name === phase.primary);
+    return [
+      { what: `commits wait for ${k}`, holds: () => primary.every(({ server }) => server.syncNames.k === k), of: [] },
+    ];
+  },
+  "data-replaced": (typed) =>
+    membersOf(typed).map((host) => changed(`${host.name} has new data`, () => host.disk.written.incarnation)),
+  restarted: (typed) => membersOf(typed).map((host) => changed(`${host.name} was restarted`, () => host.server.life)),
+  "receives-nothing": (typed) =>
+    membersOf(typed).map((host) => ({
+      what: `${host.name} receives nothing`,
+      holds: () => host.server.conninfo === null,
+      of: [host],
+    })),
+  "work-ended": ({ hosts, before: { plan } }) =>
+    hosts
+      .filter(({ name }) => name === (plan?.kind === "switch" ? plan.primary : plan?.member))
+      .map((host) => ({ what: `${host.name} has ended its work`, holds: () => !isAtWork(host), of: [host] })),
+  "coordinator-obeyed": ({ hosts, force, before: { phase }, after: { installation } }) =>
+    hosts
+      .filter(({ name }) => !force && phase.kind === "reigning" && phase.primary === name)
+      .map((host) => ({
+        what: `${host.name} has chosen this coordinator`,
+        holds: () => (host.disk.synced.installation?.number ?? 0) >= installation.number,
+        of: [host],
+      })),
+  recorded: () => [],
+};
+
+/** The member that a command names, or else all that are ONLINE. */
+function membersOf({ request, hosts, before }: Typed): Host[] {
+  return hosts.filter(({ name }) =>
+    "member" in request ? name === request.member : before.members[name]?.state === "online",
+  );
+}
+
+function isOpen({ server: { process } }: Host): boolean {
+  return process.kind === "running" && !process.inRecovery;
+}
+
+function admitsWriters(host: Host): boolean {
+  return isOpen(host) && !host.server.isSessionBlocked;
+}
+
+function serves(host: Host): Claim {
+  const holds = (): boolean => isOpen(host) || host.server.stream !== null;
+  return { what: `${host.name} replicates, or is the primary`, holds, of: [host], heldUntilMs: host.streamedUntilMs };
+}
+
+const OF_OPERATIONS: ReadonlySet<string> = new Set(["prepare", "provision", "rebuild", "restart"]);
+
+function isAtWork({ agent, server }: Host): boolean {
+  const tasks = agent?.isAlive ? agent.engine.tasks : [];
+  return server.isSessionBlocked || tasks.some(({ kind }) => OF_OPERATIONS.has(kind));
+}
+
+function changed(what: string, read: () => unknown): Claim {
+  const first = read();
+  return { what, holds: () => read() !== null && read() !== first, of: [], isPassing: true };
+}
+
+function unchanged(what: string, read: () => unknown): Claim {
+  const first = read();
+  return { what, holds: () => read() === first, of: [] };
+}
