@@ -70,6 +70,7 @@ export type TranscriptEvent =
       fromBackup?: true;
       own: ({ fork: LogPoint; end: Lsn } & LogAmount) | null;
     }
+  | { kind: "server-still-starting"; member: MemberName; forMs: number; bytes: number }
   | { kind: "server-restarting"; member: MemberName }
   | { kind: "restart-left-out"; member: MemberName; state: State }
   | { kind: "operation-cancelled"; by: string }
@@ -248,6 +249,9 @@ const WORDS: Words = {
   "recovery-found": ({ member }, { dataservice: s }) => [`FOUND PHYSICAL DATASOURCE TO RECOVER: '${member}@${s}'`],
   "recovery-started": ({ member }, { dataservice: s }) => [`RECOVERING DATASOURCE '${member}@${s}'`],
   "recovery-verifying": ({ member }) => [`VERIFYING THAT WE CAN CONNECT TO DATA SERVER '${member}'`],
+  "server-still-starting": ({ member, forMs, bytes }) => [
+    `DATA SERVER '${member}' IS STILL STARTING AFTER ${Math.floor(forMs / 1_000)} s. IT HAS READ AND WRITTEN ${Math.ceil(bytes / 1_048_576)} MiB`,
+  ],
   "recovery-verified": ({ member }) => [
     `Verified that DB server notification '${member}' is in state 'ONLINE'`,
     `DATA SERVER '${member}' IS NOW AVAILABLE FOR CONNECTIONS`,

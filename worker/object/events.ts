@@ -205,6 +205,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "recovery-found": ["members", (e) => `${e.member} needs a recovery.`, INTERNAL],
   "recovery-started": ["members", (e) => `${e.member} is being recovered.`],
   "recovery-verifying": ["members", (e) => `The server of ${e.member} is being checked.`, INTERNAL],
+  "server-still-starting": ["members", (e) => `The server of ${e.member} is still starting.`, INTERNAL],
   "recovery-verified": ["members", (e) => `The server of ${e.member} answers.`, INTERNAL],
   "recovery-rebuilding": [
     "members",

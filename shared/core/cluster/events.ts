@@ -283,6 +283,8 @@ export type LogEvent =
   | { kind: "recovery-found"; op: number; member: MemberName }
   | { kind: "recovery-started"; op: number; member: MemberName }
   | { kind: "recovery-verifying"; op: number; member: MemberName }
+  /** `bytes`: how much it has read and written. */
+  | { kind: "server-still-starting"; op: number; member: MemberName; forMs: number; bytes: number }
   | { kind: "recovery-verified"; op: number; member: MemberName }
   | ({ kind: "recovery-rebuilding"; op: number; member: MemberName; fork: LogPoint; end: Lsn } & LogAmount)
   /** An automatic rebuild is about to give up writes that clients may have seen committed. */

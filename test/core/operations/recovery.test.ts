@@ -82,6 +82,29 @@ describe("datasource M recover", () => {
     expect(reasonsOf(told, "role-changed")).toMatchObject([{ member: "db1", from: "primary", to: "replica" }]);
   });
 
+  // Spec: RECOVER-4
+  test.each(["starting", "unresponsive"] as const)(
+    "waits for a crash recovery while it makes progress: %s",
+    (state) => {
+      const cluster = afterFailover();
+      const told = listen(cluster);
+      ask(cluster, { kind: "datasource-recover", member: "db1" });
+      const slow = when("start", () => ({}));
+      const { health } = serverOf(cluster, "db1");
+      for (let forMs = 0; forMs < 35_000; forMs += 1_000) {
+        say(cluster, "db1", { server: { report: { state }, health: { ...health, start: { forMs, bytes: forMs } } } });
+        live(cluster, 1_000, slow);
+      }
+      // It listens a moment before it answers.
+      say(cluster, "db1", { server: { report: { state: "unresponsive" }, health } });
+      live(cluster, 1_000, slow);
+      say(cluster, "db1", { server: { report: IN_RECOVERY } });
+      liveUntil(cluster, () => !isBusy(cluster));
+      expect(endOf(told, "datasource-recover")).toBe("succeeded");
+      expect(reasonsOf(told, "server-still-starting").map(({ forMs }) => forMs)).toEqual([10_000, 20_000, 30_000]);
+    },
+  );
+
   test("rebuilds what has diverged, from the last place that the two logs have in common", () => {
     const cluster = withDivergence();
     const { told, ended } = recover(cluster, "db1");

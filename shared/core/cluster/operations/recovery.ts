@@ -41,6 +41,9 @@ const TIMEOUT_MS = 30_000;
 /** A started server must be running within this time. */
 const STARTED_MS = 2_000;
 
+/** How often the transcript shows the progress of a start. */
+const TELL_EVERY_MS = 10_000;
+
 /** A server that has not started in so many automatic recoveries in a row is replaced by a copy. */
 const MAX_STARTS = 3;
 
@@ -57,6 +60,7 @@ export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const primary = livingPrimary(ctx);
   if (primary === null) return abandonRecovery(ctx, plan);
   noteCopied(ctx, plan);
+  noteStarting(ctx, plan);
   const waited = ctx.live.at - ctx.live.stepAt;
   if (waited >= ctx.durable.settings.recoverMs) return fail(ctx, plan, { code: "not-in-time", detail: "" });
   switch (plan.step.kind) {
@@ -81,6 +85,20 @@ function noteCopied(ctx: StepContext, { member: name }: RecoverPlan): void {
   // Agents report only when there is progress. A copy that is being prepared has some, and does not grow.
   const progressMark = copiedBytes + forMs;
   if (progressMark > ctx.live.progressMark) ctx.live = { ...ctx.live, progressMark, stepAt: ctx.live.at };
+}
+
+/** A start is in time as long as its agent waits for it, or reports progress. Spec: RECOVER-4 */
+function noteStarting(ctx: StepContext, { op, member: name, step }: RecoverPlan): void {
+  const server = ctx.live.hosts[name]?.poll.server;
+  if (!server || !isHeard(ctx, name) || (step.kind !== "verifying" && step.kind !== "restarting")) return;
+  const { start } = server.health;
+  const isAwaited =
+    server.report.state === "starting" && resultOf(ctx, name, { kind: "start", op })?.outcome === "accepted";
+  if (start || isAwaited) ctx.live = { ...ctx.live, stepAt: ctx.live.at };
+  const progressMark = Math.floor((start?.forMs ?? 0) / TELL_EVERY_MS);
+  if (!start || progressMark <= ctx.live.progressMark) return;
+  ctx.live = { ...ctx.live, progressMark };
+  emit(ctx, { kind: "server-still-starting", op, member: name, ...start }, op);
 }
 
 /** When a recovery must be checked even if no poll arrives, in `at`. */
