@@ -34,7 +34,7 @@ export interface Position {
   /** The timelines before `timeline`, oldest first. */
   history: TimelineEnd[];
   /**
-   * The newest transaction that somebody wrote on a replica, beside what it receives. Only MariaDB allows that. No
+   * The newest transaction that somebody wrote on a replica, beside what it receives. MariaDB and MySQL allow that. No
    * other server has it, and neither `lsn` nor `history` counts it. Missing where there is none.
    */
   own?: string | undefined;
@@ -143,7 +143,7 @@ export function commonPoint(a: Position, b: Position): { timeline: number; lsn: 
     if (other?.timeline !== leg.timeline) return common;
     const isShorter = lsnBytes(leg.endLsn) <= lsnBytes(other.endLsn);
     common = { timeline: leg.timeline, lsn: isShorter ? leg.endLsn : other.endLsn };
-    if (leg.endLsn !== other.endLsn) return common;
+    if (leg.endLsn !== other.endLsn && !isEndBlurred(a, b, leg.timeline)) return common;
   }
   return common;
 }
@@ -238,6 +238,15 @@ function historiesAgree(a: Position, b: Position): boolean {
 export function haveParted(a: Position, b: Position): boolean {
   return a.history.some((end) => {
     const other = b.history.find((candidate) => candidate.timeline === end.timeline);
-    return other !== undefined && lsnBytes(other.endLsn) !== lsnBytes(end.endLsn);
+    return other !== undefined && lsnBytes(other.endLsn) !== lsnBytes(end.endLsn) && !isEndBlurred(a, b, end.timeline);
   });
+}
+
+/**
+ * MariaDB knows only the last transaction of each server id, and all ids but those of reigns count as timeline 1. So the end of
+ * that timeline moves when a later primary logs under such an id. Logs that left it for the same timeline left it together.
+ */
+function isEndBlurred(a: Position, b: Position, timeline: number): boolean {
+  const [nextOfA, nextOfB] = [pathOf(a)[1]?.timeline, pathOf(b)[1]?.timeline];
+  return a.engine === "mariadb" && timeline === 1 && nextOfA !== undefined && nextOfA === nextOfB;
 }
