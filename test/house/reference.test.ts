@@ -8,7 +8,7 @@ import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS, FORECASTS, RISKS } from "#sha
 import { remedyOf, type Row } from "#shared/domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
 import { OUTAGES, PRIMARY_PROBLEMS } from "#shared/domain/problems/primary.ts";
-import { ERRANT_PROBLEMS, SERVER_PROBLEMS } from "#shared/domain/problems/servers.ts";
+import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/domain/problems/servers.ts";
 import { SETTINGS, typedName } from "#shared/domain/settings.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
@@ -93,7 +93,7 @@ const PARTS: Record<string, () => string> = {
   states: () => problems(STATES, stateOnScreen),
   members: () => problems(MEMBER_PROBLEMS),
   refusals: () => problems(REFUSALS),
-  servers: () => problems({ ...SERVER_PROBLEMS, ...ERRANT_PROBLEMS }),
+  servers: () => problems({ ...SERVER_PROBLEMS, ...ERRANT_PROBLEMS, ...UNLOGGED_PROBLEMS }),
   bootstrap: () => problems(BOOTSTRAP_PROBLEMS),
   forecasts: () => problems(FORECASTS),
   risks: () => problems(RISKS),

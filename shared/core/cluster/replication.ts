@@ -181,8 +181,10 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   if (!isRefusing && !isPrimaryServing(ctx)) return known && { ...known, at, since: at };
   const end = isRefusing ? "untold" : endOf(ctx, primary);
   if (!server.position || end === null) return known;
-  const received = recordsEnd(server.position);
-  const applied = server.applied ?? 0;
+  // What the primary never logged has a problem of its own. A replica that gets all else replicates.
+  const unlogged = server.receiver.state === "streaming" ? (server.health.unlogged ?? 0) : 0;
+  const received = recordsEnd(server.position) + unlogged;
+  const applied = (server.applied ?? 0) + unlogged;
   const hasAll = end === "untold" ? known?.hasAll === true : received >= end.lsn;
   const appliedAt = known === null || applied !== known.applied ? at : known.appliedAt;
   const hasMoved = (hasAll && !isRefusing) || appliedAt === at || received !== known?.received;

@@ -203,6 +203,17 @@ export const SERVER_PROBLEMS = {
     },
     { said: "it has named replication connections ..." },
   ),
+  "outside-source": server(
+    {
+      detail: ({ member, said }) =>
+        `${member} replicates from ${said}, and no other member would after a switch or failover.`,
+      remedy: () =>
+        "Set that connection up again on each new primary. When it is no longer needed, run `STOP REPLICA; RESET REPLICA ALL`.",
+      severity: "warning",
+      note: "MariaDB and MySQL. What it has applied is replicated like any other write.",
+    },
+    { member: "db1", said: "10.0.9.1:3306" },
+  ),
   "log-incomplete": server({
     detail: ({ member, said }) => `${member} does not log all that it replicates, and so cannot take over: ${said}`,
     remedy: ({ member }) =>
@@ -226,10 +237,10 @@ export const SERVER_PROBLEMS = {
     note: "MariaDB. There is no failover.",
   }),
   "server-id-reset": server({
-    detail: ({ member, said }) => `What ${member} writes is taken for a divergence: ${said}`,
+    detail: ({ member, said }) => `${member} does not write under the server_id of its term: ${said}`,
     remedy: () => say`${rex("switch")} to another member, which then writes under a new server_id.`,
     severity: "warning",
-    note: "MariaDB. Somebody has restarted or changed the server by hand. Replicas fail as diverged.",
+    note: "MariaDB. Somebody has restarted or changed the server by hand. Replicas that have the same server_id skip what it writes.",
   }),
   "events-disabled": server({
     detail: ({ member, said }) =>
@@ -279,5 +290,18 @@ export const ERRANT_PROBLEMS = {
     },
     severity: "warning",
     note: "MariaDB and MySQL. Somebody wrote on a replica, or a former primary has commits that nobody received. Statements are shown without values.",
+  }),
+};
+
+const UNLOGGED = { member: "db1", count: 50, lacking: ["db2", "db3"] as readonly string[] };
+
+export const UNLOGGED_PROBLEMS = {
+  "unlogged-transactions": rowsWith(UNLOGGED)({
+    detail: ({ member, count, lacking }) =>
+      `${member} has ${count === 1 ? "1 transaction that is" : `${count} transactions that are`} not in its binary log, so ${listed(lacking)} cannot receive ${count === 1 ? "it" : "them"}. A dump that sets GTID_PURGED does that.`,
+    remedy: ({ lacking: [first = "", ...others] }) =>
+      say`When the dump is loaded, type ${rex(`datasource ${first} provision`)}${others.length > 0 ? `, and then the same for ${listed(others)}` : ""}. Make the next dump with --set-gtid-purged=OFF.`,
+    severity: "critical",
+    note: "MySQL. These replicas lack what was loaded, and cannot connect again once their stream has ended. No switch and no automatic failover goes to them.",
   }),
 };

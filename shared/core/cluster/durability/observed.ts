@@ -10,6 +10,7 @@ import { emit, identity, setIdentity, type StepContext } from "../context.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
 import type { ClusterState, LiveHost, PhaseOf, SyncGap } from "../state.ts";
 import { ownEpochOf } from "../voucher.ts";
+import { membersLackingUnlogged } from "../unlogged.ts";
 import { holdersOf } from "./sync-sets.ts";
 
 /** The first protocol version whose agents compare their servers with the conditions. */
@@ -53,6 +54,8 @@ export function doubtOf(state: ClusterState): Doubt | null {
   const breach =
     primary === null ? null : breachOf(state, [primary, ...(newest?.members ?? []).map(({ name }) => name)]);
   if (breach) return { kind: "broken", detail: `on ${breach.member}, ${breach.detail}` };
+  const [lacking] = membersLackingUnlogged(state);
+  if (lacking) return { kind: "broken", detail: `${lacking} lacks transactions that the primary has not logged` };
   if (syncGap)
     return { kind: "broken", detail: `${syncGap.member} has acknowledged commits that may be on no replica` };
   const detail = primary === null ? "there is no primary" : whyUnseen(state, primary);

@@ -3,15 +3,16 @@ import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
-import { AS_REPORTED, ERRANT_PROBLEMS, SERVER_PROBLEMS } from "../../../domain/problems/servers.ts";
+import { AS_REPORTED, ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "../../../domain/problems/servers.ts";
 import { emit, type StepContext } from "../context.ts";
-import { isHeard, livingPrimary } from "../datasources.ts";
+import { hasDiverged, isHeard, livingPrimary } from "../datasources.ts";
 import { isOnlyOfDurability } from "../durability/observed.ts";
 import { askedFor } from "../durability/sync-sets.ts";
 import { factsOfEngine, withNames } from "../engines.ts";
 import { errantOf } from "../errant.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
 import type { ClusterState } from "../state.ts";
+import { membersLackingUnlogged, unloggedOf } from "../unlogged.ts";
 import { isRebuildDue } from "./member.ts";
 
 /** A commit that takes longer is reported as stalled. It normally takes milliseconds. */
@@ -27,6 +28,7 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
     .filter((trouble) => matters(state, member, trouble))
     .map((trouble) => reportedProblem(state, member, trouble));
   if (livingPrimary(state) !== member) return [...errantProblems(state, member), ...reported];
+  reported.push(...unloggedProblems(state, member));
   const { policy, settings } = state.durable;
   const facts = { member, policy, stallMs: settings.stallMs, logDirectory: factsOfEngine(state, member).logDirectory };
   if ((health.commitWaitMs ?? 0) >= COMMIT_MS)
@@ -34,6 +36,13 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
   if ((health.acceptWaitMs ?? 0) >= ACCEPT_MS)
     return [problemOf(PRIMARY_PROBLEMS, "not-accepting", facts), ...reported];
   return reported;
+}
+
+function unloggedProblems(state: ClusterState, member: MemberName): Problem[] {
+  const lacking = membersLackingUnlogged(state).filter((name) => name !== member && !hasDiverged(state, name));
+  if (lacking.length === 0) return [];
+  const count = Math.max(...lacking.map((name) => unloggedOf(state, name)));
+  return [problemOf(UNLOGGED_PROBLEMS, "unlogged-transactions", { member, count, lacking })];
 }
 
 /** Spec: RECOVER-1 */

@@ -44,6 +44,7 @@ import {
   siteFieldsOf,
 } from "./site-failover.ts";
 import { setAndConfirm } from "../confirmations.ts";
+import { unloggedOf } from "../unlogged.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
 export interface Asking {
@@ -294,7 +295,13 @@ function beginSwitch(
     return refused("wrong-state", `site ${site} is the active one already: \`switch\` moves the primary within it`);
   const others = site === undefined ? Object.keys(members).filter((name) => name !== primary) : membersIn(ctx, site);
   const names = to === null ? others : [to];
-  const able = names.filter((name) => canSwitchTo(ctx, name, primary));
+  const streaming = names.filter((name) => canSwitchTo(ctx, name, primary));
+  const able = streaming.filter((name) => unloggedOf(ctx, name) === 0);
+  if (able.length === 0 && streaming.length > 0) {
+    const [first] = streaming;
+    const detail = `'${first}@${dataservice}' lacks transactions that '${primary}' has not logged: \`datasource ${first} provision\` first`;
+    return refused("target-not-eligible", detail);
+  }
   const isNamed = to !== null || site !== undefined;
   const fit = isNamed ? able : nearestTargets(ctx, able);
   if (fit.length === 0 && able.length > 0) {
