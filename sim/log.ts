@@ -73,9 +73,9 @@ export function countedWith(log: Log, timeline: number): Log {
   return { ...log, segments: [...log.segments.slice(0, -1), { ...last, timeline }] };
 }
 
-/** The same data in a cluster that `pg_upgrade` has made: of another system, and on its first timeline. */
+/** The same data in a cluster that `pg_upgrade` has made: of another system, on its first timeline, and without the old log. */
 export function upgraded(log: Log, systemId: string): Log {
-  return { ...log, systemId, segments: log.segments.map((segment) => ({ ...segment, timeline: 1 })) };
+  return { ...log, systemId, start: log.end, segments: log.segments.map((segment) => ({ ...segment, timeline: 1 })) };
 }
 
 export function timelineOf({ segments }: Log): number {

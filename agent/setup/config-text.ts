@@ -52,7 +52,7 @@ const COMMENTS: Record<string, string> = {
 
 const HEAD = [
   "# The agent of this host. `rex agent setup` wrote this file, and keeps what you change in it.",
-  "# After a change: systemctl restart interrex-agent. The server and its sessions continue meanwhile.",
+  "# After a change: rex agent setup --apply. It restarts the agent, and the server continues meanwhile.",
 ];
 
 export function renderConfig({ top, tables }: ConfigValues): string {

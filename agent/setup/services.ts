@@ -7,6 +7,7 @@ import { agentPid, startedMs } from "./guards.ts";
 import { SetupError, systemctl, unitIs, writeFile, type Change, type Task } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
+import { keepLease, leaseLeftMs } from "./keep-lease.ts";
 import type { FoundServer } from "./server.ts";
 import { unitOf } from "../os/processes.ts";
 import { socketAddresses, socketChanges } from "./socket-unit.ts";
@@ -33,16 +34,27 @@ export async function services(
   files.push(...backupTimerChanges(host, hasBackups ? facts.stateDirectory : null));
   const isOutdated = isChanged || (host.hasSystemd && files.length > 0) || isOlder(host, facts.stateDirectory);
   await mustBeOwn(host, facts.stateDirectory);
-  if (!host.hasSystemd) return { changes: files, tasks: byHand(host, facts.stateDirectory, isOutdated) };
-  return {
-    changes: [
-      ...files,
-      ...(await enabled(host, { texts, stateDirectory: facts.stateDirectory, isChanged: isOutdated })),
-    ],
-    tasks: [],
-  };
+  const agent = { stateDirectory: facts.stateDirectory, isChanged: isOutdated, effect: effectOfRestart(values) };
+  if (!host.hasSystemd) return { changes: files, tasks: byHand(host, agent) };
+  return { changes: [...files, ...(await enabled(host, texts, agent))], tasks: [] };
 }
 
+interface Agent {
+  stateDirectory: string;
+  isChanged: boolean;
+  /** What its restart means for clients. */
+  effect: string;
+}
+
+function effectOfRestart({ tables }: ConfigValues): string {
+  const cut = "sessions through this host's connector are cut";
+  if (tables["server"] === undefined) return cut;
+  return tables["connector"] === undefined
+    ? "the server and its sessions continue"
+    : `the server continues, but ${cut}`;
+}
+
+const MAINTENANCE = "rex set policy maintenance";
 const POLL_EVERY_MS = 50;
 /** A file that changed this shortly after the agent's start counts as changed before it. */
 const SAME_MOMENT_MS = 1_000;
@@ -74,25 +86,23 @@ async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
 }
 
 /** Without systemd, the operator's own service manager must start the agent. */
-function byHand(host: Host, stateDirectory: string, isChanged: boolean): Task[] {
+function byHand(host: Host, { stateDirectory, isChanged, effect }: Agent): Task[] {
   const pid = agentPid(stateDirectory);
   if (pid === null) {
     const why = "No systemd runs here. Have this started with the host, and started again whenever it ends";
     return [{ why, lines: [`${host.node} ${host.rex} agent --config ${agentFile(host)}`] }];
   }
   if (!isChanged) return [];
-  return [
-    {
-      why: `Restart the agent (process ${pid}), so that it uses the changed file. The server continues meanwhile`,
-      lines: [],
-    },
-  ];
+  const why = `Restart the agent (process ${pid}), so that it uses the changed file: ${effect}`;
+  if (leaseLeftMs(stateDirectory) === null) return [{ why, lines: [] }];
+  return [{ why: `${why}. So that the primary's lease cannot expire meanwhile, first type`, lines: [MAINTENANCE] }];
 }
 
 /** The agent's unit is enabled before it is started, and started before the agent takes over the server's start. */
 async function enabled(
   host: Host,
-  { texts, stateDirectory, isChanged }: { texts: { name: string }[]; stateDirectory: string; isChanged: boolean },
+  texts: { name: string }[],
+  { stateDirectory, isChanged, effect }: Agent,
 ): Promise<Change[]> {
   const changes: Change[] = [];
   for (const { name } of texts) {
@@ -101,11 +111,12 @@ async function enabled(
     const mustRestart = isActive && isChanged && name === units.AGENT_UNIT;
     if (isEnabled && isActive && !mustRestart) continue;
     changes.push({
-      what: mustRestart ? `restart ${name}: the server and its sessions continue` : `enable and start ${name}`,
+      what: mustRestart ? `restart ${name}: ${effect}` : `enable and start ${name}`,
       details: [],
       apply: async () => {
         await systemctl(host, "daemon-reload");
         await systemctl(host, "enable", name);
+        if (mustRestart) await keepLease(host, stateDirectory);
         await systemctl(host, mustRestart ? "restart" : "start", name);
         if (name === units.AGENT_UNIT) await untilUp(host, stateDirectory);
       },

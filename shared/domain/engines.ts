@@ -68,3 +68,6 @@ export const NOT_LOWER_ON_STANDBYS: readonly string[] = [
 
 /** The code of a start that an agent refuses until an operator has acted. Trying again changes nothing. */
 export const START_REFUSED = "start-refused";
+
+/** The code with which an agent reports a cluster that `pg_upgrade` has left half-done. */
+export const UPGRADE_UNFINISHED = "upgrade-unfinished";

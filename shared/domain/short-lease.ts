@@ -21,3 +21,6 @@ export function isShortLease(ttlMs: number): boolean {
 export function leftWhenDueMs(ttlMs: number): number {
   return Math.max((ttlMs * 2) / 3, isShortLease(ttlMs) ? MIN_LEFT_MS : 0);
 }
+
+/** How long a lease runs at least when its holder's agent is about to be restarted. */
+export const RESTART_LEASE_MS = 30_000;

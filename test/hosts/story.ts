@@ -142,9 +142,7 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
       const pid = await primary.type(`pgrep -ox ${program}`);
       await company.losesNothing("upgrade of Interrex", async () => {
         await primary.type("apt-get install --reinstall ./interrex_*.deb");
-        await company.rex("set policy maintenance");
         expect(await primary.type("rex agent setup --apply")).toContain("restart interrex-agent.service");
-        await company.rex("set policy automatic");
       });
       expect(await primary.type(`pgrep -ox ${program}`)).toBe(pid);
       expect(await primary.type(`cat /proc/${pid.trim()}/cgroup`)).toContain(service);

@@ -719,7 +719,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "SYNC-6",
     what: "an incarnation that has just begun suspects whoever speaks with the one before",
     file: SYNC,
-    search: "Math.max(silentSince(state, primary), leaseMs)",
+    search: "Math.max(silentSince(state, primary), leaseMs, restartsUntil(state, primary))",
     replace: "(state.live.hosts[primary]?.handledAt ?? leaseMs)",
     tests: ["test/core/durability/sync-sets.test.ts"],
   },

@@ -240,6 +240,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     );
   }
 
+  /** Notes that a host is about to restart its agent. */
+  announceRestart(caller: Caller, host: string): Answer<null> {
+    const found = this.#find(caller, "poll");
+    if (!found.ok) return found;
+    const done = this.#rights.refuseHost(caller, host) ?? found.value.step({ kind: "agent-restart", host });
+    return done.ok ? { ok: true, value: null } : done;
+  }
+
   /** Starts the operation that an operator asks for, and returns its status. The operation continues by itself. */
   command(caller: Caller, command: OperatorCommand): Answer<OperationStatus> {
     const found = this.#find(caller, "command");

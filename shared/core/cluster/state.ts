@@ -564,6 +564,8 @@ export interface LiveState {
   rejoins: Record<MemberName, { attempts: number; epoch: Epoch; notBefore: number; isCancelled?: true }>;
   /** How many switches were begun for a host that is stopping its server. */
   switchesBeforeStop: Record<MemberName, number>;
+  /** The start of the primary's agent whose restart was announced, and until when that counts, in `at`. */
+  agentRestart: { host: HostName; startCount: number; until: number } | null;
   /** The epochs between which the latest switch has handed over everything; null if this instance has seen none. */
   handedOver: { from: Epoch; to: Epoch } | null;
   standby: StandbyWatch;
@@ -598,6 +600,8 @@ export type ClusterEvent =
   /** News of the other coordinator. `other` is null if that lacks this dataservice, or was not asked. */
   | { kind: "paired"; at: number; wallMs: number; pair: Pair; other: Standing | null }
   | { kind: "tick"; at: number; wallMs: number }
+  /** A host is about to restart its agent. */
+  | { kind: "agent-restart"; at: number; wallMs: number; host: HostName }
   | SettingsEvent
   | HostsEvent
   | BackupEvent
@@ -639,6 +643,7 @@ export interface RefusedAgent {
   at: number;
   startCount: number;
   systemId: string | null;
+  server: Poll["server"];
   /** The engine that its server should be of; missing if it is. */
   needed?: EngineName;
 }
@@ -838,6 +843,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     refused: {},
     rejoins: {},
     switchesBeforeStop: {},
+    agentRestart: null,
     handedOver: null,
     standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
     reported: [],

@@ -32,6 +32,7 @@ import { awaitingStandby, notePair, noteUnanswered, operated, watchStandby } fro
 import { noteHighestPosition } from "./identity/lost-log.ts";
 import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
+import { announceRestart } from "./lease/agent-restart.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
 import { assertClusterInvariants } from "./invariants.ts";
 import { restartExpiryWait, hasNoExpiry, witnessAfter } from "./lease/lease.ts";
@@ -183,6 +184,11 @@ function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
       notePair(ctx, event);
       return { kind: "none" };
     case "tick":
+      reconcile(ctx);
+      return { kind: "none" };
+    case "agent-restart":
+      if (!isDeciding(ctx)) return notDeciding(ctx);
+      announceRestart(ctx, event.host);
       reconcile(ctx);
       return { kind: "none" };
     case "settings":

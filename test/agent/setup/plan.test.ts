@@ -215,6 +215,16 @@ describe("once the dataservice is bootstrapped", () => {
     expect(text).toContain("connector.port: not there becomes 6432");
   });
 
+  test("a restart of the agent is said to cut the sessions through its connector", async () => {
+    const run = host.run;
+    host.run = async (program, args) =>
+      args[0] === "is-active" ? { status: 0, stdout: "active\n", stderr: "" } : run(program, args);
+    await setupMain({ address: "10.0.0.99" }, { ...APPLY, apply: false }, host);
+    expect(said()).toContain("restart interrex-agent.service: the server and its sessions continue");
+    await setupMain({ connectorPort: 6432 }, { ...APPLY, apply: false }, host);
+    expect(said()).toContain("the server continues, but sessions through this host's connector are cut");
+  });
+
   test("sessions are kept by a connector, with the passwords in the named file", async () => {
     const [keepSessions, shown] = ["/etc/interrex/applications", { ...APPLY, apply: false }];
     expect(await setupMain({ keepSessions }, shown, host)).toBe(1);

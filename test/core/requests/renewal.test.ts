@@ -6,9 +6,10 @@ import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep, Identity, OperatorRequest } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
-import type { Command, CommandResult } from "#shared/domain/messages.ts";
+import type { Command, CommandResult, MemberServerReport } from "#shared/domain/messages.ts";
 import {
   ask,
+  healthyServer,
   nextPoll,
   poll,
   position,
@@ -408,7 +409,7 @@ describe("an upgraded cluster", () => {
   const UPGRADED: OperatorRequest = { kind: "datasource-upgraded", member: "db1" };
 
   /** In MAINTENANCE db1 was stopped, and its agent comes back beside the cluster that `pg_upgrade` has made. */
-  function upgraded(): Cluster {
+  function upgraded(more: Partial<MemberServerReport> = {}): Cluster {
     const cluster = healthy();
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
     live(cluster, 2_000);
@@ -420,6 +421,7 @@ describe("an upgraded cluster", () => {
       systemId: NEW_SYSTEM,
       furthest: old,
       position: { ...position("0/5000000"), systemId: NEW_SYSTEM },
+      ...more,
     };
     say(cluster, "db1", { server });
     return cluster;
@@ -444,6 +446,24 @@ describe("an upgraded cluster", () => {
     liveUntil(cluster, () => operationOf(cluster) === null, { silent: ["db3", "db4"] });
     expect(cluster.state.durable.members["db2"]).toMatchObject({ state: "online" });
     expect(serverOf(cluster, "db2").position).toMatchObject({ systemId: NEW_SYSTEM });
+  });
+
+  // Spec: UPGRADE-1
+  test.each([
+    ["before the old cluster's", { position: { ...position("0/1500000"), systemId: NEW_SYSTEM } }],
+    ["it has WAL at 0/1000000", { health: { ...healthyServer("db1").health, logStart: "0/1000000" } }],
+    ["cannot tell where", { position: null }],
+    [
+      "half-done",
+      { health: { ...healthyServer("db1").health, troubles: [{ code: "upgrade-unfinished", detail: "half-done" }] } },
+    ],
+  ])("is refused if pg_upgrade has failed, also by a restarted coordinator: %s", (words, server) => {
+    const cluster = upgraded(server);
+    restartCoordinator(cluster);
+    send(cluster, { kind: "poll", poll: nextPoll(cluster, "db1") });
+    const before = cluster.state.durable;
+    expect(ask(cluster, UPGRADED).answer).toMatchObject({ refusal: { detail: expect.stringContaining(words) } });
+    expect(cluster.state.durable).toBe(before);
   });
 
   test("is none while the primary serves, or of another member", () => {

@@ -3,9 +3,13 @@
  * before its lease ends, so nobody notices.
  */
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
+import { join } from "node:path";
 import { afterEach, beforeEach, expect } from "vitest";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { hurry } from "../../../agent/os/priority.ts";
+import { thisHost } from "../../../agent/setup/host.ts";
+import { keepLease, leaseLeftMs } from "../../../agent/setup/keep-lease.ts";
+import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
 import { conclude, now, untilQuiet, untilWritesSince } from "../../../harness/scenarios/actors.ts";
 import { WritingClients } from "../../../harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
@@ -19,6 +23,9 @@ const RESTARTS = 3;
 const DEADLINE_MS = 60_000;
 /** Other tests run beside this one, so a start can take any time. Whether it fits the default lease is the benchmark's to say. */
 const LEASE_MS = 20_000;
+
+/** Longer than the wait for a lease with the default settings. */
+const AWAY_MS = 8_000;
 
 let spinners: ChildProcess[] = [];
 
@@ -80,6 +87,46 @@ test("an agent that is killed and started again on a busy host costs no session,
     expect(await cluster.status()).toMatchObject({ primary: quiet.primary, epoch: quiet.before.epoch });
     expect(postmaster).not.toBeNull();
     expect(postmasterNow()).toBe(postmaster);
+  } finally {
+    await Promise.all([clients.abandon(), probe.stop()]);
+  }
+});
+
+// Spec: LEASE-7
+test("after setup's announcement a synchronous primary writes on while its agent is away for longer than a lease", async ({
+  ownStage,
+}) => {
+  const cluster = await ownStage.cluster({ create: { durability: "sync" } });
+  const { primary } = await cluster.untilOnline();
+  const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS });
+  const probe = new Probe(cluster.servers);
+  try {
+    await clients.start();
+    await probe.start(primary ?? "");
+    const quiet = await untilQuiet({ cluster, clients, probe });
+    const host = cluster.host(quiet.primary);
+    const state = join(host.plan.directory, STATE_DIRECTORY);
+    const said: string[] = [];
+    const setup = { ...thisHost(""), configuration: host.plan.directory, complain: (text: string) => said.push(text) };
+    const began = now();
+    await keepLease(setup, state);
+    await host.endAgent();
+    const overMs = (leaseLeftMs(state) ?? 0) - AWAY_MS;
+    await until("the end of an ordinary lease", { deadlineMs: DEADLINE_MS, everyMs: 100 }, () =>
+      (leaseLeftMs(state) ?? 0) <= overMs ? { found: true } : { missing: "it would still run" },
+    );
+    await host.startAgent();
+    await until("the coordinator hears of the start", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () =>
+      (await startsHeard(cluster, quiet.lastEvent)) === 1 ? { found: true } : { missing: "not yet" },
+    );
+    await untilWritesSince({ cluster, clients, probe }, now().atMs);
+    const { figures, events } = await conclude({ cluster, clients, probe }, quiet, began);
+    expect(events.map(({ kind }) => kind)).not.toContain("primary-suspected");
+    expect([figures, said]).toMatchObject([{ clientErrors: 0, lost: 0, dualWriters: 0 }, []]);
+    expect(await cluster.status()).toMatchObject({ primary: quiet.primary, epoch: quiet.before.epoch });
+
+    await cluster.coordinator.end();
+    await expect(keepLease(setup, state)).rejects.toThrow("the agent was not restarted");
   } finally {
     await Promise.all([clients.abandon(), probe.stop()]);
   }

@@ -115,7 +115,25 @@ const changeSite = createRoute({
   responses: { 200: json(zSiteChange, "Changed"), ...refused },
 });
 
+const announceRestart = createRoute({
+  operationId: "announceRestart",
+  method: "post",
+  path: "/v1/dataservices/{s}/hosts/{host}/restart",
+  summary: "Announce a restart of a host's agent",
+  description:
+    "Needs the token of that host's agent. If the host has the primary, its running agent gets a lease of 30 s with its next poll, and is not suspected for that long.",
+  security: SECURITY,
+  request: { params: zPath.extend({ host: zName.describe("whom the token speaks for") }) },
+  responses: { 202: json(z.object({}), "Noted"), ...refused },
+});
+
 export function serveHosts(app: OpenAPIHono<App>): void {
+  app.openapi(announceRestart, async (c) => {
+    const { s, host } = c.req.valid("param");
+    valueOf(await coordinator(c, s).announceRestart(c.var.caller, host));
+    return c.json({}, 202);
+  });
+
   app.openapi(changeSite, async (c) => {
     const { s } = c.req.valid("param");
     const given = c.req.valid("json");

@@ -19,6 +19,7 @@ import { coversPosition, type Position } from "../../../domain/position.ts";
 import { isHeard, isOnline, isPossibleSuccessor, livingPrimary, streamsFrom } from "../datasources.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { acknowledgerOf } from "../identity/duplicate-agents.ts";
+import { restartsUntil } from "../lease/agent-restart.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import { standsStill } from "../replication.ts";
@@ -250,7 +251,7 @@ export function suspicionAt(state: ClusterState, phase: Reigning): number | null
 function silentFrom(state: ClusterState, { primary }: Reigning): number {
   const { suspicionMs, ttlMs } = state.durable.settings;
   const leaseMs = Math.max(ttlMs, state.lease?.ttlMs ?? 0);
-  return Math.max(silentSince(state, primary), leaseMs) + suspicionMs;
+  return Math.max(silentSince(state, primary), leaseMs, restartsUntil(state, primary)) + suspicionMs;
 }
 
 /**

@@ -19,7 +19,7 @@ export function noteRefused(state: ClusterState, poll: Poll, code: Refusal["code
   const needed = engineNeeded(state, poll);
   // No `datasource M upgraded` makes a dataservice one of the other engine.
   const systemId = needed === null ? (server?.systemId ?? null) : null;
-  const refusal = { code, at, startCount, systemId, ...(needed !== null && { needed }) };
+  const refusal = { code, at, startCount, systemId, server, ...(needed !== null && { needed }) };
   const refused = { ...state.live.refused, [host]: refusal };
   return { ...state, live: { ...state.live, refused } };
 }

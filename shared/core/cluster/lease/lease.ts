@@ -11,10 +11,11 @@ import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "../../../domain/settings.ts";
-import { isShortLease, leftWhenDueMs, MIN_LONG_LEASE_MS } from "../../../domain/short-lease.ts";
+import { isShortLease, leftWhenDueMs, MIN_LONG_LEASE_MS, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
 import { isSameStart } from "../identity/duplicate-agents.ts";
 import type { LeaseRecord, LiveHost, LiveState, Witness } from "../state.ts";
 import type { StepContext } from "../context.ts";
+import { isAboutToRestart } from "./agent-restart.ts";
 
 /** How many nonces are remembered per host: after a lost reply an agent returns an older one, and can be a witness. */
 const NONCES_KEPT = 8;
@@ -27,7 +28,9 @@ const KNOWS_SHORT_LEASES = 3;
  * an older agent would not open behind its firewall with it.
  * Spec: SETTING-5
  */
-export function grantedMs({ durable: { settings, plan } }: StepContext, poll: Poll): number {
+export function grantedMs(ctx: StepContext, poll: Poll): number {
+  const { settings, plan } = ctx.durable;
+  if (isAboutToRestart(ctx, poll)) return Math.max(settings.ttlMs, RESTART_LEASE_MS);
   if (!isShortLease(settings.ttlMs)) return settings.ttlMs;
   const isStopNear = plan?.kind === "switch" && plan.primary === poll.host && plan.step.kind !== "preparing";
   if (isStopNear) return DEFAULT_SETTINGS.ttlMs;

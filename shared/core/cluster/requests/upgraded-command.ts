@@ -2,6 +2,9 @@
  * The operator's command after `pg_upgrade`, which makes a new cluster of the last primary's data. Its system identifier
  * is new, so that no server of the old cluster can replicate from it.
  */
+import { UPGRADE_UNFINISHED } from "../../../domain/engines.ts";
+import type { MemberServerReport } from "../../../domain/messages.ts";
+import { lsnBytes, type Position } from "../../../domain/position.ts";
 import { type Answer, refused } from "../responses.ts";
 import { refusedNow } from "../identity/refused-polls.ts";
 import type { MemberRecord } from "../state.ts";
@@ -29,6 +32,13 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
       `the agent of '${name}@${dataservice}' has reported no other cluster: name the upgraded one in its configuration, and restart it`,
     );
   }
+  const flaw = flawOf(ctx.live.refused[name]?.server ?? null, ctx.lease?.position ?? null);
+  if (flaw !== null) {
+    return refused(
+      "wrong-state",
+      `the cluster of '${name}@${dataservice}' is not the result of a successful \`pg_upgrade\`: ${flaw}. Stop its agent, make the new cluster again with \`initdb\`, and run \`pg_upgrade\` until it succeeds. Or go back: start the agent with the old agent.toml, and type \`datasource ${name} recover\``,
+    );
+  }
   if (durability === "sync") {
     return refused(
       "wrong-state",
@@ -53,4 +63,15 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
   const op = reopen(ctx, phase, { ...attempt, target: name });
   emit(ctx, { kind: "system-accepted", op, member: name, systemId: found }, op);
   return { kind: "accepted", op };
+}
+
+/** What shows that the new cluster lacks the old one's data. `pg_upgrade` lets its WAL begin behind the end of the old WAL. */
+function flawOf(server: MemberServerReport | null, old: Position | null): string | null {
+  const unfinished = server?.health.troubles.find(({ code }) => code === UPGRADE_UNFINISHED);
+  if (unfinished) return unfinished.detail;
+  if (old?.engine !== "postgres") return null;
+  const lsn = server?.health.logStart ?? server?.position?.lsn;
+  if (lsn === undefined) return "its agent cannot tell where its WAL is";
+  const isBefore = lsnBytes(lsn) < lsnBytes(old.lsn);
+  return isBefore ? `it has WAL at ${lsn}, before the old cluster's end at ${old.lsn}, as after \`initdb\`` : null;
 }

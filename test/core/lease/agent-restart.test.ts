@@ -1,0 +1,52 @@
+/** Spec: LEASE-7 */
+import { expect, test } from "vitest";
+import { step } from "#shared/core/cluster/step.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { RESTART_LEASE_MS } from "#shared/domain/short-lease.ts";
+import { type Cluster, passWithout, phaseOf, poll, type PollPatch, runningCluster } from "../builders.ts";
+import { round, synchronous } from "../synchronous.ts";
+
+function announce(cluster: Cluster, host: string): void {
+  const { atMs } = cluster;
+  cluster.state = step(cluster.state, { kind: "agent-restart", at: atMs, wallMs: atMs, host }).state;
+}
+
+function leaseMs(cluster: Cluster, patch: PollPatch = {}): number | undefined {
+  const { answer } = poll(cluster, "db1", { leaseRemainingMs: 1_000, ...patch });
+  return answer.kind === "reply" ? answer.reply.lease?.ttlMs : undefined;
+}
+
+function synced(): Cluster {
+  const cluster = synchronous();
+  for (let turn = 0; turn < 5; turn += 1) round(cluster);
+  return cluster;
+}
+
+test.each([
+  ["asynchronous", runningCluster],
+  ["synchronous", synced],
+])("an %s primary reigns through its agent's long silence, and no longer than its lease", (_, make) => {
+  const cluster = make();
+  announce(cluster, "db1");
+  expect(leaseMs(cluster)).toBe(RESTART_LEASE_MS);
+  passWithout(cluster, RESTART_LEASE_MS - 1_000, ["db1"]);
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1" });
+  expect(cluster.state.durable.operation).toBeNull();
+  expect(phaseOf(cluster)).not.toMatchObject({ isSuspected: true });
+  passWithout(cluster, 10_000, ["db1"]);
+  expect(phaseOf(cluster)).not.toMatchObject({ kind: "reigning", primary: "db1", isSuspected: false });
+});
+
+test("the next agent gets an ordinary lease, and the coordinator still waits for the long one", () => {
+  const cluster = runningCluster();
+  announce(cluster, "db1");
+  leaseMs(cluster);
+  expect(leaseMs(cluster, { startCount: 2, seq: 1, nonce: null, nonceClocks: null })).toBe(DEFAULT_SETTINGS.ttlMs);
+  expect(cluster.state.lease?.ttlMs).toBe(RESTART_LEASE_MS);
+});
+
+test("a replica's restart does not lengthen the primary's lease", () => {
+  const cluster = runningCluster();
+  announce(cluster, "db2");
+  expect(leaseMs(cluster)).toBe(DEFAULT_SETTINGS.ttlMs);
+});
