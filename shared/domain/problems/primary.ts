@@ -243,7 +243,7 @@ export const PRIMARY_PROBLEMS = {
     ...LOSING,
     note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE nobody does.",
   }),
-  "primary-not-writable": rowsWith({ member: "db1", isRunning: false })({
+  "primary-not-writable": rowsWith<{ member: string; isRunning: boolean }>({ member: "db1", isRunning: false })({
     detail: ({ member, isRunning }) =>
       `Nobody can write: the server of the primary, ${member}, is ${isRunning ? "read-only" : "not running"}.`,
     remedy: ({ member }) =>
