@@ -260,15 +260,6 @@ export class RealCluster {
     });
   }
 
-  /** Waits until the members' running agents act by the policy in force. `set policy` returns before they have heard of it. */
-  untilPolicyIsKnown(): Promise<Status> {
-    return this.#untilStatus("agents that know the policy", ONLINE_MS, (status) => {
-      const members = [...this.hosts.values()].filter((host) => host.plan.server && host.isAgentRunning);
-      const late = members.find((host) => host.storedPolicy !== status.policy);
-      return late ? { missing: `${late.name} has ${late.storedPolicy}` } : { found: status };
-    });
-  }
-
   /** Ends everything and removes it, once. Returns what is left behind. */
   end(): Promise<string[]> {
     this.#end ??= this.#takeDown();

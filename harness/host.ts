@@ -1,5 +1,5 @@
 /** One host of a real cluster: the processes of its agent and guardian, and its server if it has one. */
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { serverProcesses, signal } from "../agent/os/processes.ts";
 import { agentConfig, STATE_DIRECTORY, type HostPlan } from "./agent-config.ts";
@@ -58,12 +58,6 @@ export class RealHost {
   /** The processes of its server. */
   get servers(): number[] {
     return this.plan.server ? serverProcesses(this.plan.server.member.dataDirectory) : [];
-  }
-
-  /** The policy that its agent has stored, and would start with. */
-  get storedPolicy(): string {
-    const text = readFileSync(join(this.plan.directory, STATE_DIRECTORY, "state.json"), "utf8");
-    return (JSON.parse(text) as { policy: string }).policy;
   }
 
   get isFrozen(): boolean {

@@ -130,9 +130,9 @@ function shortFiles(): string[] {
   return [...without(filesOf(["test/**/*.test.ts"]), filesOf([...LIVE, ...LONG_OTHERS])), ...filesOf(SHORT_LIVE)];
 }
 
-/** The files of `npm test` with a test that only root can run. The gate runs them again, as root. */
+/** The files of `npm test` that ask who runs them, or skip a test by hand. The gate runs them again, as root. */
 export function forRoot(): string[] {
-  const condition = /\b(?:runIf|skipIf)\(.*\b(?:getuid|isRoot)\b/;
+  const condition = /\bgetuid\b|\bskip\(/;
   return shortFiles().filter((file) => condition.test(readFileSync(join(ROOT, file), "utf8")));
 }
 

@@ -193,7 +193,6 @@ test("in MAINTENANCE no time ends it", async () => {
   const { host } = await primary();
   const { status, stderr } = await cluster.rex(["set", "policy", "maintenance"]);
   expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
-  await cluster.untilPolicyIsKnown();
   const postmaster = postmasterOf(host);
   host.killAgent();
   await pause(LEASE_MS * 2);

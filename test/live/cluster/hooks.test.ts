@@ -26,7 +26,6 @@ test("hanging hooks delay neither a lease nor a failover, end with their agent, 
   const rolesOf = (name: string) => readFileSync(pathOf(name, "roles"), "utf8").trim().split("\n");
   await cluster.untilOnline();
   expect(await cluster.rex(["set", "policy", "maintenance"])).toMatchObject({ status: 0 });
-  await cluster.untilPolicyIsKnown();
   for (const name of members) {
     mkdirSync(pathOf(name));
     writeFileSync(pathOf(name, "run"), SCRIPT, { mode: 0o755 });

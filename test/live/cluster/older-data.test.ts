@@ -205,7 +205,6 @@ test(
     const name = primary ?? FIRST_PRIMARY;
     const host = cluster.host(name);
     expect((await cluster.rex(["set", "policy", "maintenance"])).status).toBe(0);
-    await cluster.untilPolicyIsKnown();
     const restart = async () => {
       await host.startAgent();
       // The postmaster before it may not have been reaped yet.

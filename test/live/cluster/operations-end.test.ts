@@ -112,7 +112,6 @@ test("`recover` of a primary that is being restored to a point in time is refuse
   const name = (await cluster.status()).primary ?? "";
   const [host, member] = [cluster.host(name), memberOf(name)];
   await rex("set", "policy", "maintenance");
-  await cluster.untilPolicyIsKnown();
   const restore = await takeBaseBackup(member, host.plan.server?.binDirectory ?? "");
   const [now] = await query(member, "SELECT clock_timestamp()::text AS time");
   await query(member, "DELETE FROM kept");

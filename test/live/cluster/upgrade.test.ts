@@ -68,7 +68,6 @@ test(
       });
     expect(await count()).toBe(1);
     await rex("set", "policy", "maintenance");
-    await cluster.untilPolicyIsKnown();
 
     const primary = cluster.host("db1");
     const member = primary.plan.server?.member as RealMember;

@@ -75,7 +75,6 @@ test("a primary whose agent cannot reach its server, until the agent runs with t
     });
   };
   await cluster.rex(["set", "policy", "maintenance"]);
-  await cluster.untilPolicyIsKnown();
   const edit = (line: string) => {
     writeFileSync(host.configPath, readFileSync(host.configPath, "utf8").replace(/^socket_directory = .*$/m, line));
   };

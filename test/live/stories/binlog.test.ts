@@ -82,7 +82,6 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     it("in MAINTENANCE by `expert`, `datasource db1 fail` and `failover`", async () => {
       await calmAndLevel();
       expect(await story.play("set-policy-maintenance")).toBe(0);
-      await story.cluster.untilPolicyIsKnown();
       await story.cluster.host("db1").kill();
       await story.untilPage("maintenance-server-stopped");
       expect(await story.play("fail-in-expert-mode")).toBe(0);

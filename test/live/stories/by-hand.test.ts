@@ -21,7 +21,6 @@ describe("in MAINTENANCE the primary's server is killed", () => {
   // Spec: POLICY-1
   it("still shows db1(master:ONLINE), STATUS [OK], its server STOPPED, and promotes nobody", async () => {
     expect(await story.play("set-policy-maintenance")).toBe(0);
-    await story.cluster.untilPolicyIsKnown();
     await story.cluster.host("db1").kill();
     await story.untilPage("maintenance-server-stopped");
     await story.during(3_000, "nothing happens", (status) => isIn(status, "db1", "online") && status.epoch === epoch);
@@ -58,7 +57,6 @@ describe("in MAINTENANCE the operator restarts the primary's server", () => {
   it("opens it again in a new epoch, without any command, and the policy stays", async () => {
     const { epoch } = await story.cluster.status();
     await story.type("set policy maintenance");
-    await story.cluster.untilPolicyIsKnown();
     const host = story.cluster.host("db1");
     await host.stopServer("fast");
     await host.launchServer();
@@ -111,7 +109,6 @@ describe("the primary's server was killed in MAINTENANCE, and the policy is AUTO
 
   it("fails over by itself", async () => {
     await story.type("set policy maintenance");
-    await story.cluster.untilPolicyIsKnown();
     await story.cluster.host("db1").kill();
     await story.until("nobody reigns", ({ primary }) => primary === null);
     await story.type("set policy automatic");
