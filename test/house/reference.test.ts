@@ -3,7 +3,7 @@ import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import type * as z from "zod";
-import { type CommandRow, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
+import { type CommandRow, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
 import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS, FORECASTS, RISKS } from "#shared/domain/problems/dataservice.ts";
 import { remedyOf, type Row } from "#shared/domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
@@ -111,11 +111,12 @@ const PARTS: Record<string, () => string> = {
   },
   "operator-commands": () =>
     table(
-      ["command", "fields", "what it does"],
-      Object.entries<CommandRow>(OPERATOR_COMMANDS).map(([name, { takes, summary }]) => [
+      ["command", "fields", "what it does", "when it has succeeded"],
+      Object.entries<CommandRow>(OPERATOR_COMMANDS).map(([name, { takes, summary, ensures }]) => [
         code(name),
         takes.map(code).join(", "),
         summary,
+        ensures.map((each) => POSTCONDITIONS[each]).join(" "),
       ]),
     ),
   errors: () =>

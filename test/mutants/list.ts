@@ -1,4 +1,5 @@
 /** The planted faults: at least one for each rule that the machines enforce. */
+import { COMMAND_FAULTS } from "./commands.ts";
 import { COORDINATOR_FAULTS } from "./coordinators.ts";
 import { DURABILITY_FAULTS } from "./durability.ts";
 import { AGENT_FAULTS } from "./agents.ts";
@@ -2006,5 +2007,6 @@ export const FAULTS: readonly Fault[] = [
   ...RENEWAL_FAULTS,
   ...SHELL_FAULTS,
   ...SITE_FAULTS,
+  ...COMMAND_FAULTS,
   ...AGENT_FAULTS,
 ];

@@ -7,6 +7,7 @@ import { LeaseFirewall, listFirewalls } from "../../../agent/firewall/lease-fire
 import { firewallTable } from "../../../agent/firewall/ruleset.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
+import { POSTGRES } from "../../../harness/database.ts";
 import type { RealHost } from "../../../harness/host.ts";
 import { runScenario } from "../../../harness/scenarios/scenario.ts";
 import { until } from "../../../harness/until.ts";
@@ -57,6 +58,26 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
     await untilFirewallsOf(cluster, [after.primary ?? ""]);
     expect((await cluster.rex(["datasource", member?.name ?? "", "recover"])).status).toBe(0);
     await cluster.untilOnline();
+  });
+
+  // Spec: COMMAND-2
+  test("a primary whose agent ends as soon as MAINTENANCE is set continues beyond its lease", async ({ ownStage }) => {
+    const cluster = await ownStage.cluster({ leaseFirewall: "require" });
+    const primary = cluster.host((await cluster.untilOnline()).primary ?? "");
+    expect(await cluster.rex(["set", "policy", "maintenance"])).toMatchObject({
+      stdout: "policy mode is now MAINTENANCE\n",
+    });
+    await primary.endAgent();
+    await until("its agent's silence", { deadlineMs: DEADLINE_MS, everyMs: 250 }, async () =>
+      (await cluster.status()).datasources.some(({ manager }) => manager.state !== "online")
+        ? { found: true }
+        : { missing: "it counts as heard" },
+    );
+    const again = await cluster.rex(["set", "policy", "maintenance"]);
+    expect([again.status, again.stdout]).toEqual([0, expect.stringContaining(`NOT CONFIRMED BY ${primary.name}.`)]);
+    const session = POSTGRES.open(cluster.connectorPort);
+    await session.client.connect();
+    await session.client.query("create table beyond_the_lease(n int)").finally(() => session.cut("done"));
   });
 
   test("a switch takes the firewall along", async ({ ownStage }) => {

@@ -43,7 +43,27 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     };
   }
 
-  it("names it, spares it with --no-kill, and waits for its commit while others write", async () => {
+  async function waitingSwitch() {
+    const since = await story.lastEvent();
+    const typed = story.type("switch to db2");
+    await until("the wait", { deadlineMs: 30_000, everyMs: 50 }, async () =>
+      (await story.eventsSince(since)).some(({ kind }) => kind === "open-transactions")
+        ? { found: true }
+        : { missing: "no transaction is named" },
+    );
+    return { typed };
+  }
+
+  /** Waits until the agent lists the open transactions, or has stopped. Only PostgreSQL shows a session's last statement. Spec: CANCEL-1 */
+  async function untilListed(isListing: boolean) {
+    if (!isPostgres) return;
+    const listing = "select pid from pg_stat_activity where query like '%xact_start%' and pid <> pg_backend_pid()";
+    await until("the agent's wait", { deadlineMs: 30_000, everyMs: 50 }, async () =>
+      (await story.sql(listing)).length > 0 === isListing ? { found: true } : { missing: `listing: ${!isListing}` },
+    );
+  }
+
+  it("names it, spares it with --no-kill and with cancel, and waits for its commit while others write", async () => {
     const job = await beginJob(0);
     await story.type("set transaction_wait 200ms");
     const refused = await story.type("switch --no-kill");
@@ -52,13 +72,13 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     expect(refused.status).toBe(1);
 
     await story.type("set transaction_wait 2min");
-    const since = await story.lastEvent();
-    const typed = story.type("switch to db2");
-    await until("the wait", { deadlineMs: 30_000, everyMs: 50 }, async () =>
-      (await story.eventsSince(since)).some(({ kind }) => kind === "open-transactions")
-        ? { found: true }
-        : { missing: "no transaction is named" },
-    );
+    const cancelled = await waitingSwitch();
+    await untilListed(true);
+    expect((await story.type("cancel")).screen).toMatch(/CANCELLED\. 'db1@alpha' IS STILL THE MASTER\n/);
+    expect((await cancelled.typed).status).toBe(1);
+    await untilListed(false);
+
+    const { typed } = await waitingSwitch();
     await story.sql("insert into job values (-1)");
     await job.client.query("commit");
     const { screen } = await typed;

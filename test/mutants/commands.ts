@@ -1,0 +1,47 @@
+/** Faults by which a command succeeds although what it declares does not hold. */
+import type { Fault } from "./fault.ts";
+
+const CONFIRMATIONS = "shared/core/cluster/confirmations.ts";
+
+export const COMMAND_FAULTS: Fault[] = [
+  {
+    id: "policy-unheard",
+    rule: "COMMAND-2",
+    what: "a policy counts as set before the agents have heard it",
+    file: CONFIRMATIONS,
+    search: "return !hasHeard || poll.awaitsFirewall === true;",
+    replace: "return false;",
+  },
+  {
+    id: "maintenance-before-firewall",
+    rule: "COMMAND-2",
+    what: "MAINTENANCE counts as set while the firewall still closes with the lease",
+    file: CONFIRMATIONS,
+    search: " || poll.awaitsFirewall === true",
+    replace: "",
+  },
+  {
+    id: "shun-before-connectors",
+    rule: "COMMAND-2",
+    what: "a replica counts as shunned while connectors send readers to it",
+    file: CONFIRMATIONS,
+    search: "if (poll?.connector === null) return false;",
+    replace: "if (poll) return false;",
+  },
+  {
+    id: "forced-failover-drops-target",
+    rule: "COMMAND-3",
+    what: "a forced failover promotes another member than the one that was named",
+    file: "shared/core/cluster/requests/commands.ts",
+    search: "const aimed = { ...phase, target: to };",
+    replace: "const aimed = phase;",
+  },
+  {
+    id: "consent-covers-anybody",
+    rule: "COMMAND-3",
+    what: "the consent to a loss covers a candidate that was not shown",
+    file: "shared/core/cluster/requests/site-failover.ts",
+    search: "present.includes(shown.member) && ",
+    replace: "",
+  },
+];
