@@ -8,6 +8,8 @@ import { type CheckedProblem, checkedOf, type CheckedView } from "./problems/hos
 import type { FailedRecovery } from "./problems/member.ts";
 import { risksOf } from "./problems/risks.ts";
 import type { ClusterState } from "./state.ts";
+import type { Problem } from "../../domain/problems/declare.ts";
+import { BACKUP_WARNINGS } from "../../domain/problems/disasters.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary, backupWarnings } from "./problems/backups.ts";
 import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
@@ -23,6 +25,13 @@ export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedVi
   findings: CheckedProblem[];
 }
 
+const HARMLESS = new Set([...Object.keys(BACKUP_WARNINGS), "archive-failing", "replica-behind"]);
+
+/** Of the other problems `validate` only warns. A loss that an automatic rebuild holds counts towards the limit on such rebuilds. */
+function hurtsFailover({ code, facts }: Problem): boolean {
+  return code === "writes-lost" ? facts["isHeld"] === true : !HARMLESS.has(code);
+}
+
 /** `failures` are the last failed recoveries, newest first. */
 export function readinessOf(
   state: ClusterState,
@@ -30,13 +39,15 @@ export function readinessOf(
   checks: HostChecks = NO_CHECKS,
   coordinatorSite: CoordinatorSite = null,
 ): ReadinessView {
-  const problems = problemsOf(state, failures);
+  const listed = problemsOf(state, failures);
+  const problems = listed.filter(hurtsFailover);
   const { obstacle, ...outlook } = outlookOf(state, problems);
   // Without a primary the problems say why already.
   const isNews =
     obstacle !== null && livingPrimary(state) !== null && !problems.some(({ code }) => code === obstacle.code);
   const known = [...problems, ...(isNews ? [obstacle] : []), ...risksOf(state)];
-  const { failures: failed, ...checked } = checkedOf(state, checks, known);
+  const harmless = listed.filter((problem) => !hurtsFailover(problem));
+  const { failures: failed, ...checked } = checkedOf(state, checks, [...known, ...harmless]);
   const placement = placementOf(state, coordinatorSite);
   const findings = [...known, ...placement.findings, ...failed];
   const standby = standbyOf(state);
@@ -46,7 +57,7 @@ export function readinessOf(
     ...outlook,
     findings,
     ...checked,
-    warnings: [...placement.warnings, ...backupWarnings(state), ...checked.warnings],
+    warnings: [...placement.warnings, ...harmless, ...backupWarnings(state), ...checked.warnings],
     ...backupSummary(state),
     ...(standby && { standby: standby.url }),
   };

@@ -8,6 +8,7 @@
 import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
+import type { Loss } from "../../domain/loss.ts";
 import type { Command, ConnectorOrder, Endpoint, LogPoint, Peer, Poll, Reply, SyncSet } from "../../domain/messages.ts";
 import type { DataserviceName, HostName, MemberName, SiteName } from "../../domain/names.ts";
 import type { EngineName, LogAmount, Position } from "../../domain/position.ts";
@@ -279,8 +280,10 @@ export interface MemberRecord {
   replicator?: "offline" | "starting" | undefined;
   /** An operator has failed it as the primary, which its present reason no longer says. Ends with that reason. */
   isKeptOut?: true;
-  /** What automatic rebuilds have taken out of it, until an operator acknowledges that. Spec: REBUILD-4 */
-  lostWrites?: { incarnation: string; amount: LogAmount | null; wallMs: number }[];
+  /** Its writes that the primary lacks, until an operator acknowledges them. Spec: LOSS-1 */
+  lostWrites?: Loss[];
+  /** The epoch in which a certain loss of its present data directory was acknowledged. */
+  lossAcknowledgedIn?: Epoch;
   /** The incarnations of the last losses that were acknowledged. Its host reports them until its next automatic rebuild. */
   acknowledgedLosses?: string[];
   role: Role;

@@ -1,7 +1,7 @@
 /** Problems that an agent reports about its server. The conditions of `agent/engine/conditions.ts` bring their own words. */
 import { NOT_LOWER_ON_STANDBYS } from "../engines.ts";
 import { errantText } from "../errant.ts";
-import { listed, rex, rowsWith, say, type Severity } from "./declare.ts";
+import { listed, rex, rowsWith, say, sentence, type Severity } from "./declare.ts";
 
 const SERVER = {
   member: "db2",
@@ -49,6 +49,12 @@ export const SERVER_PROBLEMS = {
     severity: "warning",
     note: "Less than 5 % and 2 GiB are free.",
   }),
+  "archive-failing": server({
+    detail: ({ member, said }) => `${member} does not archive its WAL: ${said}.`,
+    remedy: () => "Its server's error log says why archive_command fails. Run it by hand as the server's account.",
+    severity: "warning",
+    note: "pg_wal grows, and no backup can be restored beyond that segment. It is reported after a minute.",
+  }),
   "certificate-ends": server({
     detail: ({ member, said }) =>
       `The server certificate of ${member} expires: ${said}. Then clients and replicas that verify it are refused.`,
@@ -86,7 +92,7 @@ export const SERVER_PROBLEMS = {
     note: "The agent sees too little of the server to keep it in order.",
   }),
   "not-streaming": server({
-    detail: ({ member, said, log }) => `${member} does not receive the ${log}: ${said}`,
+    detail: ({ member, said, log }) => sentence(`${member} does not receive the ${log}: ${said}`),
     remedy: () => "Its server's error log says more.",
     severity: "warning",
     note: "Its data grows old. A failover to it could lose writes.",

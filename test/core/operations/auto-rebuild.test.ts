@@ -199,7 +199,7 @@ describe("a copy under way", () => {
   });
 });
 
-// Spec: REBUILD-4
+// Spec: REBUILD-4, LOSS-1
 describe("lost writes", () => {
   const ACKNOWLEDGE = { kind: "datasource-acknowledge", member: "db1" } as const;
 

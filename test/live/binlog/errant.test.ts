@@ -172,6 +172,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(await valueOn(db1, "SELECT @@event_scheduler")).toBe("OFF");
     const { ok, detail = "" } = await recover(db1, db2);
     expect([ok, detail]).toEqual([true, expect.stringContaining(`${errant.listed[0]?.gtid} (INSERT app.kept)`)]);
+    expect(detail).toMatch(/ were written (at|from) 2\d{3}-.* UTC/);
     const [, file = ""] = /binlog -v \S+ (\S+\.diverged-\S+)`$/.exec(detail) ?? [];
     expect([existsSync(file), detail.includes("secret")]).toEqual([true, false]);
     await rejoin(db1, db2);

@@ -1,5 +1,5 @@
 /** A server that archives its log, or sends it to a slow consumer, stops as quickly as any other, and nothing is missing afterwards. */
-import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -62,6 +62,22 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   const archived = () => readdirSync(archive).filter((name) => name !== "go");
   const ready = ({ member }: Node) =>
     readdirSync(join(member.dataDirectory, "pg_wal", "archive_status")).filter((name) => name.endsWith(".ready"));
+
+  test("a segment that has waited for the archiver for a minute is reported, until it is copied", async () => {
+    const isReported = async () =>
+      (await primary.engine.observe()).health.troubles.some(({ code }) => code === "archive-failing");
+    await cluster.eventually("an idle archiver", () => ready(primary).length === 0);
+    blockArchiving();
+    await cluster.sql(primary, "INSERT INTO kept VALUES (1)");
+    await cluster.sql(primary, "SELECT pg_switch_wal()");
+    const longAgo = new Date(Date.now() - 61_000);
+    for (const name of ready(primary))
+      utimesSync(join(primary.member.dataDirectory, "pg_wal", "archive_status", name), longAgo, longAgo);
+    await cluster.eventually("the report", isReported);
+    finishArchiving();
+    await cluster.eventually("its end", async () => !(await isReported()));
+    expect(ready(primary)).toEqual([]);
+  });
 
   // Spec: OPEN-9
   test("a timeline number that was left out has its file in the archive, too", async () => {

@@ -390,6 +390,9 @@ describe("with pg_rewind and pg_basebackup", () => {
     const kept = expectKept();
     expectTransactionsIn(kept);
     expect(outcome.detail).toContain(kept);
+    // Spec: LOSS-2
+    const table = how === "crashed" ? /relation [\d/]+/ : /postgres\.public\.kept/;
+    expect(outcome.detail).toMatch(new RegExp(`\\(2 commits (at|from) 2.* UTC.*, with changes to ${table.source}\\)`));
     expect(readdirSync(kept)).not.toContain("rewind-begun");
     await expectJoined(engine);
   });

@@ -78,6 +78,11 @@ export class ServerConnection {
     this.#onLost = onLost;
   }
 
+  /** Another connection to the same server, under the same login. */
+  another(database = this.#target.database): ServerConnection {
+    return new ServerConnection({ ...this.#target, database });
+  }
+
   get isUp(): boolean {
     return this.#isUp;
   }

@@ -37,6 +37,7 @@ import { Subscriptions, SUBSCRIPTIONS_SQL } from "./subscriptions.ts";
 import { Strangers, STREAMS_SQL } from "./foreign-standbys.ts";
 import { livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { isArchiveShut, RestoreWatch } from "../archive/restore-command.ts";
+import { ArchiveBacklog } from "../archive/backlog.ts";
 import { diskTroubles } from "../../../os/disks.ts";
 import { ServerCertificate } from "./server-certificate.ts";
 import { endAwaitingSnapshot } from "../server/awaits-snapshot.ts";
@@ -63,6 +64,7 @@ export class Probe {
   readonly #deadLog: DeadLog;
   #program: ReplacedProgram | undefined;
   readonly #certificate: ServerCertificate;
+  readonly #archiver: ArchiveBacklog;
   readonly #extent: LogExtent;
   readonly #target: ConnectionTarget;
   readonly #keptDefaults = new KeptDefaults();
@@ -104,6 +106,7 @@ export class Probe {
     this.#histories = new TimelineHistories(options.dataDirectory);
     this.#deadLog = new DeadLog(options.dataDirectory);
     this.#extent = new LogExtent(options.dataDirectory);
+    this.#archiver = new ArchiveBacklog(options.dataDirectory);
     this.#certificate = new ServerCertificate(options.dataDirectory);
     this.#restores = new RestoreWatch(options.dataDirectory);
     this.#rest = new ReplayRest(options.dataDirectory);
@@ -327,6 +330,7 @@ export class Probe {
           pauseTrouble(row, this.#dataDirectory),
           standbyNamesTrouble(row, this.#dataDirectory),
           this.#certificate.trouble(row),
+          this.#archiver.trouble(!facts.inRecovery && row["archive_mode"] !== "off"),
           this.#loaded.pending === ""
             ? (this.#program ??= new ReplacedProgram(this.#dataDirectory)).trouble
             : problemReport("restart-pending", this.#loaded.pending, this.#loaded.pending.split(", ")),

@@ -23,6 +23,7 @@ export const PROBE_SQL = `
     current_setting('synchronous_standby_names') AS standby_names,
     current_setting('ssl') AS ssl,
     current_setting('ssl_cert_file') AS ssl_cert_file,
+    current_setting('archive_mode') AS archive_mode,
     current_setting('restore_command') AS restore_command,
     extract(epoch FROM current_setting('wal_retrieve_retry_interval')::interval)::float8 * 1000 AS retry_ms,
     current_setting('hba_file') AS hba_file,

@@ -27,7 +27,7 @@ import { Refusal } from "../../refusal.ts";
 
 const LISTING_TIMEOUT_MS = 60_000;
 /** Some hundred bytes each: enough to see what was lost, and too little to fill the disk. */
-const LISTED_RECORDS = 100_000;
+export const LISTED_RECORDS = 100_000;
 
 export interface LogToKeep extends Pick<Copying, "saving"> {
   dataDirectory: string;

@@ -9,6 +9,7 @@ import { codeOf } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
 import type { RebuildOptions } from "../options.ts";
 import { clone, mayClone } from "./clone.ts";
+import { describeCommits } from "./commits.ts";
 import { unfinishedRewind } from "./damage.ts";
 import { restoreConfiguration } from "./files.ts";
 import { configurationOf, discardLog, keepLog } from "./log.ts";
@@ -60,9 +61,12 @@ export async function rebuild(control: Rebuilding): Promise<string> {
   }
   await orRefuse(way, way.mayBegin);
   const kept = unfinished ?? (await keepLog({ ...options, ...allowed, ...control, isTooOld, end: reachOf(control) }));
+  const commits = isTooOld ? null : await describeCommits(kept, control.connection);
   try {
     const how = await orRefuse(way, () => way.carryOut(kept));
-    const what = isTooOld ? "its configuration" : `the WAL beyond ${control.fork.lsn}`;
+    const what = isTooOld
+      ? "its configuration"
+      : `the WAL beyond ${control.fork.lsn}${commits === null ? "" : ` (${commits})`}`;
     return `${how}; ${what} is kept in ${kept}`;
   } catch (error) {
     if (unfinished === null && leavesAll(error)) await discardLog(kept);

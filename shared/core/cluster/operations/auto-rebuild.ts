@@ -6,6 +6,7 @@ import { hasDiverged, isHeard, livingPrimary } from "../datasources.ts";
 import { isPrimaryServing, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState } from "../state.ts";
 import { copyInto } from "./copies.ts";
+import { heldLosses } from "./lost-writes.ts";
 
 /** Whether the recovery under way has no operator, and may rebuild. */
 export function isAutoRebuilding({ durable: { operation, settings } }: ClusterState): boolean {
@@ -31,8 +32,8 @@ export function rebuildObstacle(
   if (host.method === "refuse") return "not-allowed";
   if (!host.hasData) return "no-data";
   if (needed === "clone" && host.method !== "clone") return "needs-clone";
-  const earlier = members[name]?.lostWrites?.filter(({ incarnation }) => incarnation !== identities[name]?.incarnation);
-  if ((earlier?.length ?? 0) >= MAX_HELD) return "unacknowledged";
+  const earlier = heldLosses(members[name]).filter(({ incarnation }) => incarnation !== identities[name]?.incarnation);
+  if (earlier.length >= MAX_HELD) return "unacknowledged";
   if (!isPrimaryServing(state)) return "primary-unwell";
   const primary = livingPrimary(state);
   const others = Object.keys(members).filter((other) => other !== name && other !== primary && isHeard(state, other));
@@ -48,8 +49,8 @@ function isIntact({ live }: ClusterState, name: MemberName): boolean {
 
 /** Spec: REBUILD-5 */
 export function automaticRebuildOf({ durable }: ClusterState, name: MemberName): AutomaticRebuild {
-  const { lostWrites = [], acknowledgedLosses: acknowledged = [] } = durable.members[name] ?? {};
-  const held = lostWrites.map(({ incarnation }) => incarnation);
+  const { acknowledgedLosses: acknowledged = [] } = durable.members[name] ?? {};
+  const held = heldLosses(durable.members[name]).map(({ incarnation }) => incarnation);
   return { incarnation: durable.identities[name]?.incarnation ?? "", held, acknowledged };
 }
 

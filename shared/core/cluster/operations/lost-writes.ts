@@ -1,44 +1,145 @@
 /**
- * Writes that an automatic rebuild takes out of a member, and that clients may have seen committed. They stay on its record until an
- * operator acknowledges them, because the member is ONLINE again before anybody has looked.
- * Spec: REBUILD-4
+ * Writes that clients may have seen committed, and that the primary lacks. They stay on the record of the member that had them until an
+ * operator acknowledges them, because that member may be ONLINE again before anybody has looked.
+ * Spec: LOSS-1, REBUILD-4
  */
 import { MAX_REPORTED } from "../../../domain/auto-rebuild.ts";
+import type { Loss } from "../../../domain/loss.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { type LogAmount, wentThrough } from "../../../domain/position.ts";
+import { amountOf, commonPoint, type LogAmount, logBeyond, wentThrough } from "../../../domain/position.ts";
 import { ancestry } from "../../../domain/reign.ts";
 import { emit, identity, member, setMember, type StepContext } from "../context.ts";
-import { hasDiverged } from "../datasources.ts";
+import { hasDiverged, isHeard, livingPrimary } from "../datasources.ts";
 import { errantOf } from "../errant.ts";
+import { hasLostLog } from "../identity/lost-log.ts";
 import { type Answer, refused, setAtOnce } from "../responses.ts";
 import type { MemberRecord } from "../state.ts";
 import { ownEpochOf } from "../voucher.ts";
 
-type Loss = NonNullable<MemberRecord["lostWrites"]>[number];
-
-/** Called before the rebuild is commanded. `amount` is null if the member's log cannot be compared with the primary's. */
-export function noteLostWrites(ctx: StepContext, name: MemberName, amount: LogAmount | null): void {
-  const incarnation = identity(ctx, name).incarnation ?? "";
-  if (mayHoldCommits(ctx, name)) addLoss(ctx, name, { incarnation, amount, wallMs: ctx.live.wallMs });
+/** What a diverged member's log holds that the primary lacks. Its old data directory keeps that. Spec: G5 */
+export function ownLog(ctx: StepContext, name: MemberName, primary: MemberName) {
+  const own = ctx.live.hosts[name]?.poll.server?.position;
+  const reigning = ctx.live.hosts[primary]?.poll.server?.position;
+  const fork = own && reigning && hasDiverged(ctx, name) ? commonPoint(own, reigning) : null;
+  return own && fork ? { fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) } : null;
 }
 
-/** A restored coordinator, or a standby with an outdated copy, learns of losses from the hosts that hold them. */
-export function noteHeldLosses(ctx: StepContext): void {
-  for (const { name, acknowledgedLosses = [] } of Object.values(ctx.durable.members)) {
-    for (const { incarnation, wallMs } of ctx.live.hosts[name]?.poll.rebuild?.losses ?? []) {
-      const hasRoom = (member(ctx, name).lostWrites?.length ?? 0) < MAX_REPORTED.losses;
-      if (hasRoom && !acknowledgedLosses.includes(incarnation))
-        addLoss(ctx, name, { incarnation, amount: null, wallMs });
-    }
+/** The losses whose saved data the member's host keeps until they are acknowledged. */
+export function heldLosses(record: MemberRecord | undefined): Loss[] {
+  return record?.lostWrites?.filter(({ foundBy }) => foundBy === undefined) ?? [];
+}
+
+/** A successor of `deposed` is not known to have all its commits. It lacks at least `known`. */
+export function notePossibleLoss(ctx: StepContext, deposed: MemberName, known: LogAmount | null): void {
+  addLoss(ctx, deposed, { ...lossNow(ctx, deposed, known), foundBy: "failover", epoch: ctx.durable.epoch });
+}
+
+/** Called before a rebuild is commanded. `amount` is null if the member's log cannot be compared with the primary's. */
+export function noteLostWrites(ctx: StepContext, name: MemberName, amount: LogAmount | null): void {
+  if (!mayHoldCommits(ctx, name) || (amount?.bytes === 0 && isMeasurable(ctx, name))) return;
+  const isAutomatic = ctx.durable.operation?.requestedBy === "automatic";
+  if (isAutomatic) addLoss(ctx, name, lossNow(ctx, name, amount));
+  else if (!isAcknowledged(ctx, name)) addLoss(ctx, name, { ...lossNow(ctx, name, amount), foundBy: "operator" });
+}
+
+/** What the member's agent says of the data that the rebuild has just saved. */
+export function noteRebuilt(ctx: StepContext, name: MemberName, report: string): void {
+  const { lostWrites = [] } = member(ctx, name);
+  const last = lostWrites.at(-1);
+  const isOfThis = last && last.foundBy !== "failover" && last.report === undefined && last.op === ctx.durable.plan?.op;
+  if (isOfThis) setMember(ctx, name, { lostWrites: [...lostWrites.slice(0, -1), { ...last, report }] });
+}
+
+/** A member that is removed leaves its losses to `heir`. */
+export function passLossesOn(ctx: StepContext, name: MemberName, heir: MemberName): void {
+  const pass = (loss: Loss): Loss => ({ of: name, ...loss, foundBy: "operator" });
+  const passed = (member(ctx, name).lostWrites ?? []).map(pass);
+  if (passed.length > 0) setMember(ctx, heir, { lostWrites: [...passed, ...(member(ctx, heir).lostWrites ?? [])] });
+}
+
+/** Brings the losses in line with what their members report. */
+export function reviewLosses(ctx: StepContext): void {
+  const primary = livingPrimary(ctx);
+  for (const name of Object.keys(ctx.durable.members)) {
+    noteHeldLosses(ctx, name);
+    if (primary === null || !isHeard(ctx, primary) || !isHeard(ctx, name)) continue;
+    if (member(ctx, name).lostWrites) withdrawDisproved(ctx, name, primary);
+    if (name !== primary && member(ctx, name).role === "primary") measureLoss(ctx, name, primary);
   }
 }
 
-function addLoss(ctx: StepContext, name: MemberName, loss: Loss): void {
-  const { lostWrites = [] } = member(ctx, name);
-  if (lostWrites.some(({ incarnation }) => incarnation === loss.incarnation)) return;
-  setMember(ctx, name, { lostWrites: [...lostWrites, loss] });
-  emit(ctx, { kind: "writes-lost", member: name, amount: loss.amount });
+/** A restored coordinator, or a standby with an outdated copy, learns of losses from the hosts that hold them. */
+function noteHeldLosses(ctx: StepContext, name: MemberName): void {
+  for (const { incarnation, wallMs } of ctx.live.hosts[name]?.poll.rebuild?.losses ?? []) {
+    const record = member(ctx, name);
+    const held = heldLosses(record).map((loss) => loss.incarnation);
+    const isKnown = [...held, ...(record.acknowledgedLosses ?? [])].includes(incarnation);
+    if (!isKnown && held.length < MAX_REPORTED.losses) addLoss(ctx, name, { incarnation, amount: null, wallMs });
+  }
 }
+
+/** A former primary whose whole log is part of the primary's has lost nothing, unless that log was ever found shorter. */
+function withdrawDisproved(ctx: StepContext, name: MemberName, primary: MemberName): void {
+  const { lostWrites = [], ...record } = member(ctx, name);
+  const { incarnation, lostEpoch } = identity(ctx, name);
+  const isIntact = name === primary || (isMeasurable(ctx, name) && (ownLog(ctx, name, primary)?.bytes ?? 0) === 0);
+  if (!isIntact || hasDiverged(ctx, name) || hasLostLog(ctx, name)) return;
+  const left = lostWrites.filter((loss) => {
+    const isOpen = loss.foundBy === "failover" && loss.incarnation === incarnation && lostEpoch < (loss.epoch ?? 0);
+    return !isOpen || (loss.amount !== null && name !== primary);
+  });
+  if (left.length === lostWrites.length) return;
+  const members = { ...ctx.durable.members, [name]: { ...record, ...(left.length > 0 && { lostWrites: left }) } };
+  ctx.durable = { ...ctx.durable, members };
+}
+
+/** A former primary that is back shows how much was lost. No election of this coordinator need have known of it. */
+function measureLoss(ctx: StepContext, name: MemberName, primary: MemberName): void {
+  const own = isMeasurable(ctx, name) ? ownLog(ctx, name, primary) : null;
+  if (!own || own.bytes === 0 || isAcknowledged(ctx, name) || !mayHoldCommits(ctx, name)) return;
+  const known = member(ctx, name).lostWrites?.find((loss) => loss.incarnation === identity(ctx, name).incarnation);
+  if (!known || (known.foundBy === "failover" && own.bytes > (known.amount?.bytes ?? 0)))
+    notePossibleLoss(ctx, name, own);
+}
+
+/** Whether an operator has acknowledged a certain loss since the member was last the primary. */
+function isAcknowledged(ctx: StepContext, name: MemberName): boolean {
+  const { role, lossAcknowledgedIn = 0 } = member(ctx, name);
+  return role === "primary" && lossAcknowledgedIn > ownEpochOf(ctx, name);
+}
+
+/** Whether the member's position tells all that it holds. */
+function isMeasurable(ctx: StepContext, name: MemberName): boolean {
+  const server = ctx.live.hosts[name]?.poll.server;
+  if (!server?.position || !server.isWhole || server.isDamaged) return false;
+  return !server.wroteOutsideReign && !identity(ctx, name).isStray && server.position.own === undefined;
+}
+
+function lossNow(ctx: StepContext, name: MemberName, known: LogAmount | null): Loss {
+  const amount = known && known.bytes > 0 ? { bytes: known.bytes, ...(known.unit && { unit: known.unit }) } : null;
+  const incarnation = identity(ctx, name).incarnation ?? "";
+  return { incarnation, amount, wallMs: ctx.live.wallMs, op: ctx.durable.operation?.op ?? ctx.durable.op };
+}
+
+/** A data directory has one loss. What is found out later completes it. */
+function addLoss(ctx: StepContext, name: MemberName, found: Loss): void {
+  const { lostWrites = [] } = member(ctx, name);
+  const known = lostWrites.find(({ incarnation, of }) => incarnation === found.incarnation && of === undefined);
+  const { foundBy, ...rest } = found;
+  const isHeld = foundBy === undefined || (known !== undefined && known.foundBy === undefined);
+  const loss: Loss = {
+    ...rest,
+    amount: found.amount ?? known?.amount ?? null,
+    wallMs: known?.wallMs ?? found.wallMs,
+    ...(!isHeld && { foundBy }),
+  };
+  setMember(ctx, name, { lostWrites: [...lostWrites.filter((each) => each !== known), loss].slice(-MAX_LOSSES) });
+  if (foundBy !== "failover" && (!known || known.foundBy === "failover"))
+    emit(ctx, { kind: "writes-lost", member: name, amount: loss.amount });
+}
+
+/** The problem stands as long as one is left. A held one that is dropped here is reported by its host again. */
+const MAX_LOSSES = 4 * MAX_REPORTED.losses;
 
 function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
@@ -62,8 +163,11 @@ export function acknowledgeLostWrites(ctx: StepContext, name: MemberName, tell: 
   tell();
   return setAtOnce(ctx, "datasource-acknowledge", (op) => {
     ctx.durable = { ...ctx.durable, members: { ...ctx.durable.members, [name]: record } };
-    const all = [...(record.acknowledgedLosses ?? []), ...lostWrites.map(({ incarnation }) => incarnation)];
-    setMember(ctx, name, { acknowledgedLosses: all.slice(-2 * MAX_REPORTED.losses) });
+    const held = heldLosses({ ...record, lostWrites }).map(({ incarnation }) => incarnation);
+    const all = [...(record.acknowledgedLosses ?? []), ...held];
+    if (held.length > 0) setMember(ctx, name, { acknowledgedLosses: all.slice(-2 * MAX_REPORTED.losses) });
+    const present = lostWrites.find(({ incarnation }) => incarnation === identity(ctx, name).incarnation);
+    if (present?.amount) setMember(ctx, name, { lossAcknowledgedIn: ctx.durable.epoch });
     const entry = { kind: "loss-acknowledged", op, member: name } as const;
     // Another operation may be under way, whose transcript this is no part of.
     emit(ctx, entry);

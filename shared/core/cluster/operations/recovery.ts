@@ -29,7 +29,7 @@ import type { RecoverFailure } from "../events.ts";
 import { hasApplied, idleMs, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
 import { automaticRebuildOf, isAutoRebuilding, rebuildNeeded, rebuildObstacle } from "./auto-rebuild.ts";
-import { noteLostWrites } from "./lost-writes.ts";
+import { noteLostWrites, noteRebuilt, ownLog } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, copyInto } from "./copies.ts";
 import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
 import { emit, endPlan, leaveAtWork, member, setMember, setState, setStep, type StepContext } from "../context.ts";
@@ -222,7 +222,7 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   }
   // What somebody wrote on a replica is not part of its position.
   const amount = amountOf(own, errantOf(ctx, name)?.count ?? logBeyond(own, fork));
-  if (isAutomatic) noteLostWrites(ctx, name, amount);
+  noteLostWrites(ctx, name, amount);
   emit(ctx, { kind: "recovery-rebuilding", op, member: name, fork, end: own.lsn, ...amount }, op);
   setStep(ctx, {
     ...plan,
@@ -244,18 +244,10 @@ function copyInstead(ctx: StepContext, plan: RecoverPlan): boolean {
   const source = livingPrimary(ctx);
   if (source === null || !isAutoRebuilding(ctx) || rebuildObstacle(ctx, name, "clone") !== null) return false;
   const own = ownLog(ctx, name, source);
-  noteLostWrites(ctx, name, own && { bytes: own.bytes, ...(own.unit && { unit: own.unit }) });
+  noteLostWrites(ctx, name, own);
   emit(ctx, { kind: "provision-started", op, member: name, source, own }, op);
   setStep(ctx, { ...plan, step: { kind: "provisioning", source, automatic: automaticRebuildOf(ctx, name) } });
   return true;
-}
-
-/** What a diverged member's log holds that the primary lacks. Its old data directory keeps that. Spec: G5 */
-export function ownLog(ctx: StepContext, name: MemberName, primary: MemberName) {
-  const own = ctx.live.hosts[name]?.poll.server?.position;
-  const reigning = ctx.live.hosts[primary]?.poll.server?.position;
-  const fork = own && reigning && hasDiverged(ctx, name) ? commonPoint(own, reigning) : null;
-  return own && fork ? { fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) } : null;
 }
 
 /**
@@ -305,6 +297,7 @@ function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = resultOf(ctx, name, { kind: "provision", op });
   if (!isOver(result)) return awaitAgent(ctx, plan, waited);
   if (result.outcome === "done") {
+    noteRebuilt(ctx, name, result.detail);
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }
@@ -348,6 +341,7 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = resultOf(ctx, name, { kind: "rebuild", op });
   if (!isOver(result)) return awaitAgent(ctx, plan, waited);
   if (result.outcome === "done") {
+    noteRebuilt(ctx, name, result.detail);
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }

@@ -11,7 +11,7 @@ import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { isCancelPending, rebuildNeeded, rebuildObstacle } from "./auto-rebuild.ts";
 import { copyInto } from "./copies.ts";
-import { noteHeldLosses } from "./lost-writes.ts";
+import { reviewLosses } from "./lost-writes.ts";
 import { beginMember } from "./recovery.ts";
 import type { ClusterState, MemberRecord, RecoverPlan } from "../state.ts";
 import { type StepContext, beginOperation, endPlan, isRecoveringAutomatically, nextOp, setPlan } from "../context.ts";
@@ -39,7 +39,7 @@ const MAY_REJOIN: ReadonlySet<StateReason["kind"]> = new Set([
 /** Starts the recovery of one member if nothing else is under way. Spec: STATE-4 */
 export function considerRejoin(ctx: StepContext): void {
   forgetAttempts(ctx);
-  noteHeldLosses(ctx);
+  reviewLosses(ctx);
   const { policy, phase, operation } = ctx.durable;
   const { autoRejoin, autoRebuild } = ctx.durable.settings;
   if (!(autoRejoin || autoRebuild) || policy !== "automatic" || operation !== null) return;

@@ -118,7 +118,10 @@ const SAME = new Map<string, readonly string[]>([
 ]);
 
 /** A failure under this name is news all the same: a pending restart does not say that the server would not start. */
-const SAME_WARNING = new Map<string, readonly string[]>([["configuration of the server", ["restart-pending"]]]);
+const SAME_WARNING = new Map<string, readonly string[]>([
+  ["configuration of the server", ["restart-pending"]],
+  ["archiving", ["archive-failing"]],
+]);
 
 function isSaid({ host, name, level, remedy }: Result, problems: readonly Problem[]): boolean {
   return problems.some((problem) => {

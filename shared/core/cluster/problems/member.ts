@@ -1,6 +1,7 @@
 /** Detects why a member is not ONLINE, why its recovery has failed, and which agents are refused. */
 import { copyLeftMs, copyText } from "../../../domain/copy-progress.ts";
 import { ENGINES } from "../../../domain/engines.ts";
+import type { Loss } from "../../../domain/loss.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, type MemberFacts, REFUSALS, STATES } from "../../../domain/problems/members.ts";
@@ -135,21 +136,28 @@ export function recoveryProblem(
   return problemOf(MEMBER_PROBLEMS, "recovery-failed", { member, cause, agentCode, said, rebuildSetting });
 }
 
-/** Spec: REBUILD-4 */
+/** Spec: LOSS-1, REBUILD-4 */
 export function lostWritesProblem({ live }: ClusterState, { name: member, lostWrites }: MemberRecord): Problem | null {
   if (!lostWrites) return null;
-  const losses = lostWrites.map(({ amount, wallMs }) => {
-    const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`;
-    const unit = (amount?.unit ?? "bytes").slice(0, amount?.bytes === 1 ? -1 : undefined);
-    return `${amount ? `${amount.bytes} ${unit}` : "an unknown amount"} at ${time}`;
-  });
   const held = live.hosts[member]?.poll.rebuild?.losses ?? [];
   const pathsOf = (incarnation: string) => held.find((loss) => loss.incarnation === incarnation)?.paths ?? [];
   return problemOf(MEMBER_PROBLEMS, "writes-lost", {
     member,
-    losses,
+    writers: [...new Set(lostWrites.map(({ of }) => of ?? member))],
+    losses: lostWrites.map(lossText),
+    reports: lostWrites.flatMap(({ report }) => report ?? []),
     saved: lostWrites.flatMap(({ incarnation }) => pathsOf(incarnation)),
+    isCertain: lostWrites.some(({ amount }) => (amount?.bytes ?? 0) > 0),
+    isHeld: lostWrites.some(({ foundBy }) => foundBy === undefined),
+    isRebuilt: lostWrites.every(({ foundBy }) => foundBy !== "failover"),
   });
+}
+
+function lossText({ amount, wallMs, foundBy }: Loss): string {
+  const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`;
+  if (!amount?.bytes) return `an unknown amount at ${time}`;
+  const unit = (amount.unit ?? "bytes").slice(0, amount.bytes === 1 ? -1 : undefined);
+  return `${foundBy === "failover" ? "at least " : ""}${amount.bytes} ${unit} at ${time}`;
 }
 
 export function refusedProblems(state: ClusterState): Problem[] {

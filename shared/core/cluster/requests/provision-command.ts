@@ -6,7 +6,8 @@ import { isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
 import { refuseFewer } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
 import { copyInto, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
-import { CANNOT_RESTORE, ownLog } from "../operations/recovery.ts";
+import { noteLostWrites, ownLog } from "../operations/lost-writes.ts";
+import { CANNOT_RESTORE } from "../operations/recovery.ts";
 import { dataAgeMs } from "../replication.ts";
 import type { ClusterState, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
@@ -56,7 +57,9 @@ export function provision(
   const op = nextOp(ctx);
   beginOperation(ctx, op, request.kind, true);
   const source = from ?? leastBusy(ctx, name, primary);
-  emit(ctx, { kind: "provision-started", op, member: name, source, ...restoring, own: ownLog(ctx, name, primary) }, op);
+  const own = ownLog(ctx, name, primary);
+  noteLostWrites(ctx, name, own);
+  emit(ctx, { kind: "provision-started", op, member: name, source, ...restoring, own }, op);
   // Its old server continues until the copy is whole. No clients are sent to a server that is about to be replaced.
   if (member(ctx, name).state === "online") setState(ctx, name, "offline", { kind: "none" });
   const step = { kind: "provisioning", source, ...restoring } as const;

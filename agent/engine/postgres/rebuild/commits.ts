@@ -1,0 +1,68 @@
+/** Says what a saved log holds: how many commits, of which seconds, and in which tables. It reads the listings of `pg_waldump`. */
+import { readdir, readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { commitTimesText } from "#shared/domain/commit-times.ts";
+import type { ServerConnection } from "../connection/connection.ts";
+import { LISTED_RECORDS } from "./log.ts";
+
+const COMMIT = /desc: COMMIT(?:_PREPARED \d+:)? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)\S* (\S+?);?(?: |$)/;
+const CHANGE = /^rmgr: Heap2? .* desc: (?:INSERT|MULTI_INSERT|UPDATE|HOT_UPDATE|DELETE)\b.*? rel (\d+)\/(\d+)\/(\d+)/;
+const MAX_TABLES = 8;
+const MAX_DATABASES = 4;
+const ANSWER_MS = 2_000;
+
+/** `server` has written the log. Null if nothing was listed. Never rejects. Spec: LOSS-2 */
+export async function describeCommits(kept: string, server: ServerConnection): Promise<string | null> {
+  const records = await listedRecords(kept).catch((): string[] => []);
+  if (records.length === 0) return null;
+  const isCut = records.length >= LISTED_RECORDS;
+  const times = records.flatMap(commitTime);
+  const [first, last] = [times[0], times.at(-1)];
+  if (first === undefined || last === undefined) return isCut ? null : "no commit was found in it";
+  const count = `${isCut ? "at least " : ""}${times.length} commit${times.length === 1 ? "" : "s"}`;
+  const files = new Set(records.flatMap((line) => CHANGE.exec(line)?.slice(1).join("/") ?? []));
+  const tables = await tablesOf([...files], server);
+  const more = tables.length > MAX_TABLES ? ` and ${tables.length - MAX_TABLES} more` : "";
+  const changes = tables.length === 0 ? "" : `, with changes to ${tables.slice(0, MAX_TABLES).join(", ")}${more}`;
+  return `${count} ${commitTimesText(first, last)}${changes}`;
+}
+
+/** pg_waldump prints the local time of this host. */
+function commitTime(record: string): number[] {
+  const [, time, zone] = COMMIT.exec(record) ?? [];
+  return time === undefined ? [] : [Date.parse(`${time.replace(" ", "T")}${zone === "UTC" ? "Z" : ""}`)];
+}
+
+async function listedRecords(kept: string): Promise<string[]> {
+  const names = (await readdir(kept)).filter((name) => name.startsWith("records-of-timeline-"));
+  const ordered = names.toSorted((a, b) => a.localeCompare(b, "en", { numeric: true }));
+  const texts = await Promise.all(ordered.map((name) => readFile(join(kept, name), "utf8")));
+  return texts.flatMap((text) => text.split("\n").filter((line) => line.startsWith("rmgr: ")));
+}
+
+/** `files` are `TABLESPACE/DATABASE/FILENODE`. One whose table is not known is named by these numbers. */
+async function tablesOf(files: readonly string[], server: ServerConnection): Promise<string[]> {
+  const databaseOf = (file: string): string => file.split("/")[1] ?? "";
+  const known = new Map<string, string>();
+  for (const database of [...new Set(files.map(databaseOf))].slice(0, MAX_DATABASES)) {
+    const own = files.filter((file) => databaseOf(file) === database);
+    for (const [file, table] of await namesIn(database, own, server).catch(() => [])) known.set(file, table);
+  }
+  const shared = "the system catalogs";
+  return [...new Set(files.map((file) => known.get(file) ?? (databaseOf(file) === "0" ? shared : `relation ${file}`)))];
+}
+
+async function namesIn(oid: string, files: readonly string[], server: ServerConnection): Promise<[string, string][]> {
+  const [database] = await server.another().askOnce(`SELECT datname FROM pg_database WHERE oid = ${oid}`, ANSWER_MS);
+  if (!database) return [];
+  const rows = await server.another(String(database["datname"])).askOnce(
+    `SELECT file, CASE WHEN n.nspname = 'pg_catalog' THEN 'the system catalogs'
+        ELSE format('%I.%I.%I', current_database(), n.nspname, t.relname) END AS name
+      FROM unnest('{${files.join()}}'::text[]) AS file
+      JOIN pg_class c ON c.oid = pg_filenode_relation(split_part(file, '/', 1)::oid, split_part(file, '/', 3)::oid)
+      JOIN pg_class t ON t.oid = coalesce((SELECT oid FROM pg_class WHERE reltoastrelid = c.oid), c.oid)
+      JOIN pg_namespace n ON n.oid = t.relnamespace`,
+    ANSWER_MS,
+  );
+  return rows.map((row) => [String(row["file"]), String(row["name"])]);
+}
