@@ -96,11 +96,13 @@ export class DiskProgress {
   }
 }
 
-/** Reads from the cache count, and so does what goes to or from the disk in any way. 0 if the kernel does not tell. */
-export function bytesMovedBy(pid: number): number {
+/**
+ * What goes to or from the disk in any way counts, and reads from the cache unless `isDiskOnly`. 0 if the kernel does not tell.
+ */
+export function bytesMovedBy(pid: number, { isDiskOnly = false } = {}): number {
   try {
-    const counts = readFileSync(`/proc/${pid}/io`, "latin1").matchAll(/^(?:rchar|read_bytes|write_bytes): (\d+)$/gm);
-    return [...counts].reduce((sum, [, bytes]) => sum + Number(bytes), 0);
+    const counts = readFileSync(`/proc/${pid}/io`, "latin1").matchAll(/^(rchar|read_bytes|write_bytes): (\d+)$/gm);
+    return [...counts].reduce((sum, [, name, bytes]) => sum + (isDiskOnly && name === "rchar" ? 0 : Number(bytes)), 0);
   } catch {
     return 0;
   }

@@ -2,6 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import type { HostOrder } from "#shared/domain/messages.ts";
 import { Deadline } from "../os/deadline.ts";
+import { DiskProgress } from "../os/disks.ts";
 import { serverProcesses, signal } from "../os/processes.ts";
 import { OrderFiles } from "../service/order.ts";
 import { SetupError } from "./changes.ts";
@@ -70,7 +71,7 @@ async function stop(service: Service): Promise<void> {
 }
 
 /** Spec: SERVICE-3 */
-async function start({ host, member, files, software, hasProcess }: Service): Promise<void> {
+async function start({ host, member, files, software, dataDirectory, hasProcess }: Service): Promise<void> {
   const { stdout } = await host.run("systemctl", ["is-system-running"]);
   const isBoot = ["initializing", "starting"].includes(stdout.trim());
   const isStarted = () => files.isAnswered("start");
@@ -80,7 +81,12 @@ async function start({ host, member, files, software, hasProcess }: Service): Pr
   try {
     await until(host, `the agent to start ${software.title}`, PATIENCE_MS.process, () => isStarted() || hasProcess());
     const isOver = () => isStarted() || !hasProcess();
-    await until(host, `${software.title} to answer`, isBoot ? PATIENCE_MS.process : PATIENCE_MS.recovery, isOver);
+    const recovery = new DiskProgress(() => serverProcesses(dataDirectory));
+    const patience = new Deadline(isBoot ? PATIENCE_MS.process : PATIENCE_MS.recovery);
+    await until(host, `${software.title} to answer`, Infinity, () => {
+      if (!isBoot && recovery.hasAdvanced()) patience.beginAgain();
+      return isOver() || patience.isOver;
+    });
     // A unit that has failed would not hand the primary over when it is stopped.
     if (isStarted() || isBoot) return;
   } finally {

@@ -14,6 +14,8 @@ import type {
   Surroundings,
 } from "../engine.ts";
 import type { CopyTask, Driver, OpenTransactions, Supervision, SyncTask, Tail, Task } from "../driver.ts";
+import { StartProgress } from "../start-progress.ts";
+import { recoveryBytes } from "./host/recovery-progress.ts";
 import { Supervisor } from "../supervisor.ts";
 import { Conditions } from "../conditions.ts";
 import { type Means, POSTGRES_CONDITIONS } from "./conditions.ts";
@@ -101,6 +103,9 @@ class PostgresDriver implements Driver {
   readonly #control: ServerConnection;
   readonly #checkpoint: ServerConnection;
   readonly #space = new SpaceWatch();
+  readonly #startProgress = new StartProgress(({ report }) =>
+    report.state === "starting" ? recoveryBytes(this.#options.dataDirectory) : null,
+  );
   readonly #watch: UpstreamWatch;
   readonly #streamCheck: StreamCheck;
   readonly #startWatch: StartWatch;
@@ -199,7 +204,10 @@ class PostgresDriver implements Driver {
   async #observe(mayRestart: boolean): Promise<Observation> {
     const { nextFence, isFencing } = this.#supervisor;
     const probed = isFencing ? this.#probe.glance() : await this.#probe.observe();
-    const observation = this.#space.after(this.#watch.after(probed), this.#options.dataDirectory);
+    const observation = this.#space.after(
+      this.#watch.after(this.#startProgress.after(probed)),
+      this.#options.dataDirectory,
+    );
     const { report, receiver, health } = observation;
     const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
     if (isPaused && mayRestart && !nextFence.aborted) void this.#raiseLimitsOnce();

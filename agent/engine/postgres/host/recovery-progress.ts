@@ -4,6 +4,7 @@
  */
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import type { Deadline } from "../../../os/deadline.ts";
+import { bytesMovedBy } from "../../../os/disks.ts";
 import { serverProcesses, titleOf } from "../../../os/processes.ts";
 
 const POLL_EVERY_MS = 250;
@@ -34,6 +35,19 @@ export class RecoveryProgress {
     this.#seen = seen;
     this.#doing = moving.map(({ title }) => title).join(", ");
     if (moving.length > 0) deadline.beginAgain();
+  }
+}
+
+/** A server that only waits reads the same again and again, but from memory. */
+export function recoveryBytes(dataDirectory: string): number {
+  try {
+    return recoveringProcesses(dataDirectory).reduce(
+      (sum, { pid }) => sum + bytesMovedBy(pid, { isDiskOnly: true }),
+      0,
+    );
+  } catch {
+    // The probe reports processes that cannot be seen.
+    return 0;
   }
 }
 
