@@ -10,7 +10,7 @@ import type { ConnectionTarget, ServerConnection } from "./connection/connection
 import type { Control } from "./control.ts";
 import type { Gtids } from "./errant/find.ts";
 import type { BinlogOptions } from "./options.ts";
-import type { LogReader } from "./probe/log-reader.ts";
+import type { LogReader, Remote } from "./probe/log-reader.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import type { Login } from "./replication/login.ts";
 import type { SemiSync } from "./replication/semi-sync.ts";
@@ -32,7 +32,7 @@ export interface Dialect {
   logStatus: (version: string) => string;
   /** Asks for the `id` of each statement that is committing. */
   committing: string;
-  logReader: (member: string) => LogReader;
+  logReader: (member: string, remote: Remote) => LogReader;
   /** For the server with this data directory. */
   walk: (dataDirectory: string) => Walk;
   /** The last sequence number before a file of the binary log. */
@@ -71,6 +71,8 @@ export interface CheckTargets {
 export interface Opening {
   timeline: number;
   mayOpen: MayOpen;
+  /** Called when commits are set to wait for `k` replicas, right before clients may write. */
+  holdAccounts: (k: number) => Promise<void>;
   /** Makes a session for the promotion itself. */
   connect: () => ServerConnection;
 }

@@ -41,6 +41,8 @@ import { Probe } from "./probe/probe.ts";
 import type { Rebuilding } from "./rebuild/rebuild.ts";
 import { acknowledgerOf, admit } from "./replication/acknowledgers.ts";
 import { BlockedCopy } from "./replication/blocked-copy.ts";
+import { BlockedFollow } from "./replication/blocked-follow.ts";
+import { BlockedLogins } from "./replication/blocked-logins.ts";
 import { CommitLock } from "./server/sessions.ts";
 import { type Login, tryLogins, askUpstream } from "./replication/login.ts";
 import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replication/named-connections.ts";
@@ -76,6 +78,9 @@ const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
  */
 const REVIEW_MS = { firstPause: 500, longestPause: 8_000, login: 10_000, change: 10_000, look: 20 };
 
+/** The time for the lock on a new primary's accounts. Clients are waiting. */
+const HOLD_ACCOUNTS_MS = 1_000;
+
 /** The time for the restoration of a condition. A failover may have to wait for it. */
 const RESTORE_MS = 3_000;
 
@@ -95,6 +100,8 @@ class BinlogDriver implements Driver {
   readonly #block: ServerConnection;
   readonly #sessionBlock: SessionBlock;
   readonly #blockedCopy: BlockedCopy;
+  readonly #blockedFollow: BlockedFollow;
+  readonly #logins: BlockedLogins;
   readonly #commitLock: CommitLock;
   readonly #space = new SpaceWatch();
   readonly #watch: UpstreamWatch;
@@ -126,10 +133,21 @@ class BinlogDriver implements Driver {
     this.#options = options;
     this.#dialect = dialect;
     this.#blockedCopy = new BlockedCopy(dialect.semiSync);
+    this.#logins = new BlockedLogins({
+      semiSync: dialect.semiSync,
+      connection: () => new ServerConnection(this.#local()),
+      onUnacknowledged: () => this.#probe.unacknowledged.excuse(),
+    });
     this.endpoint = { host: options.listenHost, port: options.port };
     const { dataDirectory, replicationUser } = options;
     this.#control = new ServerConnection(this.#local());
     this.#block = new ServerConnection(this.#local());
+    this.#blockedFollow = new BlockedFollow({
+      replicationUser,
+      own: () => this.#own(),
+      apart: (use) => this.#apart(use),
+      connectionTo: (upstream) => new ServerConnection(this.#remote(upstream)),
+    });
     this.#probe = new Probe({
       dialect,
       member: options.applicationName,
@@ -137,6 +155,7 @@ class BinlogDriver implements Driver {
       stateDirectory: options.stateDirectory,
       pending: new PendingSettings(options, dialect),
       target: this.#local(),
+      remote: (server) => this.#remote(server),
       timeoutMs: options.probeTimeoutMs,
       onLost: () => supervisor.connectionLost(),
       isAtRestSince: (ms) => supervisor.isAtRest && supervisor.lastTaskEndMs <= ms,
@@ -191,6 +210,9 @@ class BinlogDriver implements Driver {
       void this.#reviewAccount(receiver.configured, observation);
     if (!this.#supervisor.isClosed && !isReplica) void this.#helpWaiting();
     if (this.#supervisor.isAtRest && report.state === "running") void this.#unblockCopy();
+    if (!this.#supervisor.isClosed && report.state === "running") void this.#unblockLogins(report.writable);
+    if (report.state === "stopped") this.#blockedFollow.expect(null);
+    else if (!this.#supervisor.isClosed) void this.#unblockFollow();
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
     else if (!this.#supervisor.isClosed && report.state === "running") void this.#holdCommits();
     return this.#space.after(this.#watch.after(observation), this.#options.dataDirectory);
@@ -238,8 +260,18 @@ class BinlogDriver implements Driver {
   async promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void> {
     const control = this.#controlOf(task);
     const connect = () => new ServerConnection(this.#local());
+    this.#blockedFollow.expect(null);
     await assertPromotable(control, this.#dialect.engine);
-    await this.#dialect.promote(control, { timeline, mayOpen, connect });
+    // The server opens without that lock too: logins that are blocked are then freed.
+    const holdAccounts = (k: number) =>
+      this.#logins
+        .holdAccounts(k, Math.min(HOLD_ACCOUNTS_MS, control.deadline.remainingMs))
+        .catch((error: unknown) => this.#options.log.warn({ error: String(error) }, "accounts were not locked"));
+    await this.#dialect.promote(control, { timeline, mayOpen, connect, holdAccounts }).catch((error: unknown) => {
+      this.#logins.close();
+      throw error;
+    });
+    this.#probe.expectPrimary();
     this.#watch.watch(null);
     const resumed = this.#events.resume(() => schedulerSetting(this.#options, this.#dialect));
     this.#afterPromotion = Promise.all([this.#finishPromotion(task), resumed]);
@@ -247,12 +279,15 @@ class BinlogDriver implements Driver {
 
   async follow(task: Task, upstream: Endpoint): Promise<void> {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
+    this.#blockedFollow.expect(upstream);
     await this.#follow(this.#controlOf(task), upstream, await this.#loginAt(upstream));
+    this.#blockedFollow.expect(null);
   }
 
   async freeze(task: Task): Promise<void> {
     const control = this.#controlOf(task);
     this.#watch.watch(null);
+    this.#blockedFollow.expect(null);
     const isRunning = serverProcesses(this.#options.dataDirectory).length > 0;
     await freeze(control, isRunning);
     if (isRunning) await stopNamedReceivers(control, this.#dialect.engine);
@@ -367,7 +402,9 @@ class BinlogDriver implements Driver {
       if (set.k > 0 && this.#probe.acknowledgesAlone)
         throw new Refusal("log-stopped", "no replica can acknowledge what is not logged");
       this.#acknowledgers = [];
-      await applySyncSet({ ...control, semiSync: this.#dialect.semiSync, isSuperseded }, set);
+      const onChange = () => this.#logins.release();
+      if (set.k === 0) onChange();
+      await applySyncSet({ ...control, semiSync: this.#dialect.semiSync, isSuperseded, onChange }, set);
       this.#acknowledgers = set.k === 0 ? [] : set.members;
     };
     return assertOk(this.#exclusively(deadline.remainingMs, apply));
@@ -382,7 +419,10 @@ class BinlogDriver implements Driver {
     if (waiting === null || this.#probe.acknowledgesAlone || waiting.streams === this.#helped) return;
     this.#helped = waiting.streams;
     const { semiSync } = this.#dialect;
-    await this.#exclusively(REVIEW_MS.change, (control) => admit({ ...control, semiSync }, this.#acknowledgers));
+    const onChange = () => this.#logins.release();
+    await this.#exclusively(REVIEW_MS.change, (control) =>
+      admit({ ...control, semiSync, onChange }, this.#acknowledgers),
+    );
     await this.#apart((connection) => wakeCommits(connection)).catch(() => {});
   }
 
@@ -391,6 +431,34 @@ class BinlogDriver implements Driver {
     const check = (control: Control) => this.#blockedCopy.check(control, () => this.#probe.unacknowledged.excuse());
     const outcome = await this.#exclusively(REVIEW_MS.change, check);
     if (!outcome.ok) this.#options.log.warn(outcome, "commits that wait for a replica may block a copy");
+  }
+
+  /** Beside the tasks, because these may be waiting for the same lock. */
+  async #unblockLogins(isWritable: boolean): Promise<void> {
+    const { dataDirectory, log } = this.#options;
+    // A promotion may be under way, or a stop that a new session would hold up.
+    if ((!isWritable && this.#probe.look === null) || this.#probe.isStopping) return;
+    void this.#logins.keepReady(isWritable ? readMetadata(dataDirectory).awaited : 0);
+    if (this.#probe.waiting?.areTooFew !== true) return;
+    try {
+      const sessions = await this.#logins.check();
+      if (sessions > 0) log.warn({ sessions }, "terminated sessions whose commits blocked the logins of replicas");
+    } catch (error) {
+      log.warn({ error: String(error) }, "commits that wait for a replica may block its login");
+    }
+  }
+
+  async #unblockFollow(): Promise<void> {
+    const { dataDirectory, log } = this.#options;
+    try {
+      if (await this.#blockedFollow.check(readMetadata(dataDirectory).awaited))
+        log.warn(
+          {},
+          "terminated client sessions: a lock kept this replica from the primary, whose commits wait for it",
+        );
+    } catch (error) {
+      log.warn({ error: String(error) }, "a lock may keep this replica from its primary");
+    }
   }
 
   async #holdCommits(): Promise<void> {
@@ -428,6 +496,7 @@ class BinlogDriver implements Driver {
     this.#watch.close();
     this.#sessionBlock.abandon();
     this.#commitLock.release();
+    this.#logins.close();
     this.#control.discard();
     // No other agent would start the server's events.
     await within(this.#afterPromotion, AFTERWARDS_MS, "the promotion").catch(() => {});
@@ -438,6 +507,7 @@ class BinlogDriver implements Driver {
   async #stop(limits: FenceLimits, beforeStop = this.#dialect.beforeStop): Promise<EngineOutcome> {
     const { dataDirectory } = this.#options;
     const { fastMs, deadlineMs } = limits;
+    this.#logins.close();
     // An orderly stop could end the lock before the commits that wait for it.
     if (this.#probe.acknowledgesAlone) return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs });
     if (beforeStop === null || fastMs === 0 || processSeen(dataDirectory) === null)
@@ -565,6 +635,7 @@ class BinlogDriver implements Driver {
       this.#control.id,
       this.#block.id,
       this.#commitLock.session,
+      ...this.#logins.sessions,
       ...[...this.#shortConnections].map(({ id }) => id),
     ];
     return ids.flatMap((id) => id ?? []);

@@ -9,6 +9,8 @@ import { ask, type Control } from "../binlog/control.ts";
 import { updateMetadata } from "../binlog/server/metadata.ts";
 import { restoreDelay } from "../binlog/replication/delay.ts";
 import { credentialsFor, type Login } from "../binlog/replication/login.ts";
+import { gtidText } from "./gtid.ts";
+import { findOwnWrite } from "./own-write.ts";
 import { applyReceived, startApplying } from "./relay-log.ts";
 import { replicaStatus } from "../binlog/replication/status.ts";
 import { stopReceiving } from "../binlog/replication/receiver.ts";
@@ -34,6 +36,9 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   await applyReceived(control);
   updateMetadata(dataDirectory, { upstream });
   await ask(control, "STOP SLAVE");
+  const own = await findOwnWrite(control);
+  // From here on the server counts it as replicated.
+  updateMetadata(dataDirectory, { ownWrite: own ? gtidText(own) : "" });
   const [row] = await ask(control, "SELECT @@global.server_id AS value");
   await ask(control, `SET GLOBAL server_id = ${followerIdOf(Number(row?.["value"]), applicationName)}`);
   // A former primary has written this itself, and not received it.

@@ -4,9 +4,12 @@
  * Each reign writes under a `server_id` of its own, which contains its timeline number. So `gtid_binlog_state`, which
  * has the last sequence number of every server id, is a history of timelines, and the sequence number is the LSN. What
  * was written before the dataservice was bootstrapped, under whatever server ids, is timeline 1.
+ *
+ * A session on the primary can write under any other id. That continues the reign. If it is the end of a reign, the next one begins
+ * with a marker, whose server id nobody uses again: the state would not show otherwise where the two meet.
  */
 import { lsnOf, type Position } from "#shared/domain/position.ts";
-import { reignOf, followerIdOf } from "../binlog/replication/server-id.ts";
+import { markedBy, reignOf } from "../binlog/replication/server-id.ts";
 
 /** `domain-server-sequence`, as MariaDB prints it. */
 export interface Gtid {
@@ -34,52 +37,41 @@ export function lastOf(gtids: readonly Gtid[]): Gtid | null {
   return gtids.reduce<Gtid | null>((last, gtid) => (last && last.sequence >= gtid.sequence ? last : gtid), null);
 }
 
+/** The timeline that a GTID's server id names; null for an id that is not Interrex's. */
+export function timelineOf({ server }: Gtid): number | null {
+  return reignOf(server) ?? markedBy(server);
+}
+
 export interface LogState {
   systemId: string;
   /** The last GTID of each server id in the binary log. */
   written: readonly Gtid[];
   /** What was received beyond that, oldest first. */
   received?: readonly Gtid[];
-  /** What replication has applied, if this server follows another: its other writes are its own. */
-  replicated?: { member: string; server: number; upTo: number } | null;
+  /** The newest of `written`, if somebody wrote it on this replica. */
+  own?: Gtid | null;
 }
 
 /** Spec: CHOOSE-4 */
-export function positionOf({ systemId, written, received = [], replicated = null }: LogState): Position {
-  const own = ownWrite(written, replicated);
-  const gtids = [...written, ...received];
-  const reigned = gtids.filter(({ server }) => reignOf(server) !== null).map(({ sequence }) => sequence);
-  const firstReign = Math.min(...reigned);
+export function positionOf({ systemId, written, received = [], own = null }: LogState): Position {
+  const line = [...written.filter(({ sequence }) => sequence !== own?.sequence), ...received];
+  const firstReign = Math.min(...line.filter((gtid) => timelineOf(gtid) !== null).map(({ sequence }) => sequence));
   // A server without any GTID is at the beginning of timeline 1.
   const ends = new Map([[1, 0]]);
-  for (const gtid of gtids) {
-    const reign = reignOf(gtid.server);
-    // After the first reign, what somebody wrote under another id is part of the reign that follows.
-    if (gtid === own || (reign === null && gtid.sequence > firstReign)) continue;
-    const timeline = reign ?? 1;
-    ends.set(timeline, Math.max(gtid.sequence, ends.get(timeline) ?? 0));
+  let timeline = 1;
+  for (const gtid of line.toSorted((a, b) => a.sequence - b.sequence)) {
+    if (markedBy(gtid.server) !== null) ends.set(timeline, gtid.sequence - 1);
+    timeline = timelineOf(gtid) ?? timeline;
+    // Without a marker, what is between two reigns is part of the later one.
+    if (timelineOf(gtid) !== null || gtid.sequence < firstReign) ends.set(timeline, gtid.sequence);
   }
-  const legs = [...ends].toSorted(([, a], [, b]) => a - b);
-  const [timeline = 1, end = 0] = legs.pop() ?? [];
+  ends.delete(timeline);
   return {
     engine: "mariadb",
     systemId,
     timeline,
-    lsn: lsnOf(BigInt(end)),
-    history: legs.map(([past, last]) => ({ timeline: past, endLsn: lsnOf(BigInt(last)) })),
+    lsn: lsnOf(BigInt(lastOf(line)?.sequence ?? 0)),
+    history: [...ends].map(([past, last]) => ({ timeline: past, endLsn: lsnOf(BigInt(last)) })),
     ...(own && { own: gtidText(own) }),
   };
-}
-
-/**
- * The newest write, if somebody made it on a replica: under the server's own id while it followed, or after a reign
- * that it does not belong to. Once a later reign has written, it is part of the line like everything before.
- */
-function ownWrite(written: readonly Gtid[], replicated: LogState["replicated"]): Gtid | null {
-  const last = lastOf(written);
-  if (last === null || reignOf(last.server) !== null) return null;
-  const isAfterReign = written.some(({ server }) => reignOf(server) !== null);
-  if (isAfterReign || !replicated) return isAfterReign ? last : null;
-  const { member, server, upTo } = replicated;
-  return followerIdOf(server, member) === followerIdOf(last.server, member) && last.sequence > upTo ? last : null;
 }

@@ -4,8 +4,10 @@ import { positionNumber } from "#shared/domain/position.ts";
 import { problemReport } from "../engine.ts";
 import { receivedAfter, walkLog } from "./binlog.ts";
 import { stateOfLog } from "../binlog/log/files.ts";
-import { type Gtid, lastOf, parseGtids, positionOf } from "./gtid.ts";
+import { type Gtid, gtidText, lastOf, parseGtids, positionOf, timelineOf } from "./gtid.ts";
 import { reignOf } from "../binlog/replication/server-id.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
+import { GTID_COLUMNS, ownWriteOf } from "./own-write.ts";
 import { unloggedIn } from "./relay-log.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
 import { type Row, textOf } from "../binlog/connection/connection.ts";
@@ -14,8 +16,7 @@ import type { LogView, Answers, LogReader, DeadServer } from "../binlog/probe/lo
 const NO_LOG = { held: [], isClosed: false };
 
 export class MariadbLogReader implements LogReader {
-  readonly columns =
-    "@@global.gtid_binlog_state AS written, @@global.gtid_slave_pos AS replicated, @@global.server_id AS server_id";
+  readonly columns = GTID_COLUMNS;
   readonly newest = new NewestFile<Gtid[]>(async (file, since, onTransaction) => {
     const last = new Map<number, Gtid>();
     const end = await walkLog(
@@ -32,6 +33,8 @@ export class MariadbLogReader implements LogReader {
   readonly #member: string;
   /** What the relay log was found to hold, and the state of its files then. */
   #relay: { state: string; after: number; received: Gtid[] } | null = null;
+  /** What the last probe found to be written on this replica. */
+  #own: Gtid | null = null;
 
   constructor(member: string) {
     this.#member = member;
@@ -41,32 +44,38 @@ export class MariadbLogReader implements LogReader {
     const written = parseGtids(textOf(facts["written"]));
     const received = isReadOnly && replica ? await this.#received(replica, { written, dataDirectory, relayIndex }) : [];
     const applied = parseGtids(textOf(facts["replicated"]));
-    const upTo = lastOf(applied)?.sequence ?? 0;
     const unlogged = isReadOnly ? unloggedIn(dataDirectory, written, applied) : null;
     const beyond = unlogged === null ? received : [unlogged, ...received];
-    const replicated =
-      isReadOnly && replica ? { member: this.#member, server: Number(facts["server_id"]), upTo } : null;
+    const noted = readMetadata(dataDirectory).ownWrite;
+    const isReigning = !isReadOnly && reignOf(Number(facts["server_id"])) !== null;
+    const own = isReigning
+      ? null
+      : ownWriteOf({ member: this.#member, facts, replica: isReadOnly ? replica : undefined, noted });
+    this.#own = own;
     // Sequence numbers of several domains cannot be compared: such a server is neither bootstrapped nor elected.
     const domains = [...new Set(written.map(({ domain }) => domain))];
     const troubles =
       domains.length > 1 ? [problemReport("several-domains", `it has GTID domains ${domains.join(" and ")}`)] : [];
     if (!isReadOnly) troubles.push(...serverIdTroubles(Number(facts["server_id"]), written));
     return {
-      position: domains.length <= 1 ? positionOf({ systemId, written, received: beyond, replicated }) : null,
-      applied: positionNumber(positionOf({ systemId, written, replicated })),
+      position: domains.length <= 1 ? positionOf({ systemId, written, received: beyond, own }) : null,
+      applied: positionNumber(positionOf({ systemId, written, own })),
       ...(unlogged && { passed: unlogged.sequence }),
       troubles,
     };
   }
 
-  async readDead({ logIndex, dataDirectory, systemId }: DeadServer) {
+  async readDead({ logIndex, dataDirectory, systemId, ownWrite }: DeadServer) {
     const { held: written, isClosed } = (await this.newest.read(logIndex, dataDirectory)) ?? NO_LOG;
-    return { position: positionOf({ systemId, written }), isClosed };
+    const last = lastOf(written);
+    const isOwn = last !== null && (last.server === this.#own?.server || gtidText(last) === ownWrite);
+    return { position: positionOf({ systemId, written, own: isOwn ? last : null }), isClosed };
   }
 
   forget(): void {
     this.newest.forget();
     this.#relay = null;
+    this.#own = null;
   }
 
   /**
@@ -82,8 +91,9 @@ export class MariadbLogReader implements LogReader {
     const isKnown = replica["Using_Gtid"] !== "No" && !isAtRest(replica);
     const isOfKnownReign =
       reached === null ||
-      reignOf(reached.server) === null ||
-      at.written.some(({ server }) => server === reached.server);
+      (timelineOf(reached) === null
+        ? reached.sequence <= after || at.written.every((gtid) => timelineOf(gtid) === null)
+        : reignOf(reached.server) !== null && at.written.some(({ server }) => server === reached.server));
     if (isKnown && isOfKnownReign) return reached !== null && reached.sequence > after ? [reached] : [];
     if (at.relayIndex === null) return [];
     const state = await stateOfLog(at.relayIndex, at.dataDirectory).catch(() => "");

@@ -1,12 +1,14 @@
 /** Promotes a replica. `relay-log.ts` has it apply all that it has received first. */
 import { assertNotCancelled, assertOk } from "../refusal.ts";
-import { serverIdOf } from "../binlog/replication/server-id.ts";
-import type { ServerConnection } from "../binlog/connection/connection.ts";
+import { markerIdOf, serverIdOf } from "../binlog/replication/server-id.ts";
+import { type ServerConnection, textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control, mustBeReadOnly } from "../binlog/control.ts";
 import type { Opening } from "../binlog/dialect.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
 import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
+import { parseGtids, timelineOf } from "./gtid.ts";
+import { findOwnWrite } from "./own-write.ts";
 import { applyAtOnce, lastApplied } from "./relay-log.ts";
 import { waitForReplicas } from "../binlog/replication/sync.ts";
 import { ALREADY_PRIMARY, stopReceiving } from "../binlog/replication/receiver.ts";
@@ -39,7 +41,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
       "SET SESSION autocommit = 1, sql_log_bin = 1, tx_read_only = 0, max_statement_time = 0",
       remainingMs,
     );
-    await logLastApplied(control, opener);
+    await logEndOfReign(control, opener, timeline);
     await opener.ask(`UPDATE interrex.service SET timeline = ${timeline}`, remainingMs);
     if (readMetadata(control.options.dataDirectory).awaited > 0)
       await waitForReplicas((sql) => opener.ask(sql, remainingMs), MARIADB_SEMI_SYNC, 1);
@@ -57,16 +59,21 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
 
 /**
  * The log must say where the former reign ended, or its primary would count as diverged. If the last transaction has left
- * nothing in it, a statement without effect is logged under its GTID.
+ * nothing in it, a statement without effect is logged under its GTID. If it has another server id than the reign's, a marker follows.
  */
-async function logLastApplied(control: Control, opener: ServerConnection): Promise<void> {
+async function logEndOfReign(control: Control, opener: ServerConnection, timeline: number): Promise<void> {
   const last = await lastApplied(control);
-  if (last === null || last.isLogged) return;
+  if (last === null) return;
   // In one statement, because a lost connection would be opened again.
-  const statements = [
-    `SET SESSION server_id = ${last.server}, gtid_seq_no = ${last.sequence}`,
-    "DROP TABLE IF EXISTS interrex.nothing",
-    "SET SESSION server_id = @@global.server_id",
-  ];
-  await opener.ask(`BEGIN NOT ATOMIC ${statements.join("; ")}; END`, control.deadline.remainingMs);
+  const logNothing = (server: number, sequence: number) =>
+    opener.ask(
+      `BEGIN NOT ATOMIC SET SESSION server_id = ${server}, gtid_seq_no = ${sequence};
+         DROP TABLE IF EXISTS interrex.nothing; SET SESSION server_id = @@global.server_id; END`,
+      control.deadline.remainingMs,
+    );
+  if (!last.isLogged) await logNothing(last.server, last.sequence);
+  if (timelineOf(last) !== null) return;
+  const [row] = await ask(control, "SELECT @@global.gtid_binlog_state AS written");
+  const isAfterReign = parseGtids(textOf(row?.["written"])).some((gtid) => timelineOf(gtid) !== null);
+  if (isAfterReign && (await findOwnWrite(control)) === null) await logNothing(markerIdOf(timeline), last.sequence + 1);
 }

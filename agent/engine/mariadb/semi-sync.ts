@@ -1,4 +1,3 @@
-import { ask } from "../binlog/control.ts";
 import type { SemiSync } from "../binlog/replication/semi-sync.ts";
 import { endSession } from "../binlog/server/sessions.ts";
 
@@ -19,10 +18,11 @@ export const MARIADB_SEMI_SYNC: SemiSync = {
     `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
   ],
   copies: "SELECT 0 AS sent FROM information_schema.processlist WHERE info LIKE 'BACKUP STAGE %'",
+  blockedLogins: null,
   abandonCommits: async (control, onUnacknowledged) => {
-    const waiting = await ask(
-      control,
+    const waiting = await control.connection.ask(
       "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'",
+      control.deadline.remainingMs,
     );
     for (const { id } of waiting) {
       onUnacknowledged();

@@ -118,7 +118,7 @@ export const MYSQL_CONDITIONS: Table = {
 
 /**
  * The table that names the dataservice, made once on the primary and replicated from there. Its row also says who reigns, and what was written
- * before: whatever else a server has, somebody wrote there beside its replication.
+ * before: whatever else a replica has is compared with its primary.
  */
 export const SERVICE_TABLE_SQL: readonly string[] = [
   "CREATE DATABASE IF NOT EXISTS interrex",

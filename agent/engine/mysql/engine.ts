@@ -35,7 +35,7 @@ export const MYSQL: Dialect = {
   committing: `SELECT id AS id FROM information_schema.processlist
     WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')
       AND NOT EXISTS (SELECT * FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%')`,
-  logReader: () => new MysqlLogReader(),
+  logReader: (_, remote) => new MysqlLogReader(remote),
   walk: (dataDirectory) => async (file, onTransaction, from) => {
     const { before, beginsAt } = await walkBinlog(file, { purged: purgedOf(dataDirectory), onTransaction, from });
     return { before: countOf(before), beginsAt };

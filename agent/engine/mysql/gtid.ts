@@ -61,6 +61,16 @@ export function without(a: GtidSet, b: GtidSet): GtidSet {
   return left;
 }
 
+/** What both have. */
+export function common(a: GtidSet, b: GtidSet): GtidSet {
+  return without(a, without(a, b));
+}
+
+/** The GTIDs under one UUID, with any tag. */
+export function partOf(set: GtidSet, uuid: string): GtidSet {
+  return new Map([...set].filter(([source]) => source.split(":")[0] === uuid.toLowerCase()));
+}
+
 function merged(intervals: readonly Interval[]): Interval[] {
   const result: Interval[] = [];
   for (const { first, last } of intervals.toSorted((a, b) => a.first - b.first)) {
@@ -105,8 +115,8 @@ export interface Reign {
   written: GtidSet;
 }
 
-/** What no primary has written: neither that of this reign, nor anybody before it. */
-export function errantOf(executed: GtidSet, { systemId, timeline, server, written }: Reign): GtidSet {
+/** What came after the beginning of the reign, under another UUID than its primary's. It is errant if the primary lacks it. */
+export function foreignOf(executed: GtidSet, { systemId, timeline, server, written }: Reign): GtidSet {
   const foreign = [...without(executed, written)].filter(
     ([source]) => source !== markerOf(systemId, timeline) && source.split(":")[0] !== server,
   );

@@ -1,10 +1,21 @@
 /** How far the log of a MySQL server reaches. */
-import type { Answers, DeadServer, LogReader, LogView } from "../binlog/probe/log-reader.ts";
+import type { Answers, DeadServer, LogReader, LogView, Remote } from "../binlog/probe/log-reader.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
 import { textOf } from "../binlog/connection/connection.ts";
-import { countOf, errantOf, type GtidSet, NONE, parseGtidSet, positionOf, type Reign, union, without } from "./gtid.ts";
+import {
+  countOf,
+  foreignOf,
+  type GtidSet,
+  NONE,
+  parseGtidSet,
+  positionOf,
+  type Reign,
+  union,
+  without,
+} from "./gtid.ts";
 import { COMMITTING_COLUMNS, committingIn } from "./semi-sync.ts";
 import { walkBinlog } from "./binlog.ts";
+import { Comparison, errantAmong, findingsOf } from "./comparison.ts";
 import { notedEnd } from "./log-end.ts";
 
 export class MysqlLogReader implements LogReader {
@@ -16,17 +27,38 @@ export class MysqlLogReader implements LogReader {
   });
   #reign: Reign | null = null;
   #purged = NONE;
+  #uuid = "";
+  readonly #comparison: Comparison;
 
-  async look({ facts, isReadOnly, replica, systemId, ask }: Answers): Promise<LogView> {
+  constructor(remote: Remote) {
+    this.#comparison = new Comparison(remote);
+  }
+
+  async look({ facts, isReadOnly, replica, systemId, dataDirectory, ask }: Answers): Promise<LogView> {
     this.#purged = parseGtidSet(textOf(facts["purged"]));
+    this.#uuid = textOf(facts["uuid"]).toLowerCase();
     const executed = parseGtidSet(textOf(facts["executed"]));
     const logged = isReadOnly ? executed : union(executed, committingIn(facts));
-    const errant = await this.#errant(logged, { systemId, ask });
+    await this.#readReign(logged, { systemId, ask });
     const received = isReadOnly && replica ? parseGtidSet(textOf(replica["Retrieved_Gtid_Set"])) : NONE;
+    const foreignIn = (set: GtidSet) => this.#foreignIn(set);
+    const findings =
+      isReadOnly || this.#reign?.server !== this.#uuid
+        ? this.#comparison.ofReplica({
+            dataDirectory,
+            uuid: this.#uuid,
+            status: replica,
+            executed,
+            received,
+            foreignIn,
+          })
+        : this.#comparison.ofPrimary(dataDirectory);
+    const errant = errantAmong(foreignIn(logged), this.#uuid, findings);
     return {
       position: positionOf({ systemId, held: union(logged, received), errant }),
       applied: countOf(without(executed, errant)),
       start: countOf(this.#purged),
+      unlogged: countOf(findings.unlogged),
       troubles: [],
     };
   }
@@ -38,19 +70,28 @@ export class MysqlLogReader implements LogReader {
     const { held, isClosed } = log ?? { held: this.#purged, isClosed: false };
     const position = positionOf({ systemId, held });
     // The row of a later reign is in the log, and was not read.
-    const errant = this.#reign?.timeline === position.timeline ? errantOf(held, this.#reign) : NONE;
+    const foreign = this.#reign?.timeline === position.timeline ? this.#foreignIn(held) : NONE;
+    const errant = errantAmong(foreign, this.#uuid, findingsOf(dataDirectory));
     return { position: positionOf({ systemId, held, errant }), isClosed };
   }
 
   forget(): void {
     this.newest.forget();
     this.#reign = null;
+    this.close();
+  }
+
+  close(): void {
+    this.#comparison.close();
+  }
+
+  #foreignIn(set: GtidSet): GtidSet {
+    return this.#reign === null ? NONE : foreignOf(set, this.#reign);
   }
 
   /** The row of the reign is read again whenever something is not explained by it: another reign may have begun. */
-  async #errant(executed: GtidSet, { systemId, ask }: Pick<Answers, "systemId" | "ask">): Promise<GtidSet> {
-    const errant = this.#reign?.systemId === systemId ? errantOf(executed, this.#reign) : null;
-    if (errant?.size === 0 || systemId === "0") return NONE;
+  async #readReign(executed: GtidSet, { systemId, ask }: Pick<Answers, "systemId" | "ask">): Promise<void> {
+    if (systemId === "0" || (this.#reign?.systemId === systemId && this.#foreignIn(executed).size === 0)) return;
     const [row] = await ask("SELECT timeline, server, written FROM interrex.service");
     this.#reign = {
       systemId,
@@ -58,6 +99,5 @@ export class MysqlLogReader implements LogReader {
       server: textOf(row?.["server"]).toLowerCase(),
       written: parseGtidSet(textOf(row?.["written"])),
     };
-    return errantOf(executed, this.#reign);
   }
 }

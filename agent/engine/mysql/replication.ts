@@ -69,7 +69,7 @@ async function setAcknowledging(control: Control, acknowledges: boolean): Promis
  * what somebody writes elsewhere. Fails as the promotion of a MariaDB server does.
  * Spec: OPEN-4, OPEN-9
  */
-export async function promote(control: Control, { timeline, mayOpen, connect }: Opening): Promise<void> {
+export async function promote(control: Control, { timeline, mayOpen, connect, holdAccounts }: Opening): Promise<void> {
   await mustBeReadOnly(control, ALREADY_PRIMARY);
   await stopReceiving(control);
   const { awaited } = readMetadata(control.options.dataDirectory);
@@ -82,8 +82,10 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
     assertNotCancelled(control);
     await stopApplier(control);
     await beginReign(control, opener, timeline);
-    if (awaited > 0)
+    if (awaited > 0) {
       await waitForReplicas((sql) => opener.ask(sql, control.deadline.remainingMs), MYSQL_SEMI_SYNC, awaited);
+      await holdAccounts(awaited);
+    }
     assertNotCancelled(control);
     await opener.ask("SET GLOBAL read_only = 0", control.deadline.remainingMs);
   } catch (error) {

@@ -33,6 +33,8 @@ export const MYSQL_SEMI_SYNC: SemiSync = {
     LEFT JOIN performance_schema.threads t ON t.processlist_id = p.id
     LEFT JOIN performance_schema.status_by_thread s ON s.thread_id = t.thread_id AND s.variable_name = 'Bytes_sent'
     WHERE p.command = 'clone'`,
+  blockedLogins: `SELECT id AS id FROM information_schema.processlist
+    WHERE command = 'Connect' AND state = 'Waiting for acl cache lock'`,
   abandonCommits,
   haveCommitsEnded,
 };
@@ -94,14 +96,14 @@ async function haveCommitsEnded(control: Control, ms: number): Promise<boolean> 
  * A commit keeps waiting when its session is terminated, so the agent then acknowledges it. The position is read first: each commit
  * before it that still waits owns its GTID afterwards, and `KILL` has closed its socket when it returns.
  */
-async function abandonCommits(control: Control): Promise<number> {
+async function abandonCommits(control: Pick<Control, "connection" | "deadline" | "apart">): Promise<number> {
   const { connection, deadline } = control;
   const { version } = await connection.askOne("SELECT @@version AS version", deadline.remainingMs);
   const end = await connection.askOne(logStatusSql(textOf(version)), deadline.remainingMs);
   const { owned } = await connection.askOne(`SELECT ${COMMITTING_COLUMNS}`, deadline.remainingMs);
   const sessions = [...textOf(owned).matchAll(/#(\d+)/g)].map(([, id]) => Number(id));
   for (const id of sessions) await endSession(control, id, deadline.remainingMs);
-  const { wait_for_slave_count: count } = await readVariables((sql) => ask(control, sql));
+  const { wait_for_slave_count: count } = await readVariables((sql) => connection.ask(sql, deadline.remainingMs));
   for (let index = 0; index < Number(count?.value ?? 1); index += 1) {
     const from = { file: textOf(end["File"]), position: Number(end["Position"]), serverId: MAX_SERVER_ID - index };
     await control.apart(async (replica) => {

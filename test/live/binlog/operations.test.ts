@@ -255,15 +255,18 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       const ended = new AbortController();
       void starting.then(() => ended.abort());
       const pid = await eventually("its process", () => processSeen(member.dataDirectory));
+      const reported: (number | undefined)[] = [];
       // A disk that pauses after each read or write, for longer than the start may take in all.
       for (let held = 0; held < HOLDS; held += 1) {
         const before = bytesMovedBy(pid);
         while (bytesMovedBy(pid) < before + 100_000 && !ended.signal.aborted) await nextTurn();
         signal(pid, "SIGSTOP");
-        await pause((1.2 * SHORT_MS) / HOLDS);
+        const [{ health }] = await Promise.all([engine.observe(), pause((1.2 * SHORT_MS) / HOLDS)]);
+        reported.push(health.start?.bytes);
         signal(pid, "SIGCONT");
       }
       expect(await starting).toEqual(OK);
+      expect(reported).toContainEqual(expect.any(Number));
 
       expect(await engine.fence(KILL)).toEqual(OK);
       const hanging = engine.start(SHORT_MS);

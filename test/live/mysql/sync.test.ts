@@ -201,7 +201,26 @@ test("a member's account takes on the password of the common one", async () => {
   await sync(db1, ["db2"]);
 });
 
-// Spec: FENCE-1, SYNC-3
+// Spec: SYNC-11
+test("a change of accounts that waits for a replica does not keep that replica out, and is not told success", async () => {
+  await freeze(db2);
+  const changed = db1.run("CREATE USER blocking").then(
+    () => "acknowledged",
+    () => "failed",
+  );
+  await until("it waits", LOOK, async () => {
+    const { report, position, applied } = await db1.engine.observe();
+    const isWaiting = report.state === "running" && positionNumber(position!) > Number(applied);
+    return isWaiting ? { found: true } : { missing: JSON.stringify(report) };
+  });
+  // A client's login is blocked as well.
+  const written = await write();
+  expect([await changed, await written.soon()]).toEqual(["failed", "waits"]);
+  await follow(db2);
+  expect(await written.end).toBe("acknowledged");
+});
+
+// Spec: FENCE-1, SYNC-3, SYNC-11
 test("a commit that waits is not acknowledged by a stop, nor one on the successor before a member follows it", async () => {
   await freeze(db2, db3);
   const written = await write();
@@ -209,10 +228,12 @@ test("a commit that waits is not acknowledged by a stop, nor one on the successo
   expect(await db1.engine.fence({ fastMs: 3_000, killMs: 10_000, deadlineMs: STEP_MS })).toEqual(OK);
   expect(await written.end).toBe("failed");
   expect(await db2.engine.promote(3, STEP_MS)).toEqual(OK);
+  const changed = db2.run("CREATE USER early");
   const next = await write(db2);
   expect(await next.soon()).toBe("waits");
   await follow(db3, db2);
   expect(await next.end).toBe("acknowledged");
+  await changed;
 });
 
 // Spec: SYNC-9

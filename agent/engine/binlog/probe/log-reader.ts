@@ -1,9 +1,12 @@
 /** How far the log of a server reaches: by its own answers while it lives, by its files when it is dead. */
-import type { ProblemReport } from "#shared/domain/messages.ts";
+import type { Endpoint, ProblemReport } from "#shared/domain/messages.ts";
 import { type Position } from "#shared/domain/position.ts";
 import type { NewestFile } from "../log/newest-file.ts";
-import { type Row } from "../connection/connection.ts";
+import { type ConnectionTarget, type Row } from "../connection/connection.ts";
 import type { Metadata } from "../server/metadata.ts";
+
+/** How to log in to another member's server. */
+export type Remote = (server: Endpoint) => ConnectionTarget;
 
 /** What the server has answered. */
 export interface Answers {
@@ -27,6 +30,8 @@ export interface LogView {
   passed?: number;
   /** Where the log begins by the server's own word, for files that cannot be read. */
   start?: number;
+  /** `ServerHealth.unlogged`. */
+  unlogged?: number;
   troubles: ProblemReport[];
 }
 
@@ -43,4 +48,5 @@ export interface LogReader {
   readDead: (server: DeadServer) => Promise<{ position: Position; isClosed: boolean }>;
   /** To be called when the data directory was replaced. */
   forget: () => void;
+  close?: () => void;
 }

@@ -5,8 +5,10 @@ import { type LogPoint, MAX_TROUBLES, NOTHING_SAID, type ProblemReport } from "#
 import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/position.ts";
 import { OutOfTime, within } from "../../../os/deadline.ts";
 import { type Observation, AWAITS_ITS_DELAY, problemReport } from "../../engine.ts";
-import { diskTroubles } from "../../../os/disks.ts";
-import { serverProcesses } from "../../../os/processes.ts";
+import { bytesMovedBy, diskTroubles } from "../../../os/disks.ts";
+import { processSeen, serverProcesses } from "../../../os/processes.ts";
+import { listeningSocketsOf } from "../../../os/sockets.ts";
+import { StartProgress } from "../../start-progress.ts";
 import { isLogClosed, LogStart, stateOfLog } from "../log/files.ts";
 import type { Place } from "../log/newest-file.ts";
 import type { Look } from "../conditions/table.ts";
@@ -25,10 +27,10 @@ import {
 } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 import { isLoginRefused, PLUGIN_NOT_LOADED } from "../replication/login.ts";
-import { connectionsOf, isRunning, namedTroubles } from "../replication/named-connections.ts";
+import { connectionsOf, isRunning, namedTroubles, outsideTroubles } from "../replication/named-connections.ts";
 import { relayIndexOf, replicaStatus } from "../replication/status.ts";
 import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadata.ts";
-import type { LogReader } from "./log-reader.ts";
+import type { LogReader, Remote } from "./log-reader.ts";
 import type { PendingSettings } from "./pending-settings.ts";
 import { ReplacedProgram } from "../../replaced-program.ts";
 
@@ -57,6 +59,7 @@ export interface ProbeOptions {
   stateDirectory?: string | undefined;
   pending: PendingSettings;
   target: ConnectionTarget;
+  remote: Remote;
   timeoutMs: number;
   /** Called when the server ends the connection. */
   onLost: () => void;
@@ -74,6 +77,7 @@ export class Probe {
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
   readonly #accepts: AcceptWatch;
+  readonly #start = new StartProgress(() => this.#startBytes());
   readonly #applier = new StoppedApplier();
   readonly #tooFew = new TooFew();
   readonly unacknowledged = new Unacknowledged();
@@ -104,7 +108,7 @@ export class Probe {
   constructor(options: ProbeOptions) {
     this.#options = options;
     this.#accepts = watchListener(options.target);
-    this.#log = options.dialect.logReader(options.member);
+    this.#log = options.dialect.logReader(options.member, options.remote);
     this.#logStart = new LogStart(options.dialect.numberBefore);
     this.#connection = new ServerConnection(options.target, () => {
       this.life += 1;
@@ -140,6 +144,11 @@ export class Probe {
     return !diskTroubles([dirname(logIndex)]).some(({ code }) => code === "disk-full");
   }
 
+  /** The server was opened. It may hang before a probe has seen that. */
+  expectPrimary(): void {
+    this.#commits.committing([], "");
+  }
+
   /** Where in the log to begin to look for the transactions behind a sequence number; null if that is not known. */
   placeBefore(sequence: number): Place | null {
     return this.#log.newest.placeBefore(sequence);
@@ -160,13 +169,20 @@ export class Probe {
 
   close(): void {
     this.#accepts.close();
+    this.#log.close?.();
     this.#connection.discard();
   }
 
   /** Answers within the probe timeout and never rejects. While an earlier question hangs, no second one is asked. */
   async observe(): Promise<Observation> {
     const observation = await this.#observe();
-    return this.isStopping ? observation : this.#accepts.after(observation);
+    return this.isStopping ? observation : this.#start.after(this.#accepts.after(observation));
+  }
+
+  /** Whoever has started it, a server listens only when it has recovered. */
+  #startBytes(): number | null {
+    const pid = processSeen(this.#options.dataDirectory);
+    return pid === null || (!this.isStarting && listeningSocketsOf(pid).length > 0) ? null : bytesMovedBy(pid);
   }
 
   async #observe(): Promise<Observation> {
@@ -178,7 +194,7 @@ export class Probe {
       // A look that fails does not prove that the server has ended.
       return error instanceof OutOfTime && this.#isGone()
         ? this.#stopped()
-        : this.#unseen({ state: "unresponsive" }, error);
+        : this.#unseen({ state: this.isStarting ? "starting" : "unresponsive" }, error);
     }
   }
 
@@ -257,6 +273,7 @@ export class Probe {
     const isUnsteered = isReadOnly && connections.named.some(isRunning);
     const position = systemId !== null && logsAll && !this.#hasLogStopped && !isUnsteered ? log.position : null;
     missing.push(...namedTroubles(connections, this.#options.member));
+    if (!isReadOnly) missing.push(...outsideTroubles(connections));
     if (this.#hasLogStopped) missing.push(problemReport("log-stopped", "the server could not rotate it"));
     if (!logsAll) missing.push(problemReport("log-incomplete", "log_bin and log_slave_updates are not both on"));
     missing.push(...log.troubles, ...this.#applier.troubles(isReadOnly ? slave : undefined, isAtRest));
@@ -279,6 +296,7 @@ export class Probe {
       health: {
         ...NOTHING_SAID,
         commitWaitMs,
+        ...(log.unlogged ? { unlogged: log.unlogged } : {}),
         logStart: logStart === null ? null : lsnOf(BigInt(logStart)),
         troubles: troubles.slice(0, MAX_TROUBLES.count),
       },
@@ -374,6 +392,7 @@ export class Probe {
   /** What is still known of a server that does not answer. */
   #unseen(report: Observation["report"], error?: unknown): Observation {
     const last = this.#last;
+    const unlogged = last?.health.unlogged;
     const refusal = error === undefined ? null : refusalOf(error);
     if (refusal !== null) this.#commits.forget();
     const commitWaitMs = report.state === "unresponsive" && refusal === null ? this.#commits.silent() : null;
@@ -389,7 +408,12 @@ export class Probe {
       receiver: { streaming: false, configured: last?.receiver.configured ?? null },
       shutdownLsn: null,
       tail: null,
-      health: { ...NOTHING_SAID, commitWaitMs, troubles: refusal === null ? [] : [refusal] },
+      health: {
+        ...NOTHING_SAID,
+        commitWaitMs,
+        ...(unlogged && { unlogged }),
+        troubles: refusal === null ? [] : [refusal],
+      },
     };
   }
 }

@@ -7,7 +7,7 @@ import type { ConnectionTarget, Row } from "../connection/connection.ts";
 import { problemReport } from "../../engine.ts";
 
 /**
- * The greeting is the answer. The login follows only because the server logs a warning for a client that leaves without it.
+ * The end of the login is the answer, also if that is a refusal: a lock on the accounts can stop it after the greeting.
  * Spec: FENCE-8
  */
 export function watchListener({ at, user, password, takesKey = false }: ConnectionTarget): AcceptWatch {
@@ -16,12 +16,16 @@ export function watchListener({ at, user, password, takesKey = false }: Connecti
     everyMs: 30_000,
     dial: (onEnd) => {
       const stream = connect("socketPath" in at ? { path: at.socketPath } : at).unref();
-      stream.on("error", onEnd).once("close", onEnd).once("data", onEnd);
+      stream.on("error", onEnd).once("close", onEnd);
       try {
         const login = { user, password: password(), allowPublicKeyRetrieval: takesKey };
         const connection = createConnection({ ...at, ...login, stream, connectTimeout: 0, disableEval: true });
         connection.on("error", () => stream.destroy());
-        connection.connect((refusal) => (refusal ? stream.destroy() : connection.end()));
+        connection.connect((refusal) => {
+          onEnd();
+          if (refusal) stream.destroy();
+          else connection.end();
+        });
       } catch {
         // The probe reports a password that cannot be read.
         stream.destroy();

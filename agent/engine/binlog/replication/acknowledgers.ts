@@ -45,6 +45,8 @@ interface Account {
 
 export interface Accounts extends Control {
   semiSync: SemiSync;
+  /** Called before an account is changed. */
+  onChange?: () => void;
 }
 
 export function namesOf({ options, semiSync }: Accounts, members: readonly string[]): string[] {
@@ -126,6 +128,7 @@ async function definitionOf(control: Control, account: Account): Promise<string>
 async function unlogged(accounts: Accounts, statements: readonly string[]): Promise<void> {
   if (statements.length === 0) return;
   const { connection, semiSync } = accounts;
+  accounts.onChange?.();
   await semiSync.unlocked(accounts, async () => {
     await ask(accounts, "SET SESSION sql_log_bin = 0");
     const session = connection.id;

@@ -71,6 +71,12 @@ export function namedTroubles(connections: Connections, member: string): Problem
   ];
 }
 
+/** For a primary. Its only connection has no other purpose, and is repointed when it becomes a replica. */
+export function outsideTroubles({ steered }: Connections): ProblemReport[] {
+  if (steered === undefined || !isReceiving(steered)) return [];
+  return [problemReport("outside-source", `${textOf(steered["Master_Host"])}:${Number(steered["Master_Port"])}`)];
+}
+
 /** For `--check`, and so for setup. */
 export async function checkConnections(say: Ask, engine: Engine): Promise<EngineCheck> {
   const name = "upstreams";

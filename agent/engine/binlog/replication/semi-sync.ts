@@ -20,8 +20,13 @@ export interface SemiSync {
   creation: (account: string, definition: string) => string[];
   /** Asks for the sessions of copies that may be waiting for commits, with the bytes that each has `sent`. */
   copies: string;
+  /** Asks for the `id` of each login that waits for a commit. Null where a commit holds no lock that a login needs. */
+  blockedLogins: string | null;
   /** Ends the wait of the commits under way, and tells none of their clients success. Returns how many sessions were terminated. */
-  abandonCommits: (control: Control, onUnacknowledged: () => void) => Promise<number>;
+  abandonCommits: (
+    control: Pick<Control, "connection" | "deadline" | "apart">,
+    onUnacknowledged: () => void,
+  ) => Promise<number>;
   /** Whether all commits that are under way end within `ms`. Null where a commit waits for one replica at most. */
   haveCommitsEnded: ((control: Control, ms: number) => Promise<boolean>) | null;
 }
@@ -38,16 +43,39 @@ export type Variable =
 /** One that the server does not have is missing. A switch is "0" or "1". */
 export type Variables = Partial<Record<Variable, { name: string; value: string }>>;
 
-/** MySQL has two pairs of plugins: one speaks of masters and slaves, the other of sources and replicas. */
+/**
+ * MySQL has two pairs of plugins: one speaks of masters and slaves, the other of sources and replicas. The status tells which are
+ * there. `SHOW VARIABLES` would too, but it waits while an account is being changed, and that may be waiting for a replica.
+ */
 export async function readVariables(ask: Ask): Promise<Variables> {
-  const rows = await ask("SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync%'");
-  const entries = rows.map((row) => {
-    const name = textOf(row["Variable_name"]);
-    const value = textOf(row["Value"]).replace(/^ON$/, "1").replace(/^OFF$/, "0");
+  const sides = (await ask("SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%\\_status'")).map(
+    (row) => textOf(row["Variable_name"]).toLowerCase().split("_")[3] ?? "",
+  );
+  const columns = sides.flatMap((side) => COLUMNS[side] ?? []);
+  const [row = {}] = columns.length === 0 ? [] : await ask(`SELECT ${columns.join(", ")}`);
+  const entries = Object.entries(row).map(([name, found]) => {
+    const value = String(found).replace(/^ON$/, "1").replace(/^OFF$/, "0");
     return [keyOf(name), { name, value }];
   });
   return Object.fromEntries(entries) as Variables;
 }
+
+function column(name: string): string {
+  return `@@global.rpl_semi_sync_${name} AS rpl_semi_sync_${name}`;
+}
+
+/** MariaDB has no count, and skips the comment. */
+function primaryColumns(side: string, other: string): string {
+  const both = ["enabled", "timeout", "wait_point", `wait_no_${other}`].map((name) => column(`${side}_${name}`));
+  return `${both.join(", ")} /*!80000 , ${column(`${side}_wait_for_${other}_count`)} */`;
+}
+
+const COLUMNS: Readonly<Record<string, string>> = {
+  master: primaryColumns("master", "slave"),
+  source: primaryColumns("source", "replica"),
+  slave: column("slave_enabled"),
+  replica: column("replica_enabled"),
+};
 
 /** Sets those that the server has and that differ, in this order. Returns what they were. */
 export async function setVariables(ask: Ask, wanted: Partial<Record<Variable, string>>): Promise<Variables> {

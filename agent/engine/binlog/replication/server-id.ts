@@ -24,6 +24,19 @@ export function followerIdOf(server: number, member: string): number {
     : FIRST_FOLLOWER_ID + (crc32(Buffer.from(`${server} ${member}`)) % REIGN_IDS);
 }
 
+/** Operators derive server ids from addresses. These would be multicast addresses. */
+const FIRST_MARKER_ID = 0xe000_0000;
+
+/** The server id of the one transaction that can mark the beginning of a timeline. */
+export function markerIdOf(timeline: number): number {
+  return FIRST_MARKER_ID + (timeline % REIGN_IDS);
+}
+
+/** The timeline whose marker has a server id; null for any other id. */
+export function markedBy(server: number): number | null {
+  return reignOf(server - FIRST_MARKER_ID + FIRST_REIGN_ID);
+}
+
 /** The timeline whose primary writes under a server id; null for any other server. */
 export function reignOf(server: number): number | null {
   const timeline = server - FIRST_REIGN_ID;

@@ -21,6 +21,10 @@ export interface Metadata {
   relayIndex: string | null;
   /** The GTIDs that a MySQL server has and its binary log has not, as after a copy; empty on MariaDB. */
   purged: string;
+  /** What a MySQL replica has found by comparing its GTIDs with its primary's (`../../mysql/comparison.ts`). */
+  compared: { lacked: string; shared: string; unlogged: string };
+  /** The newest GTID of a MariaDB replica, if somebody wrote it there before it began to follow; else empty. */
+  ownWrite: string;
   /** Whether it continued applying after its binary log had stopped, and has not begun to follow since. */
   hasLogGap: boolean;
   /** The replica's delay in seconds, from when it was ended for a failover until the server follows again; else 0. */
@@ -38,6 +42,8 @@ const NOTHING: Metadata = {
   logIndex: null,
   relayIndex: null,
   purged: "",
+  compared: { lacked: "", shared: "", unlogged: "" },
+  ownWrite: "",
   hasLogGap: false,
   endedDelayS: 0,
 };

@@ -24,6 +24,7 @@ import { MYSQL } from "../../../../agent/engine/mysql/engine.ts";
 const RECORDED = join(import.meta.dirname, "..", "..", "..", "fixtures", "mysql", "binlog.000002");
 const [FORMAT, LIST, GTID, ROW, COMMIT, STOP, ROTATE] = [15, 163, 162, 30, 16, 3, 4];
 const SERVER = serverIdOf(3);
+const noRemote = () => expect.unreachable("a dead server is compared with nobody");
 
 let dataDirectory: string;
 let file: string;
@@ -41,6 +42,8 @@ beforeEach(() => {
     countedWith: null,
     relayIndex: null,
     purged: "",
+    compared: { lacked: "", shared: "", unlogged: "" },
+    ownWrite: "",
     hasLogGap: false,
     endedDelayS: 0,
   };
@@ -83,7 +86,7 @@ function transaction(sequence: number): Buffer {
 
 // Spec: SWITCH-4
 test("what was read while the server lived is not read again when it is dead", async () => {
-  const log = MARIADB.logReader("db1");
+  const log = MARIADB.logReader("db1", noRemote);
   const bytes = Buffer.concat([START, transaction(5), transaction(6), transaction(7), END]);
   const looks = [START.length, START.length + 9, 1_500_000, 2_500_000];
   for (const [index, end] of looks.entries()) {
@@ -91,7 +94,7 @@ test("what was read while the server lived is not read again when it is dead", a
     await log.newest.readAhead(dead.logIndex, dataDirectory);
   }
   appendFileSync(file, bytes.subarray(looks.at(-1)));
-  const whole = await MARIADB.logReader("db1").readDead(dead);
+  const whole = await MARIADB.logReader("db1", noRemote).readDead(dead);
   expect(whole).toMatchObject({ isClosed: true, position: { timeline: 3, lsn: "0/7" } });
   // Whoever reads the first transaction again stops here.
   const opened = openSync(file, "r+");
@@ -101,7 +104,7 @@ test("what was read while the server lived is not read again when it is dead", a
 });
 
 test("a new file of the same name, as after RESET MASTER, is read from its start", async () => {
-  const log = MARIADB.logReader("db1");
+  const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, transaction(5)]));
   await log.newest.readAhead(dead.logIndex, dataDirectory);
   rmSync(file);
@@ -123,7 +126,7 @@ test.each([
 });
 
 test("the log is soon read unless much of its newest file is left", async () => {
-  const log = MARIADB.logReader("db1");
+  const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, ...Array.from({ length: 9 }, (_, index) => transaction(5 + index))]));
   expect(await log.newest.isSoonRead(dead.logIndex, dataDirectory)).toBe(false);
   await log.newest.readAhead(dead.logIndex, dataDirectory);
@@ -133,7 +136,10 @@ test("the log is soon read unless much of its newest file is left", async () => 
 test("a server that began no next file was not stopped in good order", async () => {
   const next = event(ROTATE, Buffer.from("\x04\0\0\0\0\0\0\0binlog.000003", "latin1"));
   writeFileSync(file, Buffer.concat([START, transaction(5), next]));
-  expect(await MARIADB.logReader("db1").readDead(dead)).toMatchObject({ isClosed: false, position: { lsn: "0/5" } });
+  expect(await MARIADB.logReader("db1", noRemote).readDead(dead)).toMatchObject({
+    isClosed: false,
+    position: { lsn: "0/5" },
+  });
 });
 
 test("the start of the log is read again when the server has begun a new log, whose files have the same names", async () => {
@@ -163,7 +169,7 @@ test.each([
 
 // Spec: CHOOSE-10
 test("the end that a replica lacks is found without reading what is before it", async () => {
-  const log = MARIADB.logReader("db1");
+  const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, transaction(5), transaction(6), transaction(7), transaction(8)]));
   await log.newest.readAhead(dead.logIndex, dataDirectory);
   const files = await logFiles(dead.logIndex, dataDirectory);
@@ -193,7 +199,7 @@ test("the end that a replica lacks is found without reading what is before it", 
 
 test("MySQL's transactions have the same numbers from any place on", async () => {
   const bytes = readFileSync(RECORDED);
-  const log = MYSQL.logReader("db1");
+  const log = MYSQL.logReader("db1", noRemote);
   const walk = MYSQL.walk(dataDirectory);
   const all: Numbered[] = [];
   writeFileSync(file, bytes);
@@ -208,5 +214,5 @@ test("MySQL's transactions have the same numbers from any place on", async () =>
     appendFileSync(file, bytes.subarray(end, end + 400));
     await log.newest.readAhead(dead.logIndex, dataDirectory);
   }
-  expect(await log.readDead(dead)).toEqual(await MYSQL.logReader("db1").readDead(dead));
+  expect(await log.readDead(dead)).toEqual(await MYSQL.logReader("db1", noRemote).readDead(dead));
 });

@@ -1,10 +1,17 @@
 /** Positions from GTIDs: the states that real servers had. */
 import { describe, expect, test } from "vitest";
 import { commonPoint, comparePositions, type Coverage, lsnOf } from "#shared/domain/position.ts";
-import { followerIdOf, reignOf, serverIdOf } from "../../../../agent/engine/binlog/replication/server-id.ts";
+import {
+  followerIdOf,
+  markerIdOf,
+  reignOf,
+  serverIdOf,
+} from "../../../../agent/engine/binlog/replication/server-id.ts";
 import { lastOf, parseGtids, positionOf } from "../../../../agent/engine/mariadb/gtid.ts";
+import { ownWriteOf } from "../../../../agent/engine/mariadb/own-write.ts";
 
 const [R2, R3, R4] = [2, 3, 4].map(serverIdOf) as [number, number, number];
+const M3 = markerIdOf(3);
 
 function at(state: string, received = "") {
   return positionOf({ systemId: "1", written: parseGtids(state), received: parseGtids(received) });
@@ -19,6 +26,16 @@ describe("two logs", () => {
     ["other rows under one sequence number", `0-${R2}-3`, `0-${R2}-2,0-${R4}-4`, "diverged"],
     ["from before the bootstrap, and a successor", "0-1-90,0-101-100", `0-1-90,0-101-100,0-${R2}-120`, "behind"],
     ["an adopted primary's end, and its successor", "0-1-90,0-101-110", `0-1-90,0-101-100,0-${R2}-120`, "diverged"],
+    ["a write under another id, and a replica before it", `0-1-5,0-${R2}-10,0-7-11`, `0-1-5,0-${R2}-10`, "covers"],
+    ["the same when the reign has written again", `0-1-5,0-7-11,0-${R2}-12`, `0-1-5,0-${R2}-10`, "covers"],
+    ["the same under an id from before the bootstrap", `0-${R2}-10,0-1-11`, `0-1-5,0-${R2}-10`, "covers"],
+    [
+      "a reign that ends so, and its successor",
+      `0-${R2}-10,0-7-11`,
+      `0-${R2}-10,0-${M3}-12,0-${R3}-13,0-7-14`,
+      "behind",
+    ],
+    ["one that goes further", `0-${R2}-10,0-7-12`, `0-${R2}-10,0-${M3}-12,0-${R3}-13,0-7-14`, "diverged"],
     ["an empty one and any other", "", `0-${R2}-1`, "behind"],
   ])("%s", (_, a, b, expected) => {
     expect(comparePositions(at(a), at(b))).toBe(expected);
@@ -39,15 +56,24 @@ test("what is received counts, with the reigns in between", () => {
 });
 
 describe("a write that somebody made on a replica", () => {
-  test("after a reign is its own, and counts for nothing else", () => {
-    expect(at(`0-${R2}-10,0-3-11`)).toEqual({ ...at(`0-${R2}-10`), own: "0-3-11" });
+  test("counts for nothing else", () => {
+    const written = parseGtids(`0-${R2}-10,0-3-11`);
+    const position = positionOf({ systemId: "1", written, own: lastOf(written) });
+    expect(position).toEqual({ ...at(`0-${R2}-10`), own: "0-3-11" });
   });
-  test("before the first reign is told by what replication has applied", () => {
-    const written = parseGtids("0-1-10,0-3-11");
-    const replicated = { member: "db2", server: 3, upTo: 10 };
-    expect(positionOf({ systemId: "1", written, replicated })).toEqual({ ...at("0-1-10"), own: "0-3-11" });
-    expect(positionOf({ systemId: "1", written, replicated: { ...replicated, server: 2 } }).own).toBeUndefined();
-    expect(positionOf({ systemId: "1", written }).own).toBeUndefined();
+  const applying = { Slave_SQL_Running: "Yes", Gtid_IO_Pos: "0-7-11" };
+  test.each([
+    ["under its own id", `0-${R2}-10,0-3-11`, `0-${R2}-10`, applying, "", true],
+    ["under another id", `0-${R2}-10,0-7-11`, `0-${R2}-10`, { ...applying, Gtid_IO_Pos: `0-${R2}-10` }, "", true],
+    ["before it began to follow", `0-${R2}-10,0-7-11`, "0-7-11", applying, "0-7-11", true],
+    ["before the first reign", "0-1-10,0-3-11", "0-1-10", applying, "", true],
+    ["not what it has replicated", `0-${R2}-10,0-7-11`, "0-7-11", applying, "", false],
+    ["not what it is replicating", `0-${R2}-10,0-7-11`, `0-${R2}-10`, applying, "", false],
+    ["not on the primary", `0-${R2}-10,0-7-11`, "0-1-5", undefined, "", false],
+    ["not on an adopted primary", "0-1-10,0-3-11", "", undefined, "", false],
+  ])("is found: %s", (_, written, replicated, replica, noted, isOwn) => {
+    const own = ownWriteOf({ member: "db2", facts: { written, replicated, server_id: 3 }, replica, noted });
+    expect(own).toEqual(isOwn ? lastOf(parseGtids(written)) : null);
   });
   test("is part of the reign that follows, which others can still join from before it", () => {
     const successor = at(`0-1-5,0-${R2}-10,0-3-11,0-${R3}-12`);

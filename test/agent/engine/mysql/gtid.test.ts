@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 import { comparePositions, type Coverage, lsnOf } from "#shared/domain/position.ts";
 import {
   countOf,
-  errantOf,
+  foreignOf,
   markerOf,
   parseGtidSet,
   positionOf,
@@ -58,10 +58,10 @@ test("what is received counts, with the reigns in between", () => {
 test("a write that somebody made on a replica is its own, and counts for nothing else", () => {
   const executed = parseGtidSet(`${R5}:8,${R6}:14,${DB1}:1-12,${DB2}:1-3,${DB3}:1`);
   const reign = { systemId: SYSTEM_ID, timeline: 6, server: DB2, written: parseGtidSet(`${R5}:8,${DB1}:1-12`) };
-  const errant = errantOf(executed, reign);
+  const errant = foreignOf(executed, reign);
   const position = positionOf({ systemId: SYSTEM_ID, held: executed, errant });
   expect(position).toEqual({ ...at(`${R5}:8,${R6}:14,${DB1}:1-12,${DB2}:1-3`), own: `${DB3}:1` });
-  expect(errantOf(without(executed, errant), reign).size).toBe(0);
+  expect(foreignOf(without(executed, errant), reign).size).toBe(0);
 });
 
 test("sets have intervals, blanks and tags", () => {

@@ -1,0 +1,113 @@
+/**
+ * Keeps a synchronous primary open for the logins of its replicas. On MySQL `CREATE USER`, `GRANT` and their like hold the lock on all
+ * accounts while their commit waits for a replica. If none is connected, none can log in, and the commit waits for ever.
+ *
+ * A new primary holds such statements back until its replicas are connected. If a stream ends later, the sessions of the waiting
+ * commits are terminated, so no client is told success. The agent cannot log in then either, so it keeps sessions ready.
+ * Spec: SYNC-11
+ */
+import { setTimeout as pause } from "node:timers/promises";
+import { Deadline } from "../../../os/deadline.ts";
+import type { ServerConnection } from "../connection/connection.ts";
+import { readStatus, type SemiSync } from "./semi-sync.ts";
+
+/** How long a new primary waits for its replicas, before it lets statements on accounts begin. */
+const HOLD_MS = 10_000;
+const HOLD_POLL_MS = 20;
+/** The lock is also held for a moment by statements that wait for nobody. */
+const CONFIRM_MS = 500;
+const STEP_MS = 5_000;
+
+export interface BlockedLoginsOptions {
+  semiSync: SemiSync;
+  connection: () => ServerConnection;
+  /** Called for each waiting commit that the server will count as unacknowledged. */
+  onUnacknowledged: () => void;
+}
+
+export class BlockedLogins {
+  readonly #options: BlockedLoginsOptions;
+  #holder: ServerConnection | null = null;
+  /** One for each replica that a commit waits for. */
+  #ready: ServerConnection[] = [];
+  #isChecking = false;
+
+  constructor(options: BlockedLoginsOptions) {
+    this.#options = options;
+  }
+
+  get sessions(): (number | null)[] {
+    return [...this.#ready, ...(this.#holder ? [this.#holder] : [])].map(({ id }) => id);
+  }
+
+  /** For a server that is about to be opened. Statements on accounts wait until `k` replicas acknowledge, or until `release`. */
+  async holdAccounts(k: number, ms: number): Promise<void> {
+    this.release();
+    const holder = this.#options.connection();
+    this.#holder = holder;
+    try {
+      await Promise.all([holder.ask("LOCK TABLES mysql.user READ", ms), this.keepReady(k)]);
+    } catch (error) {
+      this.release();
+      throw error;
+    }
+    void this.#untilAcknowledged(holder, k);
+  }
+
+  release(): void {
+    this.#holder?.discard();
+    this.#holder = null;
+  }
+
+  /** To be called after each probe: that replaces a session that was terminated. Never rejects. */
+  async keepReady(k: number): Promise<void> {
+    if (this.#options.semiSync.blockedLogins === null) return;
+    for (const spare of this.#ready.splice(k)) spare.discard();
+    while (this.#ready.length < k) this.#ready.push(this.#options.connection());
+    await Promise.allSettled(this.#ready.map((connection) => connection.connect()));
+  }
+
+  /** For a primary whose commits wait for more replicas than are connected. Returns how many sessions were terminated. */
+  async check(): Promise<number> {
+    const [first] = this.#ready;
+    const { semiSync, onUnacknowledged } = this.#options;
+    const { blockedLogins } = semiSync;
+    if (this.#isChecking || blockedLogins === null || !first?.isUp) return 0;
+    this.#isChecking = true;
+    try {
+      const blocked = async () => (await first.ask(blockedLogins, STEP_MS)).map(({ id }) => String(id));
+      const before = await blocked();
+      if (before.length === 0) return 0;
+      await pause(CONFIRM_MS);
+      if (!(await blocked()).some((id) => before.includes(id))) return 0;
+      const used = this.#ready.splice(0);
+      // These logins wait for the lock, and so get it before the next statement that takes it.
+      void this.keepReady(used.length);
+      const spares = [...used];
+      const apart = <T>(use: (connection: ServerConnection) => Promise<T>) => use(spares.pop() ?? first);
+      return await semiSync
+        .abandonCommits({ connection: first, deadline: new Deadline(STEP_MS), apart }, onUnacknowledged)
+        .finally(() => used.forEach((connection) => connection.discard()));
+    } finally {
+      this.#isChecking = false;
+    }
+  }
+
+  close(): void {
+    this.release();
+    void this.keepReady(0);
+  }
+
+  async #untilAcknowledged(holder: ServerConnection, k: number): Promise<void> {
+    const patience = new Deadline(HOLD_MS);
+    try {
+      while (holder.isUp && !patience.isOver) {
+        if (Number((await readStatus((sql) => holder.ask(sql, STEP_MS)))["clients"]) >= k) break;
+        await pause(HOLD_POLL_MS);
+      }
+    } catch {
+      // The lock ends with its session.
+    }
+    holder.discard();
+  }
+}

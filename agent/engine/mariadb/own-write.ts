@@ -1,0 +1,49 @@
+/**
+ * Whether somebody wrote the newest transaction of a MariaDB replica on that replica. Its server id does not say so: a session can
+ * set any, and `mariadb-binlog | mariadb` does.
+ */
+import { type Row, textOf } from "../binlog/connection/connection.ts";
+import { ask, type Control } from "../binlog/control.ts";
+import { replicaStatus } from "../binlog/replication/status.ts";
+import { followerIdOf } from "../binlog/replication/server-id.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
+import { type Gtid, gtidText, lastOf, parseGtids, timelineOf } from "./gtid.ts";
+
+export const GTID_COLUMNS =
+  "@@global.gtid_binlog_state AS written, @@global.gtid_slave_pos AS replicated, @@global.server_id AS server_id";
+
+export interface Server {
+  member: string;
+  /** The columns of `GTID_COLUMNS`, and the state of its replication, which was read after them. */
+  facts: Row;
+  replica: Row | undefined;
+  /** `Metadata.ownWrite`. */
+  noted: string;
+}
+
+/** Null if it came from the upstream, or was written on the primary. Once a later reign has written, it is part of the line. */
+export function ownWriteOf({ member, facts, replica, noted }: Server): Gtid | null {
+  const written = parseGtids(textOf(facts["written"]));
+  const last = lastOf(written);
+  if (last === null || timelineOf(last) !== null) return null;
+  if (gtidText(last) === noted) return last;
+  const sequenceIn = (text: unknown) => lastOf(parseGtids(textOf(text)))?.sequence ?? 0;
+  const applied = sequenceIn(facts["replicated"]);
+  const isOwnId = followerIdOf(Number(facts["server_id"]), member) === followerIdOf(last.server, member);
+  const reign = lastOf(written.filter((gtid) => timelineOf(gtid) !== null));
+  if (last.sequence <= applied) return null;
+  if (reign === null) return replica && isOwnId ? last : null;
+  // What the reign has written did not come by replication: this server is its primary.
+  if (reign.sequence > applied) return null;
+  // The SQL thread logs a transaction before it notes it as applied.
+  const isBeingApplied =
+    replica?.["Slave_SQL_Running"] === "Yes" && last.sequence <= sequenceIn(replica["Gtid_IO_Pos"]);
+  return isOwnId || !isBeingApplied ? last : null;
+}
+
+export async function findOwnWrite(control: Control): Promise<Gtid | null> {
+  const { applicationName: member, dataDirectory } = control.options;
+  const [facts = {}] = await ask(control, `SELECT ${GTID_COLUMNS}`);
+  const replica = await replicaStatus((sql) => ask(control, sql));
+  return ownWriteOf({ member, facts, replica, noted: readMetadata(dataDirectory).ownWrite });
+}
