@@ -59,7 +59,8 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       `CHANGE ${source}_HOST = '${host}', ${word}_PORT = ${port}, ${word}_USER = 'nobody'`,
       "START REPLICA",
     );
-    await untilSeen(db2, "it is named", ({ health }) => health.troubles.some(({ code }) => code === "outside-source"));
+    const { health } = await untilSeen(db2, "it answers", ({ isWhole }) => isWhole);
+    expect(health.troubles).toContainEqual({ code: "outside-source", detail: `${host}:${port}` });
     await db2.sql("STOP REPLICA", "RESET REPLICA ALL");
   });
 
