@@ -231,7 +231,7 @@ async function serve(parts: {
         return shell.promise(request);
       },
       giveTail: async (wanted) => (engine && shell ? tailOf(engine, shell.state, wanted) : null),
-      route: () => shell?.route() ?? null,
+      route: (asker) => shell?.route(asker) ?? null,
       readable: (question) => shell?.readable(question) ?? null,
     },
   });

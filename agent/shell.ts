@@ -12,6 +12,7 @@ import type { PollOutcome } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
 import { carryOut, type Means, type Rebuilds } from "./engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "./engine/engine.ts";
+import { isReached } from "./engine/reach.ts";
 import { ordersOf } from "./engine/conditions.ts";
 import type { RoleHook } from "./hooks.ts";
 import type { PeerPort } from "./peer/port.ts";
@@ -109,6 +110,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       letsClientsThrough: () => routes.letsClientsThrough,
       nudge: (hosts) => ports.peers?.nudge(hosts),
       askPromises: (of, request, onPromise) => ports.peers?.askPromises(of, request, onPromise),
+      reach: engine ? (server, then) => void isReached(engine, server).then(then) : undefined,
       onLogEvent: ports.onLogEvent,
       onBroken: ports.onBroken,
     },

@@ -141,6 +141,10 @@ const OPERATION_REMEDIES: Record<string, string> = {
     "all members were away at once, and the failover waits for those that may have newer writes; to continue without them, `rex failover`",
   "catch-up-timed-out": "switch again when less is written",
   "target-lost": "see `rex ls` for the target, or name another",
+  "target-unreachable":
+    "no other member can connect to the target's server: check [server] in its agent.toml and its firewall, or name another",
+  "target-not-serving":
+    "the target is the primary, but too few replicas stream from it, and clients may not be able to commit: see `rex ls`",
   "primary-lost": "see `rex ls`: its failure is handled as the policy says",
   "prepare-failed": "`events` and the log of its agent say why the primary was not ready to stop in time",
   "open-transactions":

@@ -18,6 +18,7 @@ import type { Machines } from "./machines.ts";
 import type { Network } from "./network.ts";
 import { Engine, type FetchTailTask } from "./engine.ts";
 import type { Server } from "./server.ts";
+import { answersProbe, hasToken } from "./shut-out.ts";
 import type { Random } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Appointment, World } from "./world.ts";
@@ -217,6 +218,9 @@ export class Agent {
       askPromises: (of, request, onPromise) => {
         if (!this.#diesHere()) this.#askPromises(of, request, onPromise);
       },
+      reach:
+        this.#ports.scenario.hasReachProbes &&
+        (({ member }, then) => void this.#after(5, () => then(answersProbe(network, name, member)))),
       onLogEvent: () => {},
       onBroken: (error) => checkers.broken(name, error),
     };
@@ -326,6 +330,7 @@ export class Agent {
     const cancel = this.#after(scenario.settings.pollTimeoutMs, () => settle(null));
     this.#seq = poll.seq;
     checkers.polled(this.#host, poll);
+    if (!hasToken(network, name)) return;
     const polled = coordinator.pair?.polledBy(name, poll) ?? [coordinator];
     const refusing = new Set<Coordinator>();
     for (const each of polled) {

@@ -25,6 +25,7 @@ import {
   restartServer,
   stickDisk,
 } from "./troubles.ts";
+import { cutFromSites, failProbes, revokeToken } from "./shut-out.ts";
 import { stopService } from "./services.ts";
 import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
@@ -221,6 +222,12 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return coordinator.command({ kind: "cancel" });
     case "site-left-behind":
       return leaveSiteBehind(ports, host);
+    case "token-revoked":
+      return revokeToken(ports, host);
+    case "unreached":
+      return failProbes(ports, host);
+    case "cut-from-sites":
+      return cutFromSites(ports, host);
     case "site-lost":
       return loseSite(ports, host);
     case "site-cut-off":

@@ -100,7 +100,11 @@ export const SITE_FAULTS = ["site-lost", "site-cut-off", "site-left-behind", "op
 /** An operator types any command, and answers its questions. This has worlds of its own (`operator.ts`). */
 export const COMMAND_FAULTS = ["operator-any"] as const;
 
+/** Hosts that others refuse or do not reach. They have a world of their own (`shut-out.ts`). */
+export const ACCESS_FAULTS = ["token-revoked", "unreached", "cut-from-sites"] as const;
+
 export type FaultKind =
+  | (typeof ACCESS_FAULTS)[number]
   | (typeof COMMAND_FAULTS)[number]
   | (typeof SITE_FAULTS)[number]
   | (typeof REPLICATOR_FAULTS)[number]
@@ -123,6 +127,8 @@ export interface Scenario {
   members: { name: string; priority: number; site?: string }[];
   /** The seed spreads the members over two or three sites, and chooses the settings for them. */
   hasSites?: true;
+  /** Agents try each other's servers. */
+  hasReachProbes?: true;
   /** Absent for a third place. */
   coordinatorSite?: string;
   /** Whether the first primary serves already. Otherwise it is read-only like the others. */

@@ -9,6 +9,7 @@ import { LIVING_SERVERS } from "./living-servers.ts";
 import { FAIR_WEATHER } from "./network.ts";
 import type { Scenario } from "./scenario.ts";
 import { UNATTENDED } from "./unattended.ts";
+import { SHUT_OUT } from "./shut-out.ts";
 import { SITES } from "./sites.ts";
 import { COMMANDS, COMMANDS_IN_SITES } from "./operator.ts";
 
@@ -251,6 +252,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ],
   },
   sites: { ...QUIET, ...SITES },
+  "shut-out": { ...QUIET, ...SHUT_OUT },
   commands: { ...QUIET, ...COMMANDS },
   "commands-mysql": { ...QUIET, ...COMMANDS, engine: "mysql" },
   "commands-in-sites": { ...QUIET, ...COMMANDS_IN_SITES },

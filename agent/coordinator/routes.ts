@@ -58,6 +58,8 @@ export class Routes {
     const { peers, connectorReport } = this.#ports;
     const member = this.#writersTarget ?? peers?.writers ?? null;
     if (member === null || this.#isAskingRoute || connectorReport() === null) return;
+    // Spec: TOKEN-5
+    if (this.#shell.state.live.barred.includes(member)) return;
     this.#isAskingRoute = true;
     const sent = readClocks();
     const route = this.#isSelf(member) ? this.#shell.route() : ((await peers?.askRoute(member)) ?? null);

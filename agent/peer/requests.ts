@@ -26,7 +26,7 @@ export interface PeerHandlers {
   /** Resolves with null once the promise is stored, or with why it is refused. Rejects if it cannot be stored. */
   onPromise: (request: PromiseRequest) => Promise<string | null>;
   /** Where this host's server may be written to, and for how long that is certain; null when it may not. */
-  route: () => Route | null;
+  route: (asker: string) => Route | null;
   /** Where this host's server may be read from; null when it may not. */
   readable: (question: ReaderQuestion) => Upstream | null;
   /** A piece of this host's log; null when it may not be read out. */
@@ -44,7 +44,7 @@ export async function answerPeer(request: PeerRequest, handlers: PeerHandlers): 
     case PROMISE.path:
       return answerPromise(request, handlers);
     case ROUTE.path:
-      return answerRoute(handlers);
+      return answerRoute(request, handlers);
     case READER.path:
       return answerReader(request, handlers);
     case TAIL.path:
@@ -97,8 +97,8 @@ export function readReader(body: string): Upstream | null {
 export const ROUTE = { method: "POST", path: "/route" } as const;
 
 /** Spec: DOOR-6 */
-export function answerRoute({ route }: Pick<PeerHandlers, "route">): PeerAnswer {
-  const known = route();
+export function answerRoute({ from }: Pick<PeerRequest, "from">, { route }: Pick<PeerHandlers, "route">): PeerAnswer {
+  const known = route(from);
   return known ? { status: 200, body: JSON.stringify(known) } : { status: 404 };
 }
 

@@ -15,6 +15,7 @@ import type { DataserviceName, HostName, MemberName } from "./names.ts";
 import type { EngineName, Lsn, Position } from "./position.ts";
 import type { Epoch, ProofKind } from "./reign.ts";
 import type { TransactionOrder, Transactions } from "./transactions.ts";
+import type { Reach, ReachOrder } from "./reach.ts";
 import type { BackupReport } from "./backup.ts";
 
 /** Where clients and replicas reach a server. */
@@ -316,6 +317,8 @@ export interface Poll {
   rebuild?: RebuildReport | undefined;
   /** Protocol version 3. */
   backup?: BackupReport | undefined;
+  /** The results of `Reply.reach`; absent from a host that cannot try. Protocol version 4. */
+  reach?: Reach[] | undefined;
 }
 
 /** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */
@@ -506,6 +509,10 @@ export interface Reply {
   backup?: string | undefined;
   /** Answers the host's order `stop`: no switch is to be waited for. Protocol version 3. */
   mayStop?: true | undefined;
+  /** The servers to which the agent is to connect; protocol version 4. */
+  reach?: ReachOrder[] | undefined;
+  /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
+  barred?: HostName[] | undefined;
   /** The hosts to nudge if this poll has brought news: those that hold up the operation, or must react at once. */
   call: HostName[];
   /** The other agents that can be reached, and the key that all of them share. */

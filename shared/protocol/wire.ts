@@ -269,6 +269,11 @@ export const zPoll = z.strictObject({
   awaitsFirewall: z.literal(true).optional(),
   /** The version of the newest sync set that this member has received. */
   syncSeen: zCount,
+  /** Which servers of other members have answered; protocol version 4. */
+  reach: z
+    .array(z.strictObject({ member: zName, id: z.string().max(64), isReached: z.boolean(), forMs: zCount }))
+    .max(100)
+    .optional(),
   /** What is left of the lease; null without a lease. */
   leaseRemainingMs: z.number().nullable(),
   /** The member's server; null on a host that carries only a connector. */
@@ -479,6 +484,13 @@ export const zReply = z.strictObject({
   backup: zBackupId.optional(),
   /** Answers the host's order `stop`: no switch is to be waited for; protocol version 3. */
   mayStop: z.literal(true).optional(),
+  /** The servers to which the agent is to connect; protocol version 4. */
+  reach: z
+    .array(z.strictObject({ server: zUpstream, id: z.string().max(64), everyMs: z.int().min(100) }))
+    .max(100)
+    .optional(),
+  /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
+  barred: z.array(zName).max(200).optional(),
   /** The hosts to nudge if the poll brought news; the other agents that can be reached; and the key that all share. */
   call: z.array(zName).max(200),
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(200),

@@ -116,6 +116,8 @@ describe("an operation that failed", () => {
     "operator-went-first": true,
     "catch-up-timed-out": true,
     "target-lost": true,
+    "target-unreachable": true,
+    "target-not-serving": true,
     "primary-lost": true,
     "prepare-failed": true,
     "hold-timed-out": true,

@@ -149,6 +149,8 @@ describe("a switch that is rolled back", () => {
   const CODES: Record<SwitchFailure, true> = {
     "catch-up-timed-out": true,
     "target-lost": true,
+    "target-unreachable": true,
+    "target-not-serving": true,
     "primary-lost": true,
     "prepare-failed": true,
     "hold-timed-out": true,

@@ -74,7 +74,7 @@ import {
   requestOf,
   withTransactions,
 } from "./operations.ts";
-import { changeHosts, hostsOf, hostViewOf, signedNumber, signedReply } from "./hosts.ts";
+import { changeHosts, hostsOf, hostViewOf, revokeLastToken, signedNumber, signedReply } from "./hosts.ts";
 import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
 import type { Deletion } from "./registry.ts";
 import { Samples } from "./samples.ts";
@@ -426,7 +426,11 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   revokeToken(caller: Caller, id: string): Answer<TokenLine> {
-    return this.#manage(caller, (change) => revokeToken(change, id));
+    const found = this.#find(caller, "manage");
+    if (!found.ok) return found;
+    const by = this.#rights.nameOf(caller);
+    const options = { dataservice: found.value, store: this.#store, macs: this.#macs, clock: this.#clock, by };
+    return revokeLastToken(options, id) ?? this.#manage(caller, (change) => revokeToken(change, id));
   }
 
   webhooks(caller: Caller): Answer<WebhookLine[]> {

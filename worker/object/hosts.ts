@@ -1,12 +1,13 @@
 /** What the object does for hosts: adding and removing them, their view of it, and signed replies. */
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state.ts";
+import type { TokenLine } from "#shared/protocol/api.ts";
 import type { Hosts, HostView } from "#shared/protocol/hosts.ts";
 import type { Clock } from "#shared/core/cluster/shell.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { type Answer, type Change, refuse } from "../answer.ts";
 import { type Macs, equalInConstantTime } from "../auth/mac.ts";
-import { revokeToken } from "../auth/manage-tokens.ts";
+import { revokeToken, tokenLine } from "../auth/manage-tokens.ts";
 import { newToken } from "../auth/token.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
@@ -39,6 +40,19 @@ export function changeHosts(
     if (change.kind === "remove-member" || change.kind === "remove-router") revokeTokensOf(about, change.name);
   });
   return done.ok ? { ok: true, value: token } : done;
+}
+
+/** Revokes the token `id` and bars its host, if it is the last of an agent; null for any other token. Spec: TOKEN-5 */
+export function revokeLastToken(
+  { dataservice, store, clock, by }: HostChangeOptions,
+  id: string,
+): Answer<TokenLine> | null {
+  const token = store.tokens.find(id);
+  if (!token?.host || store.tokens.list().some((other) => other.host === token.host && other.id !== id)) return null;
+  const about = { store, dataservice: dataservice.name, by, wallMs: clock.read().wallMs };
+  const change = { kind: "bar-host", name: token.host } as const;
+  const done = dataservice.step({ kind: "hosts", change, by }, () => revokeToken(about, id));
+  return done.ok ? { ok: true, value: tokenLine(token) } : done;
 }
 
 function tokenFor({ store, dataservice, by, wallMs }: Change<Store>, host: string, macs: Macs): string {

@@ -74,6 +74,10 @@ export type AbortCode =
 export type SwitchFailure =
   | "catch-up-timed-out"
   | "target-lost"
+  /** No other member can connect to its server. */
+  | "target-unreachable"
+  /** It is the primary, and too few replicas stream from it to show that clients can commit. */
+  | "target-not-serving"
   | "primary-lost"
   | "prepare-failed"
   /** It would have had to terminate one, which the operator has forbidden. */

@@ -9,6 +9,7 @@ import type { ConnectorOrder } from "../../domain/messages.ts";
 import { isKnownToFirstAgents, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
 import { emit, member, setIdentity, setMember, type StepContext } from "./context.ts";
 import { refuseFewer } from "./durability/too-few.ts";
+import { bar } from "./identity/barred-hosts.ts";
 import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
 import { giveWay } from "./operations/rejoin.ts";
 import { KNOWS_ORDERS } from "./reply/orders.ts";
@@ -31,6 +32,8 @@ export type HostChange =
   | { kind: "remove-router"; name: HostName }
   /** Null takes the hosts out of their sites. */
   | { kind: "set-site"; hosts: HostName[]; site: SiteName | null }
+  /** Its last token is revoked. */
+  | { kind: "bar-host"; name: HostName }
   /** For the connector of any host. */
   | { kind: "order-connector"; name: HostName; order: ConnectorOrder };
 
@@ -56,6 +59,10 @@ const DONE: Answer = { kind: "none" };
 export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "change" | "by">): Answer {
   // Clients can be kept away at any time.
   if (change.kind === "order-connector") return orderConnector(ctx, change, by);
+  if (change.kind === "bar-host") {
+    bar(ctx, change.name);
+    return DONE;
+  }
   if (isRestoring(ctx)) return restoring(ctx);
   giveWay(ctx);
   if (ctx.durable.operation !== null) return underWay(ctx);
@@ -304,4 +311,5 @@ function forgetHost(ctx: StepContext, name: HostName): void {
   const { [name]: __, ...refusals } = ctx.live.refused;
   ctx.durable = { ...ctx.durable, identities };
   ctx.live = { ...ctx.live, refused: refusals };
+  bar(ctx, name);
 }

@@ -69,7 +69,8 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
   const search = isOver ? phase : fall;
   const candidates = candidatesNow(state, search, fall);
   // Who may win first fetches what a member in another site has more.
-  const winners = candidates.filter(({ member }) => mayWin(state, member, phase.kind === "collecting" ? phase : {}));
+  const reached = candidates.filter(({ isUnreached }) => isUnreached !== true);
+  const winners = reached.filter(({ member }) => mayWin(state, member, phase.kind === "collecting" ? phase : {}));
   const choice = choose(winners);
   const best = choice.kind === "chosen" ? choice.winner : null;
   const obstacle = isOver ? successionProblem(state) : obstacleTo(state, fall, candidates);
@@ -84,6 +85,7 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
         return { member: name, verdict: "primary", code: "", detail: `${name} is the primary.`, remedy: "" };
       }
       const candidate = candidates.find(({ member }) => member === name);
+      if (candidate?.isUnreached === true) return unreachable(name, problems);
       if (candidate && !winners.includes(candidate)) return inOtherSite(name, siteOf(state, name), isOver);
       if (candidate) return best ? electable(candidate, best) : undecided(name);
       return excluded(state, { name, why: ineligible(state, search, name) }, problems);
@@ -122,8 +124,9 @@ function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candid
   const forecast = (code: keyof typeof FORECASTS, members: readonly MemberName[] = []) =>
     problemOf(FORECASTS, code, { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayMs });
   const choice = choose(candidates);
-  if (choice.kind === "none") return forecast("no-candidate");
-  if (!candidates.some(({ member }) => mayWin(state, member))) return forecast("no-candidate-in-site");
+  const reached = candidates.filter(({ isUnreached }) => isUnreached !== true);
+  if (choice.kind === "none" || reached.length === 0) return forecast("no-candidate");
+  if (!reached.some(({ member }) => mayWin(state, member))) return forecast("no-candidate-in-site");
   if (whyNobodySucceeds(state, "server-died") !== null) return forecast("not-automatic");
   const names = candidates.map(({ member }) => member);
   const unread = missingIn(missingQuorums(state, names));
@@ -150,6 +153,12 @@ function inOtherSite(member: MemberName, site: string | undefined, isOver: boole
   return { member, verdict: "excluded", code: "other-site", detail, remedy };
 }
 
+function unreachable(member: MemberName, problems: readonly Problem[]): MemberOutlook {
+  const detail = `${member} would take over last, and serve nobody: no other member can connect to its server.`;
+  const remedy = problems.find((problem) => problem.member === member)?.remedy ?? "";
+  return { member, verdict: "excluded", code: "unreachable", detail, remedy };
+}
+
 function undecided(member: MemberName): MemberOutlook {
   const detail = `${member} cannot take over by itself: others hold different transactions.`;
   return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: SHUN_ONE };
@@ -159,6 +168,8 @@ function reasonFor(winner: Candidate, other: Candidate): string {
   switch (advantageOf(winner, other)) {
     case "log":
       return "it is more advanced";
+    case "unreached":
+      return `nobody reaches ${other.member}`;
     case "has-failed":
       return `the last promotion of ${other.member} failed`;
     case "preferred":

@@ -21,6 +21,7 @@ import {
   refusedProblems,
   unseenProblem,
 } from "./problems/member.ts";
+import { revokedProblems, unreachableProblem } from "./problems/access.ts";
 import { serverProblems } from "./problems/server.ts";
 import { successionProblem } from "./problems/succession.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
@@ -33,7 +34,7 @@ import { syncSiteProblem } from "./problems/sites.ts";
  * Spec: STATE-6
  */
 export function problemsOf(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
-  const refused = refusedProblems(state);
+  const refused = [...revokedProblems(state), ...refusedProblems(state)];
   const undecided = installationProblem(state) ?? isolationProblem(state);
   // A superseded coordinator refuses every agent, and none of them is at fault.
   const isSuperseded = state.durable.installation.supersededBy !== null;
@@ -82,7 +83,13 @@ function memberProblems(
   const isNew = seen !== null && !isExplained && !isOfSuccession(state, seen);
   const isOrderedOff = record.replicator === "offline";
   const ordered = isOrderedOff ? problemOf(MEMBER_PROBLEMS, "replicator-offline", { member: record.name }) : null;
-  return [...reported, ordered, isNew ? seen : null, recoveryProblem(state, record, failures)];
+  return [
+    ...reported,
+    unreachableProblem(state, record.name),
+    ordered,
+    isNew ? seen : null,
+    recoveryProblem(state, record, failures),
+  ];
 }
 
 /** Whether the problem of the succession already says what has become of the last primary. */

@@ -379,6 +379,8 @@ export interface DurableState {
   backups?: Backups;
   /** From a failover that has left a site, until replicas outside the new one stream again. Spec: SITE-4 */
   isSiteLost?: true;
+  /** The hosts that are shut out, oldest first (identity/barred-hosts.ts); absent while there are none. */
+  barred?: HostName[];
 }
 
 /** This coordinator among its copies (identity/installation.ts). */

@@ -42,6 +42,7 @@ import { emitRefusedLogin } from "./problems/server.ts";
 import { replyTo } from "./reply/reply.ts";
 import { noteVoucher, restoreFromMembers } from "./failover/restored-coordinator.ts";
 import { promisedBefore } from "./lease/promises.ts";
+import { liftBar } from "./identity/barred-hosts.ts";
 import { noteRefused } from "./identity/refused-polls.ts";
 import { isRestoring, voucherOf } from "./voucher.ts";
 import type { DuplicateEvidence } from "./events.ts";
@@ -194,6 +195,8 @@ function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
     case "settings":
       return isDeciding(ctx) ? operate(ctx, () => changeSettings(ctx, event)) : notDeciding(ctx);
     case "hosts":
+      // A token is revoked also during a takeover.
+      if (event.change.kind === "bar-host") return operate(ctx, () => changeHosts(ctx, event));
       return isDeciding(ctx) ? operate(ctx, () => changeHosts(ctx, event)) : notDeciding(ctx);
     case "backup":
       if (!isDeciding(ctx)) return notDeciding(ctx);
@@ -283,6 +286,7 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
   };
   ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: heard } };
   updateIdentity(ctx, poll);
+  liftBar(ctx, name);
   if (identity(ctx, name).protocol !== poll.protocol) setIdentity(ctx, name, { protocol: poll.protocol });
   // The reply tells it the present poll interval.
   if (identity(ctx, name).slowPollMs > 0) setIdentity(ctx, name, { slowPollMs: 0 });

@@ -187,6 +187,8 @@ function whyNotPromise(
   if (!durable.founded) return "not-founded";
   if (durable.place !== null && live.place !== null && durable.place !== live.place) return "maybe-a-copy";
   if (holder === durable.host) return "own-request";
+  // Spec: TOKEN-5
+  if (live.barred.includes(holder)) return "token-revoked";
   const seen = Math.max(durable.epochSeen, durable.promise?.epoch ?? 0);
   // A former primary that is fenced late releases its successor's epoch too, which ends no reign.
   if (epoch < seen || epoch <= durable.attempted || epoch < durable.released) return "epoch-superseded";

@@ -256,6 +256,8 @@ export interface MemberLive {
   promised: { epoch: Epoch; by: Record<MemberName, Clocks> };
   /** The members whose promises this epoch lacks, or lacked when the right to write ended; null if it has all. */
   missing: { epoch: Epoch; of: MemberName[] } | null;
+  /** The hosts that an operator has shut out, by the newest reply. They get no promise and no route. */
+  barred: readonly HostName[];
   leaseFirewall: FirewallState;
 }
 
@@ -359,6 +361,8 @@ export type PromiseRefusal =
   /** Its state was started at another location, and no coordinator has answered there: it may be a copy. */
   | "maybe-a-copy"
   | "own-request"
+  /** An operator has revoked the last token of the host that asks. */
+  | "token-revoked"
   | "epoch-superseded"
   | "promotion-under-way"
   | "frozen-for-a-successor";
@@ -410,6 +414,7 @@ export function freshLive(
     leaseFirewall: NO_LEASE_FIREWALL,
     results: [],
     nextTaskId: 1,
+    barred: [],
     answeredSeq: 0,
     nonce: null,
     nonceClocks: null,

@@ -5,6 +5,7 @@ import { pollOf, routerPollOf } from "../member/poll.ts";
 import { isAlone } from "../member/promises.ts";
 import type { FirewallRequests } from "./firewall-requests.ts";
 import type { Observations } from "./observations.ts";
+import { ReachProbes } from "./reach.ts";
 import type { Member, ShellPorts } from "./ports.ts";
 
 /** How old an observation may be for a poll, and how long a poll waits for a new one: the lease cannot wait longer. */
@@ -30,6 +31,7 @@ export class Polls {
   readonly #member: Member;
   readonly #observations: Observations;
   readonly #firewallRequests: FirewallRequests;
+  readonly #reach: ReachProbes;
   #seq = 0;
   /** When the first poll was sent to which no coordinator that decides has replied; null once one has. */
   #unansweredSince: Clocks | null = null;
@@ -48,9 +50,11 @@ export class Polls {
     this.#member = member;
     this.#observations = parts.observations;
     this.#firewallRequests = parts.firewallRequests;
+    this.#reach = new ReachProbes(ports, () => this.pollSoon());
   }
 
   stop(): void {
+    this.#reach.obey([]);
     this.#cancelNext();
   }
 
@@ -116,7 +120,8 @@ export class Polls {
     const since = this.#unansweredSince;
     const unanswered = since && { unansweredMs: Math.floor(sent.monoMs - since.monoMs) };
     const sending = { seq: this.#seq, clocks: sent, ...unanswered, ...aboutHost() };
-    poll(hasServer ? pollOf(state, sending) : routerPollOf(state, sending), isAlone(state, sent), (reply) => {
+    const report = hasServer ? { ...pollOf(state, sending), ...this.#reach.report } : routerPollOf(state, sending);
+    poll(report, isAlone(state, sent), (reply) => {
       this.#isPolling = false;
       if (this.#member.isStopped) return;
       this.#unansweredSince = reply && reply.installation?.decides !== false ? null : (since ?? sent);
@@ -131,6 +136,7 @@ export class Polls {
     const hasQuickened = reply.nextPollMs < this.#member.state.live.nextPollMs / 2 && !isHinted;
     if (hasQuickened || hasNews) this.#ports.nudge(reply.call);
     this.#member.handle({ kind: "replied", clocks: this.#ports.clocks(), sent, reply });
+    if (!this.#member.isStopped) this.#reach.obey(reply.reach ?? []);
   }
 
   #scheduleNext(isAnswered: boolean): void {

@@ -1,7 +1,7 @@
 /** What the agent's shell needs of its host: real in `agent/shell.ts`, simulated in `sim/agent.ts`. */
 import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
-import type { Poll, PromiseRequest, Reply } from "../../domain/messages.ts";
+import type { Poll, PromiseRequest, Reply, Upstream } from "../../domain/messages.ts";
 import type {
   FirewallRule,
   MemberDurable,
@@ -68,6 +68,9 @@ export interface ShellPorts {
   nudge: (hosts: readonly string[]) => void;
   /** Asks other members for a promise. `onPromise` is called for each that is given. */
   askPromises: (of: readonly string[], request: PromiseRequest, onPromise: (by: string) => void) => void;
+
+  /** Connects to another member's server, and says whether anything answers there. Absent on a host that cannot. */
+  reach?: ((server: Upstream, then: (isReached: boolean) => void) => void) | undefined;
 
   onLogEvent: (reason: MemberLogEvent) => void;
   /** An invariant is broken: the shell has stopped, and the server must be fenced. */

@@ -94,9 +94,10 @@ export class AgentShell implements Member {
     return this.#promised;
   }
 
-  /** This agent's proof that its member reigns; null if it does not. */
-  route(): Route | null {
-    return this.#isStopped ? null : routeOf(this.#state, this.#ports.clocks());
+  /** This agent's proof that its member reigns; null if it does not, or the host that asks is barred. Spec: TOKEN-5 */
+  route(asker?: string): Route | null {
+    const isBarred = asker !== undefined && this.#state.live.barred.includes(asker);
+    return this.#isStopped || isBarred ? null : routeOf(this.#state, this.#ports.clocks());
   }
 
   /** Where readers reach this host's server under that reign; null if it may not serve them. */

@@ -250,6 +250,23 @@ export const MEMBER_PROBLEMS = {
     severity: "warning",
     note: "The member is FAILED after `silent_ms`.",
   }),
+  "token-revoked": rowsWith<{ member: string; isPrimary: boolean }>({ member: "db2", isPrimary: false })({
+    detail: ({ member, isPrimary }) =>
+      `The last token of ${member} was revoked.${isPrimary ? " It is the primary: connectors lead no client there, and it gets no promises." : ""}`,
+    remedy: ({ member, isPrimary }) =>
+      isPrimary
+        ? say`In AUTOMATIC another member takes over when its lease has ended. Otherwise stop its host, then type ${rex("failover --force")}.`
+        : say`To have it back, put the token of ${rex(`token create agent --host ${member}`)} on its host, and restart its agent. Otherwise type ${rex(`member remove ${member}`)}.`,
+    severity: ({ isPrimary }) => (isPrimary ? "critical" : "warning"),
+    note: "It ends with the first poll under a new token.",
+  }),
+  unreachable: rowsWith({ member: "db2", address: "10.0.0.2:5432" })({
+    detail: ({ member, address }) => `No other member can connect to the server of ${member} at ${address}.`,
+    remedy: () =>
+      "Check `host` and `port` under [server] in its agent.toml, the addresses on which its server listens, and its firewall.",
+    severity: "warning",
+    note: "It replicates, but could serve nobody as the primary. A switch to it is refused, and a failover elects it last.",
+  }),
   "dataserver-stopped": replica({
     detail: ({ member }) => `The server of ${member} is stopped.`,
     remedy: ({ member }) => say`Start it, or type ${recover(member)}.`,

@@ -283,6 +283,15 @@ describe("a promise", () => {
     expect(pollOf(member.state, sending).promises).toEqual([{ holder: "db2", epoch: 3, remainingMs: 6_000 }]);
   });
 
+  // Spec: TOKEN-5
+  test("is refused to a holder that the newest reply names as barred", () => {
+    const member = memberPhases["closed-idle"]();
+    give(member, replyWith(member, { barred: ["db2"] }));
+    expect(refusalOf(member, 3)).toBe("token-revoked");
+    give(member, replyWith(member, {}));
+    expect(refusalOf(member, 3)).toBeNull();
+  });
+
   test("is refused by who has seen a later epoch, is opening, is open, or only observes", () => {
     expect(refusalOf(memberPhases["closed-idle"](), 2)).toBe("epoch-superseded");
     expect(refusalOf(memberPhases.opening(), 5)).toBe("promotion-under-way");

@@ -22,6 +22,8 @@ import { isElectable } from "../lease/electorate.ts";
 import { counterOf, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import { hasSeenNewerNumbers, ownEpochOf } from "../voucher.ts";
+import { isBarred } from "../identity/barred-hosts.ts";
+import { isUnreached } from "../reach.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
 import { isSettled } from "../durability/sync-sets.ts";
@@ -41,6 +43,8 @@ export interface Candidate {
   isLate: boolean;
   /** It is outside the active site. */
   isRemote?: boolean;
+  /** No other member can connect to its server. */
+  isUnreached?: boolean;
 }
 
 /**
@@ -80,7 +84,7 @@ export function ineligible(
   const host = live.hosts[name];
   if (host && hasSeenNewerNumbers(durable, host.poll)) return "of-another-life";
   const server = host?.poll.server;
-  if (!host || !server) return "no-report";
+  if (!host || !server || isBarred(state, name)) return "no-report";
   if (live.at - heardAt(state, name) > durable.settings.silentMs) return "silent";
   if (server.report.state !== "running" || isStoppedByHost(state, name)) return "server-down";
   const isShut = server.phase === "closed" || server.phase === "observing";
@@ -235,8 +239,9 @@ export function candidatesOf(
     const priority = state.durable.members[name]?.priority ?? 0;
     const hasFailed = reigns.some(({ epoch, member }) => member === name && unseen.includes(epoch));
     const isLate = isReplayLate(server);
+    const reach = isUnreached(state, name) && { isUnreached: true };
     const isRemote = !isInActiveSite(state, name);
-    return [{ member: name, position, priority, preferred: name === preferred, hasFailed, isLate, isRemote }];
+    return [{ member: name, position, priority, preferred: name === preferred, hasFailed, isLate, isRemote, ...reach }];
   });
 }
 
@@ -265,9 +270,10 @@ export type Choice =
   | { kind: "none" };
 
 /** What decides between candidates of which none has more log than the others, in this order. */
-export type Preference = "has-failed" | "preferred" | "late" | "site" | "priority" | "name";
+export type Preference = "unreached" | "has-failed" | "preferred" | "late" | "site" | "priority" | "name";
 
 const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candidate) => number }[] = [
+  { by: "unreached", compare: (a, b) => Number(a.isUnreached ?? false) - Number(b.isUnreached ?? false) },
   { by: "has-failed", compare: (a, b) => Number(a.hasFailed) - Number(b.hasFailed) },
   { by: "preferred", compare: (a, b) => Number(b.preferred) - Number(a.preferred) },
   { by: "late", compare: (a, b) => Number(a.isLate) - Number(b.isLate) },
@@ -277,7 +283,7 @@ const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candida
 ];
 
 /**
- * The candidate that covers all others. Ties are decided by: no failed opening, preference, a replay that is not late,
+ * The candidate that covers all others. Ties are decided by: being reached, no failed opening, preference, a replay that is not late,
  * the active site, priority, name. So the same reports always give the same winner.
  * Spec: CHOOSE-4
  */

@@ -37,6 +37,7 @@ import {
   isTailBeingRead,
   emitTailOutcome,
 } from "./salvage.ts";
+import { orStandIn } from "./stand-in.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { judgeHandover, STOP_TIMEOUT_MS } from "./handover.ts";
@@ -298,7 +299,7 @@ function decide(ctx: StepContext, phase: PhaseOf<"collecting">, ready: MemberNam
     case "diverged":
       return abort(ctx, phase, "candidates-diverged", choice.members);
     case "chosen":
-      return electWinner(ctx, phase, choice.winner, candidates);
+      return electWinner(ctx, phase, orStandIn(ctx, phase, { best: choice.winner, candidates }), candidates);
   }
 }
 

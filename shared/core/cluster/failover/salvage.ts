@@ -7,6 +7,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, comparePositions, lsnDistance } from "../../../domain/position.ts";
 import { BUSY_TIMES } from "../../../domain/timing.ts";
 import { isHeard } from "../datasources.ts";
+import { bestReached } from "./stand-in.ts";
 import { isStillRead } from "./handover.ts";
 import { candidatesOf, choose, ineligible, winnerInSite } from "./candidates.ts";
 import { isSlowToAnswer } from "../replication.ts";
@@ -117,5 +118,9 @@ function likelyWinner(state: ClusterState, phase: Electing, ready: readonly Memb
   const candidates = candidatesOf(state, ready, null);
   if (target !== null) return candidates.find(({ member }) => member === target);
   const choice = choose(candidates);
+  // With the tail, a candidate that is reached has as much as one that is not. Spec: REACH-2
+  const isUnreached = choice.kind === "chosen" && choice.winner.isUnreached === true;
+  const standIn = isUnreached ? bestReached(state, phase, candidates) : null;
+  if (standIn) return standIn;
   return choice.kind === "chosen" ? winnerInSite(state, phase, choice.winner, candidates) : undefined;
 }

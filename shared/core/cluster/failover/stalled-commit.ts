@@ -4,12 +4,14 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { eligibleMembers } from "./candidates.ts";
-import { isHeard, isReplicating } from "../datasources.ts";
+import { isHeard, isPossibleSuccessor, isReplicating } from "../datasources.ts";
 import type { FailoverCause } from "../events.ts";
 import type { PhaseOf } from "../state.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import { isLossBeyondLimit } from "./no-primary.ts";
 import type { StepContext } from "../context.ts";
+import { acknowledgersFor } from "../durability/placement.ts";
+import { reachOf } from "../reach.ts";
 import { mayWin } from "../sites.ts";
 
 /** Why the living primary is to be replaced; null if it stays. */
@@ -39,7 +41,31 @@ function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null 
   if (awaitedReplicas(ctx) === 0) return null;
   const isCutOff = (name: MemberName): boolean =>
     hasLasted(healthOf(ctx, name)?.upstreamWaitMs) && !isReplicating(ctx, name, primary);
-  return ctx.durable.electorate.members.every((name) => name === primary || isCutOff(name)) ? "cut-off" : null;
+  const isAlone = ctx.durable.electorate.members.every((name) => name === primary || isCutOff(name));
+  return isAlone || isNeighbourBetter(ctx, primary, isCutOff) ? "cut-off" : null;
+}
+
+/**
+ * Whether too few of the replicas that may acknowledge reach the primary, while enough have reached one of its other replicas for
+ * `stallMs`. A link that is down, or has only just come back, shows no such difference.
+ * Spec: FENCE-9
+ */
+function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (name: MemberName) => boolean): boolean {
+  const k = awaitedReplicas(ctx);
+  const { electorate, settings, syncTold } = ctx.durable;
+  const set = syncTold[primary]?.members ?? [];
+  const cutOff = set.filter((name) => isCutOff(name) && isHeard(ctx, name));
+  const isAcknowledging = (name: MemberName): boolean => isHeard(ctx, name) && isReplicating(ctx, name, primary);
+  if (cutOff.length === 0 || set.filter((name) => isAcknowledging(name)).length >= k) return false;
+  const reaches = (from: MemberName, to: MemberName): boolean => {
+    const found = reachOf(ctx, from, to);
+    return found?.isReached === true && found.forMs >= settings.stallMs;
+  };
+  return electorate.members
+    .filter((name) => name !== primary && mayWin(ctx, name) && isPossibleSuccessor(ctx, name) && isAcknowledging(name))
+    .some(
+      (heir) => acknowledgersFor(ctx, heir).filter((name) => cutOff.includes(name) && reaches(name, heir)).length >= k,
+    );
 }
 
 /** What has filled one disk may be about to fill the others. */

@@ -15,6 +15,8 @@ import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
 import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
+import { isBarred } from "../identity/barred-hosts.ts";
+import { isUnreached, reachVerdict } from "../reach.ts";
 import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
@@ -72,6 +74,7 @@ export function beginSwitchTo(ctx: StepContext, switching: Omit<SwitchPlan, "kin
 
 /** Whether a replica can be the target of a switch. */
 export function canSwitchTo(state: ClusterState, name: MemberName, primary: MemberName): boolean {
+  if (isUnreached(state, name) || isBarred(state, name)) return false;
   return isPossibleSuccessor(state, name) && streamsFrom(state, name, primary) && !isStoppedByHost(state, name);
 }
 
@@ -170,6 +173,9 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
 }
 
 function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
+  // Spec: REACH-3
+  const reach = reachVerdict(ctx, plan.target);
+  if (reach === "unreached") return rollBack(ctx, plan, "target-unreachable");
   const result = resultOf(ctx, plan.primary, { kind: "prepare", op: plan.op });
   const verdict = isOver(result) ? takePrepared(ctx, plan, result) : null;
   if (verdict === "staged") return;
@@ -177,7 +183,7 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const stage = stageOf(plan.step);
   // Counted in transactions, a target is near although it has a long one to apply.
   const isReady = stage?.kind === "applying" ? hasTargetAll(ctx, plan, stage.until) : verdict === "ready";
-  if (isReady && isTargetNear(ctx, plan)) {
+  if (isReady && reach === "reached" && isTargetNear(ctx, plan)) {
     emitSavepoint(ctx, plan.op, "switch");
     return setStep(ctx, { ...plan, step: { kind: "holding" } });
   }
@@ -285,10 +291,32 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     if (waited < RETURN_MS) return;
     emit(ctx, { kind: "prior-primary-not-back", op, member: primary }, op);
   }
-  if (areSessionsParked(ctx) && waited < RETURN_MS) return;
+  const isServing = isStoppedByHost(ctx, primary) || canServe(ctx, target);
+  if ((areSessionsParked(ctx) || !isServing) && waited < RETURN_MS) return;
   emitSessionsMoved(ctx, op);
+  if (!isServing) return endPlan(ctx, "target-not-serving");
   emit(ctx, { kind: "switch-completed", op, member: target }, op);
   endPlan(ctx, "");
+}
+
+/**
+ * Whether clients can commit on the new primary, as far as its replicas show: enough of them stream to acknowledge, and it is not so that
+ * all which try to connect fail.
+ * Spec: REACH-3
+ */
+function canServe(state: ClusterState, target: MemberName): boolean {
+  const { members, durability, syncPolicy, syncTold } = state.durable;
+  const heard = Object.keys(members).filter((name) => name !== target && isHeard(state, name));
+  const streaming = heard.filter((name) => streamsFrom(state, name, target));
+  const isTrying = (name: MemberName): boolean => {
+    const { report, receiver } = state.live.hosts[name]?.poll.server ?? {};
+    return isStandby(report) && receiver?.state === "ended" && receiver.upstream === target;
+  };
+  if (streaming.length === 0 && heard.some((name) => isTrying(name))) return false;
+  // With `degrade` the set shrinks to those that stream.
+  if (durability !== "sync" || syncPolicy.onLoss === "degrade") return true;
+  const { k = 0, members: set = [] } = syncTold[target] ?? {};
+  return streaming.filter((name) => set.includes(name)).length >= k;
 }
 
 /** A member's result for its newest command, if that is of this kind and operation. */

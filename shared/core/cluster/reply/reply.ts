@@ -23,6 +23,8 @@ import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
 import { inheritanceOf } from "../operations/moving-sessions.ts";
 import { isHolding, isUndoable } from "../operations/switchover.ts";
 import { divergenceOf } from "../errant.ts";
+import { barredFor, isBarred } from "../identity/barred-hosts.ts";
+import { reachOrdersFor } from "../reach.ts";
 import { isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
 import { syncFor } from "../durability/sync-sets.ts";
@@ -67,6 +69,8 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
     ...(orders && { connector: orders }),
     ...backupOrder(ctx, poll),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
+    ...reachOrdersFor(ctx, poll.host),
+    ...barredFor(ctx, poll),
     call,
     peers: peersOf(ctx, poll.host),
   };
@@ -170,6 +174,8 @@ function readWriteRoute(ctx: StepContext): Route | null {
   const closed: Route = { service: "read-write", epoch, target: null, hold, validMs: 0 };
   const isReigned = phase.kind === "reigning" && phase.opened && ctx.lease?.epoch === epoch;
   if (!isReigned || !ctx.lease) return closed;
+  // Spec: TOKEN-5
+  if (isBarred(ctx, phase.primary)) return closed;
   const { endpoint } = member(ctx, phase.primary);
   const validMs = provenForMs(ctx, phase.primary, ctx.lease);
   // Proofs of an earlier instance of the coordinator stay valid until the primary itself has been heard.
@@ -252,7 +258,9 @@ function readOnlyRoute(ctx: StepContext, protocol: number): Route {
   const targets = Object.values(members).flatMap((record): Upstream[] => {
     const isDrained = protocol >= KNOWS_ORDERS && isDraining(ctx, record);
     const isTarget = isReadable(ctx, isDrained ? { ...record, state: "online" } : record);
-    return record.endpoint && isTarget ? [{ member: record.name, ...record.endpoint }] : [];
+    return record.endpoint && isTarget && !isBarred(ctx, record.name)
+      ? [{ member: record.name, ...record.endpoint }]
+      : [];
   });
   const { maxLatencyMs, ttlMs: validMs } = settings;
   return { service: "read-only", epoch, targets, maxLatencyMs, validMs };

@@ -22,6 +22,7 @@ import { beforeBootstrap } from "./bootstrap-commands.ts";
 import { isDeciding, notDeciding, restoreDuringTakeover, takeOver } from "../identity/installation.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { beginSwitchTo, canSwitchTo } from "../operations/switchover.ts";
+import { isUnreached } from "../reach.ts";
 import { cancelOperation } from "./cancel-command.ts";
 import { provision } from "./provision-command.ts";
 import { recoverAll } from "./recovery-commands.ts";
@@ -324,7 +325,9 @@ function beginSwitch(
   return { kind: "accepted", op };
 }
 
-function whyNoTarget({ durable: { dataservice, members } }: StepContext, to: MemberName, primary: MemberName): string {
+function whyNoTarget(ctx: StepContext, to: MemberName, primary: MemberName): string {
+  const { dataservice, members } = ctx.durable;
+  if (isUnreached(ctx, to)) return `no other member can connect to the server of '${to}@${dataservice}': see \`ls\``;
   if (members[to]?.neverPrimary) {
     return `'${to}@${dataservice}' is set never to be the primary: \`member set ${to} never-primary off\` first`;
   }

@@ -1,0 +1,56 @@
+/** Hosts whose last token was revoked, or that were removed. Spec: TOKEN-5 */
+import { expect, test } from "vitest";
+import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { step } from "#shared/core/cluster/step.ts";
+import { type Cluster, phaseOf, poll, ROUTER, runningCluster, WAIT_MS } from "../builders.ts";
+import { routeOf } from "../listening.ts";
+import { killServer, live, liveUntil } from "../living.ts";
+
+function changed(change: HostChange): Cluster {
+  const cluster = runningCluster();
+  live(cluster, 2_000);
+  const { atMs: at } = cluster;
+  cluster.state = step(cluster.state, { kind: "hosts", at, wallMs: at, change, by: "operator" }).state;
+  return cluster;
+}
+
+function barredAt(cluster: Cluster, host: string, protocol = 4) {
+  const { answer } = poll(cluster, host, { protocol });
+  if (answer.kind !== "reply") throw new Error(`${host} is refused`);
+  return answer.reply.barred;
+}
+
+test("a primary is named to its peers, loses its connectors at once, and is replaced when its lease has ended", () => {
+  const cluster = changed({ kind: "bar-host", name: "db1" });
+  expect(barredAt(cluster, "db2")).toEqual(["db1"]);
+  expect(routeOf(cluster, "read-write")).toMatchObject({ target: null, validMs: 0 });
+  expect(problemsOf(cluster.state)).toMatchObject([{ member: "db1", code: "token-revoked", severity: "critical" }]);
+  live(cluster, WAIT_MS + 2_000, { silent: ["db1"] });
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2", proof: "expired", opened: true });
+});
+
+test("released agents are told nothing that they would refuse", () => {
+  expect(barredAt(changed({ kind: "bar-host", name: "db1" }), "db2", 3)).toBeUndefined();
+});
+
+test("a primary whose agent polls with a new token in time goes on", () => {
+  const cluster = changed({ kind: "bar-host", name: "db1" });
+  expect(barredAt(cluster, "db1")).toBeUndefined();
+  expect(routeOf(cluster, "read-write").target?.member).toBe("db1");
+  expect(problemsOf(cluster.state)).toEqual([]);
+});
+
+test("a replica serves no readers, and is not elected on its last report", () => {
+  const cluster = changed({ kind: "bar-host", name: "db2" });
+  expect(routeOf(cluster, "read-only").targets.map(({ member }) => member)).toEqual(["db3", "db4"]);
+  killServer(cluster, "db1");
+  liveUntil(cluster, () => cluster.state.durable.epoch === 2, { silent: ["db2"] });
+  expect(phaseOf(cluster)).toMatchObject({ primary: "db3" });
+});
+
+test("a removed router is named to the primary, and is no problem", () => {
+  const cluster = changed({ kind: "remove-router", name: ROUTER });
+  expect(barredAt(cluster, "db1")).toEqual([ROUTER]);
+  expect(problemsOf(cluster.state)).toEqual([]);
+});

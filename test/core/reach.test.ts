@@ -1,0 +1,198 @@
+/** Members that others cannot connect to: what operators are told, who is elected, and when a switch begins and succeeds. */
+import { describe, expect, test } from "vitest";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { reachOrdersFor } from "#shared/core/cluster/reach.ts";
+import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import {
+  ask,
+  type Cluster,
+  endedPatch,
+  MEMBERS,
+  phaseOf,
+  poll,
+  position,
+  releasedPatch,
+  REPLICAS,
+  runningCluster,
+  setDurable,
+} from "./builders.ts";
+import { endOf, listen, reasonsOf, refusalOf } from "./listening.ts";
+import { further, live, liveUntil, say, serverOf } from "./living.ts";
+import { nameSites, WEST } from "./placed.ts";
+import { round, synchronous } from "./synchronous.ts";
+
+const { stallMs, maxLossBytes } = DEFAULT_SETTINGS;
+const AHEAD = position("0/3000700");
+
+type Reaches = (from: string, to: string) => boolean;
+const allBut =
+  (...names: string[]): Reaches =>
+  (_, to) =>
+    !names.includes(to);
+
+/** The agents try what they are told to, and report it, for `turns` rounds of polls. */
+function probe(cluster: Cluster, reaches: Reaches, { turns = 4, forMs = 0, fault = {} } = {}): void {
+  for (let turn = 0; turn < turns; turn += 1) {
+    for (const from of MEMBERS) {
+      const { reach: orders = [] } = reachOrdersFor(cluster.state, from);
+      const reach = orders.map(({ server: { member }, id }) => ({
+        member,
+        id,
+        isReached: reaches(from, member),
+        forMs,
+      }));
+      say(cluster, from, { reach });
+    }
+    live(cluster, 50, fault);
+  }
+}
+
+function probed(reaches: Reaches, cluster = runningCluster()): Cluster {
+  live(cluster, 2_000);
+  probe(cluster, reaches);
+  return cluster;
+}
+
+const codesOf = ({ state }: Cluster) => problemsOf(state).map(({ member, code }) => `${member} ${code}`);
+
+// Spec: REACH-1
+describe("a replica's address", () => {
+  test("is tried by the primary alone while that reaches it", () => {
+    const { state } = probed(allBut());
+    expect(MEMBERS.map((name) => reachOrdersFor(state, name).reach?.length ?? 0)).toEqual([3, 0, 0, 0]);
+  });
+
+  test("that nobody reaches is one problem, and `validate` names another successor", () => {
+    const cluster = probed(allBut("db2"));
+    expect(codesOf(cluster)).toEqual(["db2 unreachable"]);
+    expect(readinessOf(cluster.state)).toMatchObject({ successor: "db3" });
+    probe(cluster, allBut());
+    expect(codesOf(cluster)).toEqual([]);
+    expect(readinessOf(cluster.state)).toMatchObject({ successor: "db2" });
+  });
+
+  test("is no problem if one member reaches it", () => {
+    expect(codesOf(probed((from, to) => to !== "db2" || from === "db4"))).toEqual([]);
+  });
+
+  test("leaves no successor if that is so of all", () => {
+    expect(readinessOf(probed(allBut(...REPLICAS)).state)).toMatchObject({ ready: false, successor: null });
+  });
+});
+
+// Spec: REACH-2
+describe("a candidate that nobody reaches", () => {
+  /** db1 dies when db2 has its log up to `ahead`, and the others up to where they were. */
+  function elect(cluster: Cluster, { ahead = serverOf(cluster, "db2").position, hasTail = false } = {}) {
+    const told = listen(cluster);
+    say(cluster, "db2", { server: { position: ahead } });
+    const released = releasedPatch(1);
+    const tail = hasTail && ahead ? { timeline: 1, lsn: ahead.lsn } : null;
+    const peer = { host: "db1.example", port: 7_432 };
+    poll(cluster, "db1", { ...released, peer, server: { ...released.server, position: ahead, tail } });
+    for (const host of REPLICAS) say(cluster, host, endedPatch("db1"));
+    liveUntil(cluster, () => phaseOf(cluster).kind !== "collecting");
+    const winner = reasonsOf(told, "candidate-chosen")[0]?.member;
+    return { winner, lost: reasonsOf(told, "possible-loss").map(({ bytes }) => bytes) };
+  }
+
+  test("loses against its equals", () => {
+    expect(elect(probed(allBut("db2")))).toEqual({ winner: "db3", lost: [] });
+  });
+
+  test("loses with more log, which the winner takes from the dead primary's disk", () => {
+    expect(elect(probed(allBut("db2")), { ahead: AHEAD, hasTail: true })).toEqual({ winner: "db3", lost: [] });
+  });
+
+  test("loses without that too, and the loss is reported", () => {
+    expect(elect(probed(allBut("db2")), { ahead: AHEAD })).toEqual({ winner: "db3", lost: [0x700] });
+  });
+
+  test("wins if the others lack more than may be lost", () => {
+    const ahead = position(further(AHEAD.lsn, maxLossBytes));
+    expect(elect(probed(allBut("db2")), { ahead })).toEqual({ winner: "db2", lost: [] });
+  });
+
+  test("wins if it alone may have acknowledged a commit", () => {
+    const cluster = synchronous();
+    round(cluster);
+    expect(elect(probed(allBut("db2"), cluster), { ahead: AHEAD })).toEqual({ winner: "db2", lost: [] });
+  });
+});
+
+// Spec: REACH-3
+describe("a switch", () => {
+  test("is refused to a member that nobody reaches, and goes to another by itself", () => {
+    const cluster = probed(allBut("db2"));
+    expect(refusalOf(ask(cluster, { kind: "switch", to: "db2" }))).toBe("target-not-eligible");
+    ask(cluster, { kind: "switch", to: null });
+    expect(cluster.state.durable.plan).toMatchObject({ target: "db3" });
+  });
+
+  test.each([
+    ["succeeded", allBut()],
+    ["target-unreachable", allBut("db2")],
+  ])("holds no client before its target was tried again: %s", (end, reaches) => {
+    const cluster = probed(allBut());
+    const told = listen(cluster);
+    ask(cluster, { kind: "switch", to: "db2" });
+    live(cluster, 2_000);
+    expect(cluster.state.durable.plan?.step.kind).toBe("preparing");
+    probe(cluster, reaches);
+    liveUntil(cluster, () => endOf(told, "switch") !== "running");
+    expect(endOf(told, "switch")).toBe(end);
+  });
+
+  test("has not succeeded if no replica can stream from the new primary", () => {
+    const cluster = runningCluster();
+    live(cluster, 2_000);
+    const told = listen(cluster);
+    ask(cluster, { kind: "switch", to: "db2" });
+    liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "returning");
+    const others = ["db1", "db3", "db4"];
+    while (endOf(told, "switch") === "running") {
+      live(cluster, 500, { silent: others });
+      for (const host of others)
+        poll(cluster, host, { server: { ...endedPatch("db2").server, report: serverOf(cluster, "db3").report } });
+    }
+    expect(endOf(told, "switch")).toBe("target-not-serving");
+    expect(reasonsOf(told, "switch-completed")).toEqual([]);
+  });
+});
+
+// Spec: FENCE-9
+describe("with `sync_site remote`, a primary that the other site does not reach", () => {
+  function causesWhere(reaches: Reaches, { forMs = stallMs, cutOff = WEST } = {}): string[] {
+    const cluster = synchronous();
+    nameSites(cluster);
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, syncSite: "remote" } });
+    round(cluster);
+    round(cluster);
+    const told = listen(cluster);
+    const health = { ...NOTHING_SAID, upstreamWaitMs: stallMs };
+    for (const host of cutOff) say(cluster, host, { server: { receiver: { state: "none" }, health } });
+    probe(cluster, reaches, { forMs, fault: { obey: () => ({}) } });
+    const causes = reasonsOf(told, "primary-fencing").map(({ cause }) => cause);
+    if (causes.length === 0) return causes;
+    liveUntil(cluster, () => reasonsOf(told, "primary-opened").length > 0);
+    return [...causes, ...reasonsOf(told, "primary-opened").map(({ member }) => member)];
+  }
+
+  test("is succeeded by its neighbour, which is reached", () => {
+    expect(causesWhere(allBut())).toEqual(["cut-off", "db2"]);
+  });
+
+  test("stays if the whole link is down", () => {
+    expect(causesWhere((from, to) => WEST.includes(from) === WEST.includes(to))).toEqual([]);
+  });
+
+  test("stays if the link has only just come back", () => {
+    expect(causesWhere(allBut(), { forMs: stallMs - 1 })).toEqual([]);
+  });
+
+  test("stays while one remote replica acknowledges", () => {
+    expect(causesWhere(allBut(), { cutOff: ["db3"] })).toEqual([]);
+  });
+});
