@@ -15,7 +15,8 @@ const HEALTH_MS = 1_000;
 /** Its data is removed with it, so a longer grace would save nothing. */
 const END_GRACE_MS = 1_000;
 const REHEARSALS = 3;
-const REQUEST_MS = 5_000;
+/** The console's default. A command can wait for silent agents for most of it. */
+const REQUEST_MS = 10_000;
 const FOLLOW_MS = 60_000;
 
 export class RealCoordinator {
