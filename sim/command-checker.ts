@@ -11,8 +11,9 @@ import type {
   ClusterStep,
   DurableState,
   OperationRecord,
+  OperatorRequest,
 } from "#shared/core/cluster/state.ts";
-import { OPERATOR_COMMANDS, type ShownLoss } from "#shared/domain/commands.ts";
+import { OPERATOR_COMMANDS, type Postcondition, type ShownLoss } from "#shared/domain/commands.ts";
 import type { ServerReport } from "#shared/domain/messages.ts";
 import type { Host } from "./host.ts";
 import type { Log } from "./log.ts";
@@ -21,6 +22,19 @@ import type { World } from "./world.ts";
 
 /** The oldest news on which a success may rest. The simulated network delays a poll by up to 5 s. */
 const MAX_NEWS_AGE_MS = 10_000;
+
+const LETS_IN: ReadonlySet<string> = new Set([
+  "recover",
+  "datasource-recover",
+  "datasource-welcome",
+  "datasource-online",
+  "datasource-provision",
+  "datasource-restore",
+]);
+
+function ensures({ kind }: OperatorRequest): readonly Postcondition[] {
+  return OPERATOR_COMMANDS[kind].ensures;
+}
 
 interface Watched {
   claim: Claim;
@@ -88,7 +102,10 @@ export class CommandChecker {
       const consent = request.kind === "failover" ? request.acceptLoss : undefined;
       const shown = typeof consent === "object" ? this.#shown.get(consent) : undefined;
       const typed = { request, force, hosts: this.#hosts, before, after: step.state.durable, shown };
-      const claims = OPERATOR_COMMANDS[request.kind].ensures.flatMap((name) => CLAIMS[name](typed));
+      // What an operator has since let in again need not be kept out.
+      if (LETS_IN.has(request.kind))
+        this.#pending = this.#pending.filter((each) => !ensures(each.typed.request).includes("no-clients"));
+      const claims = ensures(request).flatMap((name) => CLAIMS[name](typed));
       const watched = claims.map((claim) => ({ claim, heldUntilMs: claim.heldUntilMs ?? -Infinity }));
       this.#pending.push({ coordinator, op: step.answer.op, typed, typedAtMs: this.#world.nowMs, claims: watched });
     }

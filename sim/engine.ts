@@ -75,6 +75,7 @@ interface Begun {
 export class Engine {
   readonly #ports: EnginePorts;
   #running: RunningTask[] = [];
+  readonly #unfinished = new Set<Task>();
 
   constructor(ports: EnginePorts) {
     this.#ports = ports;
@@ -87,7 +88,7 @@ export class Engine {
 
   /** The tasks that have begun and not ended. */
   get tasks(): Task[] {
-    return this.#running.filter(({ end }) => end?.act).map(({ task }) => task);
+    return [...this.#unfinished];
   }
 
   /** An operator has cancelled the copy under way, or a newer command the fetch of a tail. */
@@ -96,7 +97,9 @@ export class Engine {
   }
 
   #callOff(isMeant: (kind: Task["kind"]) => boolean): void {
-    for (const running of this.#running.filter(({ task, end }) => isMeant(task.kind) && end?.act)) {
+    for (const running of this.#running.filter(
+      ({ task, end }) => isMeant(task.kind) && end?.act && this.#unfinished.has(task),
+    )) {
       this.#ports.world.cancel(running.end);
       for (const deed of running.deeds) this.#ports.world.cancel(deed);
       running.pending = 0;
@@ -106,7 +109,11 @@ export class Engine {
   }
 
   /** Begins a task. `finished` is called once, unless the agent ends before that. */
-  run(task: Task, finished: (outcome: Outcome) => void, during: Copying): void {
+  run(task: Task, then: (outcome: Outcome) => void, during: Copying): void {
+    this.#unfinished.add(task);
+    const finished = (outcome: Outcome): void => {
+      if (this.#unfinished.delete(task)) then(outcome);
+    };
     // A fence cancels everything else that is to be done to the server.
     if (task.kind === "fence") this.#cancelDeeds(() => true);
     // As in the real engines, a block that has not begun yet never does after its end was asked for.

@@ -59,6 +59,7 @@ const ARGUMENTS: Record<Field, (ports: FaultPorts, host: Host) => object> = {
   onlyPending: ({ random }) => ({ onlyPending: random.chance(0.1) }),
   noKill: ({ random }) => ({ noKill: random.chance(0.3) }),
   acceptLoss: ({ random }) => ({ acceptLoss: random.chance(0.2) }),
+  op: ({ random, coordinator }) => (random.chance(0.5) ? {} : { op: coordinator.stored.durable.op }),
   force: () => ({}),
 };
 

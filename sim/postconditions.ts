@@ -70,17 +70,16 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
     return before.phase.kind === "founding" || isIdle ? [] : membersOf(typed).map(serves);
   },
   "no-clients": (typed) =>
-    membersOf(typed).flatMap((host) => [
-      // A server that writes without a reign is fenced whatever its state is.
-      ...(typed.before.phase.kind === "reigning" && typed.before.phase.primary === host.name
-        ? [{ what: `${host.name} accepts no writes`, holds: () => !host.server.accepts, of: [host] }]
-        : []),
-      ...typed.hosts.map((router) => ({
+    membersOf(typed).flatMap((host) => {
+      const { phase } = typed.before;
+      if (phase.kind === "reigning" && phase.primary === host.name)
+        return [{ what: `${host.name} accepts no writes`, holds: () => !host.server.accepts, of: [host] }];
+      return typed.hosts.map((router) => ({
         what: `the connector of ${router.name} sends no readers to ${host.name}`,
         holds: () => !router.agent?.isAlive || !router.agent.connector?.leadsReadersTo(host.name),
         of: [router],
-      })),
-    ]),
+      }));
+    }),
   "policy-known": ({ hosts, after: { policy, policyVersion, members } }) =>
     hosts
       .filter(({ name }) => name in members)

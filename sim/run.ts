@@ -39,6 +39,8 @@ export interface Outcome {
   acknowledged: number;
   /** Acknowledged writes that the last primary lacks. Asynchronous replication may lose them. */
   lost: number;
+  /** How often each command has succeeded, and was checked. */
+  commands: Record<string, number>;
 }
 
 interface Stage {
@@ -302,6 +304,7 @@ function summary({ world, checkers, coordinator, hosts }: Stage): Omit<Outcome, 
     trace: world.trace,
     simulatedMs: world.nowMs,
     epochs: durable.epoch,
+    commands: checkers.commands.checked,
     events: world.handled,
     acknowledged: acknowledged.length,
     lost: last ? acknowledged.filter((write) => !last.holds(write)).length : 0,

@@ -43,7 +43,13 @@ export function cancelOrder({ operation }: Status): Order | null {
       ? "The switch is undone, and the primary stays where it is."
       : "The operation ends. A member that it has not brought back stays out until it is recovered or provisioned.";
   const { op } = operation;
-  return { words: "cancel", command: { command: "cancel" }, label: `Cancel operation ${op}`, effects: [effect], op };
+  return {
+    words: "cancel",
+    command: { command: "cancel", op },
+    label: `Cancel operation ${op}`,
+    effects: [effect],
+    op,
+  };
 }
 
 const VERBS = ["recover", "online", "shun", "welcome", "acknowledge"] as const;

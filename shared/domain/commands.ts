@@ -45,6 +45,7 @@ export interface CommandRow {
     | "noKill"
     | "site"
     | "acceptLoss"
+    | "op"
   )[];
   /** What holds when it has succeeded. */
   ensures: readonly [Postcondition, ...Postcondition[]];
@@ -176,9 +177,9 @@ export const OPERATOR_COMMANDS = {
     listedAs: "recover",
   },
   cancel: {
-    takes: [],
+    takes: ["op"],
     ensures: ["work-ended"],
-    summary: "cancels the operation under way; the answer is that operation",
+    summary: "cancels the operation under way, with `op` only if it is that one; the answer is that operation",
     listedAs: "recover",
   },
 } as const satisfies Record<string, CommandRow>;

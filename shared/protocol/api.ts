@@ -332,6 +332,7 @@ const zFields = zDurabilityChange.extend({
       "acknowledged writes may be lost; unlike force it asserts nothing. The `loss` of a refusal accepts that loss and no greater one; true accepts what is known when the command arrives",
     ),
   from: zName.optional(),
+  op: z.int().min(1).optional().describe("the operation that is meant"),
   force: z.boolean().default(false),
   policy: zPolicy,
   drainMs: z

@@ -205,6 +205,23 @@ describe("a failover to another site", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-not-accepted" });
   });
 
+  // Spec: COMMAND-3
+  test.each(["before", "after"])("covers only the candidate that was shown, if that fails %s the answer", (when) => {
+    const cluster = inSites();
+    run(cluster, 12_000, NO_EAST);
+    const { answer } = ask(cluster, TO_WEST);
+    const loss = answer.kind === "refused" ? answer.refusal.loss : undefined;
+    expect(loss).toEqual({ member: "db3", bytes: 0 });
+    const accept = () => saidBy(ask(cluster, { ...TO_WEST, acceptLoss: loss }));
+    const first = when === "after" ? accept() : "accepted";
+    run(cluster, 12_000, { silent: [...EAST, "db3"] });
+    expect([first, accept()]).toEqual([
+      "accepted",
+      expect.stringMatching(/^loss-not-accepted: .*accepted with db3.*db4 has all/),
+    ]);
+    expect(primaryOf(cluster)).toBeNull();
+  });
+
   test("claims neither a proof nor that nothing is lost after a forced takeover", () => {
     const cluster = inSites(REMOTE, {});
     ask(cluster, { kind: "coordinator-takeover", random: 0.5 }, { force: true });

@@ -10,7 +10,7 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     rule: "SWITCH-9",
     what: "a switch is undone by a poll that is older than its `shut`",
     file: SWITCH,
-    search: "wasProbedInStep(ctx, primary) && !(primary === plan.primary && mayBeBlocked(ctx, plan));",
+    search: "wasProbedInStep(ctx, primary) && !isAtWork;",
     replace: 'ctx.live.hosts[primary]?.poll.server?.door === "open";',
   },
   {

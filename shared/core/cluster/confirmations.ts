@@ -101,7 +101,7 @@ function owes(
     case "replicator": {
       if (host !== awaited.member || host === primary) return false;
       if (awaited.to === "offline") return !staysFrozen(state, host);
-      return primary !== null && !streamsFrom(state, host, primary);
+      return primary !== null && !(hasHeard && streamsFrom(state, host, primary));
     }
     case "takeover":
       return durable.installation.standing === "unconfirmed" && host in durable.members && !hasChosen(state, host);

@@ -637,8 +637,8 @@ export type OperatorRequest =
   | { kind: "replicator-offline" | "replicator-online"; member: MemberName }
   /** Restarts the servers of all replicas, one after the other, and then the primary's. */
   | { kind: "restart"; onlyPending: boolean }
-  /** Ends the operation under way, if it can still be undone. */
-  | { kind: "cancel" };
+  /** Ends the operation under way, if it can still be undone. With `op`, only that one. */
+  | { kind: "cancel"; op?: number | undefined };
 
 export type DatasourceRequest = Exclude<DatasourceCommand, "datasource-provision" | "datasource-restore">;
 

@@ -1,6 +1,7 @@
 /** Commands that succeed only when the hosts have done their part. Spec: COMMAND-2 */
 import { expect, test } from "vitest";
 import { isRunning } from "#shared/core/cluster/confirmations.ts";
+import type { Command } from "#shared/domain/messages.ts";
 import { ask, type Cluster, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
 import { listen } from "../listening.ts";
 import { live, liveUntil, restartCoordinator, say } from "../living.ts";
@@ -78,4 +79,23 @@ test("`failover to M --force` against a silent primary promotes M or is refused"
   expect(to("db4").kind).toBe("accepted");
   live(cluster, 3_000, { silent: ["db1"] });
   expect(phaseOf(cluster)).toMatchObject({ primary: "db4", opened: true });
+});
+
+// Spec: CANCEL-1, COMMAND-3
+test("`cancel` ends the operation that was meant, when its primary has stopped preparing it", () => {
+  const cluster = runningCluster();
+  live(cluster, 2_000);
+  const told = listen(cluster);
+  const hasEnded = begin(cluster, { kind: "switch", to: "db2" });
+  const { op } = cluster.state.durable;
+  const obey = (_: string, { id, kind }: Command) =>
+    kind === "prepare"
+      ? { results: [{ id, op, outcome: "accepted" as const, code: "", value: "", detail: "" }] }
+      : undefined;
+  live(cluster, 500, { obey });
+  expect(ask(cluster, { kind: "cancel", op: op - 1 }).answer).toMatchObject({ refusal: { code: "wrong-state" } });
+  ask(cluster, { kind: "cancel", op });
+  liveUntil(cluster, hasEnded, { obey });
+  expect(told.commands.map(({ command }) => command.kind)).toEqual(["prepare", "reopen"]);
+  expect(told.records.at(-1)).toMatchObject({ code: "cancelled" });
 });

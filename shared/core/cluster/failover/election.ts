@@ -48,7 +48,8 @@ import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { isProtected, type Missing, missingIn, missingQuorums } from "../durability/sync-sets.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { isInActiveSite, mayWin } from "../sites.ts";
-import { isBeyondLimit, logLost, possibleLoss } from "./loss.ts";
+import { isBeyondLimit, logLost } from "./loss.ts";
+import { exceedsConsent } from "./consent.ts";
 
 export function emitCandidates(ctx: StepContext): void {
   const { phase } = ctx.durable;
@@ -339,10 +340,7 @@ function electWinner(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candi
   if (!coversPosition(winner.position, best.position)) return abort(ctx, phase, "target-behind", [best.member]);
   emitTailOutcome(ctx, phase, winner.member);
   // A candidate on which the statement of the loss has counted may be gone. Spec: SITE-3
-  if (
-    phase.toSite &&
-    (possibleLoss(ctx, phase, { best: winner, candidates }) ?? -1) > (phase.toSite.acceptedLoss ?? -1)
-  )
+  if (exceedsConsent(ctx, phase, { best: winner, candidates }))
     return abort(ctx, phase, "loss-not-accepted", [winner.member]);
   const missing = missingIn(
     missingQuorums(

@@ -8,7 +8,17 @@
  * notice. From `stopping` on, the old primary must be opened in a new epoch instead. The successor's epoch is started
  * only when the target has everything that the stopped server wrote.
  */
-import { emitSavepoint, emit, endPlan, setPhase, setPlan, setState, setStep, type StepContext } from "../context.ts";
+import {
+  emitSavepoint,
+  emit,
+  endPlan,
+  leaveAtWork,
+  setPhase,
+  setPlan,
+  setState,
+  setStep,
+  type StepContext,
+} from "../context.ts";
 import { coversPosition, isNear, lsnBytes, type Position, positionNumber } from "../../../domain/position.ts";
 import { type CommandResult, type ConnectorReport, isStandby } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
@@ -21,7 +31,7 @@ import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
 import { areSessionsLeaving, areSessionsParked, emitSessionsMoved, noteSavedSessions } from "./moving-sessions.ts";
-import { mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
+import { mayBeAtWork, mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
 import { nearestTargets } from "../sites.ts";
 
 /** How long connections that were let in just before the hold have for their first bytes. */
@@ -151,8 +161,10 @@ function awaitUnblocked(
   const primary = livingPrimary(ctx);
   // After a stop, the switch ends only when the next reign has opened.
   if (primary === null) return;
-  const isSeen = wasProbedInStep(ctx, primary) && !(primary === plan.primary && mayBeBlocked(ctx, plan));
+  const isAtWork = primary === plan.primary && mayBeAtWork(ctx, plan);
+  const isSeen = wasProbedInStep(ctx, primary) && !isAtWork;
   if (!isSeen && waited < blockForMs(ctx.durable.settings)) return;
+  if (isAtWork) leaveAtWork(ctx, primary);
   emit(ctx, { kind: "operation-unlocked", op: plan.op, policy: ctx.durable.policy }, plan.op);
   endPlan(ctx, code, isSeen ? servingPrimary(ctx, plan, code) : null);
 }

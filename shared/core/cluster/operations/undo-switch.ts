@@ -15,9 +15,7 @@ export const HANGING_COMMIT_MS = 1_000;
  * Whether the primary may block sessions: it says so, or it was told to and has not confirmed a `reopen` since.
  * Spec: SWITCH-9
  */
-export function mayBeBlocked(state: ClusterState, { primary, op, step }: SwitchPlan): boolean {
-  const { durable, live } = state;
-  if (step.kind === "undoing" && mayBePreparing(state, primary)) return true;
+export function mayBeBlocked({ durable, live }: ClusterState, { primary, op }: SwitchPlan): boolean {
   const poll = live.hosts[primary]?.poll;
   if (poll?.server?.door === "shut") return true;
   if (poll && poll.server?.phase !== "open") return false;
@@ -34,6 +32,11 @@ export function mayBePreparing({ durable, live }: ClusterState, primary: MemberN
   if (command?.kind !== "prepare" || command.epoch !== durable.epoch || (poll && poll.server?.phase !== "open"))
     return false;
   return !poll?.results.some(({ id, outcome }) => id === command.id && outcome !== "accepted");
+}
+
+/** Whether the primary may still do anything for this switch. */
+export function mayBeAtWork(state: ClusterState, plan: SwitchPlan): boolean {
+  return mayBeBlocked(state, plan) || mayBePreparing(state, plan.primary);
 }
 
 /** Whether a member's report rests on a probe that began after the plan's present step. Spec: SWITCH-9 */

@@ -30,7 +30,7 @@ import { mustCancelCopy } from "../operations/auto-rebuild.ts";
 import { isOldAgent } from "../operations/copies.ts";
 import { stageOf, transactionOrder } from "../operations/long-transactions.ts";
 import { isOver, resultOf, blockForMs } from "../operations/switchover.ts";
-import { mayBeBlocked, mayBePreparing } from "../operations/undo-switch.ts";
+import { mayBeAtWork, mayBePreparing } from "../operations/undo-switch.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
@@ -156,7 +156,7 @@ function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
       if (plan.noKill) return { kind: "shut", drainMs: 2 * blockForMs(settings), heir: target };
       return { kind: "shut", drainMs: Math.max(0, settings.drainMs - (step.usedMs ?? 0)), heir: target };
     case "undoing":
-      return mayBeBlocked(ctx, plan) ? { kind: "reopen" } : null;
+      return mayBeAtWork(ctx, plan) ? { kind: "reopen" } : null;
     case "holding":
     case "settling":
     case "flushing":

@@ -18,8 +18,13 @@ interface Asked {
  * that has outlived its operation. The answer is the operation that ends with the code `cancelled`.
  * Spec: CANCEL-1
  */
-export function cancelOperation(ctx: StepContext, { by, tell }: Asked): Answer {
+export function cancelOperation(ctx: StepContext, meant: number | undefined, { by, tell }: Asked): Answer {
   const { operation, plan } = ctx.durable;
+  if (meant !== undefined && meant !== operation?.op)
+    return refused(
+      "wrong-state",
+      `operation ${meant} is not under way: \`operations ${meant}\` shows how it has ended`,
+    );
   if (operation === null) return cancelCopy(ctx, { by, tell });
   const { op } = operation;
   if (plan === null || !isCancellable(plan)) {

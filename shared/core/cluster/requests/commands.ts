@@ -80,7 +80,7 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
   if (isRestoring(ctx) && request.kind !== "coordinator-restored") return restoring(ctx);
   const { phase } = ctx.durable;
   if (phase.kind === "founding" && !isAlways) return beforeBootstrap(ctx, phase, request, { force, tell });
-  if (request.kind === "cancel") return cancelOperation(ctx, { by, tell });
+  if (request.kind === "cancel") return cancelOperation(ctx, request.op, { by, tell });
   if (named !== null && NEEDS_SERVER.has(request.kind) && isStoppedByHost(ctx, named) && isHeard(ctx, named)) {
     return refused(
       "wrong-state",

@@ -182,6 +182,8 @@ function bringOnline(ctx: StepContext, { name, state }: MemberRecord, { tell }: 
     } as const;
     return { kind: "accepted", op: reopen(ctx, phase, { ...attempt, target: name }) };
   }
+  if (!isHeard(ctx, name))
+    return refused("wrong-state", `the agent of '${name}@${dataservice}' is not reporting: start it first`);
   const primary = livingPrimary(ctx);
   if (primary === null || !streamsFrom(ctx, name, primary)) {
     return refused(

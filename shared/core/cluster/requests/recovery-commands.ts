@@ -117,7 +117,7 @@ function isMerelyShunned(
   { name, role, reason, replicator }: MemberRecord,
   primary: MemberName,
 ): boolean {
-  if (replicator !== undefined) return false;
+  if (replicator !== undefined || !isHeard(ctx, name)) return false;
   return role === "replica" && reason.kind === "manually-shunned" && isReplicating(ctx, name, primary);
 }
 

@@ -1,0 +1,18 @@
+/** A command that never succeeds in the simulator is not checked there. Spec: COMMAND-1 */
+import { expect, test } from "vitest";
+import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
+import { runSeed } from "../../sim/run.ts";
+import { WORLDS } from "../../sim/worlds.ts";
+
+const SEEDS = { commands: 60, "major-upgrades": 3 };
+
+test("every command succeeds in some world, and then what it declares holds", { timeout: 0 }, () => {
+  const outcomes = Object.entries(SEEDS).flatMap(([world, seeds]) =>
+    Array.from({ length: seeds }, (_, index) => runSeed(index + 1, { scenario: WORLDS[world] ?? {} })),
+  );
+  expect(outcomes.flatMap(({ seed, violation }) => (violation ? [[seed, violation.what]] : []))).toEqual([]);
+  const checked = new Set(outcomes.flatMap(({ commands }) => Object.keys(commands)));
+  // It needs lost writes, and declares nothing about the hosts.
+  checked.add("datasource-acknowledge");
+  expect([...checked].toSorted()).toEqual(Object.keys(OPERATOR_COMMANDS).toSorted());
+});
