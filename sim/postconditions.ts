@@ -59,7 +59,7 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
     hosts
       .filter(({ name }) => members[name]?.state === "failed" || members[name]?.state === "shunned")
       // Without a primary it opens the member that was welcomed, and no more.
-      .filter(({ name, service }) => (phase.kind === "vacant" ? phase.welcomed === name : service?.order !== "stop"))
+      .filter(({ name }) => phase.kind !== "vacant" || phase.welcomed === name)
       .map((host) => Object.assign(serves(host), { isPassing: true as const })),
   "member-serves": (typed) => {
     const { request, before } = typed;
@@ -80,9 +80,10 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
         of: [router],
       }));
     }),
-  "policy-known": ({ hosts, after: { policy, policyVersion, members } }) =>
+  "policy-known": ({ hosts, after: { policy, policyVersion, identities } }) =>
     hosts
-      .filter(({ name }) => name in members)
+      // An agent that has never reported gets the policy with its first reply.
+      .filter(({ name }) => (identities[name]?.startCount ?? 0) > 0)
       .flatMap((host) => [
         {
           what: `${host.name} has stored ${policy}`,

@@ -99,9 +99,9 @@ function owes(
       if (poll?.connector === null) return false;
       return !hasHeard || (counterOf(live, poll.nonce) ?? 0) <= live.routelessNonce;
     case "replicator": {
-      if (host !== awaited.member || host === primary) return false;
+      if (host !== awaited.member) return false;
       if (awaited.to === "offline") return !staysFrozen(state, host);
-      return primary !== null && !(hasHeard && streamsFrom(state, host, primary));
+      return primary === null || !hasHeard || !streamsFrom(state, host, primary);
     }
     case "takeover":
       return durable.installation.standing === "unconfirmed" && host in durable.members && !hasChosen(state, host);

@@ -130,12 +130,15 @@ export function tellOperation(ctx: StepContext, kind: OperationRecord["kind"]): 
   return begun.op;
 }
 
-/** Notes that the operation under way ends although `host` may still work for it. Spec: CANCEL-1 */
-export function leaveAtWork(ctx: StepContext, host: HostName): void {
+/** Notes that what the operation under way declares will not be known to hold for these hosts. Spec: COMMAND-1 */
+export function noteUnconfirmed(ctx: StepContext, hosts: HostName[], awaited: "work" | "start"): void {
   const { operation } = ctx.durable;
-  if (!operation) return;
-  emit(ctx, { kind: "hosts-unconfirmed", hosts: [host], awaited: "work" }, operation.op);
-  ctx.durable = { ...ctx.durable, operation: { ...operation, unconfirmed: [host] } };
+  if (!operation || hosts.length === 0) return;
+  emit(ctx, { kind: "hosts-unconfirmed", hosts, awaited }, operation.op);
+  ctx.durable = {
+    ...ctx.durable,
+    operation: { ...operation, unconfirmed: [...(operation.unconfirmed ?? []), ...hosts] },
+  };
 }
 
 /** Spec: SWITCH-8 */

@@ -247,11 +247,14 @@ export type LogEvent =
   | { kind: "promises-outstanding"; epoch: Epoch; members: MemberName[] }
   /** No other member can be elected. Time does not end such a reign, only a release or an operator's assertion. */
   | { kind: "electorate-empty"; epoch: Epoch; member: MemberName }
-  /** A request has ended, and these hosts have not confirmed it. `work`: they may still work for a cancelled operation. */
+  /**
+   * A request has ended, and these hosts have not confirmed it. `work`: they may still work for a cancelled operation.
+   * `start`: they have stopped their servers, which a recovery leaves alone.
+   */
   | {
       kind: "hosts-unconfirmed";
       hosts: HostName[];
-      awaited: "policy" | "settings" | "routes" | "takeover" | "replicator" | "work";
+      awaited: "policy" | "settings" | "routes" | "takeover" | "replicator" | "work" | "start";
     }
   | { kind: "policy-changed"; from: Policy; to: Policy; policyVersion: number }
   /** What a `datasource` command did, for the transcript: operators' scripts wait for its words. */

@@ -2,7 +2,7 @@
 import { paddingOf } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
-import { CONSEQUENCES } from "./causes.ts";
+import { CONSEQUENCES, EXCLUSIONS } from "./causes.ts";
 import { emitCandidates } from "./election.ts";
 import { markOldPrimary } from "./old-primary.ts";
 import { interruptDurability } from "../durability/change.ts";
@@ -66,7 +66,8 @@ export function endReign(
   const refusal = whyNobodySucceeds(ctx, cause) ?? whyWait(ctx, { epoch, deposed: primary, cause, byOperator });
   if (refusal !== null) {
     if (ctx.durable.plan?.kind === "recover") abandonRecovery(ctx, ctx.durable.plan);
-    else endOperation(ctx, "");
+    // Only an operation that was to end this reign has succeeded.
+    else endOperation(ctx, cause in EXCLUSIONS ? "" : "promotion-failed");
     return setPhase(ctx, {
       kind: "vacant",
       epoch,

@@ -32,7 +32,7 @@ import { automaticRebuildOf, isAutoRebuilding, rebuildNeeded, rebuildObstacle } 
 import { noteLostWrites, noteRebuilt, ownLog } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, copyInto } from "./copies.ts";
 import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
-import { emit, endPlan, leaveAtWork, member, setMember, setState, setStep, type StepContext } from "../context.ts";
+import { emit, endPlan, noteUnconfirmed, member, setMember, setState, setStep, type StepContext } from "../context.ts";
 import { isInActiveSite } from "../sites.ts";
 
 /** How long an agent may be silent, or a following server apply nothing, before its member is given up. */
@@ -332,7 +332,7 @@ export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
 function awaitCancelled(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = resultOf(ctx, plan.member, { kind: "cancel", op: plan.op });
   if (!isOver(result) && waited < TIMEOUT_MS) return;
-  if (!isOver(result)) leaveAtWork(ctx, plan.member);
+  if (!isOver(result)) noteUnconfirmed(ctx, [plan.member], "work");
   fail(ctx, plan, CANCELLED);
 }
 

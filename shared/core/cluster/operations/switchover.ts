@@ -12,7 +12,7 @@ import {
   emitSavepoint,
   emit,
   endPlan,
-  leaveAtWork,
+  noteUnconfirmed,
   setPhase,
   setPlan,
   setState,
@@ -164,7 +164,7 @@ function awaitUnblocked(
   const isAtWork = primary === plan.primary && mayBeAtWork(ctx, plan);
   const isSeen = wasProbedInStep(ctx, primary) && !isAtWork;
   if (!isSeen && waited < blockForMs(ctx.durable.settings)) return;
-  if (isAtWork) leaveAtWork(ctx, primary);
+  if (isAtWork) noteUnconfirmed(ctx, [primary], "work");
   emit(ctx, { kind: "operation-unlocked", op: plan.op, policy: ctx.durable.policy }, plan.op);
   endPlan(ctx, code, isSeen ? servingPrimary(ctx, plan, code) : null);
 }
@@ -303,7 +303,8 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     if (waited < RETURN_MS) return;
     emit(ctx, { kind: "prior-primary-not-back", op, member: primary }, op);
   }
-  const isServing = isStoppedByHost(ctx, primary) || canServe(ctx, target);
+  const isOpen = isHeard(ctx, target) && ctx.live.hosts[target]?.poll.server?.phase === "open";
+  const isServing = isOpen && (isStoppedByHost(ctx, primary) || canServe(ctx, target));
   if ((areSessionsParked(ctx) || !isServing) && waited < RETURN_MS) return;
   emitSessionsMoved(ctx, op);
   if (!isServing) return endPlan(ctx, "target-not-serving");

@@ -13,6 +13,7 @@ import {
   beginOperation,
   endOperation,
   nextOp,
+  noteUnconfirmed,
   setIdentity,
   setPlan,
   setState,
@@ -39,10 +40,14 @@ export function recoverAll(ctx: StepContext, tell: () => void): Answer {
     return { kind: "accepted", op };
   }
   const isOut = ({ name, state }: MemberRecord) =>
-    name !== primary &&
-    !isStoppedByHost(ctx, name) &&
-    (state === "failed" || state === "shunned" || isStopped(ctx, name));
-  const out = Object.values(members).filter(isOut);
+    name !== primary && (state === "failed" || state === "shunned" || isStopped(ctx, name));
+  const all = Object.values(members).filter(isOut);
+  const out = all.filter(({ name }) => !isStoppedByHost(ctx, name));
+  noteUnconfirmed(
+    ctx,
+    all.filter((record) => !out.includes(record)).map(({ name }) => name),
+    "start",
+  );
   const merely = out.filter((record) => isMerelyShunned(ctx, record, primary));
   for (const { name } of merely) letBackIn(ctx, name, op);
   const [first, ...waiting] = out.filter((record) => !merely.includes(record)).map(({ name }) => name);

@@ -4,7 +4,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { emit, member, setMember, type StepContext } from "../context.ts";
 import { hasDiverged, isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
 import { refuseFewer } from "../durability/too-few.ts";
-import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
+import { type Answer, type CommandOptions, noPrimary, refused, setAtOnce } from "../responses.ts";
 import { setAndConfirm } from "../confirmations.ts";
 
 /** Spec: REPLICATOR-1 */
@@ -41,17 +41,19 @@ export function startReplicator(ctx: StepContext, name: MemberName, { tell }: Co
   const obstacle = isNews && primary !== null ? (refuseNoReplica(ctx, name) ?? refuseDiverged(ctx, name)) : null;
   if (obstacle) return obstacle;
   tell();
+  const start = (op: number): void => {
+    if (!isNews) return;
+    setMember(ctx, name, { replicator: "starting" });
+    // Only a `follow` that is given from now on completes the start.
+    const { [name]: last, ...others } = ctx.durable.commands;
+    if (last?.kind === "follow") ctx.durable = { ...ctx.durable, commands: others };
+    emit(ctx, { kind: "replicator-set", op, member: name, to: "online" }, op);
+  };
+  if (primary === null || primary === name) return setAtOnce(ctx, "replicator-online", start);
   return setAndConfirm(
     ctx,
     { kind: "replicator-online", awaited: { kind: "replicator", member: name, to: "online" } },
-    (op) => {
-      if (!isNews) return;
-      setMember(ctx, name, { replicator: "starting" });
-      // Only a `follow` that is given from now on completes the start.
-      const { [name]: last, ...others } = ctx.durable.commands;
-      if (last?.kind === "follow") ctx.durable = { ...ctx.durable, commands: others };
-      emit(ctx, { kind: "replicator-set", op, member: name, to: "online" }, op);
-    },
+    start,
   );
 }
 
