@@ -95,13 +95,13 @@ const ROWS = {
     type: "duration",
     default: 300,
     min: 50,
-    meaning: "how long a failover waits for other candidates when one is ready",
+    meaning: "how long a failover waits for other candidates that show no sign of life when one is ready",
   },
   salvageMs: {
     type: "duration",
     default: 2_000,
     meaning:
-      "how long a successor may fetch what only the dead primary's disk holds, besides applying it; 0: it does not",
+      "how long a silent agent is waited for while a successor fetches what only the dead primary's disk holds; 0: nothing is fetched",
   },
   failsafeReturnMs: {
     type: "duration",
