@@ -1,22 +1,28 @@
 /** An operator who types every command of the table, with every argument, at any moment, and is slow to answer questions. */
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { type CommandName, type CommandRow, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
-import type { OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { DatasourceRequest, OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import type { FaultKind, Scenario } from "./scenario.ts";
 import { SITES } from "./sites.ts";
 
-const TYPING = Array.from({ length: 12 }, (): FaultKind => "operator-any");
+const TYPING = Array.from({ length: 24 }, (): FaultKind => "operator-any");
 
 export const COMMANDS: Partial<Scenario> = {
   hasConnectors: true,
+  autoRejoin: true,
+  chaosUntilMs: 60_000,
   hasLongTransactions: true,
   isUntimely: false,
-  settings: { ...DEFAULT_SETTINGS, transactionWaitMs: 2_000, pollInOperationMs: 50 },
+  settings: { ...DEFAULT_SETTINGS, budget: 1_000, transactionWaitMs: 2_000, pollInOperationMs: 50 },
   faults: [
     ...TYPING,
     "operator-switch",
+    "operator-switch",
+    "operator-recover",
+    "operator-recover",
+    "operator-recover",
     "operator-recover",
     "operator-durability",
     "server-crash",
@@ -25,19 +31,26 @@ export const COMMANDS: Partial<Scenario> = {
     "agent-crash",
     "coordinator-crash",
   ],
-  faultEveryMs: 1_000,
+  faultEveryMs: 2_500,
   taskFailureP: 0.02,
 };
 
 export const COMMANDS_IN_SITES: Partial<Scenario> = {
   ...COMMANDS,
   ...SITES,
-  faults: [...TYPING, "site-lost", "site-lost", "site-left-behind", "server-partition", "server-partition"],
+  faults: [...TYPING.slice(12), "site-lost", "site-lost", "site-left-behind", "server-partition", "server-partition"],
   faultEveryMs: 1_000,
 };
 
 /** It would end every operation for the rest of a run, so it is typed seldom. */
 const RARE: ReadonlySet<string> = new Set(["coordinator-restored", "coordinator-takeover"]);
+
+/** These need the state that the first command leaves, and would seldom succeed by chance. */
+const SEQUELS: Partial<Record<CommandName, DatasourceRequest | "replicator-online">> = {
+  "datasource-shun": "datasource-welcome",
+  "datasource-offline": "datasource-online",
+  "replicator-offline": "replicator-online",
+};
 
 type Field = CommandRow["takes"][number];
 
@@ -70,7 +83,10 @@ export function typeAnyCommand(ports: FaultPorts, host: Host): void {
   const given = takes.map((field) => ARGUMENTS[field](ports, host));
   const request = Object.assign({ kind, ...(kind === "coordinator-takeover" && { random: random.next() }) }, ...given);
   type(ports, request as OperatorRequest, takes.includes("force") && random.chance(0.3));
-  if (random.chance(0.25)) world.after(random.between(0, 3_000), () => coordinator.command({ kind: "cancel" }));
+  const sequel = SEQUELS[kind];
+  if (sequel)
+    world.after(random.between(0, 2_500), () => world.chaos && type(ports, { kind: sequel, member: host.name }, false));
+  if (random.chance(0.1)) world.after(random.between(0, 3_000), () => coordinator.command({ kind: "cancel" }));
 }
 
 /** While no server accepts writes, operators mostly try a failover. */
@@ -84,6 +100,8 @@ function chooseCommand({ random, hosts }: FaultPorts): CommandName {
 function type(ports: FaultPorts, request: OperatorRequest, force: boolean): void {
   const { world, random, coordinator, checkers, hosts } = ports;
   const refusal = coordinator.ask(request, force);
+  if (refusal?.code === "operation-under-way" && random.chance(0.5))
+    world.after(random.between(100, 3_000), () => world.chaos && type(ports, request, force));
   if (!refusal?.loss && (refusal?.code !== "needs-force" || force)) return;
   const { loss } = refusal;
   const subject = hosts.find(({ name }) => name === loss?.member) ?? random.pick(hosts);
