@@ -25,6 +25,7 @@ import { remedyFor } from "./problems/obstacles.ts";
 import { successionProblem } from "./problems/succession.ts";
 import { hasReceivedAll } from "./replication.ts";
 import type { ClusterState, PhaseOf } from "./state.ts";
+import { unloggedOf } from "./unlogged.ts";
 import { type Problem, problemOf } from "../../domain/problems/declare.ts";
 import { FORECASTS, SHUN_ONE } from "../../domain/problems/dataservice.ts";
 import { engineOf } from "./engines.ts";
@@ -133,7 +134,8 @@ function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candid
   if (unread.length > 0) return forecast("read-quorum-missing", unread);
   if (choice.kind === "diverged") return forecast("candidates-diverged", choice.members);
   const { member } = choice.winner;
-  const isBehind = !hasReceivedAll(state, member) && !isProtected(state) && isLossBeyondLimit(newContext(state), fall);
+  const hasAll = hasReceivedAll(state, member) && unloggedOf(state, member) === 0;
+  const isBehind = !hasAll && !isProtected(state) && isLossBeyondLimit(newContext(state), fall);
   if (isBehind) return forecast("loss-exceeds-limit", [member]);
   return delayMs === 0 ? null : forecast("failover-held-back", [member]);
 }

@@ -4,6 +4,7 @@
  * Spec: CHOOSE-6
  */
 import type { MemberName } from "../../domain/names.ts";
+import { comparePositions, type Position } from "../../domain/position.ts";
 import type { ClusterState } from "./state.ts";
 
 /** How many of them a member lacks, as its agent has reported last. */
@@ -13,4 +14,12 @@ export function unloggedOf({ live }: Pick<ClusterState, "live">, name: MemberNam
 
 export function membersLackingUnlogged(state: ClusterState): MemberName[] {
   return Object.keys(state.durable.members).filter((name) => unloggedOf(state, name) > 0);
+}
+
+/** Whether a log that ends here may be that of such a member. */
+export function isLackingUnlogged(state: ClusterState, position: Position): boolean {
+  return membersLackingUnlogged(state).some((name) => {
+    const own = state.live.hosts[name]?.poll.server?.position;
+    return !!own && comparePositions(own, position) === "equal";
+  });
 }

@@ -26,6 +26,7 @@ import { standsStill } from "../replication.ts";
 import { silentSince } from "../silence.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
+import { membersLackingUnlogged } from "../unlogged.ts";
 import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../context.ts";
 import { reportShortage } from "./shortage.ts";
 import { acknowledgersFor, noteSiteBack, placedAmong } from "./placement.ts";
@@ -199,8 +200,10 @@ function isOvertaken({ durable, live }: ClusterState, index: number, ready: read
 }
 
 /** Whether a failover certainly finds every acknowledged commit: each set is known, and asks for an acknowledgement. */
-export function isProtected({ durable }: ClusterState): boolean {
+export function isProtected(state: ClusterState): boolean {
+  const { durable } = state;
   if (durable.syncGap) return false;
+  if (membersLackingUnlogged(state).length > 0) return false;
   return durable.durability === "sync" && durable.syncSets.every(({ k, version }) => k > 0 && version > 0);
 }
 

@@ -5,6 +5,7 @@ import { commonPoint, comparePositions, logBeyond, lsnDistance, type Position } 
 import { lossLimitOf } from "../../../domain/settings.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
+import { isLackingUnlogged, unloggedOf } from "../unlogged.ts";
 import type { Candidate } from "./candidates.ts";
 
 /** After a forced takeover: the lost coordinator may have changed electorate and sync sets, and told only members that are lost too. */
@@ -49,12 +50,16 @@ export function logLost(
     ...Object.values(ctx.durable.identities).map(({ lost }) => ({ position: lost, paddingBytes: 0 })),
   ];
   const others = candidates.map(({ position }) => logLacking(winner.position, position));
-  return Math.max(0, ...known.map((end) => recordsLacking(winner.position, end)), ...others);
+  return Math.max(
+    unloggedOf(ctx, winner.member),
+    ...known.map((end) => recordsLacking(winner.position, end)),
+    ...others,
+  );
 }
 
-/** Whether a successor would lack more log than may be lost. */
-export function isBeyondLimit({ durable }: Pick<ClusterState, "durable">, { engine }: Position, lost: number): boolean {
-  return lost > lossLimitOf(durable.settings, engine).bytes;
+/** Whether a successor would lack more log than may be lost, or data of unknown size. */
+export function isBeyondLimit(state: ClusterState, position: Position, lost: number): boolean {
+  return lost > (isLackingUnlogged(state, position) ? 0 : lossLimitOf(state.durable.settings, position.engine).bytes);
 }
 
 /** Where a log ends, and which bytes before that hold no records. */

@@ -1,0 +1,50 @@
+/** A primary that has transactions which it never logged, as after the load of a dump. Spec: CHOOSE-6 */
+import { describe, expect, test } from "vitest";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { ask, type Cluster, phaseOf, REPLICAS, runningCluster } from "./builders.ts";
+import { listen, reasonsOf } from "./listening.ts";
+import { killServer, live, say } from "./living.ts";
+import { synchronous } from "./synchronous.ts";
+
+const UNLOGGED = 5;
+
+function load(cluster: Cluster): Cluster {
+  live(cluster, 2_000);
+  for (const host of REPLICAS) say(cluster, host, { server: { health: { ...NOTHING_SAID, unlogged: UNLOGGED } } });
+  live(cluster, 2_000);
+  return cluster;
+}
+
+describe.each([
+  ["asynchronous", runningCluster],
+  ["synchronous", () => synchronous()],
+])("%s", (_, make) => {
+  test("it is one problem", () => {
+    const { state } = load(make());
+    expect(problemsOf(state).filter(({ code }) => code === "unlogged-transactions")).toMatchObject([
+      { member: "db1", facts: { count: UNLOGGED, lacking: REPLICAS } },
+    ]);
+  });
+
+  test("a switch is refused", () => {
+    const cluster = load(make());
+    for (const to of [null, "db2"])
+      expect(JSON.stringify(ask(cluster, { kind: "switch", to }))).toContain("has not logged");
+  });
+
+  test("no replica takes over by itself, and an operator's failover is told as a loss", () => {
+    const cluster = load(make());
+    const told = listen(cluster);
+    killServer(cluster, "db1");
+    const staysDown = { obey: (host: string) => (host === "db1" ? {} : undefined) };
+    live(cluster, 5_000, staysDown);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
+    ask(cluster, { kind: "failover", to: null });
+    live(cluster, 5_000, staysDown);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
+    expect(reasonsOf(told, "possible-loss").at(-1)).toMatchObject({ bytes: UNLOGGED });
+    expect(reasonsOf(told, "possible-loss").at(-1)).not.toHaveProperty("isUnacknowledged");
+    expect(cluster.state.durable.reigns.at(-1)).not.toHaveProperty("isLossless");
+  });
+});
