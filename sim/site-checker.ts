@@ -21,6 +21,8 @@ export class SiteChecker {
     this.#durable = durable;
     if (durable.plan?.kind === "switch") this.#allowed.add(this.#siteOf(durable.plan.target));
     for (const event of events) {
+      if (event.kind === "operator-command" && event.command === "datasource-welcome" && event.force)
+        this.#allowed.add(this.#siteOf(event.member ?? ""));
       if (event.kind === "failover-aborted") this.#lossless = undefined;
       if (event.kind === "primary-opened") this.#allowed = new Set([this.#siteOf(event.member)]);
       if (event.kind === "site-failover") {

@@ -1,7 +1,7 @@
 /** Operators' commands to recover members. */
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused } from "../responses.ts";
-import { isHeard, isReplicating, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import { isHeard, isReplicating, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
 import { hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
 import { beginMember } from "../operations/recovery.ts";
@@ -40,7 +40,8 @@ export function recoverAll(ctx: StepContext, tell: () => void): Answer {
     return { kind: "accepted", op };
   }
   const isOut = ({ name, state }: MemberRecord) =>
-    name !== primary && (state === "failed" || state === "shunned" || isStopped(ctx, name));
+    name !== primary &&
+    (state === "failed" || state === "shunned" || isStopped(ctx, name) || isHalfBack(ctx, name, primary));
   const all = Object.values(members).filter(isOut);
   const out = all.filter(({ name }) => !isStoppedByHost(ctx, name));
   noteUnconfirmed(
@@ -96,6 +97,11 @@ export function recoverOne(ctx: StepContext, record: MemberRecord, { force, tell
     if (force) setIdentity(ctx, name, { readmitOp: op });
   }
   return { kind: "accepted", op };
+}
+
+/** An automatic recovery that has given way to this command leaves its member OFFLINE. */
+function isHalfBack(ctx: StepContext, name: MemberName, primary: MemberName): boolean {
+  return ctx.durable.members[name]?.state === "offline" && name in ctx.live.rejoins && !streamsFrom(ctx, name, primary);
 }
 
 /** In MAINTENANCE a datasource may be ONLINE while its server is stopped. */
