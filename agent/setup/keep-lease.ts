@@ -32,7 +32,7 @@ export function leaseLeftMs(stateDirectory: string): number | null {
 /**
  * Returns when the agent has stored the long lease. Throws a SetupError if the coordinator cannot be asked: the next agent would
  * not reach it either. If only the running agent does not reach it, the restart is the remedy, and is not held back.
- * Spec: LEASE-7
+ * Spec: LEASE-11
  */
 export async function keepLease(host: Host, stateDirectory: string): Promise<void> {
   if (leaseLeftMs(stateDirectory) === null) return;

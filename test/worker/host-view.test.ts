@@ -48,7 +48,7 @@ it("refuses another host's token, and everybody's but an agent's", async ({ unfo
   await refusedWith(await ask("/v1/dataservices/alpha/hosts/db1", { token: null }), "unauthorized");
 });
 
-// Spec: LEASE-7
+// Spec: LEASE-11
 it("takes the announcement of a restart from that host's agent alone", async ({ service: { tokens } }) => {
   await refusedWith(await ask(`${HOSTS}/db1/restart`, { token: tokens["db2"]!, body: {} }), "forbidden");
   expect((await ask(`${HOSTS}/db1/restart`, { token: tokens["db1"]!, body: {} })).status).toBe(202);

@@ -113,7 +113,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "possible-loss": [
     "primary",
     (e) =>
-      `${e.member} lacks ${amount(e)} of what the last primary wrote${e.isUnacknowledged ? ". Commits were synchronous, so no client was told that this was committed" : ": writes may be lost"}.`,
+      `${e.member} lacks ${amount(e)} of what the last primary wrote${e.isUnacknowledged ? ". Commits were synchronous, so none that had waited for a replica is lost" : ": writes may be lost"}.`,
   ],
   "primary-suspected": ["primary", (e) => `${e.member} is silent, so replicas stop acknowledging its commits.`],
   "suspicion-over": ["primary", (e) => `${e.member} reports again, and stays the primary.`],

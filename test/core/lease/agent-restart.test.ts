@@ -1,4 +1,4 @@
-/** Spec: LEASE-7 */
+/** Spec: LEASE-11 */
 import { expect, test } from "vitest";
 import { step } from "#shared/core/cluster/step.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";

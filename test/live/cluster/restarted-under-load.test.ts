@@ -92,7 +92,7 @@ test("an agent that is killed and started again on a busy host costs no session,
   }
 });
 
-// Spec: LEASE-7
+// Spec: LEASE-11
 test("after setup's announcement a synchronous primary writes on while its agent is away for longer than a lease", async ({
   ownStage,
 }) => {

@@ -3,7 +3,7 @@
  * the newest. Where there is only one, the new cluster is of the same version, which `pg_upgrade` allows.
  */
 import { execFile } from "node:child_process";
-import { chownSync, copyFileSync, existsSync, mkdirSync, rmSync } from "node:fs";
+import { chownSync, copyFileSync, existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { expect, vi } from "vitest";
@@ -39,8 +39,8 @@ async function run(directory: string, program: string, ...words: string[]): Prom
   process.stdout.write(`${program}: ${stdout.trim().split("\n").at(-1)}\n`);
 }
 
-function newDirectory({ dataDirectory }: RealMember): string {
-  const path = `${dataDirectory}-new`;
+function newDirectory({ dataDirectory }: RealMember, suffix = "new"): string {
+  const path = `${dataDirectory}-${suffix}`;
   mkdirSync(path, { mode: 0o700 });
   if (account) chownSync(path, account.uid, account.gid);
   return path;
@@ -67,6 +67,9 @@ test(
         return (await client.query<{ n: number }>("SELECT count(*)::int AS n FROM kept")).rows[0]?.n;
       });
     expect(await count()).toBe(1);
+    const tableFile = await withSession({ port: cluster.connectorPort, deadlineMs: 30_000 }, async (client) =>
+      String((await client.query("SELECT pg_relation_filepath('kept') AS path")).rows[0]?.path),
+    );
     await rex("set", "policy", "maintenance");
 
     const primary = cluster.host("db1");
@@ -79,32 +82,50 @@ test(
     expect((await cluster.rex(["--yes", "datasource", "db1", "upgraded"])).stderr).toContain("no other cluster");
     await primary.endAgent();
     rmSync(join(member.dataDirectory, "standby.signal"));
-    const upgraded = newDirectory(member);
     const home = dirname(member.dataDirectory);
-    await run(home, join(NEW, "initdb"), "-D", upgraded, ...CLUSTER);
+    /** Makes a new cluster, lets `fill` work on it, and has the agent report it. */
+    const serveNew = async (suffix: string, fill: (directory: string) => Promise<void>) => {
+      const upgraded = newDirectory(member, suffix);
+      await run(home, join(NEW, "initdb"), "-D", upgraded, ...CLUSTER);
+      await fill(upgraded);
+      for (const file of ["postgresql.conf", "pg_hba.conf"])
+        copyFileSync(join(member.dataDirectory, file), join(upgraded, file));
+      await run(home, join(NEW, "postgres"), "--single", "-D", upgraded, "template1");
+      await primary.serveAnother({ binDirectory: NEW, member: { ...member, dataDirectory: upgraded } });
+      await until("the refusal", LOOK, async () => {
+        const { problems = [] } = await cluster.status();
+        const isRefused = problems.some(({ code }) => code === "wrong-system");
+        return isRefused ? { found: true } : { missing: problems.map(({ code }) => code).join() };
+      });
+    };
+    const untilForgotten = async () => {
+      await primary.endAgent();
+      await until("the end of the refusal", LOOK, async () => {
+        const { problems = [] } = await cluster.status();
+        return problems.some(({ code }) => code === "wrong-system") ? { missing: "it stands" } : { found: true };
+      });
+    };
     const sockets = ["-s", member.socketDirectory, "-U", "postgres"];
-    await run(
-      home,
-      join(NEW, "pg_upgrade"),
-      "-b",
-      OLD,
-      "-B",
-      NEW,
-      "-d",
-      member.dataDirectory,
-      "-D",
-      upgraded,
-      ...sockets,
-    );
-    for (const file of ["postgresql.conf", "pg_hba.conf"])
-      copyFileSync(join(member.dataDirectory, file), join(upgraded, file));
-    await run(home, join(NEW, "postgres"), "--single", "-D", upgraded, "template1");
-    await primary.serveAnother({ binDirectory: NEW, member: { ...member, dataDirectory: upgraded } });
-    await until("the refusal", LOOK, async () => {
-      const { problems = [] } = await cluster.status();
-      const isRefused = problems.some(({ code }) => code === "wrong-system");
-      return isRefused ? { found: true } : { missing: problems.map(({ code }) => code).join() };
-    });
+    const upgrade = (to: string) =>
+      run(home, join(NEW, "pg_upgrade"), "-b", OLD, "-B", NEW, "-d", member.dataDirectory, "-D", to, ...sockets);
+    const refusal = async () => (await cluster.rex(["--yes", "datasource", "db1", "upgraded"])).stderr;
+
+    await serveNew("empty", async () => {});
+    expect(await refusal()).toContain("before the old cluster's");
+    await untilForgotten();
+    // Older versions leave their logs elsewhere.
+    if (server.major >= 15) {
+      // It fails at the table's file, long after it has moved the WAL behind the old cluster's.
+      const file = join(member.dataDirectory, tableFile);
+      await serveNew("failed", async (directory) => {
+        renameSync(file, `${file}.away`);
+        await expect(upgrade(directory)).rejects.toThrow("pg_upgrade");
+        renameSync(`${file}.away`, file);
+      });
+      expect(await refusal()).toContain("pg_upgrade has not finished");
+      await untilForgotten();
+    }
+    await serveNew("new", upgrade);
     expect(await rex("--yes", "datasource", "db1", "upgraded")).toContain("GOES ON WITH THE UPGRADED CLUSTER");
     expect(await count()).toBe(2);
 

@@ -16,6 +16,7 @@ import {
 } from "../connection/connection.ts";
 import { endpointOfConninfo } from "../connection/conninfo.ts";
 import { isInShutdownCheckpoint, readControlFile, type ControlFile } from "../files/control-file.ts";
+import { unfinishedUpgrade } from "../files/unfinished-upgrade.ts";
 import { DeadLog } from "../wal/dead-log.ts";
 import { OutOfTime, within } from "../../../os/deadline.ts";
 import {
@@ -377,7 +378,8 @@ export class Probe {
     const sign = !wasAsked || trouble !== null || isServerRefusal(error) ? "refused" : "silent";
     const commitWaitMs = this.#commits.after(hasServer ? sign : "none");
     const partial = last?.health.partialBytes === undefined ? {} : this.#extent.partialRecord(found.position);
-    const health = { ...this.#healthOf(found.position, [trouble]), ...partial, commitWaitMs };
+    const unfinished = report.state === "stopped" ? unfinishedUpgrade(this.#dataDirectory) : null;
+    const health = { ...this.#healthOf(found.position, [trouble, unfinished]), ...partial, commitWaitMs };
     const isEmpty = report.state === "stopped" && isWithoutCluster(this.#dataDirectory);
     return { ...found, health, ...(isEmpty && { isEmpty }) };
   }

@@ -2,7 +2,7 @@
  * A restart of the primary's agent that its host has announced. On a busy host the next agent may need longer than a lease to
  * start. So the present one gets a long lease first, and its silence is no reason for suspicion meanwhile. Every agent obeys a
  * lease of any length, and the coordinator waits for its end as for any other.
- * Spec: LEASE-7
+ * Spec: LEASE-11
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";

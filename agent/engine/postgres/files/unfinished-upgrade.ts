@@ -1,0 +1,27 @@
+/** Recognises a cluster into which `pg_upgrade` has begun to restore, and not finished. */
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { UPGRADE_UNFINISHED } from "#shared/domain/engines.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
+import { readIfThere } from "../../../os/files.ts";
+
+/**
+ * From version 15 on, a run that fails leaves its logs in the new data directory. They list its commands, in every language. Its
+ * first change of the cluster is a `pg_resetwal`, and the one with `-o` follows when all data has been transferred.
+ * Spec: UPGRADE-1
+ */
+export function unfinishedUpgrade(dataDirectory: string): ProblemReport | null {
+  const runs = join(dataDirectory, "pg_upgrade_output.d");
+  try {
+    const logs = readdirSync(runs).map((run) => readIfThere(join(runs, run, "log", "pg_upgrade_utility.log")) ?? "");
+    const isBegun = logs.some((log) => log.includes('/pg_resetwal" -f '));
+    if (!isBegun || logs.some((log) => log.includes('/pg_resetwal" -o '))) return null;
+  } catch {
+    return null;
+  }
+  return {
+    code: UPGRADE_UNFINISHED,
+    detail: "pg_upgrade has not finished this cluster: its logs are in pg_upgrade_output.d in the data directory",
+    remedy: "Make the cluster again with initdb, and run pg_upgrade until it succeeds.",
+  };
+}
