@@ -233,6 +233,11 @@ class PostgresDriver implements Driver {
     return this.#supervisor.isAtRest && this.isConnected;
   }
 
+  /** Whether the server is a standby that answers no query, and is steered by files and signals. */
+  get #isWithoutSql(): boolean {
+    return this.#probe.isBehindLock || awaitsSnapshot(this.#options.dataDirectory);
+  }
+
   get isConnected(): boolean {
     return this.#probe.isConnected;
   }
@@ -278,6 +283,7 @@ class PostgresDriver implements Driver {
         known,
         mayOpen,
         holdLog: hold,
+        isBehindLock: this.#probe.isBehindLock,
         ...(isPaused !== null && { isPaused }),
       });
     } catch (error) {
@@ -291,7 +297,7 @@ class PostgresDriver implements Driver {
 
   async follow(task: Task, upstream: Endpoint): Promise<void> {
     const control = this.#controlOf(task);
-    const isWithoutSql = awaitsSnapshot(control.options.dataDirectory);
+    const isWithoutSql = this.#isWithoutSql;
     if (!isWithoutSql) await untilAnswering(control);
     await this.#prepareLogin(upstream);
     const { memberSlots, applicationName } = this.#options;
@@ -310,7 +316,7 @@ class PostgresDriver implements Driver {
     this.#watchUpstream(null);
     const { dataDirectory } = this.#options;
     this.#keepConninfo();
-    if (awaitsSnapshot(dataDirectory)) return freezeWithoutSql({ ...control, onExit: this.#onExit });
+    if (this.#isWithoutSql) return freezeWithoutSql({ ...control, onExit: this.#onExit });
     // A server that is down receives nothing. It must only not begin to when it starts.
     if (possibleWriters(dataDirectory).length === 0) {
       // A restore needs its `restore_command`.
@@ -419,7 +425,7 @@ class PostgresDriver implements Driver {
       await before;
       this.#shortConnections.add(connection);
       const { dataDirectory } = this.#options;
-      if (awaitsSnapshot(dataDirectory)) return this.#syncWithoutSql(set, deadline);
+      if (this.#isWithoutSql) return this.#syncWithoutSql(set, deadline);
       const ask = (sql: string) => connection.askWithin(sql, deadline.remainingMs);
       const k = neededOf(set, this.#probe.strangers.contested);
       await applySyncSet({ dataDirectory, deadline, ask, isSuperseded }, { ...set, k });
@@ -468,8 +474,8 @@ class PostgresDriver implements Driver {
     await assertOk(this.#exclusively(remainingMs, work));
   }
 
-  async #isInRecovery({ options, deadline }: Control): Promise<boolean> {
-    if (awaitsSnapshot(options.dataDirectory)) return true;
+  async #isInRecovery({ deadline }: Control): Promise<boolean> {
+    if (this.#isWithoutSql) return true;
     const [row] = await this.#control.askWithin("SELECT pg_is_in_recovery() AS in_recovery", deadline.remainingMs);
     return row?.["in_recovery"] === true;
   }

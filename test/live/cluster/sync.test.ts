@@ -3,8 +3,9 @@
  * killed. Eight writers write as fast as they can; each keeps the numbers that were acknowledged to it.
  * Spec: SYNC-1, SYNC-3
  */
-import { afterEach, describe, expect } from "vitest";
+import { afterEach, describe, expect, onTestFinished } from "vitest";
 import type { CreateOptions, RealCluster } from "../../../harness/cluster.ts";
+import { openSession } from "../../../harness/session.ts";
 import { until } from "../../../harness/until.ts";
 import { Writers, WRITERS } from "../support/writers.ts";
 import type { Stage } from "../../../harness/stage.ts";
@@ -48,6 +49,23 @@ describe("with one acknowledgement of two replicas, nothing is lost", () => {
     const { status, stderr } = await cluster.rex(["recover"]);
     expect({ status, stderr }).toMatchObject({ status: 0 });
     expect(await theRest()).toEqual([]);
+  });
+
+  // Spec: OPEN-12
+  test("when the primary dies with a lock that its replicas keep, and that every login waits for", async ({
+    stage,
+  }) => {
+    const cluster = await loaded(stage, { durability: "sync" });
+    const session = openSession(cluster.connectorPort);
+    onTestFinished(() => session.cut("over"));
+    await session.client.connect();
+    // As VACUUM FULL does.
+    await session.client.query("BEGIN; LOCK pg_authid");
+    await writers?.more(100);
+    await cluster.host("db1").kill();
+    await cluster.untilPrimary({ afterEpoch: 1 });
+    expect(await theRest()).toEqual([]);
+    await cluster.untilOnline(() => ["db1"]);
   });
 
   test("when the primary and a replica are killed together: the other waits until the read quorum is back", async ({

@@ -41,7 +41,7 @@ import { isArchiveShut, RestoreWatch } from "../archive/restore-command.ts";
 import { ArchiveBacklog } from "../archive/backlog.ts";
 import { diskTroubles } from "../../../os/disks.ts";
 import { ServerCertificate } from "./server-certificate.ts";
-import { endAwaitingSnapshot } from "../server/awaits-snapshot.ts";
+import { endAwaitingSnapshot, endBehindLock } from "../server/awaits-snapshot.ts";
 import type { ShutdownCheckpoint } from "../server/shutdown-checkpoint.ts";
 import { isWithoutCluster } from "../server/version.ts";
 import { fullTrouble, pauseTrouble, refusalTrouble, stoppingTrouble, standbyNamesTrouble } from "./troubles.ts";
@@ -90,6 +90,7 @@ export class Probe {
    */
   #streamedTimeline = 0;
   #refusedAtMs = 0;
+  #wasBehindLock = false;
   #loaded: Loaded = { at: "", pending: "", settings: {} };
   #facts: Omit<Facts, "member"> | null = null;
 
@@ -148,6 +149,11 @@ export class Probe {
     return this.#isReplayDelayed;
   }
 
+  /** Whether the server is a standby that was found behind a lock of its primary's, and has not answered since. */
+  get isBehindLock(): boolean {
+    return this.#wasBehindLock && readControlFile(this.#dataDirectory)?.runsAs === "standby";
+  }
+
   /** The replication slot in the server's configuration; empty for none. */
   get slot(): string {
     return this.#slot;
@@ -170,6 +176,7 @@ export class Probe {
   /** To be called when the data directory was replaced: nothing that was seen of the old one is reported again. */
   forget(): void {
     this.#last = null;
+    this.#wasBehindLock = false;
     this.#histories.forget();
     this.#deadLog.forget();
     this.#extent.forget();
@@ -202,9 +209,12 @@ export class Probe {
       if (answer.kind === "answered") return answer.observation;
       const report = reportOf(answer.error, this.#dataDirectory);
       const end = report.state === "starting" ? endAwaitingSnapshot(this.#dataDirectory, this.#deadLog) : null;
-      return end === null ? this.#unseen(report, { error: answer.error }) : this.#awaitingSnapshot(end);
+      return end === null ? this.#unseen(report, { error: answer.error }) : this.#fromFiles(end);
     } catch (error) {
       if (!(error instanceof OutOfTime)) throw error;
+      const end = endBehindLock(this.#dataDirectory, this.#deadLog, this.reached);
+      this.#wasBehindLock ||= end !== null;
+      if (end !== null) return this.#fromFiles(end);
       // The socket of a stopped server can be silent for a while, too. The process table tells the two apart.
       return this.glance({ wasAsked: true });
     }
@@ -221,6 +231,7 @@ export class Probe {
     try {
       const observation = await this.#look();
       this.#last = observation;
+      this.#wasBehindLock = false;
       this.#deadLog.forget();
       return { kind: "answered", observation };
     } catch (error) {
@@ -385,7 +396,7 @@ export class Probe {
   }
 
   /** Such a standby can be elected, and can follow, though it answers nobody. Spec: OPEN-12 */
-  #awaitingSnapshot(end: LogPoint): Observation {
+  #fromFiles(end: LogPoint): Observation {
     const systemId = readControlFile(this.#dataDirectory)?.systemId ?? "";
     const history = new TimelineHistories(this.#dataDirectory).before(end.timeline);
     const position: Position = { engine: "postgres", systemId, ...end, history };

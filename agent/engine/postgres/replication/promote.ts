@@ -44,6 +44,8 @@ export interface Promotion {
    * promoted.
    */
   isPaused?: boolean;
+  /** Whether a query would wait until the promotion. */
+  isBehindLock?: boolean;
   /** Called before the promotion of a server that will archive its log. Never rejects. */
   holdLog?: () => Promise<void>;
 }
@@ -55,9 +57,9 @@ export interface Promotion {
  * Spec: OPEN-6, OPEN-9, CHOOSE-8
  */
 export async function promote(control: Control, promotion: Promotion): Promise<boolean> {
-  const { timeline, known, mayOpen, isPaused, holdLog } = promotion;
+  const { timeline, known, mayOpen, holdLog } = promotion;
   const { dataDirectory } = control.options;
-  const { standby, isLetIn } = await lookAtStandby(control, isPaused);
+  const { standby, isLetIn } = await lookAtStandby(control, promotion);
   if (standby["in_recovery"] !== true) throw new Refusal("not-in-recovery", "the server is a primary already");
   if (!hasStandbySignal(dataDirectory)) {
     throw new Refusal(
@@ -107,8 +109,10 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
 /** Asks the server. If it refuses the agent, and `isPaused` is known from before, its files answer. */
 async function lookAtStandby(
   control: Control,
-  isPaused: boolean | undefined,
+  { isPaused, isBehindLock }: Promotion,
 ): Promise<{ standby: Row; isLetIn: boolean }> {
+  if (isBehindLock === true)
+    return { standby: { ...(await standbyFromFiles(control)), paused: isPaused }, isLetIn: false };
   try {
     return { standby: await askOne(control, PROMOTABLE_SQL), isLetIn: true };
   } catch (error) {

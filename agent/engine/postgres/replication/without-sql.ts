@@ -1,6 +1,6 @@
 /**
- * Steers a standby that awaits a snapshot (`server/awaits-snapshot.ts`). It answers no question, so its files and a
- * signal do the work. Where it must be certain that a setting is in use, the server is restarted with it.
+ * Steers a standby that awaits a snapshot, or is behind a lock (`server/awaits-snapshot.ts`). It answers no query, so its
+ * files and a signal do the work. Where it must be certain that a setting is in use, the server is restarted with it.
  */
 import { statSync } from "node:fs";
 import { join } from "node:path";
@@ -15,7 +15,7 @@ import { MEMBER_FILE, SETTINGS_FILE, writeConfiguration, writeSetting } from "..
 import { FIRST_OWN_SETTING } from "../files/operator-arguments.ts";
 import { configured } from "../host/programs.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
-import { restart } from "../server/restart.ts";
+import { stopAndStart } from "../server/restart.ts";
 import { renderStandbyNames, STANDBY_NAMES } from "./sync.ts";
 
 type Restartable = Control & { onExit: () => void };
@@ -47,14 +47,14 @@ export async function freezeWithoutSql(control: Restartable): Promise<void> {
   const isChanged = writeConfiguration(dataDirectory, { kind: "none" });
   await shutArchive(dataDirectory);
   syncDirectory(dataDirectory);
-  if (isChanged || !hasReadFile(dataDirectory)) await restart(control);
+  if (isChanged || !hasReadFile(dataDirectory)) await stopAndStart(control);
 }
 
 /** Spec: SYNC-3 */
 export async function syncWithoutSql(control: Restartable, set: SyncSet): Promise<void> {
   const { dataDirectory } = control.options;
   const isChanged = writeSetting(dataDirectory, { name: STANDBY_NAMES, value: renderStandbyNames(set) });
-  if (isChanged || !hasReadFile(dataDirectory)) await restart(control);
+  if (isChanged || !hasReadFile(dataDirectory)) await stopAndStart(control);
 }
 
 /**

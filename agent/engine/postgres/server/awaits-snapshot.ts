@@ -11,7 +11,7 @@ import { lsnBytes } from "#shared/domain/position.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
-import { processState } from "../../../os/processes.ts";
+import { processState, serverProcesses, titleOf } from "../../../os/processes.ts";
 import { DeadLog } from "../wal/dead-log.ts";
 import { segmentBytesOf } from "../wal/extent.ts";
 import { parseSegment, segmentAt, startOf } from "../wal/segments.ts";
@@ -53,12 +53,27 @@ export function awaitsSnapshot(dataDirectory: string): boolean {
  * opens it. Spec: OPEN-12
  */
 export function endAwaitingSnapshot(dataDirectory: string, log: DeadLog): LogPoint | null {
-  if (postmasterSeen(dataDirectory)?.status !== "starting") return null;
+  return postmasterSeen(dataDirectory)?.status === "starting" ? endAtRest(dataDirectory, log, null) : null;
+}
+
+/**
+ * The same for a standby whose sessions wait for a lock of its primary's. If that dies during a `VACUUM FULL` of a catalog, its
+ * standbys keep the lock, and answer no login until they are promoted, or stream again. `known`: its last position, because
+ * the control file may still name an earlier timeline.
+ * Spec: OPEN-12
+ */
+export function endBehindLock(dataDirectory: string, log: DeadLog, known: LogPoint | null): LogPoint | null {
+  const end = postmasterSeen(dataDirectory)?.status === "ready" ? endAtRest(dataDirectory, log, known) : null;
+  return end && serverProcesses(dataDirectory).some((pid) => titleOf(pid).trimEnd().endsWith(" waiting")) ? end : null;
+}
+
+/** Where the log ends of a standby that has replayed it, and receives nothing. */
+function endAtRest(dataDirectory: string, log: DeadLog, known: LogPoint | null): LogPoint | null {
   const file = readControlFile(dataDirectory);
   // A crashed primary counts as a standby once it has read its log. Any other standby must reach `minRecovery` first.
   if (file?.runsAs !== "standby" || file.minRecovery === null || file.isBackup) return null;
   const segment = segmentAtRest(dataDirectory);
-  const end = segment === null ? null : log.end(file.minRecovery);
+  const end = segment === null ? null : log.end(known ?? file.minRecovery);
   if (segment === null || end === null || lsnBytes(end.lsn) < lsnBytes(file.minRecovery.lsn)) return null;
   return isEndOf(segment, end, segmentBytesOf(dataDirectory, end.timeline)) ? end : null;
 }

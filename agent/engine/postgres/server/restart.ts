@@ -20,12 +20,19 @@ export async function restart(control: Control & { onExit: () => void }): Promis
   assertStartable(options);
   // The stop is then short. Without it the stop only takes longer.
   await connection.askWithin("CHECKPOINT", Math.min(CHECKPOINT_MS, deadline.remainingMs)).catch(() => {});
+  await stopAndStart(control);
+  await mustBeReadOnly(control);
+}
+
+/** The same for a server that is known to be a standby, without a query. */
+export async function stopAndStart(control: Control & { onExit: () => void }): Promise<void> {
+  const { options, deadline } = control;
+  assertStartable(options);
   assertNotCancelled(control);
   const stopped = await stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
   if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
   const started = await startServer(control);
   if (!started.ok) throw new Refusal(started.code, started.detail);
-  await mustBeReadOnly(control);
 }
 
 /** A server that does not answer is restarted all the same: a start by an agent is always read-only. */
