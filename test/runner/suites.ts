@@ -30,7 +30,7 @@ const LONG_OTHERS = [
 /** What `.ci/run` runs after `npm test`. docs/internals/testing.md says which of them attacks which guarantee. */
 const GATE = [
   "test/live/guarantees/*.test.ts",
-  "test/live/cluster/{adoption,alone,durability,failed-operations,guardian,older-data,replicating,salvage,standby-coordinator}.test.ts",
+  "test/live/cluster/{adoption,alone,durability,failed-operations,guardian,older-data,replicating,salvage,shut-out,standby-coordinator}.test.ts",
   "test/live/{connector/frozen,firewall/failover,firewall/rules,postgres/tail}.test.ts",
   "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
   "test/live/released/{agents,peers}.test.ts",

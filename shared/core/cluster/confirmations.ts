@@ -14,7 +14,7 @@ import type { Awaited, ClusterState, Confirmation, OperationRecord } from "./sta
 import { silentSince } from "./silence.ts";
 
 /** For an agent that starts, or whose host is busy, beside the time of two polls. */
-const SLACK_MS = 2_000;
+const SLACK_MS = 1_000;
 
 /** Carries out a request, whose operation ends when the hosts have confirmed it. */
 export function setAndConfirm(

@@ -39,7 +39,7 @@ test.each([false, true])("it is set with a dead primary, which is named (coordin
   if (isRestarted) restartCoordinator(cluster);
   const since = cluster.atMs;
   liveUntil(cluster, hasEnded, { silent: ["db1"] });
-  expect(cluster.atMs - since).toBeLessThanOrEqual(5_100);
+  expect(cluster.atMs - since).toBeLessThanOrEqual(4_100);
   expect(named()).toEqual(["db1"]);
 });
 

@@ -17,8 +17,8 @@ const zProblem = z
   })
   .openapi("Problem");
 
-/** How long an answer waits for the hosts to confirm a request. The console gives a request 10 s. */
-export const CONFIRMATION_WAIT_MS = 6_000;
+/** How long an answer waits for the hosts to confirm a request. It outlasts the default wait, and suits clients with a timeout of 5 s. */
+export const CONFIRMATION_WAIT_MS = 4_500;
 
 export const zPath = z.object({ s: zName.describe("the dataservice's name") });
 export const zPathWithId = zPath.extend({

@@ -24,7 +24,7 @@ const changeSettings = createRoute({
   path,
   summary: "Change settings while the dataservice lives",
   description:
-    "What is left out stays as it is. Settings by which leases and operations are timed cannot be changed while an operation is under way. The answer comes when the agents have confirmed the change, or after 6 s: the header `Interrex-Unconfirmed` then names the hosts that have not.",
+    "What is left out stays as it is. Settings by which leases and operations are timed cannot be changed while an operation is under way. The answer comes when the agents have confirmed the change, or after 4.5 s: the header `Interrex-Unconfirmed` then names the hosts that have not.",
   security: SECURITY,
   request: { headers: zRepeatable, params: zPath, body: body(zSettingsChange) },
   responses: { 200: json(zSettingsInForce, "All that is in force now"), ...refused },
