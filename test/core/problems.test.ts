@@ -5,10 +5,13 @@ import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
+import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { statusOf } from "#shared/core/cluster/status.ts";
 import { withNames } from "#shared/core/cluster/engines.ts";
 import {
   ask,
   createdCluster,
+  MEMBERS,
   nextPoll,
   pass,
   runningCluster,
@@ -20,7 +23,8 @@ import {
   ROUTER,
 } from "./builders.ts";
 import { refusalOf, routeOf } from "./listening.ts";
-import { killServer, live, say } from "./living.ts";
+import { further, killServer, live, say, serverOf } from "./living.ts";
+import { talk } from "./synchronous.ts";
 
 /** Everybody is well, and has been for a while. */
 function healthy(): Cluster {
@@ -72,7 +76,7 @@ describe("of a primary", () => {
     expect(first(cluster).detail).toContain("If another member can take over, it does so once the lease has expired.");
     expect(first(cluster).remedy).toContain("`failover --force`");
     live(cluster, WAIT_MS, { silent: ["db1"] });
-    expect(told(cluster)).toEqual(["db1 failed-over-to"]);
+    expect(told(cluster)).toEqual(["db1 failed-over-to", "db1 writes-lost"]);
   });
 
   test("a setting that waits for a restart is to be raised on the replicas first, if they need as much", () => {
@@ -289,7 +293,7 @@ describe("of an agent that is refused", () => {
     const copy = () => send(cluster, { kind: "poll", poll: nextPoll(cluster, "db3", { seq }) });
     expect(refusalOf(copy())).toBe("forked-identity");
     live(cluster, 2_000, { silent: ["db1"] });
-    expect(told(cluster)).toEqual(["db3 forked-identity", "db1 failed-over-to"]);
+    expect(told(cluster)).toEqual(["db3 forked-identity", "db1 failed-over-to", "db1 writes-lost"]);
     expect(first(cluster).remedy).toContain("`datasource db3 recover --force`");
   });
 });
@@ -313,4 +317,59 @@ test.each([
 ])("the facts of an older agent's %s are read from its sentence", (code, detail, names) => {
   expect(withNames({ code, detail }).names).toEqual(names);
   expect(withNames({ code, detail, names: ["sent"] }).names).toEqual(["sent"]);
+});
+
+test("replicas that get no stream for the same reason are one problem, of the primary", () => {
+  const cluster = healthy();
+  const cutOff = (host: string) => {
+    say(cluster, host, { server: { receiver: { state: "ended", upstream: "db1" } } });
+    find(cluster, host, { troubles: [{ code: "not-streaming", detail: "10.0.0.1:5432 does not answer" }] });
+    const { members } = cluster.state.durable;
+    const failed = { ...members[host]!, state: "failed", reason: { kind: "not-replicating" } } as const;
+    setDurable(cluster, { members: { ...members, [host]: failed } });
+  };
+  cutOff("db2");
+  expect(told(cluster)).toEqual(["db2 not-streaming"]);
+  expect(first(cluster).remedy).toContain("`datasource db2 recover`");
+  cutOff("db3");
+  expect(told(cluster)).toEqual(["db1 primary-not-sending"]);
+  expect(first(cluster).detail).toBe("db2 and db3 do not receive the WAL of db1: 10.0.0.1:5432 does not answer.");
+});
+
+test("a primary that is read-only in MAINTENANCE is critical", () => {
+  const cluster = healthy();
+  ask(cluster, { kind: "set-policy", policy: "maintenance" });
+  live(cluster, 2_000);
+  say(cluster, "db1", { server: { report: { state: "running", inRecovery: false, writable: false } } });
+  live(cluster, 2_000);
+  expect(problemsOf(cluster.state)).toMatchObject([{ code: "primary-not-writable", severity: "critical" }]);
+});
+
+test("while no member is heard, none is shown as ONLINE", () => {
+  const cluster = healthy();
+  pass(cluster, 60_000);
+  send(cluster, { kind: "tick" });
+  const { datasources } = statusOf(cluster.state, "mon1");
+  expect(datasources.filter(({ state, isUnknown }) => state === "online" && !isUnknown)).toEqual([]);
+  expect(told(cluster)).toEqual(["no-member-heard"]);
+});
+
+test("a replica that receives and does not apply is listed after a minute, and `validate` only warns", () => {
+  const cluster = healthy();
+  const { position, applied } = serverOf(cluster, "db1");
+  const ahead = position && { ...position, lsn: further(position.lsn, 0x1008) };
+  const behindAfter = (seconds: number) => {
+    for (let second = 0; second < seconds; second += 1) {
+      pass(cluster, 1_000);
+      for (const host of MEMBERS) {
+        const own = host === "db3" ? { applied, latencyMs: 87_000 } : { applied: (applied ?? 0) + 0x1008 };
+        talk(cluster, host, { server: { position: ahead, ...own } });
+      }
+    }
+    return problemsOf(cluster.state);
+  };
+  expect(behindAfter(50)).toEqual([]);
+  const problems = behindAfter(20);
+  expect(problems).toMatchObject([{ code: "replica-behind", member: "db3", severity: "warning" }]);
+  expect(readinessOf(cluster.state).warnings).toEqual(expect.arrayContaining(problems));
 });

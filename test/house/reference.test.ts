@@ -5,10 +5,11 @@ import { expect, test } from "vitest";
 import type * as z from "zod";
 import { type CommandRow, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
 import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS, FORECASTS, RISKS } from "#shared/domain/problems/dataservice.ts";
-import { remedyOf, type Row } from "#shared/domain/problems/declare.ts";
+import { problemOf, type Row } from "#shared/domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
 import { OUTAGES, PRIMARY_PROBLEMS } from "#shared/domain/problems/primary.ts";
 import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/domain/problems/servers.ts";
+import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
 import { SETTINGS, typedName } from "#shared/domain/settings.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
@@ -30,12 +31,11 @@ function table(head: string[], rows: string[][]): string {
 }
 
 function problems(rows: Record<string, Row>, nameOf = code): string {
-  const lines = Object.entries(rows).map(([name, { detail, remedy, note, example }]) => [
-    nameOf(name),
-    `${detail(example as never)} ${remedyOf(remedy?.(example as never) ?? "").text}`.trim(),
-    note,
-  ]);
-  return table(["code", "what it says, for example", "note"], lines);
+  const lines = Object.entries(rows).map(([name, { note, example, severity: rule }]) => {
+    const { severity, detail, remedy } = problemOf(rows, name, example as never);
+    return [nameOf(name), typeof rule === "string" ? severity : `${severity} here`, `${detail} ${remedy}`.trim(), note];
+  });
+  return table(["code", "severity", "what it says, for example", "note"], lines);
 }
 
 function stateOnScreen(cause: string): string {
@@ -92,6 +92,7 @@ const PARTS: Record<string, () => string> = {
   coordinator: () => problems(COORDINATOR_PROBLEMS),
   states: () => problems(STATES, stateOnScreen),
   members: () => problems(MEMBER_PROBLEMS),
+  streams: () => problems(STREAM_PROBLEMS),
   refusals: () => problems(REFUSALS),
   servers: () => problems({ ...SERVER_PROBLEMS, ...ERRANT_PROBLEMS, ...UNLOGGED_PROBLEMS }),
   bootstrap: () => problems(BOOTSTRAP_PROBLEMS),

@@ -4,7 +4,7 @@ import { expect } from "vitest";
 import { type TokenCreated, zStatus } from "#shared/protocol/api.ts";
 import { zBackups } from "#shared/protocol/backups.ts";
 import { it } from "./fixtures.ts";
-import { ask, foundedService, send, status, stub } from "./service.ts";
+import { ask, foundedService, round, send, status, stub } from "./service.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 const metrics = async () => (await ask("/metrics")).text();
@@ -12,7 +12,7 @@ const viewer = async () =>
   (await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>()).token;
 
 it("sites are stored and measured, and a viewer sets none", async () => {
-  await foundedService();
+  const service = await foundedService();
   expect(await metrics()).not.toMatch(/^interrex_(site|backup)/m);
   const change = { method: "PATCH", body: { site: "east", hosts: ["db1", "db2"] } };
   expect((await ask(`${ALPHA}/sites`, { ...change, token: await viewer() })).status).toBe(403);
@@ -24,10 +24,11 @@ it("sites are stored and measured, and a viewer sets none", async () => {
     { name: "east", isActive: true, members: ["db1", "db2"], routers: [] },
     { name: "west", isActive: false, members: [], routers: ["app9"] },
   ]);
+  await round(service, { silent: ["db2"] });
   expect((await metrics()).match(/^interrex_site.*/gm)).toEqual([
     'interrex_site_active{dataservice="alpha",site="east"} 1',
     'interrex_site_active{dataservice="alpha",site="west"} 0',
-    'interrex_site_members_online{dataservice="alpha",site="east"} 2',
+    'interrex_site_members_online{dataservice="alpha",site="east"} 1',
   ]);
 });
 

@@ -117,6 +117,23 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await pages(pager)).toEqual([]);
   });
 
+  it("of a former primary is told once, however long its recovery takes, and so is its return", async ({ service }) => {
+    const slack = await subscribe({ template: "slack" });
+    killPrimary(service);
+    await roundsUntil(service, () => isWhole(2, ["db1"]));
+    await run(service, 33);
+    await command({ command: "datasource-recover", member: "db1" });
+    await run(service, 14);
+    expect((await story()).filter((line) => line.includes("db1"))).toEqual([
+      "raised failed-over-to db1 warning",
+      "resolved failed-over-to db1 warning",
+    ]);
+    expect((await chat(slack)).slice(2)).toEqual([
+      expect.stringMatching(/^Warning in alpha: .*`datasource db1 recover`/),
+      "db1 is back in alpha.",
+    ]);
+  });
+
   it("is not raised by a switch", async ({ service }) => {
     await command({ command: "switch", to: "db2" });
     await roundsUntil(service, () => isWhole(2), { limit: 200 });

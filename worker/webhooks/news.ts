@@ -84,7 +84,9 @@ function otherNews(event: KnownEvent, dataservice: string): News | null {
     return text === null ? null : { text, incident: null };
   }
   const isOver = event.kind === "problem-resolved";
-  if (event.severity === "info" || (isOver && event.replacedBy !== undefined)) return null;
+  // The next problem, or `recovery-completed`, has a message.
+  const isSaid = isOver && (event.replacedBy !== undefined || event.isRecovered === true);
+  if (event.severity === "info" || isSaid) return null;
   const incident = event.severity === "critical" ? { key: event.cause, isOver } : null;
   return { text: problemText(event, dataservice), incident };
 }

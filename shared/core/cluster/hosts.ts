@@ -13,6 +13,7 @@ import { bar } from "./identity/barred-hosts.ts";
 import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
 import { giveWay } from "./operations/rejoin.ts";
 import { KNOWS_ORDERS } from "./reply/orders.ts";
+import { passLossesOn } from "./operations/lost-writes.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
 import { type Answer, refused, restoring, underWay, unknownMember } from "./responses.ts";
 import { type Identity, type MemberRecord, NEW_IDENTITY } from "./state.ts";
@@ -190,7 +191,8 @@ function removeMember(
     );
   }
   removeFromElectorate(ctx, name);
-  const { [name]: _, ...others } = members;
+  passLossesOn(ctx, name, subject);
+  const { [name]: _, ...others } = ctx.durable.members;
   const { [name]: __, ...commands } = ctx.durable.commands;
   const { [name]: ___, ...syncTold } = ctx.durable.syncTold;
   const isWelcomed = phase.kind === "vacant" && phase.welcomed === name;

@@ -1,6 +1,6 @@
 /**
- * What is wrong in a dataservice, for its operator: each problem with its cause, and what to type or do. `ls` prints
- * them below its screen. No decision rests on them.
+ * What is wrong in a dataservice, for its operator: each problem with its cause, and what to type or do. The console, the
+ * status page, the metrics and the webhooks all show this list. No decision rests on it.
  */
 import type { MemberName } from "../../domain/names.ts";
 import { livingPrimary, isHeard, isStoppedByHost } from "./datasources.ts";
@@ -23,6 +23,8 @@ import {
 } from "./problems/member.ts";
 import { revokedProblems, unreachableProblem } from "./problems/access.ts";
 import { serverProblems } from "./problems/server.ts";
+import { backupWarnings } from "./problems/backups.ts";
+import { behindProblem, withStreamsToldOnce } from "./problems/streams.ts";
 import { successionProblem } from "./problems/succession.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
 import { type Problem, problemOf } from "../../domain/problems/declare.ts";
@@ -46,7 +48,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
   const others = Object.values(state.durable.members)
     .filter(({ name }) => name !== primary)
     .toSorted((a, b) => URGENCY[a.state] - URGENCY[b.state]);
-  return [
+  const all = [
     bootstrapProblem(state),
     restorationProblem(state),
     successionProblem(state),
@@ -56,12 +58,22 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
       ({ code }) => !["commit-stalled", "commits-wait"].includes(code) || durability?.code !== "commits-wait",
     ),
     ...refused,
-    ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
+    ...others.flatMap((record) => withLag(state, record, memberProblems(state, record, { refused, failures }))),
     ...Object.values(state.durable.members).map((record) => lostWritesProblem(state, record)),
     syncSiteProblem(state),
     ...connectorProblems(state),
     standbyProblem(state),
+    ...backupWarnings(state),
   ].filter((problem) => problem !== null);
+  return withStreamsToldOnce(state, all);
+}
+
+const STOPS_REPLAY = new Set(["not-streaming", "replay-paused", "replay-failed", "replicator-offline", "no-answer"]);
+
+/** Old data is news only if nothing else explains it. */
+function withLag(state: ClusterState, record: MemberRecord, found: (Problem | null)[]): (Problem | null)[] {
+  const isExplained = record.state !== "online" || found.some((problem) => STOPS_REPLAY.has(problem?.code ?? ""));
+  return isExplained ? found : [...found, behindProblem(state, record)];
 }
 
 const URGENCY: Record<MemberRecord["state"], number> = { failed: 0, shunned: 1, offline: 2, online: 3 };

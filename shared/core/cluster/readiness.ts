@@ -11,7 +11,7 @@ import type { ClusterState } from "./state.ts";
 import type { Problem } from "../../domain/problems/declare.ts";
 import { BACKUP_WARNINGS } from "../../domain/problems/disasters.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
-import { backupSummary, backupWarnings } from "./problems/backups.ts";
+import { backupSummary } from "./problems/backups.ts";
 import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
 
 export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
@@ -57,7 +57,7 @@ export function readinessOf(
     ...outlook,
     findings,
     ...checked,
-    warnings: [...placement.warnings, ...harmless, ...backupWarnings(state), ...checked.warnings],
+    warnings: [...placement.warnings, ...harmless, ...checked.warnings],
     ...backupSummary(state),
     ...(standby && { standby: standby.url }),
   };

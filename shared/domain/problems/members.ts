@@ -1,6 +1,6 @@
 /** Why a member is not ONLINE, or its agent is refused. The codes of states are also the `cause` of `ls --json`. */
 import { MAX_HELD, type RebuildObstacle } from "../auto-rebuild.ts";
-import { listed, type Remedy, rex, rowsWith, say } from "./declare.ts";
+import { listed, type Remedy, rex, rowsWith, say, sentence } from "./declare.ts";
 import { leaseExpired, recover } from "./primary.ts";
 
 const MEMBER = {
@@ -234,10 +234,28 @@ export function recoveryCause(code: string): string {
   return RECOVERY_CAUSES[code] ?? code;
 }
 
-function whereSaved(saved: readonly string[]): string {
-  return saved.length > 0
-    ? `On its host they are saved in ${listed(saved)}.`
-    : "Its agent names no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted.";
+const LOSS = {
+  member: "db1",
+  /** The members that had them. One that was removed has left its losses to `member`. */
+  writers: ["db1"] as readonly string[],
+  losses: ["568 bytes at 2026-03-14T02:10:07Z"] as readonly string[],
+  /** What its agent has said of each rebuild. */
+  reports: [
+    "pg_rewind; the WAL beyond 0/17A0BA8 (2 commits at 2026-03-14 02:09:58 UTC, with changes to shop.public.orders) is kept in ...",
+  ] as readonly string[],
+  /** The paths that its agent reports. */
+  saved: [] as readonly string[],
+  isCertain: true as boolean,
+  /** An automatic rebuild has found them. */
+  isHeld: false as boolean,
+  isRebuilt: true as boolean,
+};
+
+function whereSaved({ member, saved, reports, isHeld, isRebuilt }: typeof LOSS): string {
+  if (saved.length > 0) return `On its host they are saved in ${listed(saved)}. `;
+  if (!isRebuilt) return `A rebuild of ${member} saves them first, and says what they are. `;
+  if (!isHeld || reports.length > 0) return "";
+  return "Its agent names no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted. ";
 }
 
 const replica = rowsWith({ member: "db2" });
@@ -335,18 +353,15 @@ export const MEMBER_PROBLEMS = {
     severity: "warning",
     note: "The member stays out.",
   }),
-  "writes-lost": rowsWith({
-    member: "db1",
-    losses: ["568 bytes at 2026-03-14T02:10:07Z"] as readonly string[],
-    /** The paths that its agent reports. */
-    saved: ["/var/lib/interrex/diverged/20260314T021007113Z-2-0-17A0BA8"] as readonly string[],
-  })({
-    detail: ({ member, losses }) =>
-      `${member} had writes that the primary lacks, and clients may have seen them committed. An automatic rebuild found ${listed(losses)}.`,
-    remedy: ({ member, saved }) =>
-      say`${whereSaved(saved)} Take what you need, then type ${rex(`datasource ${member} acknowledge`)}.`,
-    severity: "warning",
-    note: "It lasts until you acknowledge it, and until then the saved data is not deleted.",
+  "writes-lost": rowsWith(LOSS)({
+    detail: ({ writers, losses, reports, isCertain }) => {
+      const lost = `${listed(writers)} ${isCertain ? "had" : "may have had"} writes that the primary lacks, and clients may have seen them committed: ${listed(losses)}.`;
+      return [lost, ...reports.map((report) => sentence(`Rebuilt by ${report}`))].join(" ");
+    },
+    remedy: (facts) =>
+      say`${whereSaved(facts)}Take what you need, then type ${rex(`datasource ${facts.member} acknowledge`)}.`,
+    severity: ({ isCertain }) => (isCertain ? "critical" : "warning"),
+    note: "After a failover or a rebuild. It lasts until you acknowledge it, and until then the saved data is not deleted. While the amount is unknown it is a warning, which also ends if the member returns with nothing that the primary lacks.",
   }),
   "connector-offline": rowsWith({ host: "app1" })({
     detail: ({ host }) => `An operator has taken the connector of ${host} offline: it lets no new client in.`,

@@ -167,3 +167,15 @@ test("the padding after each `pg_switch_wal` is no loss, also with rows after it
   const { events } = await cluster.client.events(DATASERVICE, last);
   expect(events.filter(({ data }) => data["code"] === "loss-exceeds-limit")).toEqual([]);
 });
+
+// Spec: LOSS-1, LOSS-2
+test("the rows that this failover has lost stand in `ls` after `recover`, with their table, until `acknowledge`", async () => {
+  expect((await typed("ls")).screen).toContain("db1 had writes that the primary lacks");
+  await cluster.host(FIRST_PRIMARY).startAgent();
+  await untilStatus("its agent", (status) => memberIn(status, FIRST_PRIMARY)?.manager.state === "online");
+  expect(await cluster.rex(["datasource", FIRST_PRIMARY, "recover"])).toMatchObject({ status: 0 });
+  await cluster.untilOnline();
+  expect((await typed("ls")).screen).toMatch(/1 commit at .* UTC, with changes to postgres\.public\.kept\) is kept in/);
+  expect(await cluster.rex(["datasource", FIRST_PRIMARY, "acknowledge"])).toMatchObject({ status: 0 });
+  expect(hasProblem(await cluster.status(), "writes-lost")).toBe(false);
+});

@@ -41,6 +41,7 @@ import { orStandIn } from "./stand-in.ts";
 import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { judgeHandover, STOP_TIMEOUT_MS } from "./handover.ts";
+import { notePossibleLoss } from "../operations/lost-writes.ts";
 import { resultOf } from "../operations/switchover.ts";
 import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease/promises.ts";
 import { emitFailoverSteps, type StepContext, emit, emitOnce, member, setPhase, setStep } from "../context.ts";
@@ -48,7 +49,7 @@ import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { isProtected, type Missing, missingIn, missingQuorums } from "../durability/sync-sets.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { isInActiveSite, mayWin } from "../sites.ts";
-import { isBeyondLimit, logLost } from "./loss.ts";
+import { isBeyondLimit, logLost, possibleLoss } from "./loss.ts";
 import { exceedsConsent } from "./consent.ts";
 
 export function emitCandidates(ctx: StepContext): void {
@@ -362,6 +363,7 @@ function electWinner(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candi
   }
   emitUnprotected(ctx, op, winner);
   emitUnobserved(ctx, phase, winner);
+  noteLoss(ctx, phase, winner, candidates);
   countFailover(ctx, phase);
   const { lsn, timeline } = winner.position;
   emit(ctx, { kind: "candidate-chosen", op, member: winner.member, lsn, timeline }, op);
@@ -370,6 +372,14 @@ function electWinner(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candi
     emitFailoverSteps(ctx, phase, { winner: winner.member, candidates: names });
   }
   succeed(ctx, phase, winner.member);
+}
+
+/** Spec: LOSS-1 */
+function noteLoss(ctx: StepContext, phase: PhaseOf<"collecting">, best: Candidate, candidates: Candidate[]): void {
+  const lost = possibleLoss(ctx, phase, { best, candidates });
+  const isInDoubt = lost !== null || ctx.events.some(({ kind }) => kind === "durability-unobserved");
+  if (best.member === phase.deposed ? (lost ?? 0) > 0 : isInDoubt)
+    notePossibleLoss(ctx, phase.deposed, amountOf(best.position, lost ?? 0));
 }
 
 function succeed(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberName): void {

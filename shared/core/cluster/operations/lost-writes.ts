@@ -47,7 +47,8 @@ export function noteRebuilt(ctx: StepContext, name: MemberName, report: string):
   const { lostWrites = [] } = member(ctx, name);
   const last = lostWrites.at(-1);
   const isOfThis = last && last.foundBy !== "failover" && last.report === undefined && last.op === ctx.durable.plan?.op;
-  if (isOfThis) setMember(ctx, name, { lostWrites: [...lostWrites.slice(0, -1), { ...last, report }] });
+  if (isOfThis && report !== "")
+    setMember(ctx, name, { lostWrites: [...lostWrites.slice(0, -1), { ...last, report }] });
 }
 
 /** A member that is removed leaves its losses to `heir`. */

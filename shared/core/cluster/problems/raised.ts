@@ -12,8 +12,10 @@ import type { ClusterState } from "../state.ts";
 import { installationProblem, isolationProblem } from "./dataservice.ts";
 
 /** How long a problem must last. A failover, a switch and the restart of a server take less. */
-export const RAISE_AFTER_MS: Record<Severity, number> = { critical: 15_000, warning: 30_000, info: 30_000 };
-export const RESOLVE_AFTER_MS = 5_000;
+const RAISE_AFTER_MS: Record<Severity, number> = { critical: 15_000, warning: 30_000, info: 30_000 };
+/** A recovery has events of its own. */
+const RAISE_IN_RECOVERY_AFTER_MS = 600_000;
+const RESOLVE_AFTER_MS = 5_000;
 /** The problems are reviewed at least this often, even if no request comes. */
 export const REVIEW_EVERY_MS = 10_000;
 /** Of a longer time between two reviews only this much counts: the coordinator was away, and has observed nothing. */
@@ -29,8 +31,8 @@ interface Announced extends Pick<Problem, "code" | "member" | "severity" | "deta
 
 export type ProblemEvent =
   | (Announced & { kind: "problem-raised"; remedy: string })
-  /** `replacedBy`: it is no better. A problem with this code and the same cause is raised next. */
-  | (Announced & { kind: "problem-resolved"; replacedBy?: string });
+  /** `replacedBy`: it is no better. A problem with this code and the same cause is raised next. `isRecovered`: a recovery has ended it. */
+  | (Announced & { kind: "problem-resolved"; replacedBy?: string; isRecovered?: true });
 
 interface Entry {
   /** Null while no problem of this cause has lasted long enough. */
@@ -39,6 +41,8 @@ interface Entry {
   waitingMs: number | null;
   /** How long the cause has been gone; null while it is not. */
   goneMs: number | null;
+  /** Its member was being recovered when the problem was last seen. */
+  isRecovered?: true;
 }
 
 /** By cause. It is stored, so that another instance of the coordinator neither repeats nor forgets a problem. */
@@ -124,10 +128,15 @@ function withoutEndedOutage(review: Review, entry: Entry): Entry {
 function whilePresent(review: Review, entry: Entry, worst: Problem, all: readonly Problem[]): Entry {
   const { raised } = entry;
   const isKnown = all.some((each) => versionOf(each) === raised?.version && each.severity === worst.severity);
-  if (isKnown || (raised && isBeingRecovered(review.state, worst))) return { raised, waitingMs: null, goneMs: null };
+  const isRecovered = isBeingRecovered(review.state, worst);
+  if (isKnown || (raised && isRecovered))
+    return { raised, waitingMs: null, goneMs: null, ...(isRecovered && { isRecovered }) };
   const waitingMs = entry.waitingMs === null ? 0 : entry.waitingMs + review.passedMs;
-  if (waitingMs < RAISE_AFTER_MS[worst.severity]) return { raised, waitingMs, goneMs: null };
-  if (raised) resolve(review, raised, rank(worst) <= rank(raised) ? worst.code : undefined);
+  if (
+    waitingMs < (isRecovered && worst.severity !== "info" ? RAISE_IN_RECOVERY_AFTER_MS : RAISE_AFTER_MS[worst.severity])
+  )
+    return { raised, waitingMs, goneMs: null };
+  if (raised) resolve(review, raised, rank(worst) <= rank(raised) ? { replacedBy: worst.code } : {});
   const { code, member, severity, detail, remedy, facts } = worst;
   const announced = { code, member, severity, detail, cause: causeOf(worst) };
   review.events.push({ kind: "problem-raised", ...announced, remedy });
@@ -137,7 +146,7 @@ function whilePresent(review: Review, entry: Entry, worst: Problem, all: readonl
 
 /** A recovery stops and starts a server, and takes its member through several states. They are no news. */
 function isBeingRecovered({ durable: { plan } }: ClusterState, problem: Problem): boolean {
-  const isPlanned = plan?.kind === "recover" && plan.member === problem.member;
+  const isPlanned = plan?.kind === "recover" && plan.member === problem.member && !plan.restart;
   return causeOf(problem).startsWith("member/") && (isPlanned || problem.code === "provisioning");
 }
 
@@ -149,8 +158,8 @@ function whileAbsent(review: Review, entry: Entry, cause: string): Entry | null 
   // A new instance of the coordinator needs this long to find again what takes time to show.
   const isTooEarly = state.live.at < state.durable.settings.silentMs + recentMs(state);
   const goneMs = isTooEarly ? null : entry.goneMs === null ? 0 : entry.goneMs + passedMs;
-  if (goneMs === null || goneMs < RESOLVE_AFTER_MS) return { raised, waitingMs: null, goneMs };
-  resolve(review, raised);
+  if (goneMs === null || goneMs < RESOLVE_AFTER_MS) return { ...entry, waitingMs: null, goneMs };
+  resolve(review, raised, entry.isRecovered ? { isRecovered: true } : {});
   return null;
 }
 
@@ -164,6 +173,6 @@ function isHidden(state: ClusterState, cause: string, reporter: MemberName | nul
   return cause === OUTAGE || (state.durable.phase.kind !== "founding" && !cause.startsWith("writes-lost"));
 }
 
-function resolve({ events }: Review, { code, member, severity, detail, cause }: Announced, replacedBy?: string): void {
-  events.push({ kind: "problem-resolved", code, member, severity, detail, cause, ...(replacedBy && { replacedBy }) });
+function resolve({ events }: Review, { code, member, severity, detail, cause }: Announced, how = {}): void {
+  events.push({ kind: "problem-resolved", code, member, severity, detail, cause, ...how });
 }

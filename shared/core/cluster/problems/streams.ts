@@ -1,0 +1,41 @@
+/** Detects replicas whose data is old, and tells a stream that is missing once. */
+import type { MemberName } from "../../../domain/names.ts";
+import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { STREAM_PROBLEMS } from "../../../domain/problems/streams.ts";
+import { isHeard, livingPrimary } from "../datasources.ts";
+import { dataAgeMs, isPrimaryServing } from "../replication.ts";
+import type { ClusterState, MemberRecord } from "../state.ts";
+
+const BEHIND_MS = 60_000;
+
+export function behindProblem(state: ClusterState, { name: member, neverPrimary }: MemberRecord): Problem | null {
+  const isCompared = isPrimaryServing(state) && isHeard(state, member) && state.live.hosts[member]?.replay;
+  const ageMs = isCompared ? dataAgeMs(state, member) : null;
+  if (ageMs === null || ageMs <= BEHIND_MS) return null;
+  return problemOf(STREAM_PROBLEMS, "replica-behind", { member, ageMs, neverPrimary });
+}
+
+/**
+ * The state `not-replicating` only follows from `not-streaming`, which says why. If several replicas give the same reason, it is the
+ * primary's problem.
+ * Spec: STATE-6
+ */
+export function withStreamsToldOnce(state: ClusterState, problems: Problem[]): Problem[] {
+  const reports = problems.filter(({ code }) => code === "not-streaming");
+  const primary = livingPrimary(state);
+  if (primary === null || reports.length === 0) return problems;
+  const alike = ({ facts }: Problem): MemberName[] =>
+    reports.flatMap((other) => (other.facts["said"] === facts["said"] ? (other.member ?? []) : [])).toSorted();
+  return problems.flatMap((problem) => {
+    const { code, member, facts } = problem;
+    if (code === "not-replicating") return reports.some((report) => report.member === member) ? [] : problem;
+    if (code !== "not-streaming") return problem;
+    const members = alike(problem);
+    if (members.length === 1) {
+      const failed = problems.find((other) => other.code === "not-replicating" && other.member === member);
+      return failed ? { ...problem, remedy: failed.remedy, commands: failed.commands } : problem;
+    }
+    const shared = { member: primary, members, said: String(facts["said"]), log: String(facts["log"]) };
+    return members[0] === member ? problemOf(STREAM_PROBLEMS, "primary-not-sending", shared) : [];
+  });
+}

@@ -1,0 +1,29 @@
+/** Problems of replication that are found by comparing members. */
+import { timeText } from "../copy-progress.ts";
+import { listed, rex, rowsWith, say, sentence } from "./declare.ts";
+
+export const STREAM_PROBLEMS = {
+  "replica-behind": rowsWith<{ member: string; ageMs: number; neverPrimary: boolean }>({
+    member: "db2",
+    ageMs: 87_000,
+    neverPrimary: false,
+  })({
+    detail: ({ member, ageMs }) => `${member} is ${timeText(ageMs)} behind the primary.`,
+    remedy: () => "Look for a long query there, a configured delay, or a slow disk or network.",
+    severity: ({ neverPrimary }) => (neverPrimary ? "info" : "warning"),
+    note: "Its data is more than a minute old. Its readers see old rows, and a failover to it takes longer or loses writes. For a member that is `never-primary` it is only `info`.",
+  }),
+  "primary-not-sending": rowsWith({
+    member: "db1",
+    members: ["db2", "db3"] as readonly string[],
+    log: "WAL",
+    said: "10.0.0.1:5432 does not answer",
+  })({
+    detail: ({ member, members, log, said }) =>
+      sentence(`${listed(members)} do not receive the ${log} of ${member}: ${said}`),
+    remedy: ({ member }) =>
+      say`Check the address of ${member} in its agent.toml, its firewall, and its server's error log. Outside AUTOMATIC, type ${rex("recover")} afterwards.`,
+    severity: "warning",
+    note: "Several replicas report `not-streaming` with the same reason. Their data grows old, and a failover could lose writes.",
+  }),
+};

@@ -1,0 +1,100 @@
+/** A loss of writes stands until it is acknowledged, by whichever way it came about. Spec: LOSS-1 */
+import { expect, test } from "vitest";
+import { livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { step } from "#shared/core/cluster/step.ts";
+import { ask, type Cluster, poll, releasedPatch, runningCluster } from "./builders.ts";
+import { further, killServer, live, liveUntil, restartCoordinator, say, serverOf } from "./living.ts";
+import { endStreams, round, synchronous } from "./synchronous.ts";
+
+const DEAD = { silent: ["db1"] };
+const lossOf = ({ state }: Cluster) => problemsOf(state).find(({ code }) => code === "writes-lost");
+const isReplaced = (cluster: Cluster) => () => (livingPrimary(cluster.state) ?? "db1") !== "db1";
+const acknowledge = (cluster: Cluster, member = "db1") => ask(cluster, { kind: "datasource-acknowledge", member });
+
+function writeUnsent(cluster: Cluster): void {
+  const own = serverOf(cluster, "db1").position;
+  say(cluster, "db1", { server: { position: own && { ...own, lsn: further(own.lsn, 0x1000) } } });
+}
+
+function hostLost(cluster = runningCluster()): Cluster {
+  liveUntil(cluster, isReplaced(cluster), DEAD);
+  return cluster;
+}
+
+function comeBack(cluster: Cluster): void {
+  killServer(cluster, "db1");
+  live(cluster, 1_000);
+}
+
+function recover(cluster: Cluster): void {
+  ask(cluster, { kind: "datasource-recover", member: "db1" });
+  liveUntil(cluster, () => cluster.state.durable.members["db1"]?.state === "online");
+}
+
+test("an asynchronous failover from a lost host may have lost writes, until that host shows that it has not", () => {
+  const cluster = hostLost();
+  expect(lossOf(cluster)).toMatchObject({ member: "db1", severity: "warning" });
+  expect(lossOf(cluster)?.detail).toMatch(/^db1 may have had writes .* an unknown amount/);
+  comeBack(cluster);
+  expect(lossOf(cluster)).toBeUndefined();
+});
+
+test("a loss that the host shows outlasts `recover` and a restart of the coordinator, and does not fail `validate`", () => {
+  const cluster = hostLost();
+  writeUnsent(cluster);
+  comeBack(cluster);
+  expect(lossOf(cluster)).toMatchObject({
+    severity: "critical",
+    detail: expect.stringContaining("at least 4096 bytes"),
+  });
+  recover(cluster);
+  restartCoordinator(cluster);
+  live(cluster, 3_000);
+  expect(lossOf(cluster)?.facts).toMatchObject({ losses: [expect.stringMatching(/^4096 bytes/)], isRebuilt: true });
+  expect(readinessOf(cluster.state).findings).not.toContainEqual(lossOf(cluster));
+  expect(readinessOf(cluster.state).warnings).toContainEqual(lossOf(cluster));
+  acknowledge(cluster);
+  expect(problemsOf(cluster.state)).toEqual([]);
+});
+
+test("a possible loss that was acknowledged is raised again when it is certain, and then no more", () => {
+  const cluster = hostLost();
+  acknowledge(cluster);
+  writeUnsent(cluster);
+  comeBack(cluster);
+  expect(lossOf(cluster)?.severity).toBe("critical");
+  acknowledge(cluster);
+  live(cluster, 1_000);
+  recover(cluster);
+  expect(lossOf(cluster)).toBeUndefined();
+});
+
+test("there is none if the successor has the whole log of a dead server, or every synchronous commit", () => {
+  const cluster = runningCluster();
+  killServer(cluster, "db1");
+  liveUntil(cluster, isReplaced(cluster));
+  expect(lossOf(cluster)).toBeUndefined();
+
+  const guarded = synchronous();
+  round(guarded);
+  poll(guarded, "db1", releasedPatch(1));
+  writeUnsent(guarded);
+  endStreams(guarded);
+  liveUntil(guarded, isReplaced(guarded));
+  expect(lossOf(guarded)).toBeUndefined();
+  recover(guarded);
+  expect(lossOf(guarded)).toBeUndefined();
+});
+
+test("a member that is removed leaves its loss to the primary", () => {
+  const cluster = hostLost();
+  const change = { kind: "remove-member", name: "db1" } as const;
+  const at = cluster.atMs;
+  cluster.state = step(cluster.state, { kind: "hosts", change, by: "admin", at, wallMs: at }).state;
+  live(cluster, 1_000, DEAD);
+  expect(lossOf(cluster)).toMatchObject({ member: "db2", detail: expect.stringMatching(/^db1 may have had/) });
+  acknowledge(cluster, "db2");
+  expect(lossOf(cluster)).toBeUndefined();
+});
