@@ -29,7 +29,9 @@ export class Company extends Installation {
     return until("all members ONLINE", LOOK, async () => {
       const { datasources, problems, operation } = await this.status();
       const hostOf = (role: string) => this.at[datasources.find((each) => each.role === role)?.member as HostName];
-      const isWell = datasources.every(({ state }) => state === "online") && problems.length === 0 && !operation;
+      // An asynchronous failover may have lost writes, which stands until somebody acknowledges it.
+      const isClear = problems.every(({ code }) => code === "writes-lost" || code.startsWith("backup-"));
+      const isWell = datasources.every(({ state }) => state === "online") && isClear && !operation;
       this.isInstalled ||= isWell;
       return isWell
         ? { found: { primary: hostOf("primary"), replica: hostOf("replica") } }
