@@ -24,6 +24,20 @@ export const CHANGING_SETTINGS = {
     answersUpstream: false,
     hasGuardian: false,
   },
+  // Long leases for an agent's restart come and go, and must be safe alone too.
+  "announced-restarts": {
+    ...CHANGING,
+    faults: [
+      "agent-restart-announced",
+      "agent-restart-announced",
+      "last-word",
+      "agent-partition",
+      "coordinator-crash",
+      "operator-switch",
+    ],
+    answersUpstream: false,
+    hasGuardian: false,
+  },
   "settings-among-failures": {
     ...CHANGING,
     faults: [

@@ -126,7 +126,9 @@ export class CommandChecker {
   ): void {
     if (code !== (request.kind === "cancel" ? "cancelled" : "")) return;
     this.checked[request.kind] = (this.checked[request.kind] ?? 0) + 1;
-    const isNamed = ({ name }: Host): boolean => unconfirmed.includes(name);
+    // A host that was removed meanwhile has no part in it any more.
+    const isNamed = ({ name }: Host): boolean =>
+      unconfirmed.includes(name) || !state.durable.identities[name]?.startCount;
     const broken = claims.find(
       (watched) =>
         !watched.claim.of.some(isNamed) &&

@@ -268,6 +268,11 @@ export class Coordinator {
     return answer.kind === "refused" ? "refused" : "unanswered";
   }
 
+  /** A host says that it is about to restart its agent. */
+  announceRestart(host: string): void {
+    if (this.#current) this.#step(this.#current, { kind: "agent-restart", host });
+  }
+
   /** An operator changes settings. */
   changeSettings(change: SettingsChange): void {
     if (!this.#current) return;

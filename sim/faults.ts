@@ -98,6 +98,10 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return;
     case "agent-slow-start":
       return restartAgentSlowly(ports, host);
+    case "agent-restart-announced":
+      coordinator.announceRestart(host.name);
+      world.after(random.between(0, 3_000), () => world.chaos && restartAgentSlowly(ports, host));
+      return;
     case "agent-refused":
       return refuseAgent(ports, host, forMs);
     case "replay-held":

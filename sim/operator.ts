@@ -29,6 +29,7 @@ export const COMMANDS: Partial<Scenario> = {
     "machine-reboot",
     "agent-partition",
     "agent-crash",
+    "agent-restart-announced",
     "coordinator-crash",
   ],
   faultEveryMs: 2_500,

@@ -88,8 +88,8 @@ export const UPGRADE_FAULTS = ["operator-upgrade"] as const;
 /** An operator changes the durability. This has worlds of its own (`changing-durability.ts`). */
 export const DURABILITY_FAULTS = ["operator-durability"] as const;
 
-/** An operator changes settings by which leases and polls are timed. This has worlds of its own. */
-export const SETTINGS_FAULTS = ["operator-settings", "operator-timing"] as const;
+/** An operator changes settings by which leases and polls are timed, or a host asks for a long lease. This has worlds of its own. */
+export const SETTINGS_FAULTS = ["operator-settings", "operator-timing", "agent-restart-announced"] as const;
 
 /** An operator stops and starts the replication of members. This has a world of its own (`stopped-replicators`). */
 export const REPLICATOR_FAULTS = ["operator-replicator"] as const;

@@ -12,6 +12,7 @@ import { recentMs } from "./replication.ts";
 import type { Answer } from "./responses.ts";
 import type { Awaited, ClusterState, Confirmation, OperationRecord } from "./state.ts";
 import { silentSince } from "./silence.ts";
+import { isRestoring } from "./voucher.ts";
 
 /** For an agent that starts, or whose host is busy, beside the time of two polls. */
 const SLACK_MS = 1_000;
@@ -42,12 +43,20 @@ export function advanceConfirmations(ctx: StepContext): void {
   const { confirmations, ...durable } = ctx.durable;
   if (!confirmations || durable.installation.supersededBy !== null) return;
   const over = confirmations.filter(
-    (each) => ctx.live.at >= deadlineOf(ctx, each) || unconfirmedHosts(ctx, each).every((host) => isSilent(ctx, host)),
+    (each) =>
+      isVoid(ctx, each) ||
+      ctx.live.at >= deadlineOf(ctx, each) ||
+      unconfirmedHosts(ctx, each).every((host) => isSilent(ctx, host)),
   );
   if (over.length === 0) return;
   for (const each of over) conclude(ctx, each);
   const left = confirmations.filter((each) => !over.includes(each));
   ctx.durable = left.length === 0 ? durable : { ...durable, confirmations: left };
+}
+
+/** A coordinator that finds its state outdated rebuilds it from the members, whatever it was asked before. */
+function isVoid(state: ClusterState, { awaited }: Confirmation): boolean {
+  return awaited.kind !== "takeover" && isRestoring(state);
 }
 
 function conclude(ctx: StepContext, confirmation: Confirmation): void {
@@ -59,7 +68,10 @@ function conclude(ctx: StepContext, confirmation: Confirmation): void {
     if (operation) ctx.effects.push({ kind: "transcript", op: operation.op, entry });
   }
   if (!operation) return;
-  const ended = { state: "succeeded", endedWallMs: ctx.live.wallMs } as const;
+  const outcome = isVoid(ctx, confirmation)
+    ? ({ state: "failed", code: "coordinator-restored" } as const)
+    : ({ state: "succeeded" } as const);
+  const ended = { ...outcome, endedWallMs: ctx.live.wallMs };
   ctx.effects.push({
     kind: "operation",
     record: { ...operation, ...ended, ...(hosts.length > 0 && { unconfirmed: hosts }) },
@@ -104,7 +116,7 @@ function owes(
       return primary === null || !hasHeard || !streamsFrom(state, host, primary);
     }
     case "takeover":
-      return durable.installation.standing === "unconfirmed" && host in durable.members && !hasChosen(state, host);
+      return durable.installation.standing !== "confirmed" && host in durable.members && !hasChosen(state, host);
   }
 }
 

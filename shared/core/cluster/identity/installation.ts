@@ -13,7 +13,7 @@ import type { HostName, MemberName } from "../../../domain/names.ts";
 import { isInForce } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { TakeoverCause } from "../events.ts";
-import { type Answer, refused, underWay } from "../responses.ts";
+import { type Answer, refused, setAtOnce, underWay } from "../responses.ts";
 import { type ClusterEvent, type ClusterState, type DurableState, freshLive, type Installation } from "../state.ts";
 import { isHolder, isRestoring, leaseReportedBy } from "../voucher.ts";
 import { setAndConfirm } from "../confirmations.ts";
@@ -65,10 +65,12 @@ export function takeOver(ctx: StepContext, asked: { random: number; force: boole
     );
   }
   tell();
-  return setAndConfirm(ctx, { kind: "coordinator-takeover", awaited: { kind: "takeover" } }, () => {
+  const begin = (): void => {
     if (!isUnderWay) beginTakeover(ctx, { random, cause: "operator" });
     if (force) beginToDecide(ctx, awaitedMembers(ctx));
-  });
+  };
+  if (force) return setAtOnce(ctx, "coordinator-takeover", begin);
+  return setAndConfirm(ctx, { kind: "coordinator-takeover", awaited: { kind: "takeover" } }, begin);
 }
 
 /**
