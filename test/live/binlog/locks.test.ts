@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { AGENT } from "../../../harness/mariadb.ts";
 import { eventually } from "../support/eventually.ts";
-import { makePair, OK, open, type Pair, type Server, STEP_MS, untilLevel } from "./pair.ts";
+import { makePair, OK, open, type Pair, type Server, STEP_MS } from "./pair.ts";
 
 const PROBE_EVERY_MS = 200;
 
@@ -50,7 +50,6 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     "FLUSH TABLES WITH READ LOCK",
     ...(kind === "mysql" ? ["LOCK INSTANCE FOR BACKUP"] : ["BACKUP STAGE START", "GRANT SELECT ON app.kept TO app"]),
   ])("%s on the primary", async (statement) => {
-    await untilLevel(db2, db1);
     expect(await db2.engine.freeze(STEP_MS)).toEqual(OK);
     const written = db1.sql(insert());
     await untilShown(db1, "state LIKE 'Waiting for semi-sync ACK%'");
@@ -63,7 +62,6 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: SYNC-12
   test("a backup's lock on the replica is ended when commits wait for that replica", async () => {
-    await untilLevel(db2, db1);
     const backup = await sessionOn(db2);
     await backup.query("FLUSH TABLES WITH READ LOCK");
     await db1.sql(insert());
