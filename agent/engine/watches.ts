@@ -51,6 +51,11 @@ export class AcceptWatch {
     return { ...observation, health: { ...health, acceptWaitMs: Math.round(nowMs - this.#sinceMs) } };
   }
 
+  /** Brings the next connection forward, where something else suggests that it would hang. */
+  checkWithin(ms: number): void {
+    if (this.#dueMs !== null) this.#dueMs = Math.min(this.#dueMs, performance.now() + ms);
+  }
+
   close(): void {
     this.#attempt?.close();
     this.#attempt = null;

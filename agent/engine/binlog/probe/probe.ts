@@ -35,6 +35,7 @@ import type { PendingSettings } from "./pending-settings.ts";
 import { ReplacedProgram } from "../../replaced-program.ts";
 
 const PURGE = { looks: 10, pauseMs: 10 };
+const LOGIN_CHECK_MS = 2_000;
 const FACTS_SQL = `
   SELECT @@global.read_only AS read_only, @@version AS version, @@global.log_bin_index AS log_index,
     @@global.relay_log_index AS relay_index`;
@@ -176,6 +177,8 @@ export class Probe {
   /** Answers within the probe timeout and never rejects. While an earlier question hangs, no second one is asked. */
   async observe(): Promise<Observation> {
     const observation = await this.#observe();
+    // The replicas that commits wait for may be unable to log in.
+    if (this.waiting?.areTooFew === true) this.#accepts.checkWithin(LOGIN_CHECK_MS);
     return this.isStopping ? observation : this.#start.after(this.#accepts.after(observation));
   }
 
