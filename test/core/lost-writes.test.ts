@@ -88,6 +88,14 @@ test("there is none if the successor has the whole log of a dead server, or ever
   expect(lossOf(guarded)).toBeUndefined();
 });
 
+test("there is none after a clean stop whose log the successor has", () => {
+  const cluster = runningCluster();
+  killServer(cluster, "db1");
+  say(cluster, "db1", { server: { isWhole: false, shutdownLsn: "0/2FFFF90" } });
+  liveUntil(cluster, isReplaced(cluster));
+  expect(lossOf(cluster)).toBeUndefined();
+});
+
 test("a member that is removed leaves its loss to the primary", () => {
   const cluster = hostLost();
   const change = { kind: "remove-member", name: "db1" } as const;

@@ -5,6 +5,7 @@
  */
 import { MAX_REPORTED } from "../../../domain/auto-rebuild.ts";
 import type { Loss } from "../../../domain/loss.ts";
+import type { MemberServerReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { amountOf, commonPoint, type LogAmount, logBeyond, wentThrough } from "../../../domain/position.ts";
 import { ancestry } from "../../../domain/reign.ts";
@@ -83,8 +84,9 @@ function noteHeldLosses(ctx: StepContext, name: MemberName): void {
 function withdrawDisproved(ctx: StepContext, name: MemberName, primary: MemberName): void {
   const { lostWrites = [], ...record } = member(ctx, name);
   const { incarnation, lostEpoch } = identity(ctx, name);
-  const isIntact = name === primary || (isMeasurable(ctx, name) && (ownLog(ctx, name, primary)?.bytes ?? 0) === 0);
-  if (!isIntact || hasDiverged(ctx, name) || hasLostLog(ctx, name)) return;
+  const hasNothingOwn = !hasDiverged(ctx, name) || ownLog(ctx, name, primary)?.bytes === 0;
+  const isIntact = name === primary || (isMeasurable(ctx, name) && hasNothingOwn);
+  if (!isIntact || hasLostLog(ctx, name)) return;
   const left = lostWrites.filter((loss) => {
     const isOpen = loss.foundBy === "failover" && loss.incarnation === incarnation && lostEpoch < (loss.epoch ?? 0);
     return !isOpen || (loss.amount !== null && name !== primary);
@@ -112,8 +114,13 @@ function isAcknowledged(ctx: StepContext, name: MemberName): boolean {
 /** Whether the member's position tells all that it holds. */
 function isMeasurable(ctx: StepContext, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
-  if (!server?.position || !server.isWhole || server.isDamaged) return false;
+  if (!server?.position || !isEndKnown(server) || server.isDamaged) return false;
   return !server.wroteOutsideReign && !identity(ctx, name).isStray && server.position.own === undefined;
+}
+
+/** No commit follows a shutdown checkpoint. */
+function isEndKnown({ isWhole, shutdownLsn }: MemberServerReport): boolean {
+  return isWhole || shutdownLsn !== null;
 }
 
 function lossNow(ctx: StepContext, name: MemberName, known: LogAmount | null): Loss {
@@ -145,7 +152,7 @@ const MAX_LOSSES = 4 * MAX_REPORTED.losses;
 function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || errantOf(ctx, name)?.isRepairable === true) return false;
-  const { position, wroteOutsideReign, isWhole, isDamaged } = server;
+  const { position, wroteOutsideReign, isDamaged } = server;
   if (wroteOutsideReign || identity(ctx, name).isStray || position?.own !== undefined) return true;
   const line = ancestry(ctx.durable.reigns, ctx.durable.epoch);
   if (position && hasDiverged(ctx, name)) {
@@ -153,7 +160,7 @@ function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
     return shared <= 0 || line.slice(0, shared).some(({ isLossless }) => !isLossless);
   }
   // A former primary whose log cannot be read to its end. A damaged one was judged before its first rebuild.
-  if (member(ctx, name).role !== "primary" || isWhole || isDamaged) return false;
+  if (member(ctx, name).role !== "primary" || isEndKnown(server) || isDamaged) return false;
   return line.some(({ epoch, isLossless }) => epoch > ownEpochOf(ctx, name) && !isLossless);
 }
 
