@@ -210,7 +210,7 @@ class BinlogDriver implements Driver {
       void this.#reviewAccount(receiver.configured, observation);
     if (!this.#supervisor.isClosed && !isReplica) void this.#helpWaiting();
     if (this.#supervisor.isAtRest && report.state === "running") void this.#unblockCopy();
-    if (!this.#supervisor.isClosed && report.state === "running") void this.#unblockLogins(report.writable);
+    if (!this.#supervisor.isClosed) void this.#unblockLogins(report);
     if (report.state === "stopped") this.#blockedFollow.expect(null);
     else if (!this.#supervisor.isClosed) void this.#unblockFollow();
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
@@ -434,12 +434,15 @@ class BinlogDriver implements Driver {
   }
 
   /** Beside the tasks, because these may be waiting for the same lock. */
-  async #unblockLogins(isWritable: boolean): Promise<void> {
+  async #unblockLogins(report: Observation["report"]): Promise<void> {
     const { dataDirectory, log } = this.#options;
-    // A promotion may be under way, or a stop that a new session would hold up.
-    if ((!isWritable && this.#probe.look === null) || this.#probe.isStopping) return;
-    void this.#logins.keepReady(isWritable ? readMetadata(dataDirectory).awaited : 0);
-    if (this.#probe.waiting?.areTooFew !== true) return;
+    // A new session would hold up a stop.
+    if (this.#probe.isStopping) return;
+    // A server that was read-only during a task may have been promoted since.
+    if (report.state === "running" && (report.writable || this.#probe.look !== null))
+      void this.#logins.keepReady(report.writable ? readMetadata(dataDirectory).awaited : 0);
+    // Some of the probe's own statements wait for that lock.
+    if (report.state !== "unresponsive" && this.#probe.waiting?.areTooFew !== true) return;
     try {
       const sessions = await this.#logins.check();
       if (sessions > 0) log.warn({ sessions }, "terminated sessions whose commits blocked the logins of replicas");

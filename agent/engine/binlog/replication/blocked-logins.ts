@@ -67,7 +67,7 @@ export class BlockedLogins {
     await Promise.allSettled(this.#ready.map((connection) => connection.connect()));
   }
 
-  /** For a primary whose commits wait for more replicas than are connected. Returns how many sessions were terminated. */
+  /** For a primary whose commits may wait for more replicas than are connected. Returns how many sessions were terminated. */
   async check(): Promise<number> {
     const [first] = this.#ready;
     const { semiSync, onUnacknowledged } = this.#options;
@@ -80,6 +80,8 @@ export class BlockedLogins {
       if (before.length === 0) return 0;
       await pause(CONFIRM_MS);
       if (!(await blocked()).some((id) => before.includes(id))) return 0;
+      const status = await readStatus((sql) => first.ask(sql, STEP_MS));
+      if (!(Number(status["wait_sessions"]) > 0 && Number(status["clients"]) < this.#ready.length)) return 0;
       const used = this.#ready.splice(0);
       // These logins wait for the lock, and so get it before the next statement that takes it.
       void this.keepReady(used.length);
