@@ -153,11 +153,11 @@ export function createClient(settings: Access, signal: AbortSignal): Client {
     changeSettings: async (name, body) => {
       let unconfirmed: string | null = null;
       const onHeaders = (headers: Headers): void => void (unconfirmed = headers.get(UNCONFIRMED_HEADER));
-      const settings = checked(
+      const inForce = checked(
         zSettingsInForce,
         await ask({ method: "PATCH", path: `${service(name)}/settings`, body, onHeaders }),
       );
-      return { settings, unconfirmed };
+      return { settings: inForce, unconfirmed };
     },
     create: async (dataservice) => checked(zCreated, await post("/v1/dataservices", dataservice)),
     backups: async (name) => checked(zBackups, await get(`${service(name)}/backups`)).backups,

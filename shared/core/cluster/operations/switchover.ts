@@ -33,6 +33,7 @@ import { extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-tra
 import { areSessionsLeaving, areSessionsParked, emitSessionsMoved, noteSavedSessions } from "./moving-sessions.ts";
 import { mayBeAtWork, mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
 import { nearestTargets } from "../sites.ts";
+import { unloggedOf } from "../unlogged.ts";
 
 /** How long connections that were let in just before the hold have for their first bytes. */
 const SETTLE_MS = 30;
@@ -92,7 +93,7 @@ export function canSwitchTo(state: ClusterState, name: MemberName, primary: Memb
 export function bestTarget(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName | null {
   const { members } = state.durable;
   const appliedBy = (name: MemberName): number => state.live.hosts[name]?.poll.server?.applied ?? -1;
-  const fit = names.filter((name) => canSwitchTo(state, name, primary));
+  const fit = names.filter((name) => canSwitchTo(state, name, primary) && unloggedOf(state, name) === 0);
   const [best = null] = nearestTargets(state, fit).toSorted(
     (a, b) => appliedBy(b) - appliedBy(a) || (members[b]?.priority ?? 0) - (members[a]?.priority ?? 0),
   );
