@@ -73,7 +73,7 @@ export class Playground {
     const host = this.cluster.host(name);
     if (action === "thaw") return thaw(host);
     if (host.isFrozen) throw failure("usage", `${name} hangs`, `\`host ${name} thaw\` lets it continue`);
-    if (action === "start") return startOrFail(host);
+    if (action === "start") return startOrFail(host, (await this.cluster.status().catch(() => null))?.policy);
     if (action === "kill" && !host.plan.server) {
       throw failure("usage", `${name} carries no database server`, `\`host ${name} crash\` takes its agent down`);
     }
@@ -197,8 +197,12 @@ function thaw(host: RealHost): string {
   return `${host.name} continues`;
 }
 
-async function startOrFail(host: RealHost): Promise<string> {
+async function startOrFail(host: RealHost, policy = "automatic"): Promise<string> {
   try {
+    if (policy !== "automatic" && host.plan.server && !host.isAgentRunning) {
+      await host.startAgent();
+      return `the agent of ${host.name} was started. In ${policy.toUpperCase()}, \`datasource ${host.name} recover\` starts its server`;
+    }
     return await host.start();
   } catch (error) {
     throw failure("timed-out", (error as Error).message, "`ls` shows what is up");

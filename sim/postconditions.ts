@@ -155,7 +155,9 @@ const OF_OPERATIONS: ReadonlySet<string> = new Set(["prepare", "provision", "reb
 
 function isAtWork({ agent, server }: Host): boolean {
   const tasks = agent?.isAlive ? agent.engine.tasks : [];
-  return server.isSessionBlocked || tasks.some(({ kind }) => OF_OPERATIONS.has(kind));
+  // A server that is being stopped has no sessions to block.
+  const isBlocking = server.isSessionBlocked && agent?.state?.phase.kind !== "fencing";
+  return isBlocking || tasks.some(({ kind }) => OF_OPERATIONS.has(kind));
 }
 
 function changed(what: string, read: () => unknown): Claim {

@@ -6,6 +6,7 @@ import { renderToken } from "../render/lists.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { optionText, parseId, parseName } from "./operands.ts";
+import { isYes } from "../order.ts";
 
 const KINDS = ["operator", "viewer", "agent"] as const;
 
@@ -76,7 +77,25 @@ async function list(session: Session): Promise<void> {
   session.screen.write(tokens.map((token) => `${renderToken(token)}\n`).join(""));
 }
 
+/** Scripts are only told: they revoke the token of a stolen host as they always have. */
+async function warnOfLastToken(session: Session, id: string): Promise<void> {
+  const tokens = await withProgress(session, "asking the coordinator", clientOf(session).tokens(serviceOf(session)));
+  const host = tokens.find((token) => token.id === id)?.host;
+  if (!host || tokens.some((token) => token.host === host && token.id !== id)) return;
+  const { ask, note } = session.screen;
+  note(
+    `WARNING: this is the last token of ${host}, which is shut out without it. If it has the primary, AUTOMATIC replaces that.\n`,
+  );
+  if (!ask || session.json || session.isAssumingYes || isYes(await ask("Do you want to continue? (y/n)> "))) return;
+  throw failure(
+    "not-confirmed",
+    "the token was not revoked",
+    `to rotate it, first type \`token create agent --host ${host}\``,
+  );
+}
+
 async function revoke(session: Session, id: string): Promise<void> {
+  await warnOfLastToken(session, id);
   await withProgress(session, "revoking the token", clientOf(session).revokeToken(serviceOf(session), id));
   if (session.json) return writeJson(session, { revoked: id });
   session.screen.write(`Token ${id} revoked\n`);

@@ -609,6 +609,9 @@ describe("token", () => {
     expect(await run(["token", "revoke", "k2"])).toEqual({ status: 0, out: "Token k2 revoked\n", err: "" });
     expect(api.requests.at(-1)).toBe("DELETE /v1/dataservices/alpha/tokens/k2");
     expect((await run(["token", "revoke", "k3"])).status).toBe(1);
+    api.tokens = [{ id: "k2", kind: "agent", host: "db1", label: null, createdWallMs: 0 }];
+    const last = await run(["token", "revoke", "k2"]);
+    expect(last).toMatchObject({ status: 0, err: expect.stringContaining("the last token of db1") });
   });
 });
 

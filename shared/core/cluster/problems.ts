@@ -43,7 +43,11 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
   if (undecided)
     return [undecided, ...refused.filter(({ code }) => !isSuperseded || code !== "coordinator-superseded")];
   const primary = livingPrimary(state);
-  const durability = durabilityProblem(state);
+  const durability = primary !== null && mayHaveDied(state, primary) ? null : durabilityProblem(state);
+  const succession = successionProblem(state);
+  const isRevoked =
+    succession?.code === "primary-silent" &&
+    refused.some(({ code, member }) => code === "token-revoked" && member === primary);
   const ofPrimary = primary === null ? [] : serverProblems(state, primary);
   const others = Object.values(state.durable.members)
     .filter(({ name }) => name !== primary)
@@ -51,7 +55,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
   const all = [
     bootstrapProblem(state),
     restorationProblem(state),
-    successionProblem(state),
+    isRevoked ? null : succession,
     durability,
     // A commit that waits for replicas says nothing about the disk, and is told once.
     ...ofPrimary.filter(
@@ -66,6 +70,14 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     ...backupWarnings(state),
   ].filter((problem) => problem !== null);
   return withStreamsToldOnce(state, all);
+}
+
+/** Whether the primary was not heard since a replica lost its stream. The replicas may then not be at fault. */
+function mayHaveDied(state: ClusterState, primary: MemberName): boolean {
+  const heardAt = state.live.hosts[primary]?.handledAt ?? 0;
+  return (
+    !isHeard(state, primary) || Object.values(state.live.hosts).some(({ stalledAt }) => (stalledAt ?? 0) > heardAt)
+  );
 }
 
 const STOPS_REPLAY = new Set(["not-streaming", "replay-paused", "replay-failed", "replicator-offline", "no-answer"]);

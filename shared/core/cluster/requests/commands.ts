@@ -205,6 +205,8 @@ function assertDead(
 ): Answer {
   const { dataservice } = ctx.durable;
   const { primary } = phase;
+  if (to === primary && phase.kind === "reigning" && isHeard(ctx, primary))
+    return refused("primary-is-healthy", `'${to}@${dataservice}' is the primary already: \`ls\` shows its state`);
   if (!force && hasNoExpiry(ctx) && !isHeard(ctx, primary)) return withoutEnd(ctx, primary);
   if (!force && phase.kind === "reigning") {
     return refused(
