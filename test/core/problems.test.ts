@@ -1,7 +1,7 @@
 /** What operators are told under `ls`: what is wrong, the most pressing first, and what to type. */
 import { describe, expect, test } from "vitest";
 import type { StateReason } from "#shared/domain/datasource.ts";
-import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
+import { type MemberServerReport, NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
@@ -14,6 +14,7 @@ import {
   MEMBERS,
   nextPoll,
   pass,
+  poll,
   runningCluster,
   secondReign,
   send,
@@ -106,12 +107,32 @@ describe("of a primary", () => {
     expect(first(cluster)).toEqual({
       severity: "critical",
       commands: ["set durability async"],
-      facts: { k: 2, wanted: 1, otherSyncSite: null, members: ["db2", "db3"], streaming: ["db3"], missing: ["db2"] },
+      facts: {
+        k: 2,
+        wanted: 1,
+        otherSyncSite: null,
+        hanging: null,
+        members: ["db2", "db3"],
+        streaming: ["db3"],
+        missing: ["db2"],
+      },
       member: null,
       code: "commits-wait",
       detail: "Each commit waits for 2 of db2 and db3, and only db3 is seen to replicate.",
       remedy: "Bring db2 back. To let writers continue unprotected, type `set durability async`.",
     });
+  });
+
+  test("whose replicas have several GTID domains is not said to wait for them while they stream", () => {
+    const cluster = healthy();
+    const health = { ...NOTHING_SAID, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 5" }] };
+    const toldWith = (receiver: MemberServerReport["receiver"]) => {
+      poll(cluster, "db2", { server: { position: null, health, receiver } });
+      setDurable(cluster, { durability: "sync", syncTold: { db1: { version: 1, k: 1, members: ["db2"] } } });
+      return told(cluster);
+    };
+    expect(toldWith({ state: "streaming", upstream: "db1" })).toEqual(["db2 several-domains"]);
+    expect(toldWith({ state: "none" })).toContain("commits-wait");
   });
 });
 

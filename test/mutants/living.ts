@@ -32,8 +32,8 @@ export const LIVING_FAULTS: readonly Fault[] = [
     rule: "FENCE-2",
     what: "a primary whose disk hangs is deposed though nobody can take over",
     file: STALLED,
-    search: "if (others.length === 0 || missingQuorums(ctx, others).length > 0) return null;",
-    replace: "if (others.length === 0) return cause;",
+    search: "&& mayRestartHelp(ctx, primary) ? cause : null;",
+    replace: "? cause : null;",
     tests: ["test/core/failover/stalled-commit.test.ts"],
   },
   {

@@ -231,6 +231,8 @@ const SYNC = {
   missing: ["db2", "db3"] as readonly string[],
   /** The value of sync_site with which other replicas would acknowledge; null if there is none. */
   otherSyncSite: null as string | null,
+  /** The primary, if its server does not answer. */
+  hanging: null as string | null,
 };
 
 export const PRIMARY_PROBLEMS = {
@@ -276,10 +278,13 @@ export const PRIMARY_PROBLEMS = {
   "commits-wait": rowsWith(SYNC)({
     detail: ({ k, members, streaming }) =>
       `Each commit waits for ${k} of ${listed(members)}, and ${streaming.length === 0 ? "none of them" : `only ${listed(streaming)}`} is seen to replicate.`,
-    remedy: ({ missing, otherSyncSite }) =>
-      otherSyncSite
+    remedy: ({ missing, otherSyncSite, hanging }) => {
+      if (hanging)
+        return say`The server of ${hanging} does not answer, so no replica can connect. If it stays so, type ${rex(`datasource ${hanging} fail`)} and ${rex(`datasource ${hanging} recover`)}.`;
+      return otherSyncSite
         ? say`Bring ${listed(missing)} back. To let the other replicas acknowledge instead, type ${rex(`set sync_site ${otherSyncSite}`)}.`
-        : say`Bring ${listed(missing)} back. To let writers continue unprotected, type ${rex("set durability async")}.`,
+        : say`Bring ${listed(missing)} back. To let writers continue unprotected, type ${rex("set durability async")}.`;
+    },
     severity: "critical",
     note: "**Writers hang.** Nothing is lost.",
   }),

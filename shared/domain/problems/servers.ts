@@ -236,11 +236,14 @@ export const SERVER_PROBLEMS = {
     note: "MariaDB. A failover loses what it has written since, and `switch` is refused. With synchronous durability writes wait.",
   }),
   "several-domains": server({
-    detail: ({ member, said }) => `${member} cannot be compared with other members, and so not take over: ${said}`,
+    detail: ({ member, isPrimary, said }) =>
+      isPrimary
+        ? `No failover or switch is possible, because no member can be compared with ${member}: ${said}`
+        : `${member} cannot be compared with other members, and so not take over: ${said}`,
     remedy: () =>
-      "Let all sessions write in one domain (gtid_domain_id). Once the binary logs with the other are purged, `FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N)` on every member removes it.",
-    severity: "warning",
-    note: "MariaDB. There is no failover.",
+      "Let all sessions write in one domain (gtid_domain_id). Wait until @@gtid_binlog_pos shows the same GTID for the other domain, N, on every member. Then run `FLUSH BINARY LOGS; PURGE BINARY LOGS TO 'NEWEST'; FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N)` on each, with the file that SHOW MASTER STATUS names after the first statement. Repeat the last two if the domain is still in a log.",
+    severity: ofPrimary,
+    note: "MariaDB. Writes and replication continue, but there is no failover. A replica must not be behind when the logs are purged. Make a new backup afterwards.",
   }),
   "server-id-reset": server({
     detail: ({ member, said }) => `${member} does not write under the server_id of its term: ${said}`,

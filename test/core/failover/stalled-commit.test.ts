@@ -5,8 +5,8 @@ import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { ask, phaseOf, runningCluster, type Cluster } from "../builders.ts";
 import { listen, reasonsOf } from "../listening.ts";
-import { further, killServer, live, say, serverOf } from "../living.ts";
-import { synchronous } from "../synchronous.ts";
+import { further, killServer, live, liveUntil, say, serverOf } from "../living.ts";
+import { round, synchronous } from "../synchronous.ts";
 
 const { stallMs } = DEFAULT_SETTINGS;
 
@@ -102,6 +102,38 @@ test("that no replica can reach is succeeded only if its commits wait, and its s
   expect(causesAfter(synchronous(), all)).toEqual([]);
   for (const cluster of [runningCluster(), synchronous({ onLoss: "degrade" }), synchronous({ k: 3 })])
     expect(causesAfter(streamless(cluster), all)).toEqual([]);
+});
+
+/** A synchronous primary of whose replicas one is down, so that the others are no read quorum. */
+function irreplaceable(streaming: readonly string[] = []): Cluster {
+  const cluster = synchronous();
+  round(cluster);
+  killServer(cluster, "db4");
+  for (const host of ["db2", "db3"].filter((name) => !streaming.includes(name)))
+    say(cluster, host, { server: { receiver: { state: "none" } } });
+  live(cluster, 100, { obey: () => ({}) });
+  return cluster;
+}
+
+test("that nobody can replace is restarted if it keeps out all replicas, and opened again with its whole log", () => {
+  const db1 = { commitWaitMs: stallMs };
+  expect(causesAfter(irreplaceable(["db2"]), { db1 })).toEqual([]);
+  const cluster = irreplaceable();
+  say(cluster, "db1", { server: { report: { state: "unresponsive" } } });
+  expect(causesAfter(cluster, { db1: { commitWaitMs: stallMs - 1 } })).toEqual([]);
+  expect(problemsOf(cluster.state)[0]).toMatchObject({
+    code: "commits-wait",
+    severity: "critical",
+    commands: ["datasource db1 fail", "datasource db1 recover"],
+  });
+  expect(causesAfter(cluster, { db1 })).toEqual(["commit-stalled"]);
+  say(cluster, "db1", { server: { health: NOTHING_SAID } });
+  const silent = ["db4"];
+  liveUntil(cluster, () => serverOf(cluster, "db1").report.state === "running", { silent });
+  // Its server takes the sync set that it is told.
+  round(cluster, silent);
+  liveUntil(cluster, () => cluster.state.durable.epoch === 2, { silent });
+  expect(phaseOf(cluster)).toMatchObject({ primary: "db1" });
 });
 
 // Spec: FENCE-10

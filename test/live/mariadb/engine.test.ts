@@ -695,14 +695,14 @@ test("a second GTID domain makes a server's position unknown, and is named", asy
   const seen = await engineOf(primary).observe();
   expect(seen.position).toBeNull();
   expect(seen.health.troubles).toMatchObject([{ code: "several-domains", detail: "it has GTID domains 0 and 7" }]);
-  const [remove = ""] = statementsIn(printedRemedy(seen, "several-domains"));
+  const [rotate = "", purge = "", remove = ""] = statementsIn(printedRemedy(seen, "several-domains"));
   await eventually("the replica has it too", async () => (await engineOf(1 - primary).observe()).position === null);
   for (const index of [0, 1]) {
-    await sql(index, "FLUSH BINARY LOGS");
+    await sql(index, rotate);
     const [newest] = await sql(index, "SHOW MASTER STATUS");
     // A log that a replica is still reading is not purged yet.
     await eventually("the domain is removed", async () => {
-      await sql(index, `PURGE BINARY LOGS TO '${String(newest?.["File"])}'`);
+      await sql(index, purge.replace("NEWEST", String(newest?.["File"])));
       const removed = sql(index, remove.replace("(N)", "(7)"));
       return removed.then(
         () => true,

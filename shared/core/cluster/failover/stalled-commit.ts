@@ -1,7 +1,9 @@
 /**
  * A primary that lives, and whose clients cannot write: its disk hangs or is full, it answers no new connection, or no replica can reach
- * it to acknowledge a commit. After `stallMs` the reign is ended, provided that another member can take over and do better.
+ * it to acknowledge a commit. After `stallMs` the reign is ended, provided that another member can take over and do better, or
+ * that only a restart can let its replicas in.
  */
+import { isStandby } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { eligibleMembers } from "./candidates.ts";
 import { isHeard, isPossibleSuccessor, isReplicating } from "../datasources.ts";
@@ -23,12 +25,28 @@ export function stallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigni
   const cause = symptomOf(ctx, primary);
   if (cause === null) return null;
   const others = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary && isHeard(ctx, name));
-  if (others.length === 0 || missingQuorums(ctx, others).length > 0) return null;
+  if (others.length === 0 || missingQuorums(ctx, others).length > 0)
+    return (cause === "commit-stalled" || cause === "not-accepting") && mayRestartHelp(ctx, primary) ? cause : null;
   if (!others.some((name) => mayWin(ctx, name))) return null;
   // This primary still serves readers, so its successor must be able to commit.
   if ((cause === "cut-off" || cause === "disk-full") && !couldCommit(ctx, others)) return null;
   // If only an operator could allow the successor, the disk is waited for.
   return isProtected(ctx) || !isLossBeyondLimit(ctx, { epoch, deposed: primary }) ? cause : null;
+}
+
+/**
+ * Whether a primary that nobody can replace keeps out the replicas that its commits wait for. It acknowledges nothing, and they cannot
+ * fetch what a successor needs. After a restart its own log answers for all sync sets.
+ * Spec: FENCE-2
+ */
+function mayRestartHelp(ctx: StepContext, primary: MemberName): boolean {
+  const k = awaitedReplicas(ctx);
+  const replicas = (ctx.durable.syncTold[primary]?.members ?? []).flatMap((name) => {
+    const server = ctx.live.hosts[name]?.poll.server;
+    return server && isHeard(ctx, name) && isStandby(server.report) ? [server] : [];
+  });
+  if (k === 0 || replicas.length < k || replicas.some(({ receiver }) => receiver.state === "streaming")) return false;
+  return isPossibleSuccessor(ctx, primary) && mayWin(ctx, primary) && missingQuorums(ctx, [primary]).length === 0;
 }
 
 /** A disk that hangs may cause the first two. Spec: FENCE-2, FENCE-8, FENCE-9, FENCE-10 */

@@ -12,6 +12,7 @@ import { standsStill } from "../replication.ts";
 import { bootstrapOf } from "../requests/bootstrap-commands.ts";
 import { silentSince } from "../silence.ts";
 import type { ClusterState } from "../state.ts";
+import { isHanging } from "./server.ts";
 import { isPlaced } from "../durability/placement.ts";
 
 /** The problem of a coordinator that does not decide. It hides all others: what it knows may be outdated. */
@@ -87,7 +88,8 @@ export function durabilityProblem(state: ClusterState): Problem | null {
   const set = primary === null ? undefined : syncTold[primary];
   if (durability !== "sync" || primary === null || !set || plan?.kind === "switch") return null;
   const isSeen = (name: MemberName): boolean =>
-    isHeard(state, name) && streamsFrom(state, name, primary) && !standsStill(state, name);
+    isHeard(state, name) &&
+    ((streamsFrom(state, name, primary) && !standsStill(state, name)) || streamsUncompared(state, name, primary));
   const missing = Object.keys(members).filter((name) => name !== primary && !isSeen(name));
   const spare = Object.keys(members).filter(
     (name) => name !== primary && isSeen(name) && !isPlaced(state, primary, name) && !members[name]?.neverPrimary,
@@ -100,7 +102,15 @@ export function durabilityProblem(state: ClusterState): Problem | null {
     members: set.members,
     streaming: set.members.filter(isSeen),
     missing,
+    hanging: isHanging(state, primary) ? primary : null,
   };
   if (facts.streaming.length < set.k) return problemOf(PRIMARY_PROBLEMS, "commits-wait", facts);
   return set.k < syncPolicy.k ? problemOf(PRIMARY_PROBLEMS, "sync-degraded", facts) : null;
+}
+
+/** A replica with several GTID domains has no position, and acknowledges all the same. */
+function streamsUncompared({ live }: ClusterState, name: MemberName, primary: MemberName): boolean {
+  const server = live.hosts[name]?.poll.server;
+  if (server?.receiver.state !== "streaming" || server.receiver.upstream !== primary) return false;
+  return server.health.troubles.some(({ code }) => code === "several-domains");
 }

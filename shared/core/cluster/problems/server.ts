@@ -38,6 +38,14 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
   return reported;
 }
 
+/** Whether a primary's server answers no login, or nothing at all: then it obeys no change of durability either. */
+export function isHanging({ live }: ClusterState, primary: MemberName): boolean {
+  const server = live.hosts[primary]?.poll.server;
+  if (!server) return false;
+  const { commitWaitMs, acceptWaitMs = 0 } = server.health;
+  return acceptWaitMs >= ACCEPT_MS || (server.report.state === "unresponsive" && (commitWaitMs ?? 0) >= COMMIT_MS);
+}
+
 function unloggedProblems(state: ClusterState, member: MemberName): Problem[] {
   const lacking = membersLackingUnlogged(state).filter((name) => name !== member && !hasDiverged(state, name));
   if (lacking.length === 0) return [];
