@@ -54,3 +54,9 @@ test("a removed router is named to the primary, and is no problem", () => {
   expect(barredAt(cluster, "db1")).toEqual([ROUTER]);
   expect(problemsOf(cluster.state)).toEqual([]);
 });
+
+test("nobody is told to start the agent of a primary whose token was revoked", () => {
+  const cluster = changed({ kind: "bar-host", name: "db1" });
+  live(cluster, 3_500, { silent: ["db1"] });
+  expect(problemsOf(cluster.state).map(({ code }) => code)).toEqual(["token-revoked"]);
+});
