@@ -30,6 +30,8 @@ export const CHANGING_SETTINGS = {
     faults: [
       "agent-restart-announced",
       "agent-restart-announced",
+      "operator-settings",
+      "operator-settings",
       "last-word",
       "agent-partition",
       "coordinator-crash",

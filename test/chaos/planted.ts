@@ -49,8 +49,8 @@ const POLLS_LEAK = {
 
 const NOTHING_IS_RAISED = {
   file: "shared/core/cluster/problems/raised.ts",
-  search: "waitingMs < RAISE_AFTER_MS[",
-  replace: "-Infinity < RAISE_AFTER_MS[",
+  search: 'review.events.push({ kind: "problem-raised", ...announced, remedy });',
+  replace: "void remedy;",
 };
 
 const NOTHING_IS_RESOLVED = {

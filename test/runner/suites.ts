@@ -33,6 +33,7 @@ const GATE = [
   "test/live/cluster/{adoption,alone,durability,failed-operations,guardian,older-data,replicating,salvage,shut-out,standby-coordinator}.test.ts",
   "test/live/{connector/frozen,firewall/failover,firewall/rules,postgres/tail}.test.ts",
   "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
+  "test/live/binlog/{elsewhere,locks}.test.ts",
   "test/live/released/{agents,peers}.test.ts",
   "test/live/stories/{by-hand,states,switch}.test.ts",
   "test/cli/rex.test.ts",
