@@ -56,6 +56,8 @@ export interface Dialect {
     | ((connection: ServerConnection, ms: number, dataDirectory: string) => Promise<{ isDone: boolean }>)
     | null;
   semiSync: SemiSync;
+  /** Frees a primary's dump threads that hang and keep their replicas out. Returns how many there were. */
+  freeStreams?: (connection: ServerConnection, replica: ServerConnection) => Promise<number>;
   rebuild: (control: Rebuilding) => Promise<string>;
   check: (options: BinlogOptions, targets: CheckTargets) => Promise<EngineCheck[]>;
 }

@@ -84,6 +84,9 @@ const HOLD_ACCOUNTS_MS = 1_000;
 /** The time for the restoration of a condition. A failover may have to wait for it. */
 const RESTORE_MS = 3_000;
 
+/** How long a primary lacks an acknowledging replica before the agent looks for dump threads that hang, and how often it looks. */
+const STUCK_STREAMS_MS = 1_000;
+
 /** Throws a RangeError on options that cannot work; touches nothing. */
 export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
   assertOptions(options);
@@ -126,6 +129,8 @@ class BinlogDriver implements Driver {
   #acknowledgers: readonly string[] = [];
   /** Who streamed when commits that wait were last helped. */
   #helped = "";
+  /** When to look for dump threads that hang; null while a look is under way. */
+  #nextStreamCheck: Deadline | null = new Deadline(0);
   #afterPromotion: Promise<unknown> = Promise.resolve();
 
   constructor(options: BinlogOptions, dialect: Dialect, supervisor: Supervision) {
@@ -211,6 +216,7 @@ class BinlogDriver implements Driver {
     if (!this.#supervisor.isClosed && !isReplica) void this.#helpWaiting();
     if (this.#supervisor.isAtRest && report.state === "running") void this.#unblockCopy();
     if (!this.#supervisor.isClosed) void this.#unblockLogins(report);
+    if (!this.#supervisor.isClosed && report.state === "running" && report.writable) void this.#unblockStreams();
     if (report.state === "stopped") this.#blockedFollow.expect(null);
     else if (!this.#supervisor.isClosed) void this.#unblockFollow();
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
@@ -448,6 +454,24 @@ class BinlogDriver implements Driver {
       if (sessions > 0) log.warn({ sessions }, "terminated sessions whose commits blocked the logins of replicas");
     } catch (error) {
       log.warn({ error: String(error) }, "commits that wait for a replica may block its login");
+    }
+  }
+
+  async #unblockStreams(): Promise<void> {
+    const { freeStreams } = this.#dialect;
+    const { log } = this.#options;
+    const isStarved = (this.#probe.look?.tooFewMs ?? 0) > STUCK_STREAMS_MS;
+    if (!freeStreams || !isStarved || this.#probe.isStopping || this.#nextStreamCheck?.isOver !== true) return;
+    this.#nextStreamCheck = null;
+    const replica = new ServerConnection(this.#remote(this.endpoint));
+    try {
+      const threads = await this.#apart((connection) => freeStreams(connection, replica));
+      if (threads > 0) log.warn({ threads }, "freed dump threads that hung and kept their replicas out");
+    } catch (error) {
+      log.warn({ error: String(error) }, "a dump thread that hangs may keep its replica out");
+    } finally {
+      replica.discard();
+      this.#nextStreamCheck = new Deadline(STUCK_STREAMS_MS);
     }
   }
 

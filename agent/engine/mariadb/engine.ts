@@ -14,6 +14,7 @@ import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
 import { MARIADB_GTIDS } from "./errant.ts";
 import { MARIADBD } from "./start.ts";
 import { shutDownAfterSending } from "./stop.ts";
+import { freeStreams } from "./stuck-streams.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import type { Engine } from "../engine.ts";
 import { binlogEngine } from "../binlog/driver.ts";
@@ -48,6 +49,7 @@ export const MARIADB: Dialect = {
   beforeSwitchStop: shutDownAfterSending,
   endCommits: null,
   semiSync: MARIADB_SEMI_SYNC,
+  freeStreams,
   rebuild: (control) => rebuild(control, MARIADB_BACKUP),
   check: (options, targets) => checkServer(options, targets, { dialect: MARIADB, own: MARIADB_CHECKS }),
 };

@@ -2,11 +2,13 @@
  * Synchronous replication of MariaDB: which replicas a commit waits for, and what becomes of those that wait. db1 is the
  * primary, db2 and db3 follow it.
  */
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { appendFileSync, chmodSync, renameSync } from "node:fs";
+import { appendFileSync, chmodSync, readFileSync, renameSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import {
   AGENT,
@@ -136,6 +138,46 @@ test("a commit that waits continues with the next set, though its members have h
   await sync(engines[0], ["db3"]);
   for (const { end } of written) expect(await end).toBe("acknowledged");
   await follow(engines[1]);
+});
+
+// Spec: SYNC-11
+test("a dump thread that hangs is freed, and that acknowledges no commit", async () => {
+  const session = (index: number, user: string) =>
+    new ServerConnection({ at: { socketPath: socketPathOf(members[index] as RealMember) }, user, password: () => "" });
+  const [primary, db3] = [session(0, AGENT), session(2, AGENT)];
+  const serverId = Number((await db3.askOne("SELECT @@server_id AS id"))["id"]);
+  db3.discard();
+  const ending = () =>
+    primary.ask("SELECT id FROM information_schema.processlist WHERE state = 'Waiting to finalize termination'");
+  const untilNoStream = () =>
+    until("the end of the streams that acknowledge", LOOK, async () => {
+      const { Value: clients } = await primary.askOne("SHOW STATUS LIKE 'Rpl_semi_sync_master_clients'");
+      return Number(clients) + (await ending()).length === 0 ? { found: true } : { missing: "it" };
+    });
+  expect(await engines[2].freeze(STEP_MS)).toEqual({ ok: true });
+  await untilNoStream();
+  const written = await write();
+  // On one processor and without preemption, a short stream ends before the ACK receiver wakes. The next test restarts the server.
+  const pid = readFileSync(String((await primary.askOne("SELECT @@pid_file AS file"))["file"]), "utf8").trim();
+  const processor = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? "0";
+  execFileSync("taskset", ["--all-tasks", "--cpu-list", "--pid", processor, pid]);
+  execFileSync("chrt", ["--all-tasks", "--batch", "--pid", "0", pid]);
+  await until("a dump thread that hangs", LOOK, async () => {
+    const replica = new ServerConnection({ at: engines[0].endpoint, user: REPLICATOR, password: () => "" });
+    await replica.ask(
+      "SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4, @master_binlog_checksum = @@global.binlog_checksum",
+    );
+    await replica.requestLog({ file: "", position: 4, serverId }, STEP_MS);
+    replica.discard();
+    await pause(100);
+    return (await ending()).length > 0 ? { found: true } : { missing: "it" };
+  });
+  await untilNoStream();
+  primary.discard();
+  await pause(WAIT_MS);
+  expect(written.state()).toBe("waits");
+  await follow(engines[2]);
+  expect(await written.end).toBe("acknowledged");
 });
 
 // Spec: FENCE-1

@@ -102,15 +102,21 @@ export class ServerConnection {
     return row;
   }
 
-  /** Requests the binary log as a replica does, and waits for its first event. The connection is of no use afterwards. */
-  async requestLog(from: { file: string; position: number; serverId: number }, ms: number): Promise<void> {
+  /**
+   * Requests the binary log as a replica does, and waits for its first event. The connection is of no use afterwards.
+   * The stream ends with the log, unless it `staysOpen`.
+   */
+  async requestLog(
+    from: { file: string; position: number; serverId: number; staysOpen?: boolean },
+    ms: number,
+  ): Promise<void> {
     // The client library cannot send this command with a file name.
     const { stream } = (await this.#open()) as unknown as { stream: Duplex };
     const packet = Buffer.concat([Buffer.alloc(15), Buffer.from(from.file)]);
     packet.writeUIntLE(packet.length - 4, 0, 3);
     packet.writeUInt8(COM_BINLOG_DUMP, 4);
     packet.writeUInt32LE(from.position, 5);
-    packet.writeUInt16LE(DUMP_NON_BLOCK, 9);
+    packet.writeUInt16LE(from.staysOpen === true ? 0 : DUMP_NON_BLOCK, 9);
     packet.writeUInt32LE(from.serverId, 11);
     stream.removeAllListeners("data").write(packet);
     const ended = Promise.race([once(stream, "data"), once(stream.resume(), "end")]);

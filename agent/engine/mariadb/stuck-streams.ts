@@ -1,0 +1,57 @@
+/**
+ * Frees the dump threads that a race in MariaDB leaves hanging. If the only semi-synchronous stream ends right after it has
+ * begun, the ACK receiver thread sleeps on, and the dump thread waits for it in `Ack_receiver::remove_slave`. `KILL` does not end
+ * that wait, and every later connection of the same replica waits for that thread. Only a semi-synchronous stream with another
+ * server id wakes the ACK receiver, so the agent opens one for a moment.
+ * Spec: SYNC-11
+ */
+import { setTimeout as pause } from "node:timers/promises";
+import { Deadline } from "../../os/deadline.ts";
+import type { ServerConnection } from "../binlog/connection/connection.ts";
+import { endSession } from "../binlog/server/sessions.ts";
+
+const STEP_MS = 5_000;
+const POLL_MS = 20;
+/** Every dump thread passes through this state when it ends. */
+const ENDING = "SELECT id FROM information_schema.processlist WHERE state = 'Waiting to finalize termination'";
+const CONFIRM_MS = 200;
+
+/** With heartbeats the server ends the stream even if the agent does not live to do so. */
+const AS_REPLICA = `SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4,
+  @master_binlog_checksum = @@global.binlog_checksum, @master_heartbeat_period = 500000000`;
+
+/**
+ * The position that a stream requests counts as acknowledged. This one is the start of the oldest file, and a thread that hangs
+ * keeps its file from being purged. So no commit is acknowledged by it.
+ */
+const OLDEST = { file: "", position: 4 };
+
+/** Each attempt has a server id of its own, in case its thread hangs too. As addresses these would be reserved ones. */
+const SERVER_IDS = { first: 0xf000_0000, count: 0x100_0000 };
+
+/** Returns how many threads were freed. Both connections are to the primary, `replica` with the replication account. */
+export async function freeStreams(connection: ServerConnection, replica: ServerConnection): Promise<number> {
+  const ending = async () => (await connection.ask(ENDING, STEP_MS)).map(({ id }) => String(id));
+  const stuck = await ending();
+  const remain = async () => (await ending()).some((id) => stuck.includes(id));
+  if (stuck.length === 0) return 0;
+  await pause(CONFIRM_MS);
+  if (!(await remain())) return 0;
+  await replica.ask(AS_REPLICA, STEP_MS);
+  const session = replica.id;
+  if (session === null) throw new Error("the connection was lost");
+  try {
+    const serverId = SERVER_IDS.first + (session % SERVER_IDS.count);
+    await replica.requestLog({ ...OLDEST, serverId, staysOpen: true }, STEP_MS);
+    // A stream that ends before the ACK receiver has seen it would hang like the others.
+    const deadline = new Deadline(STEP_MS);
+    while (await remain()) {
+      if (deadline.isOver) throw new Error(`the dump threads ${stuck.join(", ")} do not end`);
+      await pause(POLL_MS);
+    }
+    return stuck.length;
+  } finally {
+    // After a restart of the server that number may be a client's.
+    if (replica.isUp) await endSession({ connection }, session, STEP_MS);
+  }
+}
