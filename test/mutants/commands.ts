@@ -9,7 +9,7 @@ export const COMMAND_FAULTS: Fault[] = [
     rule: "COMMAND-2",
     what: "a policy counts as set before the agents have heard it",
     file: CONFIRMATIONS,
-    search: "return !hasHeard || poll.awaitsFirewall === true;",
+    search: "return !hasHeard || poll.policyVersion < durable.policyVersion || poll.awaitsFirewall === true;",
     replace: "return false;",
   },
   {

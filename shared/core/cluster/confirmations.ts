@@ -104,7 +104,7 @@ function owes(
   const primary = livingPrimary(state);
   switch (awaited.kind) {
     case "policy":
-      return !hasHeard || poll.awaitsFirewall === true;
+      return !hasHeard || poll.policyVersion < durable.policyVersion || poll.awaitsFirewall === true;
     case "settings":
       return !hasHeard || (host === primary && !usesItsSyncSet(state, host));
     case "routes":
