@@ -8,6 +8,8 @@ import { type Database, POSTGRES, type SqlSession, withClient } from "./database
 const EVERY_MS = 20;
 const RECONNECT_MS = 50;
 const ANSWER_MS = 2_000;
+/** Right after a failover a synchronous commit waits until a replica follows the new primary. */
+const FIRST_COMMIT_MS = 30_000;
 
 export class Probe {
   readonly acks: ReignAck[] = [];
@@ -27,7 +29,7 @@ export class Probe {
   async start(primary: string): Promise<void> {
     const server = this.#servers.find(({ member }) => member === primary);
     if (!server) throw new Error(`the probe knows no server of '${primary}'`);
-    const where = { port: server.port, deadlineMs: ANSWER_MS };
+    const where = { port: server.port, deadlineMs: FIRST_COMMIT_MS };
     await withClient(this.#database, where, (client) => client.query(this.#database.sql.createProbe));
     this.#loops = this.#servers.map((each) => this.#watch(each));
   }
