@@ -17,6 +17,7 @@ import {
   eligibleMembers,
   ineligible,
   ineligibleText,
+  reachedAmong,
 } from "./failover/candidates.ts";
 import { isLossBeyondLimit } from "./failover/no-primary.ts";
 import { whyNobodySucceeds } from "./failover/policy.ts";
@@ -70,7 +71,7 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
   const search = isOver ? phase : fall;
   const candidates = candidatesNow(state, search, fall);
   // Who may win first fetches what a member in another site has more.
-  const reached = candidates.filter(({ isUnreached }) => isUnreached !== true);
+  const reached = reachedAmong(candidates);
   const winners = reached.filter(({ member }) => mayWin(state, member, phase.kind === "collecting" ? phase : {}));
   const choice = choose(winners);
   const best = choice.kind === "chosen" ? choice.winner : null;
@@ -125,7 +126,7 @@ function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candid
   const forecast = (code: keyof typeof FORECASTS, members: readonly MemberName[] = []) =>
     problemOf(FORECASTS, code, { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayMs });
   const choice = choose(candidates);
-  const reached = candidates.filter(({ isUnreached }) => isUnreached !== true);
+  const reached = reachedAmong(candidates);
   if (choice.kind === "none" || reached.length === 0) return forecast("no-candidate");
   if (!reached.some(({ member }) => mayWin(state, member))) return forecast("no-candidate-in-site");
   if (whyNobodySucceeds(state, "server-died") !== null) return forecast("not-automatic");

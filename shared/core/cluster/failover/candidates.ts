@@ -269,6 +269,10 @@ export type Choice =
   | { kind: "diverged"; members: MemberName[] }
   | { kind: "none" };
 
+export function reachedAmong(candidates: readonly Candidate[]): Candidate[] {
+  return candidates.filter((candidate) => candidate.isUnreached !== true);
+}
+
 /** What decides between candidates of which none has more log than the others, in this order. */
 export type Preference = "unreached" | "has-failed" | "preferred" | "late" | "site" | "priority" | "name";
 

@@ -1,7 +1,7 @@
 /** A member that nobody reaches would be a primary without clients. Another is elected in its place, if that is safe. */
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
-import { type Candidate, choose, winnerInSite } from "./candidates.ts";
+import { type Candidate, choose, reachedAmong, winnerInSite } from "./candidates.ts";
 import { isBeyondLimit, logLost } from "./loss.ts";
 
 /** The best of the candidates that are reached; null if none of them may win. */
@@ -10,7 +10,7 @@ export function bestReached(
   phase: PhaseOf<"collecting">,
   candidates: readonly Candidate[],
 ): Candidate | null {
-  const reached = candidates.filter(({ isUnreached }) => isUnreached !== true);
+  const reached = reachedAmong(candidates);
   const choice = choose(reached);
   return choice.kind === "chosen" ? winnerInSite(state, phase, choice.winner, reached) : null;
 }
@@ -27,7 +27,7 @@ export function orStandIn(
 ): Candidate {
   const standIn = best.isUnreached === true && phase.target === null ? bestReached(state, phase, candidates) : null;
   if (standIn === null) return best;
-  const reached = candidates.filter(({ isUnreached }) => isUnreached !== true).map(({ member }) => member);
+  const reached = reachedAmong(candidates).map(({ member }) => member);
   if (missingQuorums(state, reached).length > 0) return best;
   const lost = logLost(state, standIn, { candidates, deposed: phase.deposed });
   return isProtected(state) || !isBeyondLimit(state, standIn.position, lost) ? standIn : best;
