@@ -43,13 +43,19 @@ const GATE = [
 /** They read no clock, start no process and change no global, so they can share a process and be held up for any time. */
 const COMPUTING = ["test/{core,domain,trace}/**/*.test.ts", "test/sim/!(command).test.ts"];
 
-/** They mostly wait for a lease or a deadline to end, and can use a third lane. */
+/**
+ * They mostly wait for a lease, a deadline or a host's boot, and can use a third lane. That is in use throughout if they take a third of the
+ * time of all. They start in this order: the hosts when the short suite has left the cores, and the short files last.
+ */
 const WAITING = [
-  "test/live/guarantees/{postgres,mariadb}.test.ts",
   "test/live/cluster/{alone,failed-operations,guardian,hooks,moved-coordinator,older-data,operations-end,ordinary-faults}.test.ts",
   "test/live/cluster/{problems,replicating,restarted-alone,standby-coordinator,upgrade,validate}.test.ts",
+  "test/live/guarantees/{postgres,mariadb}.test.ts",
+  "test/hosts/{chaos,postgres}.test.ts",
+  "test/live/cluster/{bad-input,cut-from-site,hanging-disk,harmless-disks,observed-durability,sites}.test.ts",
   "test/live/{connector/frozen,connector/read-only-fallback,firewall/failover,firewall/rules,stories/states}.test.ts",
-  "test/live/postgres/{archive-backlog,slots,slow-consumer,standby-feedback}.test.ts",
+  "test/worker/selfhost.test.ts",
+  "test/live/postgres/{archive-backlog,conditions,old-primary,slots,slow-consumer,slow-stop,standby-feedback}.test.ts",
 ];
 
 /** Files with the same lock never run at the same time. */
@@ -179,13 +185,13 @@ export function jobsOf({ others, live }: Suite): Job[] {
   const take = (files: string[]) => files.filter((file) => left.delete(file));
   const singly = (files: string[]) => take(files).map((file) => [file]);
   const computing = take(filesOf(COMPUTING));
-  const waiting = filesOf(WAITING);
+  const waiting = WAITING.flatMap((pattern) => filesOf([pattern]));
   const batches = [
     take(filesOf(SHORT_LIVE)),
     take(others.filter((file) => file.startsWith("test/worker/"))),
     ...dealt(take(without(others, filesOf(LOCKS.cores))), OTHER_JOBS),
     ...singly(others),
-    ...singly(filesOf(LOCKS.cores)),
+    ...singly(without(filesOf(LOCKS.cores), waiting)),
     ...holders.map(({ held }) => take(without(held, waiting))),
     ...singly(without(filesOf(GATE), waiting)),
     ...inFewJobs(take(without([...left], waiting))),
