@@ -4,7 +4,15 @@ import type { Alarm, Entry, Sample, Write } from "./history.ts";
 import { reportOf } from "./report.ts";
 
 const MEMBERS = ["db1", "db2"];
-const START: Entry = { kind: "start", engine: "postgres", seed: 1, time: "", members: MEMBERS, boundMs: 30_000 };
+const START: Entry = {
+  kind: "start",
+  engine: "postgres",
+  seed: 1,
+  time: "",
+  members: MEMBERS,
+  boundMs: 30_000,
+  budget: { failovers: 3, windowMs: 20_000 },
+};
 
 /** Times are in seconds, and a write's id is its time. */
 function write(server: string, at: number, more: Partial<Write> = {}): Write {
@@ -86,6 +94,18 @@ describe("an outage", () => {
   ])("%s", (_, between, due) => {
     const endingAt = (at: number) => failed(whole([write("db1", 1), ...between, write("db2", at)]));
     expect([endingAt(due), endingAt(due + 1)]).toEqual([[], ["outage"]]);
+  });
+
+  test.each([
+    ["two new primaries", 2, 0],
+    ["three", 3, 1],
+    ["five", 5, 4],
+    ["twelve", 12, 60],
+    ["five, of which two are outside the window", 5, 1, 22],
+  ])("may last longer by the budget's delay, after %s", (_, changes, delay, last = changes) => {
+    const before = Array.from({ length: last + 1 }, (__, at) => write("db1", at, { life: `${Math.min(at, changes)}` }));
+    const endingAt = (at: number) => failed(whole([...before, write("db2", at)])).includes("outage");
+    expect([endingAt(last + 30 + delay), endingAt(last + 31 + delay)]).toEqual([false, true]);
   });
 
   test("that never ends", () => {

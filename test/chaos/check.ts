@@ -21,6 +21,9 @@ export interface Violation {
 const MIN_OUTAGE_MS = 1_000;
 /** For so long clients may be unable to write while no critical alarm stands. */
 const MAX_SILENCE_MS = 60_000;
+/** Of failovers beyond the budget. */
+const FIRST_DELAY_MS = 1_000;
+const LONGEST_DELAY_MS = 60_000;
 
 export function violationsOf(history: readonly Entry[]): Violation[] {
   const as = (check: Check, details: string[]) => details.map((detail) => ({ check, detail }));
@@ -97,11 +100,28 @@ export function outagesOf(history: readonly Entry[]) {
   });
 }
 
+/**
+ * How long the budget may delay a failover at that time (CHOOSE-7). Clients cannot tell a failover from a switch or a restart, so every
+ * new primary counts.
+ */
+export function heldBackMs(history: readonly Entry[], atMs: number): number {
+  const budget = entriesOf(history, "start")[0]?.budget;
+  if (!budget) return 0;
+  const writes = entriesOf(history, "write").filter(({ via }) => via === "connector");
+  const changes = writes.filter((write, index) => {
+    const { server, life } = writes[index - 1] ?? write;
+    const isRecent = atMs - budget.windowMs < write.atMs && write.atMs <= atMs;
+    return isRecent && (server !== write.server || life !== write.life);
+  });
+  const excess = changes.length - budget.failovers;
+  return excess < 0 ? 0 : Math.min(LONGEST_DELAY_MS, FIRST_DELAY_MS * 2 ** excess);
+}
+
 /** L1 holds while nothing else fails: a further fault starts the count again, unless it has run out. */
 function longOutages(history: readonly Entry[]): string[] {
-  const boundMs = entriesOf(history, "start")[0]?.boundMs ?? 0;
   const faults = entriesOf(history, "fault");
   return outagesOf(history).flatMap(({ fromMs, toMs, lastFault }) => {
+    const boundMs = (entriesOf(history, "start")[0]?.boundMs ?? 0) + heldBackMs(history, fromMs);
     const before = faults.findLastIndex(({ atMs }) => atMs <= fromMs);
     let dueMs = fromMs + boundMs;
     for (const { atMs, graceMs } of faults.slice(Math.max(before, 0)))

@@ -12,8 +12,8 @@ import { administer, installMysql } from "../../harness/hosts/mysql.ts";
 import { until } from "../../harness/until.ts";
 import type { Sample } from "./history.ts";
 
-/** The budget would delay nearly every failover, by up to a minute. */
-const SETTINGS = { autoRebuild: true, budget: 1_000 };
+/** That the dataservice heals without a person is a subject of the run. */
+const SETTINGS = { autoRebuild: true };
 
 /** The receiver of webhooks has a private address. */
 const ALLOW_RECEIVER = `mkdir -p /etc/systemd/system/interrex-coordinator.service.d; cd "$_"

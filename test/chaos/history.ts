@@ -42,8 +42,14 @@ export interface Alarm {
   detail: string;
 }
 
+/** So many failovers within the window are not delayed. */
+interface Budget {
+  failovers: number;
+  windowMs: number;
+}
+
 export type Entry =
-  | { kind: "start"; engine: string; seed: number; time: string; members: string[]; boundMs: number }
+  | { kind: "start"; engine: string; seed: number; time: string; members: string[]; boundMs: number; budget?: Budget }
   | Write
   /** A client's error, unless it repeats the last. The write may have been committed all the same. */
   | { kind: "error"; via: string; atMs: number; error: string }

@@ -6,12 +6,13 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { until } from "../../harness/until.ts";
 import { seededRandom, type Random } from "../../sim/random.ts";
 import { standingAt } from "./alarms.ts";
-import { violationsOf } from "./check.ts";
+import { heldBackMs, violationsOf } from "./check.ts";
 import type { ClientOptions } from "./clients.ts";
 import { outageBoundMs, type Dataservice } from "./dataservice.ts";
 import { FAULTS, Refused } from "./faults.ts";
@@ -60,6 +61,7 @@ export class Run {
       time: new Date().toISOString(),
       members: members.map(({ name }) => name),
       boundMs: outageBoundMs(),
+      budget: { failovers: DEFAULT_SETTINGS.budget, windowMs: DEFAULT_SETTINGS.budgetWindowMs },
     });
     const told: ReceiverOptions = { ...RECEIVER, originMs: this.#originMs };
     this.#receiver = this.#start("receiver.ts", hosts.network.addAddress(RECEIVER.host), told);
@@ -180,7 +182,8 @@ export class Run {
   /** A repair within the bound must not end an outage in Interrex's place. */
   async #awaitWrite(): Promise<void> {
     const sinceMs = this.#now;
-    while (!this.#hasWritten(sinceMs) && this.#now < sinceMs + outageBoundMs()) await this.#pause(100);
+    const dueMs = sinceMs + outageBoundMs() + heldBackMs(this.history, this.#lastWrite?.atMs ?? sinceMs);
+    while (!this.#hasWritten(sinceMs) && this.#now < dueMs) await this.#pause(100);
   }
 
   /** Null when all is well and clients write. Else what is still wrong when the time is over. */
