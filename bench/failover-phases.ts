@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { signal } from "../agent/os/processes.ts";
-import { DATASERVICE, type RealCluster } from "../harness/cluster.ts";
+import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../harness/cluster.ts";
 import { median } from "../harness/figures.ts";
 import { MARIADB } from "../harness/mariadb.ts";
 import { MYSQL } from "../harness/mysql.ts";
@@ -90,7 +90,7 @@ buildAgent();
 const stage = await Stage.open(console.error, database);
 try {
   const cluster = await stage.cluster({
-    create: { durability: values.sync ? "sync" : "async" },
+    create: { durability: values.sync ? "sync" : "async", settings: MANY_FAILOVERS },
     ...(values.loaded && { startServers: startLoadedServers }),
   });
   const found = Object.values(FAULTS).map((strike) => ({ strike, samples: [] as number[][] }));

@@ -21,9 +21,9 @@ export const DATASERVICE = "alpha";
 export const FIRST_PRIMARY = MEMBERS[0];
 export const ROUTER = "app1";
 export const HOLD_TIMEOUT_MS = 15_000;
+/** For a dataservice that fails over more often than the shipped budget allows, and must not be slowed down for that. */
+export const MANY_FAILOVERS = { budget: 1_000 };
 
-/** A visitor may cause more failovers than the default budget allows. */
-const BUDGET = 1_000;
 const CREATE_MS = 30_000;
 const ONLINE_MS = 120_000;
 const POLL_EVERY_MS = 50;
@@ -316,7 +316,6 @@ async function createDataservice(
     primary: FIRST_PRIMARY,
     routers: [ROUTER],
     ...create,
-    settings: { budget: BUDGET, ...create.settings },
   });
   return new Map(tokens.map(({ host, token }) => [host, token]));
 }

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Durability } from "#shared/domain/datasource.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { DATASERVICE, type RealCluster, type StartOptions } from "../../harness/cluster.ts";
+import { DATASERVICE, MANY_FAILOVERS, type RealCluster, type StartOptions } from "../../harness/cluster.ts";
 import type { Stage } from "../../harness/stage.ts";
 import { untilSwitched } from "../../harness/scenarios/switch.ts";
 import type { System } from "./system.ts";
@@ -19,7 +19,7 @@ export async function startInterrex(
   durability: Durability,
   hosts: Pick<StartOptions, "leaseFirewall" | "startServers"> = {},
 ): Promise<System> {
-  const cluster = await stage.cluster({ create: { durability }, ...hosts });
+  const cluster = await stage.cluster({ create: { durability, settings: MANY_FAILOVERS }, ...hosts });
   // A synchronous failover begins with a suspicion, and a coordinator has none before it has run for a lease. In real use it has.
   await Promise.all([cluster.untilOnline(), pause(durability === "sync" ? DEFAULT_SETTINGS.ttlMs : 0)]);
   return {

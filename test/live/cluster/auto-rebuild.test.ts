@@ -76,6 +76,7 @@ test(
   async () => {
     const stage = await Stage.open(() => {}, POSTGRES);
     stages.push(stage);
+    // The loss happens only once the wait for the crashed primary has run out.
     const cluster = await stage.cluster({ create: { settings: { autoRebuild: true, bootWaitMs: 1_000 } } });
     const { epoch } = await cluster.untilOnline();
     const backup = join(cluster.directory, "backup.json");

@@ -40,6 +40,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
   beforeAll(async () => {
     stage = await Stage.open(() => {}, database);
     cluster = await stage.cluster({
+      // Holds the state that the tests examine: the disk has hung for longer than a lease, and is not given up yet.
       create: { settings: { stallMs: STEP_MS } },
       startServers: async (members, pristine) => {
         const data = members[0]?.dataDirectory ?? "";

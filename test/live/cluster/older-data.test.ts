@@ -9,7 +9,13 @@ import { join } from "node:path";
 import { afterAll, expect } from "vitest";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, FIRST_PRIMARY, HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
+import {
+  DATASERVICE,
+  FIRST_PRIMARY,
+  HOLD_TIMEOUT_MS,
+  MANY_FAILOVERS,
+  type RealCluster,
+} from "../../../harness/cluster.ts";
 import type { RealHost } from "../../../harness/host.ts";
 import { lostNumbers } from "../../../harness/figures.ts";
 import { until } from "../../../harness/until.ts";
@@ -26,7 +32,8 @@ let cluster: RealCluster;
 let clients: WritingClients;
 
 test.beforeAll(async ({ stage }) => {
-  cluster = await stage.cluster();
+  // Its tests crash one primary after the other.
+  cluster = await stage.cluster({ create: { settings: MANY_FAILOVERS } });
   await cluster.untilOnline();
   clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS, writers: 4 });
   await clients.start();

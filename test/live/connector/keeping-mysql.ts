@@ -27,6 +27,7 @@ export async function startKeeping(stage: Stage): Promise<Keeping> {
   const lines = [`*:*:*:shop:${PASSWORD.replace(":", String.raw`\:`)}`, "*:*:*:legacy:outdated"];
   writeFileSync(passwordFile, `${lines.join("\n")}\n`, { mode: 0o600 });
   const cluster = await stage.cluster({
+    // The subject is the drain of a switch: open transactions reach it at once.
     create: { settings: { transactionWaitMs: 0 } },
     connector: { keep_sessions: "true", password_file: JSON.stringify(passwordFile) },
   });

@@ -23,7 +23,7 @@ export interface Keeping {
   portOfPrimary: () => Promise<number>;
 }
 
-/** A test that ends a transaction during the hold has `drainMs` for that. */
+/** The subject is the drain of a switch: open transactions reach it at once, and a test has `drainMs` to end one in it. */
 export async function startKeeping(stage: Stage, drainMs = 12_000): Promise<Keeping> {
   const passwordFile = join(stage.tempdir, "passwords");
   const authority = join(stage.tempdir, "ca.pem");

@@ -13,7 +13,13 @@ import { lastOf, parseGtids } from "../../../agent/engine/mariadb/gtid.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { LeaseFirewall } from "../../../agent/firewall/lease-firewall.ts";
 import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, FIRST_PRIMARY, HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
+import {
+  DATASERVICE,
+  FIRST_PRIMARY,
+  HOLD_TIMEOUT_MS,
+  MANY_FAILOVERS,
+  type RealCluster,
+} from "../../../harness/cluster.ts";
 import { withClient } from "../../../harness/database.ts";
 import { AGENT, CLIENT, MARIADB, optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
@@ -40,6 +46,8 @@ let old: Connection;
 beforeAll(async () => {
   stage = await Stage.open(() => {}, MARIADB);
   cluster = await stage.cluster({
+    // Four of its tests lose the primary.
+    create: { settings: MANY_FAILOVERS },
     isMonitored: true,
     startServers: async (members, pristine) => {
       const [primary, ...replicas] = members;

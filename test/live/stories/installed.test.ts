@@ -72,7 +72,6 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
       routers: ["app1"],
       durability: "sync",
       sync: { k: 1, onLoss: "block" },
-      settings: { budget: 1_000 },
     });
     for (const { host, token } of tokens) hosts.set(host, hostOf(host, token));
     await Promise.all([...hosts.values()].map((host) => host.startAgent()));
