@@ -355,6 +355,9 @@ test("replicas that get no stream for the same reason are one problem, of the pr
   cutOff("db3");
   expect(told(cluster)).toEqual(["db1 primary-not-sending"]);
   expect(first(cluster).detail).toBe("db2 and db3 do not receive the WAL of db1: 10.0.0.1:5432 does not answer.");
+  const { members } = cluster.state.durable;
+  setDurable(cluster, { members: { ...members, db3: { ...members["db3"]!, reason: { kind: "log-removed" } } } });
+  expect(told(cluster)).toEqual(["db3 log-removed", "db2 not-streaming"]);
 });
 
 test("a primary that is read-only in MAINTENANCE is critical", () => {

@@ -40,6 +40,7 @@ describe.each([
     const staysDown = { obey: (host: string) => (host === "db1" ? {} : undefined) };
     live(cluster, 5_000, staysDown);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
+    expect(problemsOf(cluster.state)[0]?.detail).toContain("lacks transactions that db1 has not logged");
     ask(cluster, { kind: "failover", to: null });
     live(cluster, 5_000, staysDown);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });

@@ -36,6 +36,15 @@ function mayHoldMore(names: readonly string[]): string {
   return `${listed(names)} may have acknowledged writes that no other member has, and cannot be reached`;
 }
 
+function cannotCompare(names: readonly string[]): string {
+  return `${listed(names)} cannot take over with several GTID domains`;
+}
+
+function deleteDomain({ deposed, uncompared }: { deposed: string; uncompared: readonly string[] }): string {
+  const start = uncompared.includes(deposed) ? "" : `Start ${deposed} if you can: it may have more than the others. `;
+  return `${start}Compare @@gtid_binlog_pos of the members that run. Delete the other domain only on those that have the most, with the statements that \`ls\` prints for them. Provision the others when there is a primary.`;
+}
+
 const OUTAGE = {
   dataservice: "alpha",
   deposed: "db1",
@@ -49,6 +58,10 @@ const OUTAGE = {
   awaited: ["db3"] as readonly string[],
   /** `db2 (its server is down)`, for each member. */
   obstacles: ["db2 (its server is down)"] as readonly string[],
+  /** The members with several GTID domains, if no other one can take over. */
+  uncompared: [] as readonly string[],
+  /** Whether the best replica lacks transactions that the last primary has not logged. */
+  lacksUnlogged: false as boolean,
   /** The active site, and the others in which a member could take over. */
   site: "east" as string | null,
   otherSites: ["west"] as readonly string[],
@@ -58,17 +71,22 @@ const OUTAGE = {
 };
 type Outage = typeof OUTAGE;
 
-/** An operator's choice of the next primary replaces what the row says. */
+/** Several GTID domains, or an operator's choice of the next primary, replace what the row says. */
 function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" | "severity">>): Row<Outage> {
   const chosen = (name: string) =>
     `An operator has chosen ${name} as the next primary (\`datasource ${name} welcome --force\`).`;
   return rowsWith(OUTAGE)({
-    detail: (facts) =>
-      `Nobody can write: ${facts.dataservice} has no primary. ${facts.welcomed === null ? detail(facts) : chosen(facts.welcomed)}`,
-    remedy: (facts) =>
-      facts.welcomed === null
-        ? remedy(facts)
-        : say`In AUTOMATIC it becomes the primary without further commands. In MANUAL and MAINTENANCE, type ${rex("recover")}.`,
+    detail: (facts) => {
+      const { dataservice, uncompared, welcomed } = facts;
+      const nobody = `Nobody can write: ${dataservice} has no primary.`;
+      if (uncompared.length > 0) return `${nobody} ${cannotCompare(uncompared)}.`;
+      return `${nobody} ${welcomed === null ? detail(facts) : chosen(welcomed)}`;
+    },
+    remedy: (facts) => {
+      if (facts.uncompared.length > 0) return deleteDomain(facts);
+      if (facts.welcomed === null) return remedy(facts);
+      return say`In AUTOMATIC it becomes the primary without further commands. In MANUAL and MAINTENANCE, type ${rex("recover")}.`;
+    },
     severity: "critical",
     note,
   });
@@ -143,8 +161,10 @@ export const OUTAGES = {
     note: "Each of two candidates has transactions that the other lacks.",
   }),
   "loss-exceeds-limit": outage({
-    detail: ({ lossLimit, lossUnit, deposed }) =>
-      `The best replica lacks more than ${lossLimit} ${lossUnit} (max_loss_${lossUnit}) of what ${deposed} wrote, so there was no automatic failover.`,
+    detail: ({ lossLimit, lossUnit, deposed, lacksUnlogged }) =>
+      lacksUnlogged
+        ? `The best replica lacks transactions that ${deposed} has not logged, such as those of a dump, so there was no automatic failover.`
+        : `The best replica lacks more than ${lossLimit} ${lossUnit} (max_loss_${lossUnit}) of what ${deposed} wrote, so there was no automatic failover.`,
     remedy: ({ deposed }) =>
       say`To lose nothing, bring ${deposed} back: ${recover(deposed)}. To accept the loss, type ${FAILOVER}.`,
     note: "`failover` gives up acknowledged writes.",
@@ -208,7 +228,8 @@ const LOSING = {
 const ELECTION = {
   deposed: "db1",
   cause: "server-died",
-  waitsFor: "nothing" as "nothing" | "reopening" | "promises" | "budget" | "members",
+  waitsFor: "nothing" as "nothing" | "reopening" | "promises" | "budget" | "members" | "domains",
+  uncompared: [] as readonly string[],
   awaited: [] as readonly string[],
   heldBackMs: 0,
 };
@@ -258,6 +279,7 @@ export const PRIMARY_PROBLEMS = {
     detail: (facts) => {
       const { deposed, waitsFor, awaited, heldBackMs } = facts;
       if (waitsFor === "reopening") return `${leaseExpired(deposed)} It is being opened again.`;
+      if (waitsFor === "domains") return `${fallOf(facts)}, and ${cannotCompare(facts.uncompared)}.`;
       const more = {
         nothing: ".",
         promises: `: while ${deposed} did not reach the coordinator, other members promised it not to take over. The failover continues when these promises expire.`,
@@ -266,7 +288,9 @@ export const PRIMARY_PROBLEMS = {
       };
       return `${fallOf(facts)}, and its successor is being chosen${more[waitsFor]}`;
     },
-    remedy: ({ waitsFor, awaited }) => {
+    remedy: (facts) => {
+      const { waitsFor, awaited } = facts;
+      if (waitsFor === "domains") return deleteDomain(facts);
       if (waitsFor === "budget")
         return say`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
       if (waitsFor !== "members") return "";

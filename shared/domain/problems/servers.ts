@@ -238,7 +238,7 @@ export const SERVER_PROBLEMS = {
   "several-domains": server({
     detail: ({ member, isPrimary, said }) =>
       isPrimary
-        ? `No failover or switch is possible, because no member can be compared with ${member}: ${said}`
+        ? `No failover or switch is possible, and ${member} is not opened again if it stops, because no member can be compared with it: ${said}`
         : `${member} cannot be compared with other members, and so not take over: ${said}`,
     remedy: () =>
       "Let all sessions write in one domain (gtid_domain_id). Wait until @@gtid_binlog_pos shows the same GTID for the other domain, N, on every member. Then run `FLUSH BINARY LOGS; PURGE BINARY LOGS TO 'NEWEST'; FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N)` on each, with the file that SHOW MASTER STATUS names after the first statement. Repeat the last two if the domain is still in a log.",

@@ -11,6 +11,7 @@ import { refusedNow } from "../identity/refused-polls.ts";
 import { standsStill } from "../replication.ts";
 import { bootstrapOf } from "../requests/bootstrap-commands.ts";
 import { silentSince } from "../silence.ts";
+import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { isHanging } from "./server.ts";
 import { isPlaced } from "../durability/placement.ts";
@@ -109,8 +110,7 @@ export function durabilityProblem(state: ClusterState): Problem | null {
 }
 
 /** A replica with several GTID domains has no position, and acknowledges all the same. */
-function streamsUncompared({ live }: ClusterState, name: MemberName, primary: MemberName): boolean {
-  const server = live.hosts[name]?.poll.server;
-  if (server?.receiver.state !== "streaming" || server.receiver.upstream !== primary) return false;
-  return server.health.troubles.some(({ code }) => code === "several-domains");
+function streamsUncompared(state: ClusterState, name: MemberName, primary: MemberName): boolean {
+  const receiver = state.live.hosts[name]?.poll.server?.receiver;
+  return receiver?.state === "streaming" && receiver.upstream === primary && hasSeveralDomains(state, name);
 }

@@ -11,6 +11,7 @@ import { askedFor } from "../durability/sync-sets.ts";
 import { factsOfEngine, withNames } from "../engines.ts";
 import { errantOf } from "../errant.ts";
 import { waitsForNobody } from "../failover/bootstrap.ts";
+import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { membersLackingUnlogged, unloggedOf } from "../unlogged.ts";
 import { isRebuildDue } from "./member.ts";
@@ -78,8 +79,11 @@ function matters(state: ClusterState, member: MemberName, trouble: ProblemReport
   if (code === "replay-failed") return errantOf(state, member)?.isRepairable !== true;
   // The bootstrap names it with another remedy.
   if (code === "server-id-reset") return state.durable.phase.kind !== "founding";
+  const primary = livingPrimary(state);
+  // Replicas get the domain from the primary, whose remedy is for all members.
+  if (code === "several-domains") return primary === null || primary === member || !hasSeveralDomains(state, primary);
   // Without a primary no replica can stream, and its server is not to blame.
-  return code !== "not-streaming" || livingPrimary(state) !== null;
+  return code !== "not-streaming" || primary !== null;
 }
 
 /** A code without a row is that of a condition, which the agent words. */

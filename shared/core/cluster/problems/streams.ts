@@ -17,19 +17,26 @@ export function behindProblem(state: ClusterState, { name: member, neverPrimary 
 
 /**
  * The state `not-replicating` only follows from `not-streaming`, which says why. If several replicas give the same reason, it is the
- * primary's problem.
+ * primary's problem. `log-removed` says more than either.
  * Spec: STATE-6
  */
 export function withStreamsToldOnce(state: ClusterState, problems: Problem[]): Problem[] {
   const reports = problems.filter(({ code }) => code === "not-streaming");
+  const lacksLog = (name: MemberName | null) =>
+    problems.some(({ code, member }) => code === "log-removed" && member === name);
   const primary = livingPrimary(state);
   if (primary === null || reports.length === 0) return problems;
   const alike = ({ facts }: Problem): MemberName[] =>
-    reports.flatMap((other) => (other.facts["said"] === facts["said"] ? (other.member ?? []) : [])).toSorted();
+    reports
+      .flatMap((other) =>
+        other.facts["said"] === facts["said"] && !lacksLog(other.member) ? (other.member ?? []) : [],
+      )
+      .toSorted();
   return problems.flatMap((problem) => {
     const { code, member, facts } = problem;
     if (code === "not-replicating") return reports.some((report) => report.member === member) ? [] : problem;
     if (code !== "not-streaming") return problem;
+    if (lacksLog(member)) return [];
     const members = alike(problem);
     if (members.length === 1) {
       const failed = problems.find((other) => other.code === "not-replicating" && other.member === member);

@@ -14,13 +14,22 @@ import { isHeard } from "../datasources.ts";
 import { missingIn, missingQuorums } from "../durability/sync-sets.ts";
 import { engineOf } from "../engines.ts";
 import { heldBackMs } from "../failover/budget.ts";
-import { eligibleMembers, ineligible, ineligibleText, presentCandidates } from "../failover/candidates.ts";
+import {
+  candidatesOf,
+  choose,
+  eligibleMembers,
+  ineligible,
+  ineligibleText,
+  presentCandidates,
+} from "../failover/candidates.ts";
 import { membersAwaited } from "../failover/outage.ts";
+import { hasSeveralDomains } from "../gtid-domains.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { isInActiveSite, lastPrimary, siteOf, sitesOf } from "../sites.ts";
+import { unloggedOf } from "../unlogged.ts";
 
 /** Their remedy is a `failover` without a target, which would stay in the active site. */
 const ENDED_BY_FAILOVER: ReadonlySet<string> = new Set([
@@ -102,7 +111,15 @@ function primaryFacts(state: ClusterState, member: MemberName): Primary {
 
 function electionFacts(state: ClusterState, phase: PhaseOf<"collecting">): Election {
   const { deposed, cause, proof } = phase;
-  const facts = { deposed, cause, awaited: unreadMembers(state, phase), heldBackMs: heldBackMs(state, phase) };
+  const uncompared = uncomparedMembers(state, phase);
+  const facts = {
+    deposed,
+    cause,
+    uncompared,
+    awaited: unreadMembers(state, phase),
+    heldBackMs: heldBackMs(state, phase),
+  };
+  if (uncompared.length > 0) return { ...facts, waitsFor: "domains" };
   if (cause === "lease-lost" && proof === "released") return { ...facts, waitsFor: "reopening" };
   if (proof !== "released" && promisedUntil(state) !== null) return { ...facts, waitsFor: "promises" };
   if (facts.awaited.length > 0) return { ...facts, waitsFor: "members" };
@@ -115,6 +132,7 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
   const { bytes: lossLimit, unit: lossUnit = "bytes" } = lossLimitOf(settings, engineOf(state, deposed));
   // A later version may have stored another code.
   const rows = Object.hasOwn(OUTAGES, code) ? OUTAGES : { [code]: unknownOutage(code) };
+  const best = choose(candidatesOf(state, eligibleMembers(state, phase), null));
   return problemOf(rows, code as string, {
     dataservice,
     deposed,
@@ -127,11 +145,19 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
       const why = ineligible(state, phase, name);
       return why === null ? [] : [`${name} (${ineligibleText(why)})`];
     }),
+    uncompared: code === "upstream-writable" ? [] : uncomparedMembers(state, phase),
+    lacksUnlogged: best.kind === "chosen" && unloggedOf(state, best.winner.member) > 0,
     bootWaitMs: settings.bootWaitMs,
     ...siteFacts(state),
     lossLimit,
     lossUnit,
   });
+}
+
+/** The members with several GTID domains, if no other one can take over. */
+function uncomparedMembers(state: ClusterState, phase: PhaseOf<"vacant" | "collecting">): MemberName[] {
+  if (eligibleMembers(state, phase).length > 0) return [];
+  return Object.keys(state.durable.members).filter((name) => isHeard(state, name) && hasSeveralDomains(state, name));
 }
 
 function unreadMembers(state: ClusterState, phase: PhaseOf<"vacant" | "collecting">): MemberName[] {

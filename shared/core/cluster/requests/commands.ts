@@ -45,6 +45,7 @@ import {
   siteFieldsOf,
 } from "./site-failover.ts";
 import { setAndConfirm } from "../confirmations.ts";
+import { hasSeveralDomains } from "../gtid-domains.ts";
 import { unloggedOf } from "../unlogged.ts";
 
 /** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
@@ -296,6 +297,11 @@ function beginSwitch(
   if (to === primary) return refused("wrong-state", `'${to}@${dataservice}' is the primary already`);
   if (site !== undefined && site === siteOf(ctx, primary))
     return refused("wrong-state", `site ${site} is the active one already: \`switch\` moves the primary within it`);
+  if (hasSeveralDomains(ctx, primary))
+    return refused(
+      "target-not-eligible",
+      `'${primary}@${dataservice}' has several GTID domains: \`ls\` has the remedy`,
+    );
   const others = site === undefined ? Object.keys(members).filter((name) => name !== primary) : membersIn(ctx, site);
   const names = to === null ? others : [to];
   const streaming = names.filter((name) => canSwitchTo(ctx, name, primary));

@@ -1,0 +1,44 @@
+/** A MariaDB dataservice whose members all have a second GTID domain, and so no position. */
+import { describe, expect, test } from "vitest";
+import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { ask, type Cluster, phaseOf, REPLICAS, runningCluster } from "./builders.ts";
+import { killServer, live, say } from "./living.ts";
+import { synchronous } from "./synchronous.ts";
+
+const health = { ...NOTHING_SAID, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 7" }] };
+
+function write(cluster: Cluster): Cluster {
+  live(cluster, 2_000);
+  for (const host of ["db1", ...REPLICAS]) say(cluster, host, { server: { position: null, health } });
+  live(cluster, 2_000);
+  return cluster;
+}
+
+describe.each([
+  ["asynchronous", runningCluster],
+  ["synchronous", () => synchronous()],
+])("%s", (_, make) => {
+  test("it is the primary's problem, and a refused switch names it", () => {
+    const cluster = write(make());
+    expect(problemsOf(cluster.state).filter(({ code }) => code === "several-domains")).toMatchObject([
+      { member: "db1" },
+    ]);
+    expect(JSON.stringify(ask(cluster, { kind: "switch", to: null }))).toContain("several GTID domains");
+  });
+
+  test("the failover says why it finds nobody, before and after its timeout", () => {
+    const cluster = write(make());
+    killServer(cluster, "db1");
+    for (const [kind, ms] of [
+      ["collecting", 5_000],
+      ["vacant", cluster.state.durable.settings.failoverMs],
+    ] as const) {
+      live(cluster, ms, { obey: () => ({}) });
+      expect(phaseOf(cluster).kind).toBe(kind);
+      const [problem] = problemsOf(cluster.state);
+      expect(problem?.detail).toContain("cannot take over with several GTID domains");
+      expect(problem?.remedy).toContain("only on those that have the most");
+    }
+  });
+});
