@@ -18,6 +18,7 @@ import { restWithoutOperator } from "./unattended.ts";
 import { CoordinatorPair } from "./standby.ts";
 import { World } from "./world.ts";
 import { leaveLostSite, withSites } from "./sites.ts";
+import { attackTakeover, withTakeover } from "./takeover.ts";
 
 /** How long the world may take to come to rest after the last fault. */
 const HEALING_MS = 180_000;
@@ -63,7 +64,7 @@ export interface Alterations {
 
 /** Runs one seed to its end, or to the first violation. */
 export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: altered = {} }: Alterations = {}): Outcome {
-  const stage = setStage(withSites({ ...scenarioOf(seed), ...altered }), machines);
+  const stage = setStage(withTakeover(withSites({ ...scenarioOf(seed), ...altered })), machines);
   const { world, checkers, scenario } = stage;
   const isBroken = (): boolean => checkers.violation !== null;
   world.chaos = scenario.chaosFromMs === 0;
@@ -71,6 +72,7 @@ export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: alte
   world.chaos = true;
   new Freshness(stage).watch();
   unleash({ ...stage, random: seededRandom(seed).fork("faults") });
+  attackTakeover({ ...stage, random: seededRandom(seed).fork("strikes") });
   world.runUntil(scenario.chaosUntilMs, isBroken);
   if (!isBroken()) calm(stage);
   const calmFromMs = world.nowMs;

@@ -127,6 +127,8 @@ export interface Scenario {
   members: { name: string; priority: number; site?: string }[];
   /** The seed spreads the members over two or three sites, and chooses the settings for them. */
   hasSites?: true;
+  /** The primary loses the other sites, and its neighbours do not (`takeover.ts`). */
+  hasTakeover?: true;
   /** Agents try each other's servers. */
   hasReachProbes?: true;
   /** Absent for a third place. */

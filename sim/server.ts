@@ -122,6 +122,8 @@ export class Server {
   #fullSinceMs: number | null = null;
   /** Since when the network has kept this replica from its upstream. */
   #unreachedSinceMs: number | null = null;
+  /** The upstream that it has reached since it began to follow it. An agent reports the loss of no other. */
+  #reachedUpstream: Server | null = null;
   /** Since when the postmaster alone hangs: sessions and streams continue, and no new one begins. */
   #closedSinceMs: number | null = null;
   /** Killed while the disk hangs. Processes that wait for the disk end only when it continues. */
@@ -527,6 +529,7 @@ export class Server {
 
   /** Sets the server that this one follows. Null stops the receiver durably. */
   follow(upstream: Endpoint | null): void {
+    if (upstream?.host !== this.conninfo?.host) this.#reachedUpstream = null;
     this.conninfo = upstream;
     this.stream = null;
     this.#unreachedSinceMs = null;
@@ -728,7 +731,8 @@ export class Server {
   #connect(): void {
     if (!this.#wantsStream || !this.conninfo) return;
     const upstream = this.#ports.serverAt(this.conninfo);
-    const isUnreached = upstream !== null && !this.#reaches(upstream);
+    if (upstream && this.#reaches(upstream)) this.#reachedUpstream = upstream;
+    const isUnreached = upstream !== null && upstream === this.#reachedUpstream && !this.#reaches(upstream);
     this.#unreachedSinceMs = isUnreached ? (this.#unreachedSinceMs ?? this.#ports.world.nowMs) : null;
     const isStill = this.isHung || this.isAsleep || this.#isDiskStuck;
     if (!upstream || isStill || !this.#mayStreamFrom(upstream)) return this.#connectSoon();

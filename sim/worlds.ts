@@ -11,6 +11,7 @@ import type { Scenario } from "./scenario.ts";
 import { UNATTENDED } from "./unattended.ts";
 import { SHUT_OUT } from "./shut-out.ts";
 import { SITES } from "./sites.ts";
+import { TAKEOVER } from "./takeover.ts";
 import { COMMANDS, COMMANDS_IN_SITES } from "./operator.ts";
 
 /** The world that the seed itself determines. */
@@ -253,6 +254,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   },
   sites: { ...QUIET, ...SITES },
   "shut-out": { ...QUIET, ...SHUT_OUT },
+  takeover: { ...QUIET, ...TAKEOVER },
   commands: { ...QUIET, ...COMMANDS },
   "commands-mysql": { ...QUIET, ...COMMANDS, engine: "mysql" },
   "commands-in-sites": { ...QUIET, ...COMMANDS_IN_SITES },

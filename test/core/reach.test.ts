@@ -20,7 +20,7 @@ import {
 } from "./builders.ts";
 import { endOf, listen, reasonsOf, refusalOf } from "./listening.ts";
 import { further, live, liveUntil, say, serverOf } from "./living.ts";
-import { nameSites, WEST } from "./placed.ts";
+import { nameSites, setSite, WEST } from "./placed.ts";
 import { round, synchronous } from "./synchronous.ts";
 
 const { stallMs, maxLossBytes } = DEFAULT_SETTINGS;
@@ -120,6 +120,12 @@ describe("a candidate that nobody reaches", () => {
     round(cluster);
     expect(elect(probed(allBut("db2"), cluster), { ahead: AHEAD })).toEqual({ winner: "db2", lost: [] });
   });
+
+  test("counts for the read quorum if the winner has all its log", () => {
+    const cluster = synchronous({ k: 2 });
+    round(cluster);
+    expect(elect(probed(allBut("db2", "db3"), cluster), { ahead: AHEAD })).toMatchObject({ winner: "db4" });
+  });
 });
 
 // Spec: REACH-3
@@ -164,14 +170,26 @@ describe("a switch", () => {
 
 // Spec: FENCE-9
 describe("with `sync_site remote`, a primary that the other site does not reach", () => {
-  function causesWhere(reaches: Reaches, { forMs = stallMs, cutOff = WEST } = {}): string[] {
-    const cluster = synchronous();
+  function remotelySynchronous({ k = 1, west = WEST } = {}): Cluster {
+    const cluster = synchronous({ k });
     nameSites(cluster);
+    setSite(
+      cluster,
+      "east",
+      MEMBERS.filter((name) => !west.includes(name)),
+    );
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, syncSite: "remote" } });
     round(cluster);
     round(cluster);
+    return cluster;
+  }
+
+  function causesWhere(
+    reaches: Reaches,
+    { forMs = stallMs, cutOff = WEST, cluster = remotelySynchronous(), wasReached = true } = {},
+  ): string[] {
     const told = listen(cluster);
-    const health = { ...NOTHING_SAID, upstreamWaitMs: stallMs };
+    const health = { ...NOTHING_SAID, ...(wasReached && { upstreamWaitMs: stallMs }) };
     for (const host of cutOff) say(cluster, host, { server: { receiver: { state: "none" }, health } });
     probe(cluster, reaches, { forMs, fault: { obey: () => ({}) } });
     const causes = reasonsOf(told, "primary-fencing").map(({ cause }) => cause);
@@ -194,5 +212,44 @@ describe("with `sync_site remote`, a primary that the other site does not reach"
 
   test("stays while one remote replica acknowledges", () => {
     expect(causesWhere(allBut(), { cutOff: ["db3"] })).toEqual([]);
+  });
+
+  test("is succeeded if one of two that must acknowledge is cut off", () => {
+    const cluster = remotelySynchronous({ k: 2 });
+    expect(causesWhere(allBut(), { cutOff: ["db3"], cluster })).toEqual(["cut-off", "db2"]);
+  });
+
+  test("is succeeded if the replica that reaches the neighbour has left the sync set", () => {
+    const cluster = remotelySynchronous();
+    say(cluster, "db3", { server: { receiver: { state: "none" } } });
+    while (cluster.state.durable.syncTold["db1"]?.members.includes("db3") === true) round(cluster);
+    expect(causesWhere((from) => from !== "db4", { cluster })).toEqual(["cut-off", "db2"]);
+  });
+
+  test("stays if only a shunned replica reaches the neighbour", () => {
+    const cluster = remotelySynchronous();
+    ask(cluster, { kind: "datasource-shun", member: "db3" });
+    round(cluster);
+    expect(causesWhere((from) => from !== "db4", { cluster })).toEqual([]);
+  });
+
+  test("is succeeded if the other site has never reached it", () => {
+    expect(causesWhere(allBut("db1"), { wasReached: false })).toEqual(["cut-off", "db2"]);
+  });
+
+  test("stays if the other site reaches it, and does not replicate for another reason", () => {
+    expect(causesWhere(allBut(), { wasReached: false })).toEqual([]);
+  });
+
+  test("stays if its neighbour does not replicate", () => {
+    const cluster = remotelySynchronous();
+    say(cluster, "db2", { server: { receiver: { state: "none" } } });
+    expect(causesWhere(allBut(), { cluster })).toEqual([]);
+  });
+
+  test.each(["db2", "db3"])("of two neighbours is succeeded by %s, which alone is reached", (heir) => {
+    const cluster = remotelySynchronous({ west: ["db4"] });
+    const reaches: Reaches = (from, to) => from !== "db4" || to === heir;
+    expect(causesWhere(reaches, { cutOff: ["db4"], cluster })).toEqual(["cut-off", heir]);
   });
 });

@@ -5,7 +5,8 @@
  */
 import type { MemberName } from "../../domain/names.ts";
 import type { Reach, ReachOrder } from "../../domain/reach.ts";
-import { isHeard } from "./datasources.ts";
+import { isHeard, streamsFrom } from "./datasources.ts";
+import { acknowledgersFor, awaitedBy } from "./durability/placement.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
@@ -40,6 +41,36 @@ export function isUnreached(state: ClusterState, name: MemberName): boolean {
   return reachVerdict(state, name) === "unreached";
 }
 
+/**
+ * Whether a candidate would be as cut off as the primary that it is to succeed: too few of the replicas that would acknowledge its
+ * commits can connect to it.
+ * Spec: FENCE-9
+ */
+export function isCutOffToo(state: ClusterState, name: MemberName): boolean {
+  if (!isSucceedingCutOff(state)) return false;
+  const results = acknowledgersFor(state, name)
+    .filter((from) => from !== lastPrimary(state) && isHeard(state, from))
+    .map((from) => reachOf(state, from, name)?.isReached);
+  return results.includes(false) && results.filter((result) => result !== false).length < state.durable.syncPolicy.k;
+}
+
+/**
+ * Whether this is one of the replicas in other sites that commits wait for, while too few of them stream. An agent does not report a
+ * primary that it has never reached, so they are told to try it.
+ */
+function isAwaitedRemote(state: ClusterState, name: MemberName): boolean {
+  const { phase, durability, settings, syncPolicy } = state.durable;
+  const isBlocking = durability === "sync" && syncPolicy.onLoss === "block" && settings.syncSite === "remote";
+  if (!isBlocking || phase.kind !== "reigning" || !phase.opened) return false;
+  const awaited = awaitedBy(state, phase.primary);
+  const streaming = awaited.filter((each) => isHeard(state, each) && streamsFrom(state, each, phase.primary));
+  return awaited.includes(name) && streaming.length < syncPolicy.k;
+}
+
+function isSucceedingCutOff({ durable: { phase } }: ClusterState): boolean {
+  return (phase.kind === "deposing" || phase.kind === "collecting") && phase.cause === "cut-off";
+}
+
 function canProbe({ live }: ClusterState, name: MemberName): boolean {
   return live.hosts[name]?.poll.reach !== undefined;
 }
@@ -51,7 +82,8 @@ function lastResult({ live }: ClusterState, from: MemberName, to: MemberName): R
 /** An address changes only with a start of its agent, so the id has that. */
 function orderOf(state: ClusterState, from: MemberName, to: MemberName): ReachOrder | null {
   const poll = state.live.hosts[to]?.poll;
-  if (from === to || to === lastPrimary(state) || poll?.server?.report.state !== "running") return null;
+  if (from === to || poll?.server?.report.state !== "running") return null;
+  if (to === lastPrimary(state) && !isAwaitedRemote(state, from)) return null;
   const occasion = occasionOf(state, from, to);
   if (occasion === null || !isHeard(state, to)) return null;
   const server = { member: to, ...poll.server.endpoint };
@@ -63,8 +95,10 @@ function occasionOf(state: ClusterState, from: MemberName, to: MemberName): stri
   if (plan?.kind === "switch" && plan.target === to) return `switch-${plan.op}`;
   // Spec: FENCE-9
   const isCutOff = state.live.hosts[from]?.poll.server?.health.upstreamWaitMs !== undefined;
-  if (isCutOff && durability === "sync" && phase.kind === "reigning") return "cut-off";
+  if ((isCutOff && durability === "sync" && phase.kind === "reigning") || isAwaitedRemote(state, from))
+    return "cut-off";
   const primary = lastPrimary(state);
+  if (isSucceedingCutOff(state) && from !== primary) return "cut-off";
   // Logins would take processor time from a promotion.
   if (from === primary && phase.kind === "reigning" && phase.opened) return "rest";
   return [primary, from].some((name) => lastResult(state, name, to)?.isReached === false) ? "rest" : null;

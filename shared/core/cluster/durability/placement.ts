@@ -1,4 +1,5 @@
 /** Where the replicas are that acknowledge a primary's commits: the setting `syncSite`. Spec: SITE-4 */
+import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
 import { isHeard, isPossibleSuccessor, streamsFrom } from "../datasources.ts";
@@ -18,6 +19,16 @@ export function acknowledgersFor(state: Stored, primary: MemberName): MemberName
   const others = Object.keys(members).filter((name) => name !== primary && !members[name]?.neverPrimary);
   const placed = others.filter((name) => isPlaced(state, primary, name));
   return placed.length >= syncPolicy.k ? placed : others;
+}
+
+/** The primary's sync set, and the replicas that would join it if they streamed. Of several that fail, the set keeps only the last. */
+export function awaitedBy(state: Stored, primary: MemberName): MemberName[] {
+  const { members, syncTold } = state.durable;
+  const placed = acknowledgersFor(state, primary);
+  const joining = Object.values(members).flatMap(({ name, reason, replicator }) =>
+    placed.includes(name) && !isSetByOperator(reason) && replicator === undefined ? [name] : [],
+  );
+  return [...new Set([...(syncTold[primary]?.members ?? []), ...joining])];
 }
 
 /** Those of the `fit` replicas that are to acknowledge. Others stand in only with `degrade`, or for a lost site. */

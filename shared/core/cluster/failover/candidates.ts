@@ -23,7 +23,7 @@ import { counterOf, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { logTrouble } from "../identity/lost-log.ts";
 import { hasSeenNewerNumbers, ownEpochOf } from "../voucher.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
-import { isUnreached } from "../reach.ts";
+import { isCutOffToo, isUnreached } from "../reach.ts";
 import { heardAt } from "../silence.ts";
 import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
 import { isSettled } from "../durability/sync-sets.ts";
@@ -43,7 +43,7 @@ export interface Candidate {
   isLate: boolean;
   /** It is outside the active site. */
   isRemote?: boolean;
-  /** No other member can connect to its server. */
+  /** No other member can connect to its server, or too few of those that its commits would wait for. */
   isUnreached?: boolean;
 }
 
@@ -239,7 +239,7 @@ export function candidatesOf(
     const priority = state.durable.members[name]?.priority ?? 0;
     const hasFailed = reigns.some(({ epoch, member }) => member === name && unseen.includes(epoch));
     const isLate = isReplayLate(server);
-    const reach = isUnreached(state, name) && { isUnreached: true };
+    const reach = (isUnreached(state, name) || isCutOffToo(state, name)) && { isUnreached: true };
     const isRemote = !isInActiveSite(state, name);
     return [{ member: name, position, priority, preferred: name === preferred, hasFailed, isLate, isRemote, ...reach }];
   });

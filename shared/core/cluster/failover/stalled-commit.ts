@@ -12,7 +12,7 @@ import type { PhaseOf } from "../state.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import { isLossBeyondLimit } from "./no-primary.ts";
 import type { StepContext } from "../context.ts";
-import { acknowledgersFor } from "../durability/placement.ts";
+import { acknowledgersFor, awaitedBy } from "../durability/placement.ts";
 import { reachOf } from "../reach.ts";
 import { mayWin } from "../sites.ts";
 
@@ -70,19 +70,21 @@ function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null 
  */
 function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (name: MemberName) => boolean): boolean {
   const k = awaitedReplicas(ctx);
-  const { electorate, settings, syncTold } = ctx.durable;
-  const set = syncTold[primary]?.members ?? [];
-  const cutOff = set.filter((name) => isCutOff(name) && isHeard(ctx, name));
-  const isAcknowledging = (name: MemberName): boolean => isHeard(ctx, name) && isReplicating(ctx, name, primary);
-  if (cutOff.length === 0 || set.filter((name) => isAcknowledging(name)).length >= k) return false;
-  const reaches = (from: MemberName, to: MemberName): boolean => {
+  const { electorate, settings } = ctx.durable;
+  const hasFound = (isReached: boolean, from: MemberName, to: MemberName): boolean => {
     const found = reachOf(ctx, from, to);
-    return found?.isReached === true && found.forMs >= settings.stallMs;
+    return found?.isReached === isReached && found.forMs >= settings.stallMs;
   };
+  const isFed = (name: MemberName): boolean => isHeard(ctx, name) && isReplicating(ctx, name, primary);
+  const awaited = awaitedBy(ctx, primary).filter((name) => isHeard(ctx, name));
+  if (awaited.filter((name) => isFed(name)).length >= k) return false;
+  // One that reaches the primary and does not replicate would do no better with another.
+  const usable = new Set(awaited.filter((name) => isFed(name) || isCutOff(name) || hasFound(false, name, primary)));
   return electorate.members
-    .filter((name) => name !== primary && mayWin(ctx, name) && isPossibleSuccessor(ctx, name) && isAcknowledging(name))
+    .filter((name) => name !== primary && mayWin(ctx, name) && isPossibleSuccessor(ctx, name) && isFed(name))
     .some(
-      (heir) => acknowledgersFor(ctx, heir).filter((name) => cutOff.includes(name) && reaches(name, heir)).length >= k,
+      (heir) =>
+        acknowledgersFor(ctx, heir).filter((name) => usable.has(name) && hasFound(true, name, heir)).length >= k,
     );
 }
 

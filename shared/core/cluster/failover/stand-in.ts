@@ -1,4 +1,5 @@
 /** A member that nobody reaches would be a primary without clients. Another is elected in its place, if that is safe. */
+import { coversPosition } from "../../../domain/position.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { type Candidate, choose, reachedAmong, winnerInSite } from "./candidates.ts";
@@ -27,8 +28,14 @@ export function orStandIn(
 ): Candidate {
   const standIn = best.isUnreached === true && phase.target === null ? bestReached(state, phase, candidates) : null;
   if (standIn === null) return best;
-  const reached = reachedAmong(candidates).map(({ member }) => member);
-  if (missingQuorums(state, reached).length > 0) return best;
+  const covered = candidates.filter(({ position }) => coversPosition(standIn.position, position));
+  if (
+    missingQuorums(
+      state,
+      covered.map(({ member }) => member),
+    ).length > 0
+  )
+    return best;
   const lost = logLost(state, standIn, { candidates, deposed: phase.deposed });
   return isProtected(state) || !isBeyondLimit(state, standIn.position, lost) ? standIn : best;
 }
