@@ -1,8 +1,9 @@
 /** When the commits in a piece of log were made, for people. */
+import { utcDateAndTime } from "./utc.ts";
 
 /** `from 2026-03-14 02:10:04 to 2026-03-14 02:10:07 UTC (3 s)`. */
 export function commitTimesText(firstMs: number, lastMs: number): string {
-  const [first, last] = [firstMs, lastMs].map((ms) => new Date(ms).toISOString().slice(0, 19).replace("T", " "));
+  const [first, last] = [utcDateAndTime(firstMs), utcDateAndTime(lastMs)];
   if (first === last) return `at ${first} UTC`;
   return `from ${first} to ${last} UTC (${Math.floor(lastMs / 1_000) - Math.floor(firstMs / 1_000)} s)`;
 }

@@ -2,6 +2,7 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
+import { utcSecond } from "#shared/domain/utc.ts";
 import { problemReport } from "../../engine.ts";
 
 const LOOK_EVERY_MS = 5_000;
@@ -45,7 +46,7 @@ export class ArchiveBacklog {
     if (this.#next?.file !== file) this.#next = { file, reachedWallMs: this.#next?.isBacklog ? Date.now() : 0 };
     this.#next.isBacklog = ready.length > 1;
     const sinceWallMs = Math.max(mtimeMs, this.#next.reachedWallMs);
-    const since = `${new Date(sinceWallMs).toISOString().slice(0, 19)}Z`;
+    const since = utcSecond(sinceWallMs);
     const detail = `${file.slice(0, -READY.length)} has been waiting since ${since}`;
     this.#trouble = Date.now() - sinceWallMs < STUCK_MS ? null : problemReport("archive-failing", detail);
   }

@@ -5,6 +5,7 @@ import type { Loss } from "../../../domain/loss.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, type MemberFacts, REFUSALS, STATES } from "../../../domain/problems/members.ts";
+import { utcSecond } from "../../../domain/utc.ts";
 import { hasDiverged, hasReported, isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
 import { engineOf, factsOfEngine } from "../engines.ts";
 import { errantOf } from "../errant.ts";
@@ -154,7 +155,7 @@ export function lostWritesProblem({ live }: ClusterState, { name: member, lostWr
 }
 
 function lossText({ amount, wallMs, foundBy }: Loss): string {
-  const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`;
+  const time = utcSecond(wallMs);
   if (!amount?.bytes) return `an unknown amount at ${time}`;
   const unit = (amount.unit ?? "bytes").slice(0, amount.bytes === 1 ? -1 : undefined);
   return `${foundBy === "failover" ? "at least " : ""}${amount.bytes} ${unit} at ${time}`;

@@ -6,6 +6,7 @@
 import type { MemberName, SiteName } from "../../../domain/names.ts";
 import { amountOf, unitOf } from "../../../domain/position.ts";
 import { listed } from "../../../domain/problems/declare.ts";
+import { utcDateAndTime } from "../../../domain/utc.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isHeard } from "../datasources.ts";
 import { missingIn, missingQuorums } from "../durability/sync-sets.ts";
@@ -164,7 +165,7 @@ function lossStatement(
 ): string {
   const heardAt = ctx.live.hosts[deposed]?.handledAt;
   const wallMs = heardAt === undefined ? ctx.lease?.grantedWallMs : ctx.live.wallMs - (ctx.live.at - heardAt);
-  const when = wallMs ? `by ${new Date(wallMs).toISOString().slice(0, 19).replace("T", " ")} UTC` : "last";
+  const when = wallMs ? `by ${utcDateAndTime(wallMs)} UTC` : "last";
   const has = lost === 0 ? "has all" : `lacks ${lost} ${unitOf(best.position.engine)} of`;
   return `acknowledged writes may be lost, because ${whyUnprotected(ctx, present)}. ${best.member} ${has} ${lost === 0 ? "that" : "what"} ${deposed} had reported ${when}. How much ${deposed} wrote after that is unknown.`;
 }

@@ -1,0 +1,11 @@
+/** Points in time for people, to the second. */
+
+/** `2026-03-14T02:10:04Z`. */
+export function utcSecond(wallMs: number): string {
+  return `${new Date(wallMs).toISOString().slice(0, 19)}Z`;
+}
+
+/** `2026-03-14 02:10:04`, for a sentence that names the zone. */
+export function utcDateAndTime(wallMs: number): string {
+  return utcSecond(wallMs).slice(0, -1).replace("T", " ");
+}
