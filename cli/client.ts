@@ -90,10 +90,7 @@ export interface Client {
   create(dataservice: CreateRequest): Promise<Created>;
   settings(service: string): Promise<SettingsInForce>;
   /** Returns all settings that are then in force. */
-  changeSettings(
-    service: string,
-    change: SettingsChange,
-  ): Promise<{ settings: SettingsInForce; unconfirmed: string | null }>;
+  changeSettings(service: string, change: SettingsChange): Promise<SettingsInForce>;
   /** Newest first. */
   backups(service: string): Promise<Backup[]>;
   beginBackup(service: string, spec: { member?: string }): Promise<Backup>;
@@ -124,12 +121,12 @@ export interface Client {
 /** The most events that the coordinator returns at once. */
 const EVENTS_PAGE = 1_000;
 
-/** `signal` aborts every request that is still under way. */
-export function createClient(settings: Access, signal: AbortSignal): Client {
-  const ask = (request: Request) => askJson(settings, signal, request);
+/** `signal` aborts every request that is still under way. `onUnconfirmed` is told which hosts have not confirmed a change. */
+export function createClient(settings: Access, signal: AbortSignal, onUnconfirmed?: (hosts: string[]) => void): Client {
+  const ask = (request: Request) => askJson(settings, signal, { ...request, onUnconfirmed });
   const get = (path: string) => ask({ method: "GET", path });
   const post = (path: string, body: unknown) => ask({ method: "POST", path, body });
-  const remove = async (path: string) => void (await send(settings, signal, { method: "DELETE", path }));
+  const remove = async (path: string) => void (await send(settings, signal, { method: "DELETE", path, onUnconfirmed }));
   const service = (name: string) => `/v1/dataservices/${name}`;
   const webhookPath = (name: string, id: string) => `${service(name)}/webhooks/${encodeURIComponent(id)}`;
   return {
@@ -150,15 +147,8 @@ export function createClient(settings: Access, signal: AbortSignal): Client {
       checked(zOperation, await get(`${service(name)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
     command: async (name, command) => checked(zAccepted, await post(`${service(name)}/commands`, command)).operation,
     settings: async (name) => checked(zSettingsInForce, await get(`${service(name)}/settings`)),
-    changeSettings: async (name, body) => {
-      let unconfirmed: string | null = null;
-      const onHeaders = (headers: Headers): void => void (unconfirmed = headers.get(UNCONFIRMED_HEADER));
-      const inForce = checked(
-        zSettingsInForce,
-        await ask({ method: "PATCH", path: `${service(name)}/settings`, body, onHeaders }),
-      );
-      return { settings: inForce, unconfirmed };
-    },
+    changeSettings: async (name, body) =>
+      checked(zSettingsInForce, await ask({ method: "PATCH", path: `${service(name)}/settings`, body })),
     create: async (dataservice) => checked(zCreated, await post("/v1/dataservices", dataservice)),
     backups: async (name) => checked(zBackups, await get(`${service(name)}/backups`)).backups,
     beginBackup: async (name, spec) => checked(zBackup, await post(`${service(name)}/backups`, spec)),
@@ -221,8 +211,7 @@ interface Request {
   method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   body?: unknown;
-  /** Gets the headers of a successful answer. */
-  onHeaders?: (headers: Headers) => void;
+  onUnconfirmed?: ((hosts: string[]) => void) | undefined;
 }
 
 /** Throws a Failure if no coordinator is named. */
@@ -254,7 +243,8 @@ async function send(settings: Access, signal: AbortSignal, request: Request): Pr
     });
     const text = await response.text();
     if (!response.ok) throw refusal(response.status, text, url);
-    request.onHeaders?.(response.headers);
+    const unconfirmed = response.headers.get(UNCONFIRMED_HEADER);
+    if (unconfirmed !== null) request.onUnconfirmed?.(unconfirmed.split(", "));
     return text;
   } catch (error) {
     throw error instanceof Failure

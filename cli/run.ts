@@ -74,7 +74,17 @@ export async function runCommand(
     }
   } catch (error) {
     return fail({ ...console, flags: merged }, error);
+  } finally {
+    warnOfUnconfirmed({ ...console, flags: merged });
   }
+}
+
+/** Spec: COMMAND-2 */
+function warnOfUnconfirmed({ state, screen, flags }: Console): void {
+  const unconfirmed = state.unconfirmed.splice(0);
+  if (unconfirmed.length === 0) return;
+  const warning = `WARNING: not confirmed by ${plain(unconfirmed.join(", "))}. The change is stored, but may not be in force there yet: \`ls\` shows why.`;
+  screen.note(`${flags.json === true ? JSON.stringify({ unconfirmed }) : warning}\n`);
 }
 
 /** Runs the commands in turn, and stops at the first failure, because later ones may depend on it. */

@@ -32,11 +32,13 @@ export interface SessionState {
   members: string[];
   /** The warnings that were already shown. Each is shown once. */
   warned: Set<string>;
+  /** The hosts that have not confirmed a change of the present command. */
+  unconfirmed: string[];
 }
 
 /** The state in which a console starts. */
 export function freshState(): SessionState {
-  return { isExpert: false, isForced: false, isOver: false, members: [], warned: new Set() };
+  return { isExpert: false, isForced: false, isOver: false, members: [], warned: new Set(), unconfirmed: [] };
 }
 
 export interface Session {
@@ -53,7 +55,7 @@ export interface Session {
 }
 
 export function clientOf(session: Session): Client {
-  return createClient(session.settings(), session.signal);
+  return createClient(session.settings(), session.signal, (hosts) => session.state.unconfirmed.push(...hosts));
 }
 
 /** No dataservice is named. `runCommand` then looks whether there is only one. */

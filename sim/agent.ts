@@ -103,6 +103,7 @@ export class Agent {
     this.isAlive = false;
     this.#shell?.stop();
     this.engine.orphan();
+    this.#host.backupTool.interrupt();
   }
 
   /** Called when something has happened to the server. */
@@ -202,7 +203,7 @@ export class Agent {
       },
       aboutHost: () => ({
         connector: this.connector?.report ?? null,
-        ...(this.connector && { backup: { tool: "command", needsPrimary: false, canRestore: true } }),
+        ...(this.connector && { backup: this.#host.backupTool.report }),
         peer: { host: `${name}.example`, port: 7_432 },
         hostOrder: this.#host.service?.order,
         rebuild: { method: "clone" },
@@ -322,6 +323,7 @@ export class Agent {
       if (reply && poll.hostOrder === "stop") this.#hearAboutStop(reply);
       if (reply) this.connector?.hear(reply);
       then(reply);
+      if (reply && this.isAlive && reply.installation?.decides !== false) this.#host.backupTool.obey(reply.backup);
     };
     const hear = (reply: Reply | null): void => {
       if (!isOver) settle(reply);

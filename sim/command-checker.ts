@@ -1,22 +1,16 @@
 /**
- * Checks what a command declares, at the moment at which its operation succeeds, against the hosts themselves.
+ * Checks what a command declares, at the moment at which it succeeds, against the hosts themselves.
  *
  * No coordinator can know the present. So a claim may have ceased to hold a moment ago, if no report that the coordinator has
  * received was observed after that.
  * Spec: COMMAND-1
  */
-import type {
-  ClusterEvent,
-  ClusterState,
-  ClusterStep,
-  DurableState,
-  OperationRecord,
-  OperatorRequest,
-} from "#shared/core/cluster/state.ts";
-import { OPERATOR_COMMANDS, type Postcondition, type ShownLoss } from "#shared/domain/commands.ts";
+import type { ClusterEvent, ClusterState, ClusterStep, DurableState } from "#shared/core/cluster/state.ts";
+import { OPERATOR_CHANGES, OPERATOR_COMMANDS, type Postcondition, type ShownLoss } from "#shared/domain/commands.ts";
 import type { ServerReport } from "#shared/domain/messages.ts";
 import type { Host } from "./host.ts";
 import type { Log } from "./log.ts";
+import { type Begun, begunBy } from "./outcomes.ts";
 import { type Claim, CLAIMS, type Typed } from "./postconditions.ts";
 import type { World } from "./world.ts";
 
@@ -32,8 +26,10 @@ const LETS_IN: ReadonlySet<string> = new Set([
   "datasource-restore",
 ]);
 
-function ensures({ kind }: OperatorRequest): readonly Postcondition[] {
-  return OPERATOR_COMMANDS[kind].ensures;
+const ROWS = { ...OPERATOR_COMMANDS, ...OPERATOR_CHANGES };
+
+function ensures({ request }: Typed): readonly Postcondition[] {
+  return ROWS[request.kind].ensures;
 }
 
 interface Watched {
@@ -44,9 +40,8 @@ interface Watched {
 
 interface Pending {
   coordinator: string;
-  op: number;
+  outcome: Begun["outcome"];
   typed: Typed;
-  typedAtMs: number;
   claims: Watched[];
 }
 
@@ -97,34 +92,30 @@ export class CommandChecker {
     coordinator: string,
     { event, before, step }: { event: ClusterEvent; before: DurableState; step: ClusterStep },
   ): void {
-    if (event.kind === "command" && step.answer.kind === "accepted") {
-      const { command: request, force } = event;
+    const begun = begunBy(event, step);
+    if (begun) {
+      const { request, outcome } = begun;
       const consent = request.kind === "failover" ? request.acceptLoss : undefined;
       const shown = typeof consent === "object" ? this.#shown.get(consent) : undefined;
-      const typed = { request, force, hosts: this.#hosts, before, after: step.state.durable, shown };
+      const [force, after] = [event.kind === "command" && event.force, step.state.durable];
+      const typed = { request, atMs: this.#world.nowMs, force, hosts: this.#hosts, before, after, shown };
       // What an operator has since let in again need not be kept out.
       if (LETS_IN.has(request.kind))
-        this.#pending = this.#pending.filter((each) => !ensures(each.typed.request).includes("no-clients"));
-      const claims = ensures(request).flatMap((name) => CLAIMS[name](typed));
+        this.#pending = this.#pending.filter((each) => !ensures(each.typed).includes("no-clients"));
+      const claims = ensures(typed).flatMap((name) => CLAIMS[name](typed));
       const watched = claims.map((claim) => ({ claim, heldUntilMs: claim.heldUntilMs ?? -Infinity }));
-      this.#pending.push({ coordinator, op: step.answer.op, typed, typedAtMs: this.#world.nowMs, claims: watched });
+      this.#pending.push({ coordinator, outcome, typed, claims: watched });
     }
     this.look();
-    for (const effect of step.effects) {
-      if (effect.kind !== "operation" || effect.record.state === "running") continue;
-      const ended = this.#pending.filter((each) => each.coordinator === coordinator && each.op === effect.record.op);
-      this.#pending = this.#pending.filter((each) => !ended.includes(each));
-      for (const each of ended) this.#judge(each, effect.record, step.state);
-    }
+    this.#pending = this.#pending.filter((each) => {
+      each.claims = each.claims.filter(({ claim }) => !claim.isReplaced?.(step.state.durable));
+      const outcome = each.coordinator === coordinator ? each.outcome(step) : "running";
+      if (typeof outcome === "object") this.#judge(each, outcome.unconfirmed, step.state);
+      return outcome === "running";
+    });
   }
 
-  /** `cancel` has succeeded when the operation has ended as cancelled. */
-  #judge(
-    { typed: { request }, typedAtMs, claims }: Pending,
-    { code, unconfirmed = [] }: OperationRecord,
-    state: ClusterState,
-  ): void {
-    if (code !== (request.kind === "cancel" ? "cancelled" : "")) return;
+  #judge({ typed: { request, atMs }, claims }: Pending, unconfirmed: readonly string[], state: ClusterState): void {
     this.checked[request.kind] = (this.checked[request.kind] ?? 0) + 1;
     // A host that was removed meanwhile has no part in it any more.
     const isNamed = ({ name }: Host): boolean =>
@@ -132,7 +123,7 @@ export class CommandChecker {
     const broken = claims.find(
       (watched) =>
         !watched.claim.of.some(isNamed) &&
-        !(watched.claim.isPassing && watched.heldUntilMs >= typedAtMs) &&
+        !(watched.claim.isPassing && watched.heldUntilMs >= atMs) &&
         !this.#isTrue(watched, state),
     );
     if (broken) this.#fail(`${JSON.stringify(request)} has succeeded, and it is not so that ${broken.claim.what}`);

@@ -1,11 +1,12 @@
 /** A host's connector, as far as operators' commands concern it: where it leads new clients, by the newest routes that it has heard. */
-import type { ConnectorReport, Reply } from "#shared/domain/messages.ts";
+import type { ConnectorOrder, ConnectorReport, Reply } from "#shared/domain/messages.ts";
 import type { World } from "./world.ts";
 
 export class Connector {
   readonly #world: World;
   #answeredSeq = 0;
   #isHolding = false;
+  #order: ConnectorOrder = "online";
   #readers = { members: [] as string[], untilMs: 0 };
 
   constructor(world: World) {
@@ -13,7 +14,13 @@ export class Connector {
   }
 
   get report(): ConnectorReport {
-    return { pid: 1, state: this.#isHolding ? "on-hold" : "online", created: 0, active: 0, targets: [] };
+    const state = this.#isHolding ? "on-hold" : "online";
+    return { pid: 1, state: this.#order === "online" ? state : "offline", created: 0, active: 0, targets: [] };
+  }
+
+  /** Null until it has heard the coordinator. */
+  get order(): ConnectorOrder | null {
+    return this.#answeredSeq === 0 ? null : this.#order;
   }
 
   /** Whether a new reader can be led to this member. */
@@ -24,6 +31,7 @@ export class Connector {
   hear({ answersSeq, routes, connector }: Reply): void {
     if (answersSeq <= this.#answeredSeq) return;
     this.#answeredSeq = answersSeq;
+    this.#order = connector?.order ?? "online";
     for (const route of routes) {
       if (route.service === "read-write") this.#isHolding = route.hold;
       else {

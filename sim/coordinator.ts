@@ -18,6 +18,7 @@ import {
   type ReplyBody,
 } from "#shared/core/cluster/state.ts";
 import { Clock, type ClusterRequest, CoordinatorShell, mustWrite, type Stored } from "#shared/core/cluster/shell.ts";
+import type { BackupRequest } from "#shared/core/cluster/backups.ts";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import { copyOf, mayCopy } from "#shared/core/cluster/identity/standby.ts";
 import type { SettingsChange } from "#shared/core/cluster/settings.ts";
@@ -275,11 +276,18 @@ export class Coordinator {
 
   /** An operator changes settings. */
   changeSettings(change: SettingsChange): void {
+    this.#tell({ kind: "settings", change, by: "operator" }, change);
+  }
+
+  requestBackup(request: BackupRequest): void {
+    this.#tell({ kind: "backup", request, by: "operator" }, { backup: request });
+  }
+
+  #tell(request: ClusterRequest, typed: object): void {
     if (!this.#current) return;
-    const asked = { kind: "settings", change, by: "operator" } as const;
-    const answer = this.#step(this.#current, asked)?.answer;
+    const answer = this.#step(this.#current, request)?.answer;
     const done = answer?.kind === "refused" ? answer.refusal.code : "done";
-    this.#ports.world.note("operator", `${JSON.stringify(change)} ${done}`);
+    this.#ports.world.note("operator", `${JSON.stringify(typed)} ${done}`);
   }
 
   /** Null if no answer may be sent. */

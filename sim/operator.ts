@@ -2,6 +2,7 @@
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { type CommandName, type CommandRow, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import type { DatasourceRequest, OperatorRequest } from "#shared/core/cluster/state.ts";
+import { typeAnyChange } from "./changes.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import type { FaultKind, Scenario } from "./scenario.ts";
@@ -25,6 +26,8 @@ export const COMMANDS: Partial<Scenario> = {
     "operator-recover",
     "operator-recover",
     "operator-durability",
+    "operator-hosts",
+    "token-revoked",
     "server-crash",
     "machine-reboot",
     "agent-partition",
@@ -79,6 +82,7 @@ const ARGUMENTS: Record<Field, (ports: FaultPorts, host: Host) => object> = {
 
 export function typeAnyCommand(ports: FaultPorts, host: Host): void {
   const { random, world, coordinator } = ports;
+  if (random.chance(0.6)) world.after(random.between(0, 2_000), () => world.chaos && typeAnyChange(ports, host));
   const kind = chooseCommand(ports);
   const { takes }: CommandRow = OPERATOR_COMMANDS[kind];
   const given = takes.map((field) => ARGUMENTS[field](ports, host));

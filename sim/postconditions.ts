@@ -1,12 +1,22 @@
 /** What each postcondition of a command means for the simulated hosts and connectors. Spec: COMMAND-1 */
+import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import type { SettingsChange } from "#shared/core/cluster/settings.ts";
 import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";
 import type { Host } from "./host.ts";
 import { isPrefixOf, type Log } from "./log.ts";
 
+/** A request that is no operation. */
+export type Change =
+  | HostChange
+  | { kind: "settings"; change: SettingsChange }
+  | { kind: "begin-backup" | "cancel-backup"; member: string };
+
 /** A command at the moment at which it is accepted. */
 export interface Typed {
-  request: OperatorRequest;
+  request: OperatorRequest | Change;
+  atMs: number;
   force: boolean;
   hosts: readonly Host[];
   /** What the operator's screen showed before the command, and shows after it. */
@@ -26,6 +36,8 @@ export interface Claim {
   isPassing?: true;
   /** Until when it held before the command, if the coordinator may rely on a report from that time. */
   heldUntilMs?: number;
+  /** Whether a later decision has replaced it. */
+  isReplaced?: (now: DurableState) => boolean;
 }
 
 export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
@@ -78,28 +90,26 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
         what: `the connector of ${router.name} sends no readers to ${host.name}`,
         holds: () => !router.agent?.isAlive || !router.agent.connector?.leadsReadersTo(host.name),
         of: [router],
+        isReplaced: ({ members }: DurableState) => typed.request.kind === "remove-member" && host.name in members,
       }));
     }),
-  "policy-known": ({ hosts, after: { policy, policyVersion, identities } }) =>
-    hosts
-      // An agent that has never reported gets the policy with its first reply.
-      .filter(({ name }) => (identities[name]?.startCount ?? 0) > 0)
-      .flatMap((host) => [
-        {
-          what: `${host.name} has stored ${policy}`,
-          holds: () => host.disk.synced.policyVersion >= policyVersion,
-          of: [host],
-        },
-        {
-          what: `the port of ${host.name} stays open without its agent`,
-          holds: () =>
-            host.disk.synced.policy !== "maintenance" ||
-            host.disk.synced.policyVersion !== policyVersion ||
-            host.agent?.state?.phase.kind !== "open" ||
-            !host.leaseFirewall.shutsBySelf,
-          of: [host],
-        },
-      ]),
+  "policy-known": ({ hosts, after, after: { policy, policyVersion } }) =>
+    hosts.filter(hasReportedIn(after)).flatMap((host) => [
+      {
+        what: `${host.name} has stored ${policy}`,
+        holds: () => host.disk.synced.policyVersion >= policyVersion,
+        of: [host],
+      },
+      {
+        what: `the port of ${host.name} stays open without its agent`,
+        holds: () =>
+          host.disk.synced.policy !== "maintenance" ||
+          host.disk.synced.policyVersion !== policyVersion ||
+          host.agent?.state?.phase.kind !== "open" ||
+          !host.leaseFirewall.shutsBySelf,
+        of: [host],
+      },
+    ]),
   "commits-wait-as-set": ({ request, hosts, before: { phase } }) => {
     const k = request.kind === "set-durability" ? (request.sync?.k ?? 0) : 0;
     const primary = hosts.filter(({ name }) => "primary" in phase && name === phase.primary);
@@ -128,14 +138,80 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
         holds: () => (host.disk.synced.installation?.number ?? 0) >= installation.number,
         of: [host],
       })),
+  "settings-in-force": (typed) =>
+    typed.hosts.filter(hasReportedIn(typed.after)).flatMap((host) => usesSettings(host, typed)),
+  "host-barred": (typed) =>
+    membersOf(typed).flatMap((barred) =>
+      typed.hosts
+        .filter(hasReportedIn(typed.after))
+        .filter((host) => host !== barred)
+        .map((host) => ({
+          what: `${host.name} promises nothing to ${barred.name}`,
+          holds: () => heardBy(host)?.barred.includes(barred.name) ?? true,
+          of: [host],
+          isReplaced: (now: DurableState) => !now.barred?.includes(barred.name),
+        })),
+    ),
+  "connector-obeys": (typed) =>
+    membersOf(typed).map((host) => {
+      const orderIn = ({ identities }: DurableState) => identities[host.name]?.connectorOrder ?? "online";
+      const order = orderIn(typed.after);
+      return {
+        what: `the connector of ${host.name} is ${order}`,
+        holds: () => host.agent?.isAlive === true && (host.agent.connector?.order ?? "online") === order,
+        of: [host],
+        isReplaced: (now) => orderIn(now) !== order,
+      };
+    }),
+  "backup-made": (typed) =>
+    membersOf(typed).map(({ name, backupTool }) => ({
+      what: `${name} has made a backup since`,
+      holds: () => backupTool.madeFromMs >= typed.atMs,
+      of: [],
+    })),
+  "backup-ended": (typed) =>
+    membersOf(typed).map((host) => {
+      const id = `${typed.after.backups?.records[0]?.id}-`;
+      const holds = (): boolean => !host.backupTool.running?.id.startsWith(id);
+      return { what: `the backup tool of ${host.name} has ended`, holds, of: [host] };
+    }),
   recorded: () => [],
 };
 
 /** The member that a command names, or else all that are ONLINE. */
 function membersOf({ request, hosts, before }: Typed): Host[] {
-  return hosts.filter(({ name }) =>
-    "member" in request ? name === request.member : before.members[name]?.state === "online",
-  );
+  const named = "member" in request ? request.member : "name" in request ? request.name : null;
+  return hosts.filter(({ name }) => (named === null ? before.members[name]?.state === "online" : name === named));
+}
+
+/** An agent that has never reported gets everything with its first reply. */
+function hasReportedIn({ identities }: DurableState): (host: Host) => boolean {
+  return ({ name }) => (identities[name]?.startCount ?? 0) > 0;
+}
+
+/** What an agent has in memory; null unless it runs and has had a reply. */
+function heardBy({ agent }: Host): MemberState["live"] | null {
+  return agent?.isAlive && agent.state?.live.answered ? agent.state.live : null;
+}
+
+function usesSettings(host: Host, { after: { settings, syncTold, phase } }: Typed): Claim[] {
+  const { name, server } = host;
+  const told = syncTold[name];
+  const isOpenPrimary = (): boolean =>
+    phase.kind === "reigning" && phase.primary === name && host.agent?.state?.phase.kind === "open";
+  const claims: Record<string, () => boolean> = {
+    "polls as often as is set": () => (heardBy(host)?.nextPollMs ?? 0) <= settings.pollMs,
+    // A lease is extended when a third of it is used.
+    "has a lease as long as is set": () =>
+      !isOpenPrimary() || (host.agent?.state?.durable.lease?.ttlMs ?? Infinity) >= (settings.ttlMs * 2) / 3,
+    "waits for the replicas that are set": () =>
+      !isOpenPrimary() ||
+      !told ||
+      host.disk.written.syncSet.version > told.version ||
+      (server.syncNames.k === told.k && server.syncNames.members.join() === told.members.join()),
+  };
+  const isReplaced = (now: DurableState): boolean => now.settings !== settings;
+  return Object.entries(claims).map(([what, holds]) => ({ what: `${name} ${what}`, holds, of: [host], isReplaced }));
 }
 
 function isOpen({ server: { process } }: Host): boolean {

@@ -9,6 +9,8 @@ export class SiteChecker {
   /** The sites in which a primary may be elected: that of the last open one, and those that operators have named since. */
   #allowed = new Set<string | undefined>();
   #hasLeftSite = false;
+  /** Whether `syncSite` was changed, and the hosts have yet to confirm that, or never did. */
+  #change: "confirmed" | "awaited" | "unconfirmed" = "confirmed";
   /** The primary of which the operator was told that nothing would be lost. */
   #lossless: Server | undefined;
 
@@ -23,6 +25,9 @@ export class SiteChecker {
     for (const event of events) {
       if (event.kind === "operator-command" && event.command === "datasource-welcome" && event.force)
         this.#allowed.add(this.#siteOf(event.member ?? ""));
+      if (event.kind === "site-changed") this.#allowed.add(event.site ?? undefined);
+      if (event.kind === "setting-changed" && event.setting === "syncSite") this.#change = "awaited";
+      if (event.kind === "hosts-unconfirmed" && this.#change === "awaited") this.#change = "unconfirmed";
       if (event.kind === "failover-aborted") this.#lossless = undefined;
       if (event.kind === "primary-opened") this.#allowed = new Set([this.#siteOf(event.member)]);
       if (event.kind === "site-failover") {
@@ -31,6 +36,7 @@ export class SiteChecker {
       }
       if (event.kind === "epoch-minted") this.#judgeElected(before, event.member);
     }
+    if (this.#change === "awaited" && !durable.confirmations) this.#change = "confirmed";
   }
 
   #judgeElected({ settings, epoch, reigns }: DurableState, name: string): void {
@@ -51,6 +57,7 @@ export class SiteChecker {
   acknowledged(primary: Server, write: Write): void {
     const { settings, syncPolicy } = this.#durable ?? {};
     if (settings?.syncSite !== "remote" || syncPolicy?.onLoss !== "block" || this.#hasLeftSite) return;
+    if (this.#change !== "confirmed") return;
     const remote = [...this.#servers.values()].filter(({ name }) => this.#siteOf(name) !== this.#siteOf(primary.name));
     if (remote.length >= syncPolicy.k && !remote.some((server) => server.holds(write)))
       this.#fail(`${primary.name} acknowledges the write at ${write.lsn}, which no other site has`);

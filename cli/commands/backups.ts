@@ -106,7 +106,12 @@ function noneForNow(error: unknown): Backup[] {
 }
 
 export async function cancelBackup(session: Session): Promise<void> {
-  const backup = await clientOf(session).cancelBackup(serviceOf(session));
+  const backup = await withProgress(
+    session,
+    "cancelling the backup",
+    clientOf(session).cancelBackup(serviceOf(session)),
+  );
+  const outcome = backup.state === "done" ? "WAS COMPLETE BEFORE IT COULD BE CANCELLED" : "IS CANCELLED";
   if (session.json) writeJson(session, backup);
-  else session.screen.write(`BACKUP ${backup.id} OF '${backup.member}@${serviceOf(session)}' IS CANCELLED\n`);
+  else session.screen.write(`BACKUP ${backup.id} OF '${backup.member}@${serviceOf(session)}' ${outcome}\n`);
 }

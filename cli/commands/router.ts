@@ -1,5 +1,6 @@
 import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import type { Status } from "#shared/protocol/api.ts";
+import { createClient } from "../client.ts";
 import { usageFailure } from "../failure.ts";
 import { fetchStatus, untilStatus } from "../status.ts";
 import { JOIN, joinerOf, showAgentToken } from "../join.ts";
@@ -75,7 +76,13 @@ async function remove(session: Session, name: string): Promise<void> {
 
 async function obey(session: Session, typed: string, order: ConnectorOrder): Promise<void> {
   const hosts = typed === "*" ? (await fetchStatus(session)).routers.map(({ host }) => host) : [hostOf(typed)];
-  for (const host of hosts) await clientOf(session).orderConnector(serviceOf(session), host, order);
+  // The status is watched for longer than the API waits, and has the last word.
+  const [client, service] = [createClient(session.settings(), session.signal), serviceOf(session)];
+  await withProgress(
+    session,
+    "waiting for the connector",
+    Promise.all(hosts.map((host) => client.orderConnector(service, host, order))),
+  );
   const isObeyed = await untilStatus(session, {
     what: order === "drain" ? "the last sessions" : "the connector",
     isSo: ({ routers }) =>

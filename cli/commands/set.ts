@@ -10,7 +10,6 @@ import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
 import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
 import { nearest, parseValue, parsePairs } from "./operands.ts";
 import { withTypedNames } from "../render/settings.ts";
-import { plain } from "../render/text.ts";
 
 const POLICIES = ["automatic", "manual", "maintenance"] as const;
 const TRUTHS = ["true", "false"] as const;
@@ -117,17 +116,9 @@ function settingOf(name: string, text: string): [keyof Settings, Value] {
 async function changeSettings(session: Session, change: SettingsChange): Promise<void> {
   const keys = Object.keys(change) as (keyof SettingsChange)[];
   const asked = clientOf(session).changeSettings(serviceOf(session), change);
-  const { settings, unconfirmed } = await withProgress(
-    session,
-    `setting ${keys.map(typedName).join(", ")}`,
-    typed(asked),
-  );
+  const settings = await withProgress(session, `setting ${keys.map(typedName).join(", ")}`, typed(asked));
   if (session.json) writeJson(session, settings);
   else session.screen.write(keys.map((key) => `${typedName(key)} is now ${String(settings[key])}\n`).join(""));
-  if (unconfirmed === null) return;
-  session.screen.note(
-    `WARNING: not confirmed by ${plain(unconfirmed)}. The change takes effect there when the agent reports again.\n`,
-  );
 }
 
 /** The coordinator names settings as its API does. */

@@ -2,7 +2,7 @@
  * The commands that the coordinator carries out as operations. From a row come the schema and type of its request, and
  * for a datasource also the console's help and completion. `shared/core/cluster/requests/` has what each does.
  */
-import type { MemberName } from "./names.ts";
+import type { HostName, MemberName } from "./names.ts";
 import type { LogAmount } from "./position.ts";
 
 /**
@@ -25,6 +25,12 @@ export const POSTCONDITIONS = {
   "receives-nothing": "The member's server has stopped receiving.",
   "work-ended": "No host works for the cancelled operation any more, and no session is blocked.",
   "coordinator-obeyed": "The primary's agent has chosen this coordinator, unless you continued without it by force.",
+  "settings-in-force":
+    "The agents poll as often as is set, and the primary has the lease and the sync set that follow from it.",
+  "host-barred": "After the last token of an agent: the other agents refuse that host their promises.",
+  "connector-obeys": "The connector refuses new clients, or lets them in, as was ordered.",
+  "backup-made": "When it is listed as done, the member has completed a backup that it began after the request.",
+  "backup-ended": "The member's backup tool has ended.",
   recorded: "The coordinator has stored it. What follows from it is an operation of its own.",
 } as const;
 
@@ -183,6 +189,27 @@ export const OPERATOR_COMMANDS = {
     listedAs: "recover",
   },
 } as const satisfies Record<string, CommandRow>;
+
+/** The other requests that change a dataservice. They are no operations, and have succeeded when the API has answered. */
+export const OPERATOR_CHANGES = {
+  settings: { typed: "set SETTING VALUE", ensures: ["settings-in-force"] },
+  "add-member": { typed: "member add", ensures: ["recorded"] },
+  "set-member": { typed: "member set", ensures: ["recorded"] },
+  "remove-member": { typed: "member remove", ensures: ["no-clients"] },
+  "add-router": { typed: "router add", ensures: ["recorded"] },
+  "remove-router": { typed: "router remove", ensures: ["recorded"] },
+  "order-connector": { typed: "router HOST ORDER", ensures: ["connector-obeys"] },
+  "set-site": { typed: "site set", ensures: ["settings-in-force"] },
+  "bar-host": { typed: "token revoke", ensures: ["host-barred"] },
+  "begin-backup": { typed: "backup", ensures: ["backup-made"] },
+  "cancel-backup": { typed: "cancel backup", ensures: ["backup-ended"] },
+} as const satisfies Record<string, Pick<CommandRow, "ensures"> & { typed: string }>;
+
+/** What hosts must confirm of a request. Spec: COMMAND-2 */
+export type Awaited =
+  | { kind: "policy" | "settings" | "sites" | "routes" | "takeover" }
+  | { kind: "bar" | "connector" | "backup-end"; host: HostName }
+  | { kind: "replicator"; member: MemberName; to: "offline" | "online" };
 
 export type CommandName = keyof typeof OPERATOR_COMMANDS;
 export type DatasourceCommand = Extract<CommandName, `datasource-${string}`>;

@@ -6,6 +6,7 @@ import { step } from "#shared/core/cluster/step.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import type { Settings } from "#shared/domain/settings.ts";
 import { ask, type Cluster, MEMBERS, phaseOf, poll, position, ROUTER, runningCluster, send } from "./builders.ts";
+import { listen } from "./listening.ts";
 import { type Fault, killServer, live, restartCoordinator, say } from "./living.ts";
 import { EAST, nameSites, setSite, WEST } from "./placed.ts";
 import { setsOf, synchronous } from "./synchronous.ts";
@@ -280,6 +281,15 @@ describe("sync_site", () => {
     expect(acknowledgers(cluster)).toEqual([["db2"]]);
     run(cluster, 15_000, NO_EAST);
     expect(acknowledgers(cluster)).toEqual([["db2"]]);
+  });
+
+  test("is not confirmed by a primary that has no remote replica to wait for", () => {
+    const cluster = inSites({}, {});
+    run(cluster, 15_000, { silent: WEST });
+    const told = listen(cluster);
+    send(cluster, { kind: "settings", change: REMOTE, by: "operator" });
+    run(cluster, 5_000, { silent: WEST });
+    expect(told.events).toContainEqual({ kind: "hosts-unconfirmed", awaited: "sites", hosts: ["db1", ...WEST] });
   });
 
   test("never lowers the number of acknowledgements", () => {

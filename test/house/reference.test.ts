@@ -3,7 +3,7 @@ import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import type * as z from "zod";
-import { type CommandRow, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
+import { type CommandRow, OPERATOR_CHANGES, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
 import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS, FORECASTS, RISKS } from "#shared/domain/problems/dataservice.ts";
 import { problemOf, type Row } from "#shared/domain/problems/declare.ts";
 import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
@@ -117,6 +117,14 @@ const PARTS: Record<string, () => string> = {
         code(name),
         takes.map(code).join(", "),
         summary,
+        ensures.map((each) => POSTCONDITIONS[each]).join(" "),
+      ]),
+    ),
+  "operator-changes": () =>
+    table(
+      ["in the console", "when it has succeeded"],
+      Object.values(OPERATOR_CHANGES).map(({ typed, ensures }) => [
+        code(typed),
         ensures.map((each) => POSTCONDITIONS[each]).join(" "),
       ]),
     ),

@@ -1,6 +1,6 @@
 /** A command that never succeeds in the simulator is not checked there. Spec: COMMAND-1 */
 import { expect, test } from "vitest";
-import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
+import { OPERATOR_CHANGES, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import { runSeed } from "../../sim/run.ts";
 import { WORLDS } from "../../sim/worlds.ts";
 
@@ -14,5 +14,5 @@ test("every command succeeds in some world, and then what it declares holds", { 
   const checked = new Set(outcomes.flatMap(({ commands }) => Object.keys(commands)));
   // It needs lost writes, and declares nothing about the hosts.
   checked.add("datasource-acknowledge");
-  expect([...checked].toSorted()).toEqual(Object.keys(OPERATOR_COMMANDS).toSorted());
+  expect([...checked].toSorted()).toEqual(Object.keys({ ...OPERATOR_COMMANDS, ...OPERATOR_CHANGES }).toSorted());
 });

@@ -4,7 +4,18 @@ import { describe, expect } from "vitest";
 import { zCreated, zSettingsInForce, type SettingsInForce, type TokenCreated } from "#shared/protocol/api.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { it } from "./fixtures.ts";
-import { ask, CREATE, createService, eventsOf, foundedService, refusedWith, stored, stub } from "./service.ts";
+import {
+  ask,
+  CREATE,
+  createService,
+  eventsOf,
+  foundedService,
+  refusedWith,
+  round,
+  roundsUntil,
+  stored,
+  stub,
+} from "./service.ts";
 
 const SETTINGS = "/v1/dataservices/alpha/settings";
 
@@ -49,6 +60,16 @@ describe("settings", () => {
     ]);
     // Released consoles know a closed list of operations.
     expect(await (await ask("/v1/dataservices/alpha/operations")).json()).toEqual(before);
+  });
+
+  it("are answered when the hosts have confirmed them, with the name of one that has long been silent", async () => {
+    const service = await foundedService();
+    const withoutOne = { silent: ["db3"], apartMs: 500 };
+    for (let count = 0; count < 15; count += 1) await round(service, withoutOne);
+    let answer: Response | undefined;
+    void change({ stallMs: 20_000 }).then((given) => (answer = given));
+    await roundsUntil(service, () => answer !== undefined, withoutOne);
+    expect(answer?.headers.get("Interrex-Unconfirmed")).toBe("db3");
   });
 
   it("are refused with field, value and remedy, and nothing has changed", async () => {

@@ -63,7 +63,7 @@ import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
 import { Copies, type CopyPurpose } from "./copies.ts";
 import { firstState, warningsOf, refuseSettingsChange } from "./creation.ts";
-import { Dataservice } from "./dataservice.ts";
+import { type Confirmed, Dataservice } from "./dataservice.ts";
 import { EventPrinter } from "./event-printer.ts";
 import { EventStreams } from "./event-stream.ts";
 import {
@@ -84,7 +84,7 @@ import { AgentVersions } from "./versions.ts";
 import type { BackupRequest } from "#shared/core/cluster/backups.ts";
 import { backupList } from "#shared/core/cluster/problems/backups.ts";
 import type { Backup } from "#shared/protocol/backups.ts";
-import { isRunning, unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
+import { isRunning } from "#shared/core/cluster/confirmations.ts";
 
 export interface CoordinatorEnv {
   /** Every key of the coordinator is derived from it. It is never stored in an object. */
@@ -118,6 +118,13 @@ export type ChangeName =
   | "enableWebhook"
   | "retryDelivery"
   | "retryDeliveries";
+
+export interface AskedChange {
+  name: ChangeName;
+  args: unknown[];
+  keyed: KeyedRequest | null;
+  waitMs: number;
+}
 
 export class Coordinator extends DurableObject<CoordinatorEnv> {
   readonly #clock = new Clock(() => Date.now());
@@ -181,8 +188,15 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: { name: create.name, tokens, ...warningsOf(create) } };
   }
 
-  /** Makes a change as the method of this name does, once: the same request is then answered the same again. */
-  once(caller: Caller, request: KeyedRequest, name: ChangeName, args: unknown[]): Answer<unknown> {
+  /** Makes a change as the method of this name does, and waits at most `waitMs` for the hosts to confirm it. */
+  async change(caller: Caller, { name, args, keyed, waitMs }: AskedChange): Promise<Confirmed<Answer<unknown>>> {
+    const make = (): Answer<unknown> => (this[name] as (...given: unknown[]) => Answer<unknown>).apply(this, args);
+    const makeOnce = keyed ? () => this.#once(caller, keyed, make) : make;
+    return this.#dataservice?.confirm(makeOnce, waitMs) ?? { answer: makeOnce(), unconfirmed: [] };
+  }
+
+  /** The same request is answered the same again, and changes nothing. */
+  #once(caller: Caller, request: KeyedRequest, make: () => Answer<unknown>): Answer<unknown> {
     const by = caller.kind === "admin" ? "admin" : caller.token.id;
     const earlier = this.#dataservice && this.#answered.find(by, request, this.#clock.read().wallMs);
     if (earlier) {
@@ -190,8 +204,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       const found = this.#find(caller, "read");
       return found.ok ? earlier : found;
     }
-    const change = this[name] as (...given: unknown[]) => Answer<unknown>;
-    const answer = change.apply(this, args);
+    const answer = make();
     if (!answer.ok) return answer;
     const kept = { value: answer.value, wallMs: this.#clock.last.wallMs };
     // The change is made, also if its answer cannot be stored. The log then says why.
@@ -326,17 +339,6 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const by = this.#rights.nameOf(caller);
     const done = found.value.step({ kind: "settings", change, by });
     return done.ok ? { ok: true, value: done.value.state.durable.settings } : done;
-  }
-
-  /** The hosts that have not confirmed the last change of settings, when the wait for them is over, or after `waitMs`. */
-  async awaitSettings(caller: Caller, waitMs: number): Promise<Answer<string[]>> {
-    const found = this.#find(caller, "read");
-    if (!found.ok) return found;
-    const dataservice = found.value;
-    const pending = () => dataservice.state.durable.confirmations?.filter(({ operation }) => operation === null) ?? [];
-    const last = pending().at(-1) ?? { awaited: { kind: "settings" } as const, version: 0 };
-    await dataservice.until(() => pending().every(({ version }) => version > last.version), waitMs);
-    return { ok: true, value: unconfirmedHosts(dataservice.state, last) };
   }
 
   hosts(caller: Caller): Answer<Hosts> {

@@ -4,6 +4,13 @@
  * Every change is one transaction. If it fails, or if another instance has started since, nothing has changed in the
  * storage or here. After a change, the deliveries that are due are started, and the alarm is set for what is due later.
  */
+import {
+  awaitedBy,
+  isAnswered,
+  longestWaitMs,
+  unconfirmedHosts,
+  type Wait,
+} from "#shared/core/cluster/confirmations.ts";
 import { superseded } from "#shared/core/cluster/identity/installation.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
@@ -24,6 +31,11 @@ export interface DataserviceOptions {
   allowInsecureWebhooks: boolean;
 }
 
+export interface Confirmed<T> {
+  answer: T;
+  unconfirmed: string[];
+}
+
 export class Dataservice {
   readonly #storage: DurableObjectStorage;
   readonly #store: Store;
@@ -35,6 +47,8 @@ export class Dataservice {
   readonly #waits = new Waits();
   readonly #shell: CoordinatorShell;
   #isStartLogged = false;
+  /** What the hosts must confirm of the last request that had a part for them, and was no operation. */
+  #wait: Wait | null = null;
 
   /**
    * Loads what is stored, and makes this instance the one that may write. Call it in a transaction, and `startDue`
@@ -121,11 +135,23 @@ export class Dataservice {
       ),
     );
     if (!done.ok) return done;
-    const { answer, hasAdvanced } = done.value;
+    const { answer, hasAdvanced, state } = done.value;
+    const awaited = answer.kind === "none" && awaitedBy(state, request);
+    if (awaited) this.#wait = { awaited, version: state.durable.version };
     this.#review(() => this.#problems.afterStep(done.value, this.#clock.last));
     this.#waits.check();
     if (hasAdvanced) this.startDue();
     return answer.kind === "refused" ? (this.referral ?? { ok: false, ...answer.refusal }) : done;
+  }
+
+  /** Makes a change, and waits at most `ms` for the hosts that have a part in it. Spec: COMMAND-2 */
+  async confirm<T>(change: () => T, ms: number): Promise<Confirmed<T>> {
+    const before = this.#wait;
+    const answer = change();
+    const wait = this.#wait;
+    if (wait === null || wait === before) return { answer, unconfirmed: [] };
+    await this.until(() => isAnswered(this.state, wait), Math.min(ms, longestWaitMs(this.state)));
+    return { answer, unconfirmed: unconfirmedHosts(this.state, wait) };
   }
 
   /** Settles when `hasHappened`, which is asked after each change, or after `ms`. */

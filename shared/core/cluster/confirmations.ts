@@ -4,18 +4,26 @@
  * MAINTENANCE must be possible with a dead primary. The wait holds up no other operation.
  * Spec: COMMAND-2
  */
+import type { Awaited } from "../../domain/commands.ts";
+import type { Poll } from "../../domain/messages.ts";
 import type { HostName } from "../../domain/names.ts";
+import { backupOrder, backupsOf } from "./backups.ts";
 import { nextOp, newOperation, type StepContext } from "./context.ts";
 import { hasReported, isSilent, livingPrimary, staysFrozen, streamsFrom } from "./datasources.ts";
+import { acknowledgersFor } from "./durability/placement.ts";
+import { KNOWS_BARS } from "./identity/barred-hosts.ts";
 import { counterOf } from "./identity/duplicate-agents.ts";
 import { recentMs } from "./replication.ts";
 import type { Answer } from "./responses.ts";
-import type { Awaited, ClusterState, Confirmation, OperationRecord } from "./state.ts";
+import type { ClusterRequest } from "./shell.ts";
+import type { ClusterState, Confirmation, OperationRecord } from "./state.ts";
 import { silentSince } from "./silence.ts";
 import { isRestoring } from "./voucher.ts";
 
 /** For an agent that starts, or whose host is busy, beside the time of two polls. */
 const SLACK_MS = 1_000;
+
+export type Wait = Pick<Confirmation, "awaited" | "version">;
 
 /** Carries out a request, whose operation ends when the hosts have confirmed it. */
 export function setAndConfirm(
@@ -30,8 +38,29 @@ export function setAndConfirm(
   return { kind: "accepted", op: operation.op };
 }
 
+/** Begins the wait of a request that is no operation, if the hosts have a part in it. */
+export function awaitChange(ctx: StepContext, request: ClusterRequest): void {
+  const awaited = awaitedBy(ctx, request);
+  if (awaited) awaitHosts(ctx, awaited, null);
+}
+
+/** What the hosts must confirm of a request that is no operation, in the state after it; null if nothing. */
+export function awaitedBy(state: ClusterState, request: ClusterRequest): Awaited | null {
+  if (request.kind === "settings") return { kind: request.change.syncSite ? "sites" : "settings" };
+  if (request.kind === "backup") {
+    const [last] = backupsOf(state).records;
+    return last && request.request.kind === "cancel" ? { kind: "backup-end", host: last.member } : null;
+  }
+  if (request.kind !== "hosts") return null;
+  const { change } = request;
+  if (change.kind === "set-site") return { kind: "sites" };
+  if (change.kind === "remove-member") return { kind: "routes" };
+  if (change.kind === "bar-host") return { kind: "bar", host: change.name };
+  return change.kind === "order-connector" ? { kind: "connector", host: change.name } : null;
+}
+
 /** Begins to wait until the hosts have what this step stores. */
-export function awaitHosts(ctx: StepContext, awaited: Awaited, operation: OperationRecord | null): void {
+function awaitHosts(ctx: StepContext, awaited: Awaited, operation: OperationRecord | null): void {
   const { version, confirmations = [] } = ctx.durable;
   const { generation, originAt, at } = ctx.live;
   const added = { awaited, operation, version: version + 1, since: { generation, at: originAt + at } };
@@ -43,10 +72,7 @@ export function advanceConfirmations(ctx: StepContext): void {
   const { confirmations, ...durable } = ctx.durable;
   if (!confirmations || durable.installation.supersededBy !== null) return;
   const over = confirmations.filter(
-    (each) =>
-      isVoid(ctx, each) ||
-      ctx.live.at >= deadlineOf(ctx, each) ||
-      unconfirmedHosts(ctx, each).every((host) => isSilent(ctx, host)),
+    (each) => isVoid(ctx, each) || ctx.live.at >= deadlineOf(ctx, each) || isAnswered(ctx, each),
   );
   if (over.length === 0) return;
   for (const each of over) conclude(ctx, each);
@@ -78,8 +104,13 @@ function conclude(ctx: StepContext, confirmation: Confirmation): void {
   });
 }
 
+/** Whether every host has confirmed, or is silent. */
+export function isAnswered(state: ClusterState, wait: Wait): boolean {
+  return unconfirmedHosts(state, wait).every((host) => isSilent(state, host));
+}
+
 /** The hosts whose last poll does not show that the request is in force there. */
-export function unconfirmedHosts(state: ClusterState, wait: Pick<Confirmation, "awaited" | "version">): HostName[] {
+export function unconfirmedHosts(state: ClusterState, wait: Wait): HostName[] {
   return Object.keys(state.durable.identities).filter((host) => hasReported(state, host) && owes(state, host, wait));
 }
 
@@ -93,11 +124,7 @@ export function owesConfirmation(state: ClusterState, host: HostName): boolean {
   return state.durable.confirmations?.some((each) => owes(state, host, each)) === true;
 }
 
-function owes(
-  state: ClusterState,
-  host: HostName,
-  { awaited, version }: Pick<Confirmation, "awaited" | "version">,
-): boolean {
+function owes(state: ClusterState, host: HostName, { awaited, version }: Wait): boolean {
   const { durable, live } = state;
   const poll = live.hosts[host]?.poll;
   const hasHeard = poll !== undefined && poll.version >= version;
@@ -107,6 +134,8 @@ function owes(
       return !hasHeard || poll.policyVersion < durable.policyVersion || poll.awaitsFirewall === true;
     case "settings":
       return !hasHeard || (host === primary && !usesItsSyncSet(state, host));
+    case "sites":
+      return !hasHeard || (host === primary && !(usesItsSyncSet(state, host) && isSyncSetPlaced(state, host)));
     case "routes":
       if (poll?.connector === null) return false;
       return !hasHeard || (counterOf(live, poll.nonce) ?? 0) <= live.routelessNonce;
@@ -115,14 +144,36 @@ function owes(
       if (awaited.to === "offline") return !staysFrozen(state, host);
       return primary === null || !hasHeard || !streamsFrom(state, host, primary);
     }
+    case "bar":
+      return host !== awaited.host && (!hasHeard || poll.protocol < KNOWS_BARS);
+    case "connector":
+      return host === awaited.host && (!hasHeard || !obeysOrder(state, poll));
+    case "backup-end":
+      return host === awaited.host && (!hasHeard || runsUnordered(state, poll));
     case "takeover":
       return durable.installation.standing !== "confirmed" && host in durable.members && !hasChosen(state, host);
   }
 }
 
+function obeysOrder({ durable }: ClusterState, { host, connector }: Poll): boolean {
+  const order = durable.identities[host]?.connectorOrder ?? "online";
+  return (connector?.state === "offline") === (order !== "online");
+}
+
+function runsUnordered(state: ClusterState, poll: Poll): boolean {
+  const run = poll.backup?.run;
+  return run?.state === "running" && run.id !== backupOrder(state, poll)?.backup;
+}
+
 function usesItsSyncSet({ durable: { syncTold }, live }: ClusterState, primary: HostName): boolean {
   const told = syncTold[primary];
   return told === undefined || live.hosts[primary]?.poll.server?.sync?.version === told.version;
+}
+
+/** A primary keeps its sync set while too few replicas in the right sites stream. Spec: SITE-4 */
+function isSyncSetPlaced(state: ClusterState, primary: HostName): boolean {
+  const wanted = acknowledgersFor(state, primary);
+  return (state.durable.syncTold[primary]?.members ?? []).every((name) => wanted.includes(name));
 }
 
 function hasChosen({ durable, live }: ClusterState, host: HostName): boolean {
@@ -138,10 +189,15 @@ export function confirmationDeadlines(state: ClusterState): number[] {
   return confirmations.flatMap((each) => [deadlineOf(state, each), Math.max(0, ...silences(each))]);
 }
 
-/** Another instance of the coordinator waits from its own start. Agents may still poll at an earlier, longer interval. */
+/** Another instance of the coordinator waits from its own start. */
 function deadlineOf(state: ClusterState, { since }: Confirmation): number {
   const { generation, originAt, at } = state.live;
   const isOwn = since.generation === generation && since.at <= originAt + at;
+  return (isOwn ? since.at - originAt : 0) + longestWaitMs(state);
+}
+
+/** Agents may still poll at an earlier, longer interval. */
+export function longestWaitMs(state: ClusterState): number {
   const slowestMs = Math.max(0, ...Object.values(state.durable.identities).map(({ slowPollMs }) => slowPollMs));
-  return (isOwn ? since.at - originAt : 0) + slowestMs + recentMs(state) + SLACK_MS;
+  return slowestMs + recentMs(state) + SLACK_MS;
 }

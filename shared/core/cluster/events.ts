@@ -9,6 +9,7 @@ import type { HostName, MemberName } from "../../domain/names.ts";
 import type { LogAmount, Lsn } from "../../domain/position.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
 import type { TransactionFate, Transactions } from "../../domain/transactions.ts";
+import type { Awaited } from "../../domain/commands.ts";
 import type { HostChanged } from "./hosts.ts";
 import type { SettingChanged } from "./settings.ts";
 import type { BackupChanged } from "./backups.ts";
@@ -254,7 +255,7 @@ export type LogEvent =
   | {
       kind: "hosts-unconfirmed";
       hosts: HostName[];
-      awaited: "policy" | "settings" | "routes" | "takeover" | "replicator" | "work" | "start";
+      awaited: Awaited["kind"] | "work" | "start";
     }
   | { kind: "policy-changed"; from: Policy; to: Policy; policyVersion: number }
   /** What a `datasource` command did, for the transcript: operators' scripts wait for its words. */

@@ -13,7 +13,6 @@ import { giveWay } from "./operations/rejoin.ts";
 import { type Answer, restoring, underWay } from "./responses.ts";
 import { isRestoring } from "./voucher.ts";
 import type { Value } from "../../domain/values.ts";
-import { awaitHosts } from "./confirmations.ts";
 
 export type SettingsChange = { [K in keyof Settings]?: Settings[K] | undefined };
 
@@ -55,7 +54,6 @@ export function changeSettings(ctx: StepContext, { change, by }: Pick<SettingsEv
   for (const setting of changed) {
     emit(ctx, { kind: "setting-changed", setting, from: before[setting], to: after[setting], by });
   }
-  awaitHosts(ctx, { kind: "settings" }, null);
   return { kind: "none" };
 }
 

@@ -20,7 +20,7 @@ import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events
 import type { HostsEvent } from "./hosts.ts";
 import { type FailoverTimes, NO_FAILOVERS } from "./failover-times.ts";
 import type { SettingsEvent } from "./settings.ts";
-import type { DatasourceCommand, ShownLoss } from "../../domain/commands.ts";
+import type { Awaited, DatasourceCommand, ShownLoss } from "../../domain/commands.ts";
 import type { BackupEvent, Backups } from "./backups.ts";
 
 /** The proofs that can end a reign. */
@@ -305,11 +305,6 @@ export interface OperationRecord {
   unconfirmed?: HostName[];
 }
 
-/** What hosts must confirm: a policy, settings, the routes for readers, an order to a replicator, or a takeover. */
-export type Awaited =
-  | { kind: "policy" | "settings" | "routes" | "takeover" }
-  | { kind: "replicator"; member: MemberName; to: "offline" | "online" };
-
 /** A request that is stored, and that waits for the hosts (confirmations.ts). */
 export interface Confirmation {
   awaited: Awaited;
@@ -317,7 +312,7 @@ export interface Confirmation {
   version: number;
   /** When the wait began, in the time of that instance of the coordinator. */
   since: { generation: number; at: number };
-  /** Null for a change of settings, which is no operation. */
+  /** Null for a request that is no operation. */
   operation: OperationRecord | null;
 }
 

@@ -52,7 +52,7 @@ import { receivedBy } from "./failover/inquiry.ts";
 import { advance } from "./failover/phases.ts";
 import { emit, newContext, identity, setIdentity, type StepContext } from "./context.ts";
 import { advanceBackups, noteBackups, requestBackup } from "./backups.ts";
-import { advanceConfirmations } from "./confirmations.ts";
+import { advanceConfirmations, awaitChange } from "./confirmations.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 
@@ -86,6 +86,7 @@ export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
   const ctx = newContext(state);
   passTime(ctx, event);
   const answer = handle(ctx, event);
+  if (answer.kind === "none" && ctx.durable !== state.durable) awaitChange(ctx, event);
   if (event.kind !== "placed") advanceConfirmations(ctx);
   // An object that cannot even start would answer nobody.
   if (event.kind === "placed" && ctx.durable === state.durable)

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { isRunning } from "#shared/core/cluster/confirmations.ts";
 import type { Command } from "#shared/domain/messages.ts";
-import { ask, type Cluster, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
+import { ask, type Cluster, MEMBERS, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
 import { listen } from "../listening.ts";
 import { live, liveUntil, restartCoordinator, say } from "../living.ts";
 
@@ -64,6 +64,14 @@ test("a change of settings names the agents that have not heard it", () => {
   send(cluster, { kind: "settings", change: { maxLatencyMs: 5_000 }, by: "operator" });
   live(cluster, 5_100, { silent: [ROUTER] });
   expect(named()).toEqual([ROUTER]);
+});
+
+test("a revocation is not confirmed by an agent whose protocol does not know it", () => {
+  const { cluster, named } = watched();
+  for (const host of [...MEMBERS, ROUTER]) say(cluster, host, { protocol: host === "db2" ? 3 : 4 });
+  send(cluster, { kind: "hosts", change: { kind: "bar-host", name: "db3" }, by: "operator" });
+  live(cluster, 5_100, { silent: ["db3"] });
+  expect(named()).toEqual(["db2"]);
 });
 
 // Spec: COMMAND-3

@@ -223,6 +223,7 @@ export function tellStory(plot: Plot): Story {
   test("an operator cancels a backup, and a killed agent leaves none running", async () => {
     const cancelled = await hangingBackup("db1");
     await story.rex("cancel backup");
+    expect(await plot.hasToolSession(story.member("db1"))).toBe(false);
     expect(await cancelled()).toBe("cancelled");
 
     const interrupted = await hangingBackup("db1");

@@ -4,7 +4,7 @@ import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
+import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
 
 const path = "/v1/dataservices/{s}/backups";
 
@@ -35,9 +35,10 @@ const cancelBackup = createRoute({
   method: "post",
   path: `${path}/cancel`,
   summary: "Cancel the backup under way",
+  description: WAITS_FOR_HOSTS,
   security: SECURITY,
   request: { headers: zRepeatable, params: zPath },
-  responses: { 202: json(zBackup, "Its agent stops the tool after its next poll"), ...refused },
+  responses: { 202: json(zBackup, "Cancelled; `done` if it was complete before its agent heard of that"), ...refused },
 });
 
 export function serveBackups(app: OpenAPIHono<App>): void {
@@ -54,9 +55,9 @@ export function serveBackups(app: OpenAPIHono<App>): void {
 
   app.openapi(cancelBackup, async (c) => {
     const { s } = c.req.valid("param");
-    return c.json(
-      valueOf(await makeChange(c, coordinator(c, s), "requestBackup", c.var.caller, { kind: "cancel" })),
-      202,
-    );
+    const object = coordinator(c, s);
+    const cancelled = valueOf(await makeChange(c, object, "requestBackup", c.var.caller, { kind: "cancel" }));
+    const listed = await object.backups(c.var.caller);
+    return c.json((listed.ok && listed.value.find(({ id }) => id === cancelled.id)) || cancelled, 202);
   });
 }

@@ -15,7 +15,7 @@ import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
+import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
 
 const members = "/v1/dataservices/{s}/members";
 const routers = "/v1/dataservices/{s}/routers";
@@ -59,7 +59,7 @@ const removeMember = createRoute({
   method: "delete",
   path: `${members}/{m}`,
   summary: "Remove a member",
-  description: "Its agent's tokens are revoked. Its server is not touched, and stays read-only.",
+  description: `Its agent's tokens are revoked. Its server is not touched, and stays read-only. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
   request: {
     headers: zRepeatable,
@@ -87,8 +87,7 @@ const orderConnector = createRoute({
   method: "patch",
   path: `${routers}/{r}`,
   summary: "Take a host's connector offline, or put it online again",
-  description:
-    "`drain` refuses new clients, and `offline` also ends open sessions. The agent hears of it with its next poll.",
+  description: `\`drain\` refuses new clients, and \`offline\` also ends open sessions. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
   request: { headers: zRepeatable, params: zPathWithRouter, body: body(zConnectorOrder) },
   responses: { 200: json(zConnectorOrder, "Ordered"), ...refused },
@@ -109,7 +108,7 @@ const changeSite = createRoute({
   method: "patch",
   path: "/v1/dataservices/{s}/sites",
   summary: "Put hosts into a site",
-  description: "`sites` in the status of the dataservice shows all.",
+  description: `\`sites\` in the status of the dataservice shows all. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
   request: { headers: zRepeatable, params: zPath, body: body(zSiteChange) },
   responses: { 200: json(zSiteChange, "Changed"), ...refused },

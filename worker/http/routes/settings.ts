@@ -1,10 +1,10 @@
 /** `/v1/dataservices/{s}/settings`: those in force, and changing them. */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
-import { UNCONFIRMED_HEADER, zSettingsChange, zSettingsInForce } from "#shared/protocol/api.ts";
+import { zSettingsChange, zSettingsInForce } from "#shared/protocol/api.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { valueOf } from "../problems.ts";
-import { body, CONFIRMATION_WAIT_MS, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
+import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
 
 const path = "/v1/dataservices/{s}/settings";
 
@@ -23,8 +23,7 @@ const changeSettings = createRoute({
   method: "patch",
   path,
   summary: "Change settings while the dataservice lives",
-  description:
-    "What is left out stays as it is. Settings by which leases and operations are timed cannot be changed while an operation is under way. The answer comes when the agents have confirmed the change, or after 4.5 s: the header `Interrex-Unconfirmed` then names the hosts that have not.",
+  description: `What is left out stays as it is. Settings by which leases and operations are timed cannot be changed while an operation is under way. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
   request: { headers: zRepeatable, params: zPath, body: body(zSettingsChange) },
   responses: { 200: json(zSettingsInForce, "All that is in force now"), ...refused },
@@ -41,8 +40,6 @@ export function serveSettings(app: OpenAPIHono<App>): void {
     const { s } = c.req.valid("param");
     const change = c.req.valid("json");
     const settings = valueOf(await makeChange(c, coordinator(c, s), "changeSettings", c.var.caller, change));
-    const silent = await coordinator(c, s).awaitSettings(c.var.caller, CONFIRMATION_WAIT_MS);
-    if (silent.ok && silent.value.length > 0) c.header(UNCONFIRMED_HEADER, silent.value.join(", "));
     return c.json(settings, 200);
   });
 }

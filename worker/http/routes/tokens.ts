@@ -6,7 +6,7 @@ import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath, zPathWithId, zRepeatable } from "./parts.ts";
+import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zPathWithId, zRepeatable } from "./parts.ts";
 
 const showHost = createRoute({
   operationId: "showHost",
@@ -47,7 +47,7 @@ const revokeToken = createRoute({
   method: "delete",
   path: "/v1/dataservices/{s}/tokens/{id}",
   summary: "Revoke a token",
-  description: "It is refused from the next request on.",
+  description: `It is refused from the next request on. If it was the last token of an agent, the other agents are told. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
   request: { headers: zRepeatable, params: zPathWithId },
   responses: { 200: json(zToken, "Revoked"), ...refused },

@@ -10,7 +10,7 @@ import type { ClusterState } from "../state.ts";
 /** More than a dataservice has hosts. Of more, the removed hosts that were barred first are forgotten. */
 const MAX_BARRED = 128;
 /** The first protocol version with `Reply.barred`. */
-const KNOWS_BARS = 4;
+export const KNOWS_BARS = 4;
 
 export function isBarred({ durable }: Pick<ClusterState, "durable">, host: HostName): boolean {
   return durable.barred?.includes(host) === true;

@@ -1,0 +1,36 @@
+/** An operator's requests that are no operations: settings, orders for connectors, routers, sites and backups. */
+import type { SettingsChange } from "#shared/core/cluster/settings.ts";
+import type { FaultPorts } from "./faults.ts";
+import type { Host } from "./host.ts";
+
+const SETTINGS: readonly SettingsChange[] = [
+  { ttlMs: 9_000, pollMs: 2_000, suspicionMs: 3_000 },
+  { ttlMs: 5_000, pollMs: 1_000, suspicionMs: 2_000 },
+  { ttlMs: 3_000, pollMs: 500, suspicionMs: 1_500 },
+];
+
+const CHANGES: readonly ((ports: FaultPorts, host: Host) => void)[] = [
+  ({ random, coordinator }) => coordinator.changeSettings(random.pick(SETTINGS)),
+  ({ random, coordinator }, { name }) =>
+    coordinator.changeHosts({ kind: "order-connector", name, order: random.pick(["online", "offline", "drain"]) }),
+  ({ random, coordinator }) =>
+    coordinator.changeHosts({ kind: random.pick(["add-router", "remove-router"]), name: "app1" }),
+  changeSites,
+  backUp,
+];
+
+export function typeAnyChange(ports: FaultPorts, host: Host): void {
+  ports.random.pick(CHANGES)(ports, host);
+}
+
+/** The checkers of sites go by those of the scenario, so a world with sites keeps them. */
+function changeSites({ random, coordinator, hosts, scenario }: FaultPorts): void {
+  if (scenario.hasSites) return coordinator.changeSettings({ syncSite: random.pick(["any", "local", "remote"]) });
+  const site = random.pick(["east", null]);
+  coordinator.changeHosts({ kind: "set-site", hosts: hosts.map(({ name }) => name), site });
+}
+
+function backUp({ world, random, coordinator }: FaultPorts, { name }: Host): void {
+  coordinator.requestBackup({ kind: "begin", member: random.pick([name, null]) });
+  if (random.chance(0.5)) world.after(random.between(0, 4_000), () => coordinator.requestBackup({ kind: "cancel" }));
+}
