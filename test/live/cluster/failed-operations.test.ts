@@ -10,8 +10,8 @@ import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 
 const STEP_MS = 60_000;
-/** A reply may be held up, and a host may boot, within the lease. */
-const SETTINGS = { ttlMs: 60_000, pollTimeoutMs: 15_000, stallMs: 6_000 };
+/** Holds the state that the tests examine: the lease still runs while a reply is held up, and while a host boots. */
+const SETTINGS = { ttlMs: 60_000, pollTimeoutMs: 15_000 };
 
 let stage: Stage;
 let cluster: RealCluster;

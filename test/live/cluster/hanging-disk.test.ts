@@ -11,8 +11,6 @@ import { Stage } from "../../../harness/stage.ts";
 import { moveToDisk, run } from "../support/disks.ts";
 
 const STEP_MS = 30_000;
-/** The least that can be set. */
-const STALL_MS = 1_000;
 
 // A disk hangs by the kernel's own command on a file system of its own, which takes root and a loop device.
 describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (database) => {
@@ -57,10 +55,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
     // Nobody learns of a disk that nobody writes to.
     const hanging = write(2).catch(() => {});
     try {
-      // Only now, and only until the failover: a disk that is merely slow may take as long.
-      await cluster.client.changeSettings(DATASERVICE, { stallMs: STALL_MS });
       const { primary } = await cluster.untilPrimary({ afterEpoch: epoch });
-      await cluster.client.changeSettings(DATASERVICE, { stallMs: STEP_MS });
       expect(["db2", "db3"]).toContain(primary);
       await write(3);
       const { events } = await cluster.client.events(DATASERVICE, 0);

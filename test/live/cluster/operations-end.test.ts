@@ -2,7 +2,6 @@
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
-import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { signal } from "../../../agent/os/processes.ts";
 import { DATASERVICE, type RealCluster } from "../../../harness/cluster.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
@@ -21,7 +20,7 @@ let cluster: RealCluster;
 
 test.beforeAll(async ({ stage }) => {
   cluster = await stage.cluster({
-    create: { durability: "sync", sync: { k: 1, onLoss: "degrade" }, settings: { silentMs: 4_000 } },
+    create: { durability: "sync", sync: { k: 1, onLoss: "degrade" } },
     startServers: (members, pristine) => {
       for (const member of members) configure(member, [RESTORE_COMMAND]);
       return startReadOnly(members, pristine);
@@ -63,7 +62,6 @@ test("with `degrade`, commits continue although the WAL senders hang", async () 
   } finally {
     for (const pid of senders) signal(pid, "SIGCONT");
   }
-  await cluster.client.changeSettings(DATASERVICE, { silentMs: DEFAULT_SETTINGS.silentMs });
   await cluster.untilOnline();
   await rex("set", "durability", "async");
 });

@@ -2,18 +2,26 @@
  * The primary's agent is killed and started again, on a host where everybody wants the processor: it is there again long
  * before its lease ends, so nobody notices.
  */
-import { execFileSync, spawn, type ChildProcess } from "node:child_process";
+import { spawn, type ChildProcess } from "node:child_process";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect } from "vitest";
+import { afterEach, expect } from "vitest";
 import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { hurry } from "../../../agent/os/priority.ts";
 import { thisHost } from "../../../agent/setup/host.ts";
 import { keepLease, leaseLeftMs } from "../../../agent/setup/keep-lease.ts";
 import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
-import { conclude, now, untilQuiet, untilWritesSince } from "../../../harness/scenarios/actors.ts";
+import {
+  type Actors,
+  conclude,
+  now,
+  type Quiet,
+  untilQuiet,
+  untilWritesSince,
+} from "../../../harness/scenarios/actors.ts";
 import { WritingClients } from "../../../harness/clients.ts";
-import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../../harness/cluster.ts";
+import { type CreateOptions, DATASERVICE, HOLD_TIMEOUT_MS } from "../../../harness/cluster.ts";
 import { Probe } from "../../../harness/probe.ts";
+import type { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 
@@ -21,21 +29,16 @@ import { test } from "../support/fixtures.ts";
 const SPINNERS = 2;
 const RESTARTS = 3;
 const DEADLINE_MS = 60_000;
-/** Other tests run beside this one, so a start can take any time. Whether it fits the default lease is the benchmark's to say. */
-const LEASE_MS = 20_000;
 
 /** Longer than the wait for a lease with the default settings. */
 const AWAY_MS = 8_000;
 
 let spinners: ChildProcess[] = [];
+let writing: Actors | null = null;
 
-beforeEach(() => {
-  // From its sources an agent takes several times as long to start.
-  execFileSync(process.execPath, [new URL("../../../scripts/build/agent.mjs", import.meta.url).pathname]);
-});
-
-afterEach(() => {
+afterEach(async () => {
   for (const spinner of spinners) spinner.kill("SIGKILL");
+  await Promise.all([writing?.clients.abandon(), writing?.probe?.stop()]);
 });
 
 /** Each in a session of its own: where the kernel shares the processor out by session, they would count as one. */
@@ -43,91 +46,81 @@ function spin(): ChildProcess {
   return spawn(process.execPath, ["-e", "for (;;);"], { stdio: "ignore", detached: true });
 }
 
-async function startsHeard(cluster: RealCluster, since: number): Promise<number> {
-  const { events } = await cluster.client.events(DATASERVICE, since);
-  return events.filter(({ kind }) => kind === "agent-started").length;
+/** Clients and a probe write to a new dataservice until the test ends. */
+async function startWriting(stage: Stage, create: CreateOptions = {}) {
+  const cluster = await stage.cluster({ create });
+  const { primary } = await cluster.untilOnline();
+  const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS });
+  const probe = new Probe(cluster.servers);
+  const actors = { cluster, clients, probe };
+  writing = actors;
+  await clients.start();
+  await probe.start(primary ?? "");
+  const quiet = await untilQuiet(actors);
+  return { actors, cluster, quiet, host: cluster.host(quiet.primary) };
+}
+
+/** Waits until the coordinator has heard of so many starts of an agent, and writes continue. */
+async function untilRestarted(actors: Actors, quiet: Quiet, starts: number): Promise<void> {
+  await until("the coordinator hears of the start", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
+    const { events } = await actors.cluster.client.events(DATASERVICE, quiet.lastEvent);
+    const heard = events.filter(({ kind }) => kind === "agent-started").length;
+    return heard === starts ? { found: true } : { missing: `it has heard of ${heard}` };
+  });
+  await untilWritesSince(actors, now().atMs);
 }
 
 // Spec: FENCE-5
 test("an agent that is killed and started again on a busy host costs no session, no fence and no epoch", async ({
   ownStage,
 }) => {
-  const cluster = await ownStage.cluster({ create: { settings: { ttlMs: LEASE_MS } } });
-  const { primary } = await cluster.untilOnline();
-  const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS });
-  const probe = new Probe(cluster.servers);
-  try {
-    await clients.start();
-    await probe.start(primary ?? "");
-    const quiet = await untilQuiet({ cluster, clients, probe });
-    const host = cluster.host(quiet.primary);
-    const postmasterNow = () => livingPostmaster(host.plan.server?.member.dataDirectory ?? "")?.pid ?? null;
-    const postmaster = postmasterNow();
-    // It is on another host as a rule, and does not share this one's processors.
-    hurry(cluster.coordinator.pid ?? 0);
-    spinners = Array.from({ length: SPINNERS }, spin);
-    const began = now();
-    for (let restart = 1; restart <= RESTARTS; restart += 1) {
-      // Every other time the guardian goes too, as when a service manager ends all that a service has started.
-      if (restart % 2 === 0) host.killAgents();
-      else host.killAgent();
-      await host.startAgent();
-      await until("the coordinator hears of the start", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
-        const heard = await startsHeard(cluster, quiet.lastEvent);
-        return heard === restart ? { found: true } : { missing: `it has heard of ${heard}` };
-      });
-      await untilWritesSince({ cluster, clients, probe }, now().atMs);
-    }
-    for (const spinner of spinners) spinner.kill("SIGKILL");
-    const { figures, events, errors } = await conclude({ cluster, clients, probe }, quiet, began);
-    const kinds = events.map(({ kind }) => kind);
-    expect(kinds.join()).toBe(Array.from({ length: RESTARTS }, () => "agent-started").join());
-    expect(errors.join()).toBe("");
-    expect(figures).toMatchObject({ clientErrors: 0, lost: 0, dualWriters: 0 });
-    expect(await cluster.status()).toMatchObject({ primary: quiet.primary, epoch: quiet.before.epoch });
-    expect(postmaster).not.toBeNull();
-    expect(postmasterNow()).toBe(postmaster);
-  } finally {
-    await Promise.all([clients.abandon(), probe.stop()]);
+  const { actors, cluster, quiet, host } = await startWriting(ownStage);
+  const postmasterNow = () => livingPostmaster(host.plan.server?.member.dataDirectory ?? "")?.pid ?? null;
+  const postmaster = postmasterNow();
+  // It is on another host as a rule, and does not share this one's processors.
+  hurry(cluster.coordinator.pid ?? 0);
+  spinners = Array.from({ length: SPINNERS }, spin);
+  const began = now();
+  for (let restart = 1; restart <= RESTARTS; restart += 1) {
+    // Every other time the guardian goes too, as when a service manager ends all that a service has started.
+    if (restart % 2 === 0) host.killAgents();
+    else host.killAgent();
+    await host.startAgent();
+    await untilRestarted(actors, quiet, restart);
   }
+  for (const spinner of spinners) spinner.kill("SIGKILL");
+  const { figures, events, errors } = await conclude(actors, quiet, began);
+  const kinds = events.map(({ kind }) => kind);
+  expect(kinds.join()).toBe(Array.from({ length: RESTARTS }, () => "agent-started").join());
+  expect(errors.join()).toBe("");
+  expect(figures).toMatchObject({ clientErrors: 0, lost: 0, dualWriters: 0 });
+  expect(await cluster.status()).toMatchObject({ primary: quiet.primary, epoch: quiet.before.epoch });
+  expect(postmaster).not.toBeNull();
+  expect(postmasterNow()).toBe(postmaster);
 });
 
 // Spec: LEASE-11
 test("after setup's announcement a synchronous primary writes on while its agent is away for longer than a lease", async ({
   ownStage,
 }) => {
-  const cluster = await ownStage.cluster({ create: { durability: "sync" } });
-  const { primary } = await cluster.untilOnline();
-  const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS });
-  const probe = new Probe(cluster.servers);
-  try {
-    await clients.start();
-    await probe.start(primary ?? "");
-    const quiet = await untilQuiet({ cluster, clients, probe });
-    const host = cluster.host(quiet.primary);
-    const state = join(host.plan.directory, STATE_DIRECTORY);
-    const said: string[] = [];
-    const setup = { ...thisHost(""), configuration: host.plan.directory, complain: (text: string) => said.push(text) };
-    const began = now();
-    await keepLease(setup, state);
-    await host.endAgent();
-    const overMs = (leaseLeftMs(state) ?? 0) - AWAY_MS;
-    await until("the end of an ordinary lease", { deadlineMs: DEADLINE_MS, everyMs: 100 }, () =>
-      (leaseLeftMs(state) ?? 0) <= overMs ? { found: true } : { missing: "it would still run" },
-    );
-    await host.startAgent();
-    await until("the coordinator hears of the start", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () =>
-      (await startsHeard(cluster, quiet.lastEvent)) === 1 ? { found: true } : { missing: "not yet" },
-    );
-    await untilWritesSince({ cluster, clients, probe }, now().atMs);
-    const { figures, events } = await conclude({ cluster, clients, probe }, quiet, began);
-    expect(events.map(({ kind }) => kind)).not.toContain("primary-suspected");
-    expect([figures, said]).toMatchObject([{ clientErrors: 0, lost: 0, dualWriters: 0 }, []]);
-    expect(await cluster.status()).toMatchObject({ primary: quiet.primary, epoch: quiet.before.epoch });
+  const { actors, cluster, quiet, host } = await startWriting(ownStage, { durability: "sync" });
+  const state = join(host.plan.directory, STATE_DIRECTORY);
+  const said: string[] = [];
+  const setup = { ...thisHost(""), configuration: host.plan.directory, complain: (text: string) => said.push(text) };
+  const began = now();
+  await keepLease(setup, state);
+  await host.endAgent();
+  const overMs = (leaseLeftMs(state) ?? 0) - AWAY_MS;
+  await until("the end of an ordinary lease", { deadlineMs: DEADLINE_MS, everyMs: 100 }, () =>
+    (leaseLeftMs(state) ?? 0) <= overMs ? { found: true } : { missing: "it would still run" },
+  );
+  await host.startAgent();
+  await untilRestarted(actors, quiet, 1);
+  const { figures, events } = await conclude(actors, quiet, began);
+  expect(events.map(({ kind }) => kind)).not.toContain("primary-suspected");
+  expect([figures, said]).toMatchObject([{ clientErrors: 0, lost: 0, dualWriters: 0 }, []]);
+  expect(await cluster.status()).toMatchObject({ primary: quiet.primary, epoch: quiet.before.epoch });
 
-    await cluster.coordinator.end();
-    await expect(keepLease(setup, state)).rejects.toThrow("the agent was not restarted");
-  } finally {
-    await Promise.all([clients.abandon(), probe.stop()]);
-  }
+  await cluster.coordinator.end();
+  await expect(keepLease(setup, state)).rejects.toThrow("the agent was not restarted");
 });
