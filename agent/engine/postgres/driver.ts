@@ -21,6 +21,7 @@ import { Conditions } from "../conditions.ts";
 import { type Means, POSTGRES_CONDITIONS } from "./conditions.ts";
 import type { Facts } from "./probe/facts.ts";
 import { neededOf } from "./probe/foreign-standbys.ts";
+import { despiteCleanup } from "./archive/cleanup-command.ts";
 import { holdLog, archiveReceived } from "./archive/received.ts";
 import { checkServer } from "./check/check.ts";
 import {
@@ -366,7 +367,8 @@ class PostgresDriver implements Driver {
   }
 
   async prepareStop(deadline: Deadline): Promise<void> {
-    await writeAhead((ms) => this.#askApart("interrex-prepare", "CHECKPOINT", ms), deadline);
+    const checkpoint = (ms: number) => this.#askApart("interrex-prepare", "CHECKPOINT", ms);
+    await despiteCleanup(this.#options, writeAhead(checkpoint, deadline));
     await this.#sessionBlock.prepare(deadline.remainingMs);
   }
 
@@ -428,7 +430,7 @@ class PostgresDriver implements Driver {
       if (this.#isWithoutSql) return this.#syncWithoutSql(set, deadline);
       const ask = (sql: string) => connection.askWithin(sql, deadline.remainingMs);
       const k = neededOf(set, this.#probe.strangers.contested);
-      await applySyncSet({ dataDirectory, deadline, ask, isSuperseded }, { ...set, k });
+      await despiteCleanup(this.#options, applySyncSet({ dataDirectory, deadline, ask, isSuperseded }, { ...set, k }));
     })();
     this.#syncing = mine.catch(() => {});
     try {
@@ -577,8 +579,7 @@ class PostgresDriver implements Driver {
   }
 
   #checkpointNow(): void {
-    this.#checkpoint
-      .askWithin("CHECKPOINT", CHECKPOINT_DEADLINE_MS)
+    despiteCleanup(this.#options, this.#checkpoint.askWithin("CHECKPOINT", CHECKPOINT_DEADLINE_MS))
       .catch((error: unknown) => this.#options.log.warn({ code: codeOf(error) }, "no checkpoint after the promotion"))
       .finally(() => this.#checkpoint.discard());
   }

@@ -35,6 +35,19 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     },
   );
 
+  // Spec: SYNC-3
+  test("a cleanup command that hangs keeps no standby from using a sync set", async () => {
+    const [primary, replica] = [cluster.node(0), cluster.node(1)];
+    const { dataDirectory } = replica.member;
+    mustBeOk(await cluster.fence(replica));
+    cluster.configure(replica, ["archive_cleanup_command = 'mkdir cleaning && sleep 600'"]);
+    mustBeOk(await replica.engine.start(STEP_MS));
+    await cluster.sql(primary, "CHECKPOINT");
+    await cluster.untilSame(primary, replica);
+    expect(await replica.engine.sync({ version: 1, k: 0, members: [] }, STEP_MS)).toEqual({ ok: true });
+    expect(existsSync(join(dataDirectory, "cleaning"))).toBe(true);
+  });
+
   test("a delayed standby opens at once, with all it has, and beside an end command that hangs", async () => {
     const [primary, replica] = [cluster.node(0), cluster.node(1)];
     mustBeOk(await cluster.fence(replica));

@@ -1,5 +1,6 @@
 /** Restarts a read-only server for an operator: for a new minor version, or for settings that wait for a restart. */
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
+import { despiteCleanup } from "../archive/cleanup-command.ts";
 import type { Control } from "../connection/control.ts";
 import { stopInOrder } from "./stop.ts";
 import { assertStartable } from "./start-refusal.ts";
@@ -19,7 +20,8 @@ export async function restart(control: Control & { onExit: () => void }): Promis
   await mustBeReadOnly(control);
   assertStartable(options);
   // The stop is then short. Without it the stop only takes longer.
-  await connection.askWithin("CHECKPOINT", Math.min(CHECKPOINT_MS, deadline.remainingMs)).catch(() => {});
+  const checkpoint = connection.askWithin("CHECKPOINT", Math.min(CHECKPOINT_MS, deadline.remainingMs));
+  await despiteCleanup(options, checkpoint).catch(() => {});
   await stopAndStart(control);
   await mustBeReadOnly(control);
 }
@@ -29,7 +31,7 @@ export async function stopAndStart(control: Control & { onExit: () => void }): P
   const { options, deadline } = control;
   assertStartable(options);
   assertNotCancelled(control);
-  const stopped = await stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
+  const stopped = await despiteCleanup(options, stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline }));
   if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
   const started = await startServer(control);
   if (!started.ok) throw new Refusal(started.code, started.detail);

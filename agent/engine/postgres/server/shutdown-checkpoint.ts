@@ -41,7 +41,7 @@ export class ShutdownCheckpoint {
   }
 }
 
-function isCheckpointer(pid: number): boolean {
+export function isCheckpointer(pid: number): boolean {
   return /^postgres: (?:.*: )?checkpointer\b/.test(titleOf(pid));
 }
 

@@ -1,0 +1,48 @@
+/**
+ * The operator's `archive_cleanup_command`. A standby's checkpointer runs it after each restartpoint, and waits for it
+ * without a limit. Meanwhile it makes no checkpoint and reads no setting, also after a promotion.
+ *
+ * The server only logs a warning if the command is killed, and the next restartpoint runs it again.
+ */
+import { readdirSync } from "node:fs";
+import { parentOf, serverProcesses, signal } from "../../../os/processes.ts";
+import type { PostgresOptions } from "../options.ts";
+import { isCheckpointer } from "../server/shutdown-checkpoint.ts";
+
+const LOOK_EVERY_MS = 1_000;
+
+/**
+ * Awaits `work`, which needs the checkpointer, and kills a command that holds that up for more than a second.
+ * Spec: SYNC-3
+ */
+export async function despiteCleanup<T>(
+  { dataDirectory, log }: Pick<PostgresOptions, "dataDirectory" | "log">,
+  work: Promise<T>,
+): Promise<T> {
+  let before: number | undefined;
+  const timer = setInterval(() => {
+    try {
+      const pids = descendantsOf(serverProcesses(dataDirectory).filter(isCheckpointer));
+      if (before !== undefined && pids.includes(before)) {
+        for (const pid of pids) signal(pid, "SIGKILL");
+        log.warn({ pid: before }, "archive_cleanup_command was killed: it held up a checkpoint");
+      }
+      [before] = pids;
+    } catch (error) {
+      log.debug({ error: String(error) }, "archive_cleanup_command cannot be looked for");
+    }
+  }, LOOK_EVERY_MS);
+  try {
+    return await work;
+  } finally {
+    clearInterval(timer);
+  }
+}
+
+/** Parents come before their children. */
+function descendantsOf(parents: number[]): number[] {
+  if (parents.length === 0) return [];
+  const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
+  const children = pids.filter((pid) => parents.includes(parentOf(pid) ?? 0));
+  return [...children, ...descendantsOf(children)];
+}
