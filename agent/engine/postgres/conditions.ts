@@ -9,7 +9,7 @@ import { parseWords } from "./connection/conninfo-words.ts";
 import { configuredSetting, writeSetting, ensureStandbySignal, hasStandbySignal } from "./files/configuration.ts";
 import { isSameDirectory } from "./files/packaging.ts";
 import { type CommitDefault, type Facts, recoveryTargetOf, waitsForReplicas } from "./probe/facts.ts";
-import { NOT_AGENTS } from "./probe/session-defaults.ts";
+import { WRITING_SESSIONS } from "./probe/session-defaults.ts";
 import { neededOf } from "./probe/foreign-standbys.ts";
 import { isMemberSlot, slotOf } from "./replication/slots.ts";
 import { renderStandbyNames, STANDBY_NAMES } from "./replication/sync.ts";
@@ -114,7 +114,7 @@ const SESSIONS_WAIT: Row = {
     const more = others.length > 0 ? `, and so may sessions of ${others.length} more roles or databases` : "";
     return {
       found: `open sessions of ${placeOf(first)} may still use synchronous_commit = ${first.value}, their former default${more}`,
-      remedy: `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${first.filter} AND ${NOT_AGENTS};`,
+      remedy: `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${first.filter} AND ${WRITING_SESSIONS};`,
     };
   },
 };

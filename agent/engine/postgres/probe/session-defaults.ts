@@ -5,8 +5,12 @@
 import type { Row } from "../connection/connection.ts";
 import { type CommitDefault, waitsForReplicas } from "./facts.ts";
 
-/** The agent's own sessions set what they need. */
-export const NOT_AGENTS = "application_name !~ '^interrex(-|$)'";
+/**
+ * Clients, and jobs of pg_cron that run as background workers. The agent's own sessions set what they need. Other
+ * workers must not be terminated: pg_cron's scheduler, for one, does not start again.
+ */
+export const WRITING_SESSIONS =
+  "backend_type IN ('client backend', 'pg_cron') AND application_name !~ '^interrex(-|$)'";
 
 /** One row at least, so that the server's time is in the answer. */
 export const SESSIONS_SQL = `
@@ -14,7 +18,7 @@ export const SESSIONS_SQL = `
     SELECT usesysid::regrole::text AS role, quote_ident(datname) AS database,
       format('usename = %L AND datname = %L', usename, datname) AS filter,
       extract(epoch FROM min(backend_start))::float8 AS oldest
-    FROM pg_stat_activity WHERE backend_type = 'client backend' AND ${NOT_AGENTS}
+    FROM pg_stat_activity WHERE ${WRITING_SESSIONS}
     GROUP BY usesysid, usename, datname) AS s ON true`;
 
 /** The sessions of one role in one database that may still use a former default. */
