@@ -21,7 +21,7 @@ import { Conditions } from "../conditions.ts";
 import { type Means, POSTGRES_CONDITIONS } from "./conditions.ts";
 import type { Facts } from "./probe/facts.ts";
 import { neededOf } from "./probe/foreign-standbys.ts";
-import { despiteCleanup } from "./archive/cleanup-command.ts";
+import { despiteCleanup } from "./server/cleanup-command.ts";
 import { holdLog, archiveReceived } from "./archive/received.ts";
 import { checkServer } from "./check/check.ts";
 import {

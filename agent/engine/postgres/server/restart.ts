@@ -1,6 +1,6 @@
 /** Restarts a read-only server for an operator: for a new minor version, or for settings that wait for a restart. */
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
-import { despiteCleanup } from "../archive/cleanup-command.ts";
+import { despiteCleanup } from "./cleanup-command.ts";
 import type { Control } from "../connection/control.ts";
 import { stopInOrder } from "./stop.ts";
 import { assertStartable } from "./start-refusal.ts";

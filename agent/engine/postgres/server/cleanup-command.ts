@@ -7,7 +7,7 @@
 import { readdirSync } from "node:fs";
 import { parentOf, serverProcesses, signal } from "../../../os/processes.ts";
 import type { PostgresOptions } from "../options.ts";
-import { isCheckpointer } from "../server/shutdown-checkpoint.ts";
+import { isCheckpointer } from "./shutdown-checkpoint.ts";
 
 const LOOK_EVERY_MS = 1_000;
 
