@@ -11,6 +11,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: CONFIRMATIONS,
     search: "return !hasHeard || poll.policyVersion < durable.policyVersion || poll.awaitsFirewall === true;",
     replace: "return false;",
+    world: "commands",
   },
   {
     id: "maintenance-before-firewall",
@@ -19,6 +20,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: CONFIRMATIONS,
     search: " || poll.awaitsFirewall === true",
     replace: "",
+    world: "commands",
   },
   {
     id: "shun-before-connectors",
@@ -27,6 +29,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: CONFIRMATIONS,
     search: "if (poll?.connector === null) return false;",
     replace: "if (poll) return false;",
+    world: "commands",
   },
   {
     id: "settings-unheard",
@@ -35,6 +38,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: CONFIRMATIONS,
     search: "return !hasHeard || (host === primary && !usesItsSyncSet(state, host));",
     replace: "return false;",
+    world: "commands",
   },
   {
     id: "bar-unheard",
@@ -43,6 +47,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: CONFIRMATIONS,
     search: "(!hasHeard || poll.protocol < KNOWS_BARS)",
     replace: "false",
+    world: "commands",
   },
   {
     id: "connector-order-unheard",
@@ -51,6 +56,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: CONFIRMATIONS,
     search: "(!hasHeard || !obeysOrder(state, poll))",
     replace: "false",
+    world: "commands",
   },
   {
     id: "backup-cancelled-while-running",
@@ -59,6 +65,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: CONFIRMATIONS,
     search: " || runsUnordered(state, poll)",
     replace: "",
+    world: "commands",
   },
   {
     id: "earlier-backup-counts",
@@ -67,6 +74,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: "shared/core/cluster/backups.ts",
     search: "return run?.id === orderId(record) ? run : null;",
     replace: "return run ?? null;",
+    world: "commands",
   },
   {
     id: "forced-failover-drops-target",
@@ -75,6 +83,7 @@ export const COMMAND_FAULTS: Fault[] = [
     file: "shared/core/cluster/requests/commands.ts",
     search: "const aimed = { ...phase, target: to };",
     replace: "const aimed = phase;",
+    world: "commands",
   },
   {
     id: "consent-covers-anybody",
@@ -83,5 +92,6 @@ export const COMMAND_FAULTS: Fault[] = [
     file: "shared/core/cluster/requests/site-failover.ts",
     search: "present.includes(shown.member) && ",
     replace: "",
+    world: "commands-in-sites",
   },
 ];

@@ -12,6 +12,8 @@ export interface Fault {
   /** Text that stands there exactly once, and what takes its place. */
   search: string;
   replace: string;
+  /** The named world in which the simulator hunts first, with as many seeds as in the general one. */
+  world?: string;
   /** The tests that look at it; without them the simulator does, and all tests of the machines. */
   tests?: readonly string[];
 }

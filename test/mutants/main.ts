@@ -143,19 +143,26 @@ function judge(fault: Fault): By {
   writeFileSync(file, plant(readFileSync(file, "utf8"), fault));
   const mayTest = !values.quick && values.by !== "simulator";
   const again = mayTest ? testThatSawIt(copy, fault) : null;
-  const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(copy);
+  const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(copy, fault);
   if (caught) return { kind: "simulator", caught };
   const test = again ?? (mayTest ? failingTest(copy, fault.tests) : null);
   rmSync(copy, { recursive: true, force: true });
   return test === null ? { kind: "nobody" } : { kind: "test", test };
 }
 
-function hunt(copy: string): Catch | null {
+function hunt(copy: string, { world }: Fault): Catch | null {
   const seeds = values.quick ? String(QUICK_SEEDS) : values.seeds;
   const others = values.quick ? "0" : values["other-seeds"];
   const { stdout, status, stderr } = spawnSync(
     NODE,
-    [join(copy, "test/mutants/hunt.ts"), "--seeds", seeds, "--other-seeds", others],
+    [
+      join(copy, "test/mutants/hunt.ts"),
+      "--seeds",
+      seeds,
+      "--other-seeds",
+      others,
+      ...(world ? ["--first", world] : []),
+    ],
     { cwd: copy, encoding: "utf8" },
   );
   if (status !== 0) throw new Error(`the hunt in ${copy} ended with ${status}: ${stderr}`);
