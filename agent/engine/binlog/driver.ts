@@ -209,18 +209,22 @@ class BinlogDriver implements Driver {
     const observation = await this.#probeAfterNewLogin();
     const { report, receiver } = observation;
     const isReplica = report.state === "running" && report.inRecovery;
-    if (!this.#supervisor.isClosed && (isReplica || report.state !== "unresponsive"))
-      this.#watch.watch(isReplica ? receiver.configured : null);
-    if (!this.#supervisor.isClosed && isReplica && receiver.configured)
-      void this.#reviewAccount(receiver.configured, observation);
-    if (!this.#supervisor.isClosed && !isReplica) void this.#helpWaiting();
-    if (this.#supervisor.isAtRest && report.state === "running") void this.#unblockCopy();
-    if (!this.#supervisor.isClosed) void this.#unblockLogins(report);
-    if (!this.#supervisor.isClosed && report.state === "running" && report.writable) void this.#unblockStreams();
     if (report.state === "stopped") this.#blockedFollow.expect(null);
-    else if (!this.#supervisor.isClosed) void this.#unblockFollow();
     if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
-    else if (!this.#supervisor.isClosed && report.state === "running") void this.#holdCommits();
+    if (!this.#supervisor.isClosed) {
+      const { awaited } = readMetadata(this.#options.dataDirectory);
+      if (isReplica || report.state !== "unresponsive") this.#watch.watch(isReplica ? receiver.configured : null);
+      if (isReplica && receiver.configured) void this.#reviewAccount(receiver.configured, observation, awaited);
+      if (!isReplica) void this.#helpWaiting();
+      if (this.#supervisor.isAtRest && report.state === "running") void this.#unblockCopy();
+      // Beside the tasks, because these may be waiting for the same locks.
+      void this.#warnOf("commits that wait for a replica may block its login", this.#unblockLogins(report, awaited));
+      if (report.state === "running" && report.writable)
+        void this.#warnOf("a dump thread that hangs may keep its replica out", this.#unblockStreams());
+      void this.#warnOf("a lock may keep this replica from its primary", this.#unblockFollow(awaited));
+      if (this.#probe.acknowledgesAlone && report.state === "running")
+        void this.#warnOf("the binary log has stopped, and commits may not be held back", this.#commitLock.hold());
+    }
     return this.#space.after(this.#watch.after(observation), this.#options.dataDirectory);
   }
 
@@ -270,9 +274,10 @@ class BinlogDriver implements Driver {
     await assertPromotable(control, this.#dialect.engine);
     // The server opens without that lock too: logins that are blocked are then freed.
     const holdAccounts = (k: number) =>
-      this.#logins
-        .holdAccounts(k, Math.min(HOLD_ACCOUNTS_MS, control.deadline.remainingMs))
-        .catch((error: unknown) => this.#options.log.warn({ error: String(error) }, "accounts were not locked"));
+      this.#warnOf(
+        "accounts were not locked",
+        this.#logins.holdAccounts(k, Math.min(HOLD_ACCOUNTS_MS, control.deadline.remainingMs)),
+      );
     await this.#dialect.promote(control, { timeline, mayOpen, connect, holdAccounts }).catch((error: unknown) => {
       this.#logins.close();
       throw error;
@@ -439,61 +444,38 @@ class BinlogDriver implements Driver {
     if (!outcome.ok) this.#options.log.warn(outcome, "commits that wait for a replica may block a copy");
   }
 
-  /** Beside the tasks, because these may be waiting for the same lock. */
-  async #unblockLogins(report: Observation["report"]): Promise<void> {
-    const { dataDirectory, log } = this.#options;
+  async #unblockLogins(report: Observation["report"], awaited: number): Promise<void> {
     // A new session would hold up a stop.
     if (this.#probe.isStopping) return;
     // A server that was read-only during a task may have been promoted since.
     if (report.state === "running" && (report.writable || this.#probe.look !== null))
-      void this.#logins.keepReady(report.writable ? readMetadata(dataDirectory).awaited : 0);
+      void this.#logins.keepReady(report.writable ? awaited : 0);
     // Some of the probe's own statements wait for that lock.
     if (report.state !== "unresponsive" && this.#probe.waiting?.areTooFew !== true) return;
-    try {
-      const sessions = await this.#logins.check();
-      if (sessions > 0) log.warn({ sessions }, "terminated sessions whose commits blocked the logins of replicas");
-    } catch (error) {
-      log.warn({ error: String(error) }, "commits that wait for a replica may block its login");
-    }
+    const sessions = await this.#logins.check();
+    if (sessions > 0)
+      this.#options.log.warn({ sessions }, "terminated sessions whose commits blocked the logins of replicas");
   }
 
   async #unblockStreams(): Promise<void> {
     const { freeStreams } = this.#dialect;
-    const { log } = this.#options;
     const isStarved = (this.#probe.look?.tooFewMs ?? 0) > STUCK_STREAMS_MS;
     if (!freeStreams || !isStarved || this.#probe.isStopping || this.#nextStreamCheck?.isOver !== true) return;
     this.#nextStreamCheck = null;
     const replica = new ServerConnection(this.#remote(this.endpoint));
     try {
       const threads = await this.#apart((connection) => freeStreams(connection, replica));
-      if (threads > 0) log.warn({ threads }, "freed dump threads that hung and kept their replicas out");
-    } catch (error) {
-      log.warn({ error: String(error) }, "a dump thread that hangs may keep its replica out");
+      if (threads > 0) this.#options.log.warn({ threads }, "freed dump threads that hung and kept their replicas out");
     } finally {
       replica.discard();
       this.#nextStreamCheck = new Deadline(STUCK_STREAMS_MS);
     }
   }
 
-  async #unblockFollow(): Promise<void> {
-    const { dataDirectory, log } = this.#options;
-    try {
-      if (await this.#blockedFollow.check(readMetadata(dataDirectory).awaited))
-        log.warn(
-          {},
-          "terminated client sessions: a lock kept this replica from the primary, whose commits wait for it",
-        );
-    } catch (error) {
-      log.warn({ error: String(error) }, "a lock may keep this replica from its primary");
-    }
-  }
-
-  async #holdCommits(): Promise<void> {
-    try {
-      await this.#commitLock.hold();
-    } catch (error) {
-      this.#options.log.warn({ error: String(error) }, "the binary log has stopped, and commits may not be held back");
-    }
+  async #unblockFollow(awaited: number): Promise<void> {
+    const { log } = this.#options;
+    if (await this.#blockedFollow.check(awaited))
+      log.warn({}, "terminated client sessions: a lock kept this replica from the primary, whose commits wait for it");
   }
 
   keepLog(_needs: readonly LogNeed[]): void {}
@@ -580,9 +562,8 @@ class BinlogDriver implements Driver {
     const { upstream } = readMetadata(this.#options.dataDirectory);
     // The server has started, whether it can follow or not: the coordinator repeats that.
     if (upstream === null) return;
-    await this.#loginAt(upstream)
-      .then((login) => this.#follow(control, upstream, login))
-      .catch((error: unknown) => this.#logFailure(error));
+    const followed = this.#loginAt(upstream).then((login) => this.#follow(control, upstream, login));
+    await this.#warnOf("the server has started, and does not follow yet", followed);
   }
 
   async #follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
@@ -604,12 +585,12 @@ class BinlogDriver implements Driver {
   }
 
   /** Changes the login with which the replica streams, when its upstream refuses it, or has begun to count on the replica. */
-  async #reviewAccount(upstream: Endpoint, observation: Observation): Promise<void> {
+  async #reviewAccount(upstream: Endpoint, observation: Observation, awaited: number): Promise<void> {
     const { dataDirectory, replicationUser } = this.#options;
     const { login } = this.#probe;
     const isCommon = login?.user === replicationUser;
     const isRefused = login?.isRefused === true;
-    const isDue = isRefused || (isCommon && readMetadata(dataDirectory).awaited > 0);
+    const isDue = isRefused || (isCommon && awaited > 0);
     // A change waits until all is applied that was received, and no failover may wait for that.
     const isAtRest = this.#supervisor.isAtRest && observation.latencyMs === 0;
     if (!isDue || !isAtRest || !this.#nextReview.isOver || this.#isTryingLogin) return;
@@ -684,8 +665,9 @@ class BinlogDriver implements Driver {
     }
   }
 
-  #logFailure(error: unknown): void {
-    this.#options.log.warn({ error: String(error) }, "the server has started, and does not follow yet");
+  /** Never rejects. If `work` fails, the log says what follows from that. */
+  async #warnOf(consequence: string, work: Promise<unknown>): Promise<void> {
+    await work.catch((error: unknown) => this.#options.log.warn({ error: String(error) }, consequence));
   }
 
   #local(): ConnectionTarget {

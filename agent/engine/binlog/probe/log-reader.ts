@@ -18,6 +18,8 @@ export interface Answers {
   systemId: string;
   dataDirectory: string;
   relayIndex: string | null;
+  /** Read after the answers. */
+  kept: Metadata;
   ask: (sql: string) => Promise<Row[]>;
 }
 

@@ -256,7 +256,7 @@ export class Probe {
     if (isReadOnly) this.#commits.end();
     const commitWaitMs = isReadOnly ? null : await this.#commitWait(logIndex);
     const systemId = this.#systemId;
-    updateMetadata(dataDirectory, { systemId, logIndex, relayIndex, purged: textOf(facts["purged"]) });
+    const kept = updateMetadata(dataDirectory, { systemId, logIndex, relayIndex, purged: textOf(facts["purged"]) });
     const log = await this.#log.look({
       facts,
       isReadOnly,
@@ -264,6 +264,7 @@ export class Probe {
       systemId: systemId ?? "0",
       dataDirectory,
       relayIndex,
+      kept,
       ask: (sql) => this.#connection.ask(sql),
     });
     if (logIndex !== null) void this.#log.newest.readAhead(logIndex, dataDirectory);

@@ -8,7 +8,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { endClients, type Sessions } from "../server/sessions.ts";
-import { readStatus } from "./semi-sync.ts";
+import { isStarved, readStatus } from "./semi-sync.ts";
 
 /** Before the first check, and between two. Most backups hold their lock for less. */
 const CHECK_EVERY_MS = 3_000;
@@ -58,8 +58,7 @@ export class BlockedFollow {
   async #isAwaitedBy(upstream: Endpoint, k: number): Promise<boolean> {
     const connection = this.#options.connectionTo(upstream);
     try {
-      const status = await readStatus((sql) => connection.ask(sql, STEP_MS));
-      return Number(status["wait_sessions"]) > 0 && Number(status["clients"]) < k;
+      return isStarved(await readStatus((sql) => connection.ask(sql, STEP_MS)), k);
     } finally {
       connection.discard();
     }

@@ -9,7 +9,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
-import { readStatus, type SemiSync } from "./semi-sync.ts";
+import { isStarved, readStatus, type SemiSync } from "./semi-sync.ts";
 
 /** How long a new primary waits for its replicas, before it lets statements on accounts begin. */
 const HOLD_MS = 10_000;
@@ -81,7 +81,7 @@ export class BlockedLogins {
       await pause(CONFIRM_MS);
       if (!(await blocked()).some((id) => before.includes(id))) return 0;
       const status = await readStatus((sql) => first.ask(sql, STEP_MS));
-      if (!(Number(status["wait_sessions"]) > 0 && Number(status["clients"]) < this.#ready.length)) return 0;
+      if (!isStarved(status, this.#ready.length)) return 0;
       const used = this.#ready.splice(0);
       // These logins wait for the lock, and so get it before the next statement that takes it.
       void this.keepReady(used.length);

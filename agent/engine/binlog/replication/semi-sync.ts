@@ -109,6 +109,11 @@ export async function readStatus(ask: Ask): Promise<Status> {
   return Object.fromEntries(rows.map((row) => [keyOf(textOf(row["Variable_name"])), textOf(row["Value"])]));
 }
 
+/** Whether commits wait, and fewer than `k` replicas are connected. */
+export function isStarved(status: Status, k: number): boolean {
+  return Number(status["wait_sessions"]) > 0 && Number(status["clients"]) < k;
+}
+
 function keyOf(name: string): string {
   return name.replace(/^rpl_semi_sync_(?:master_|source_)?/i, "").replace("replica", "slave");
 }

@@ -57,11 +57,12 @@ export function readMetadata(dataDirectory: string): Metadata {
   }
 }
 
-/** Writes only what has changed. Throws the system's error. Spec: FREEZE-2 */
-export function updateMetadata(dataDirectory: string, change: Partial<Metadata>): void {
+/** Writes only what has changed, and returns all. Throws the system's error. Spec: FREEZE-2 */
+export function updateMetadata(dataDirectory: string, change: Partial<Metadata>): Metadata {
   const before = readMetadata(dataDirectory);
   const after = { ...before, ...change };
   if (JSON.stringify(after) !== JSON.stringify(before)) writeDurably(join(dataDirectory, FILE), JSON.stringify(after));
+  return after;
 }
 
 /** Whether a data directory is missing or empty: that of a new host, or of one whose disk is not mounted. */
