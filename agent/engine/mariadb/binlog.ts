@@ -5,7 +5,7 @@
  * as for the server itself when it starts.
  */
 import { open } from "node:fs/promises";
-import type { Gtid } from "./gtid.ts";
+import { type Applied, type Gtid, isLeftOver } from "./gtid.ts";
 import {
   HEADER_BYTES,
   describesChecksums,
@@ -162,11 +162,12 @@ export async function receivedAfter(
   index: string,
   after: number,
   dataDirectory: string,
+  applied?: Applied,
 ): Promise<{ last: Gtid[]; first: Transaction | null }> {
   const last = new Map<number, Gtid>();
   let first: Transaction | null = null;
   const note = (transaction: Transaction) => {
-    if (transaction.gtid.sequence <= after) return;
+    if (transaction.gtid.sequence <= after || (applied && isLeftOver(transaction.gtid, applied))) return;
     first ??= transaction;
     last.set(transaction.gtid.server, transaction.gtid);
   };

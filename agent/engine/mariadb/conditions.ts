@@ -3,12 +3,11 @@
  * `server_id`, the replication threads, a binary log that has stopped.
  * Spec: WATCH-1
  */
-import { lastOf, parseGtids } from "./gtid.ts";
-import { type Row, textOf } from "../binlog/connection/connection.ts";
-import type { Control } from "../binlog/control.ts";
+import { parseGtids } from "./gtid.ts";
+import { textOf } from "../binlog/connection/connection.ts";
 import { syncConditions } from "../binlog/conditions/sync.ts";
 import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
-import { lastApplied } from "./relay-log.ts";
+import { hasApplied } from "./relay-log.ts";
 import {
   type Seldom,
   type Table,
@@ -19,11 +18,6 @@ import {
   NO_FILTERS,
   setting,
 } from "../binlog/conditions/table.ts";
-
-async function hasApplied(control: Control, replica: Row): Promise<boolean> {
-  const received = lastOf(parseGtids(textOf(replica["Gtid_IO_Pos"])))?.sequence ?? 0;
-  return ((await lastApplied(control))?.sequence ?? 0) >= received;
-}
 
 const SYNC = syncConditions(MARIADB_SEMI_SYNC, hasApplied);
 

@@ -37,6 +37,26 @@ export function lastOf(gtids: readonly Gtid[]): Gtid | null {
   return gtids.reduce<Gtid | null>((last, gtid) => (last && last.sequence >= gtid.sequence ? last : gtid), null);
 }
 
+/** What a server has in its binary log, and `gtid_slave_pos`. */
+export interface Applied {
+  written: readonly Gtid[];
+  replicated: readonly Gtid[];
+}
+
+/**
+ * Whether a GTID is what remains of a domain that was deleted from the binary log. A replica keeps these in `gtid_slave_pos`, in
+ * `Gtid_IO_Pos` and in its relay log, and their sequence numbers may be the highest.
+ */
+export function isLeftOver({ domain, sequence }: Gtid, { written, replicated }: Applied): boolean {
+  const isDeleted = written.length > 0 && written.every((gtid) => gtid.domain !== domain);
+  return isDeleted && replicated.some((gtid) => gtid.domain === domain && gtid.sequence >= sequence);
+}
+
+/** As `lastOf`, without what is left over. */
+export function lastCurrentOf(gtids: readonly Gtid[], applied: Applied): Gtid | null {
+  return lastOf(gtids.filter((gtid) => !isLeftOver(gtid, applied)));
+}
+
 /** The timeline that a GTID's server id names; null for an id that is not Interrex's. */
 export function timelineOf({ server }: Gtid): number | null {
   return reignOf(server) ?? markedBy(server);

@@ -4,11 +4,10 @@ import { positionNumber } from "#shared/domain/position.ts";
 import { problemReport } from "../engine.ts";
 import { receivedAfter, walkLog } from "./binlog.ts";
 import { stateOfLog } from "../binlog/log/files.ts";
-import { type Gtid, gtidText, lastOf, parseGtids, positionOf, timelineOf } from "./gtid.ts";
+import { type Applied, type Gtid, gtidText, lastOf, parseGtids, positionOf, timelineOf } from "./gtid.ts";
 import { reignOf } from "../binlog/replication/server-id.ts";
-import { readMetadata } from "../binlog/server/metadata.ts";
 import { GTID_COLUMNS, ownWriteOf } from "./own-write.ts";
-import { unloggedIn } from "./relay-log.ts";
+import { lastReceived, unloggedIn } from "./relay-log.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
 import { type Row, textOf } from "../binlog/connection/connection.ts";
 import type { LogView, Answers, LogReader, DeadServer } from "../binlog/probe/log-reader.ts";
@@ -40,13 +39,14 @@ export class MariadbLogReader implements LogReader {
     this.#member = member;
   }
 
-  async look({ facts, isReadOnly, replica, systemId, dataDirectory, relayIndex }: Answers): Promise<LogView> {
+  async look({ facts, isReadOnly, replica, systemId, dataDirectory, relayIndex, kept }: Answers): Promise<LogView> {
     const written = parseGtids(textOf(facts["written"]));
-    const received = isReadOnly && replica ? await this.#received(replica, { written, dataDirectory, relayIndex }) : [];
-    const applied = parseGtids(textOf(facts["replicated"]));
-    const unlogged = isReadOnly ? unloggedIn(dataDirectory, written, applied) : null;
+    const applied = { written, replicated: parseGtids(textOf(facts["replicated"])) };
+    const received =
+      isReadOnly && replica ? await this.#received(replica, { ...applied, dataDirectory, relayIndex }) : [];
+    const unlogged = isReadOnly ? unloggedIn(dataDirectory, applied) : null;
     const beyond = unlogged === null ? received : [unlogged, ...received];
-    const noted = readMetadata(dataDirectory).ownWrite;
+    const noted = kept.ownWrite;
     const isReigning = !isReadOnly && reignOf(Number(facts["server_id"])) !== null;
     const own = isReigning
       ? null
@@ -82,11 +82,8 @@ export class MariadbLogReader implements LogReader {
    * What is received and not applied yet. The server itself knows only the last GTID, and after a restart not even that.
    * If another reign has begun in between, the relay log says where.
    */
-  async #received(
-    replica: Row,
-    at: { written: Gtid[]; dataDirectory: string; relayIndex: string | null },
-  ): Promise<Gtid[]> {
-    const reached = lastOf(parseGtids(textOf(replica["Gtid_IO_Pos"])));
+  async #received(replica: Row, at: Applied & { dataDirectory: string; relayIndex: string | null }): Promise<Gtid[]> {
+    const reached = lastReceived(replica, at);
     const after = lastOf(at.written)?.sequence ?? 0;
     const isKnown = replica["Using_Gtid"] !== "No" && !isAtRest(replica);
     const isOfKnownReign =
@@ -99,7 +96,7 @@ export class MariadbLogReader implements LogReader {
     const state = await stateOfLog(at.relayIndex, at.dataDirectory).catch(() => "");
     if (state === "") return [];
     if (this.#relay?.state !== state || this.#relay.after > after) {
-      const { last } = await receivedAfter(at.relayIndex, after, at.dataDirectory);
+      const { last } = await receivedAfter(at.relayIndex, after, at.dataDirectory, at);
       this.#relay = { state, after, received: last };
     }
     return this.#relay.received.filter(({ sequence }) => sequence > after);

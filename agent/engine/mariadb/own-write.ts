@@ -7,7 +7,7 @@ import { ask, type Control } from "../binlog/control.ts";
 import { replicaStatus } from "../binlog/replication/status.ts";
 import { followerIdOf } from "../binlog/replication/server-id.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
-import { type Gtid, gtidText, lastOf, parseGtids, timelineOf } from "./gtid.ts";
+import { type Gtid, gtidText, lastCurrentOf, lastOf, parseGtids, timelineOf } from "./gtid.ts";
 
 export const GTID_COLUMNS =
   "@@global.gtid_binlog_state AS written, @@global.gtid_slave_pos AS replicated, @@global.server_id AS server_id";
@@ -27,7 +27,8 @@ export function ownWriteOf({ member, facts, replica, noted }: Server): Gtid | nu
   const last = lastOf(written);
   if (last === null || timelineOf(last) !== null) return null;
   if (gtidText(last) === noted) return last;
-  const sequenceIn = (text: unknown) => lastOf(parseGtids(textOf(text)))?.sequence ?? 0;
+  const replicated = parseGtids(textOf(facts["replicated"]));
+  const sequenceIn = (text: unknown) => lastCurrentOf(parseGtids(textOf(text)), { written, replicated })?.sequence ?? 0;
   const applied = sequenceIn(facts["replicated"]);
   const isOwnId = followerIdOf(Number(facts["server_id"]), member) === followerIdOf(last.server, member);
   const reign = lastOf(written.filter((gtid) => timelineOf(gtid) !== null));

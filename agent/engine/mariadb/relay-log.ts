@@ -7,7 +7,7 @@
 import { existsSync } from "node:fs";
 import { basename } from "node:path";
 import { Refusal } from "../refusal.ts";
-import { type Gtid, lastOf, parseGtids } from "./gtid.ts";
+import { type Applied, type Gtid, lastCurrentOf, lastOf, parseGtids } from "./gtid.ts";
 import { receivedAfter } from "./binlog.ts";
 import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
 import { ask, type Control, untilNextLook } from "../binlog/control.ts";
@@ -33,15 +33,14 @@ export async function applyReceived(
   const status = await replicaStatus((sql) => ask(control, sql));
   if (status === undefined) return;
   const applied = await appliedOf(control);
-  if (status["Slave_SQL_Running"] === "Yes" && status["Using_Gtid"] !== "No") {
-    const end = lastOf(parseGtids(textOf(status["Gtid_IO_Pos"])))?.sequence ?? 0;
-    return untilApplied(control, end, onProgress);
-  }
+  const gtids = await readApplied(control);
+  if (status["Slave_SQL_Running"] === "Yes" && status["Using_Gtid"] !== "No")
+    return untilApplied(control, lastReceived(status, gtids)?.sequence ?? 0, onProgress);
   const index = await findRelayIndex(control, status);
   if (index !== null && !existsSync(index)) throw notFound(status);
   const { dataDirectory } = control.options;
   const { last, first } =
-    index === null ? { last: [], first: null } : await receivedAfter(index, applied, dataDirectory);
+    index === null ? { last: [], first: null } : await receivedAfter(index, applied, dataDirectory, gtids);
   const end = lastOf(last)?.sequence ?? 0;
   if (first === null) return;
   if (status["Slave_SQL_Running"] !== "Yes") {
@@ -86,11 +85,25 @@ export async function startApplying(control: Control, start: string): Promise<vo
 
 /** The last transaction that is applied, and whether the binary log has it; null if there is none. */
 export async function lastApplied(control: Control): Promise<(Gtid & { isLogged: boolean }) | null> {
-  const [row] = await ask(control, "SELECT @@global.gtid_binlog_pos AS written, @@global.gtid_slave_pos AS replicated");
-  const written = parseGtids(textOf(row?.["written"]));
-  const unlogged = unloggedIn(control.options.dataDirectory, written, parseGtids(textOf(row?.["replicated"])));
-  const last = unlogged ?? lastOf(written);
+  const applied = await readApplied(control);
+  const unlogged = unloggedIn(control.options.dataDirectory, applied);
+  const last = unlogged ?? lastOf(applied.written);
   return last && { ...last, isLogged: unlogged === null };
+}
+
+/** Whether a replica has applied all that its `status` shows as received. */
+export async function hasApplied(control: Control, status: Row): Promise<boolean> {
+  const received = lastReceived(status, await readApplied(control))?.sequence ?? 0;
+  return (await appliedOf(control)) >= received;
+}
+
+export function lastReceived(status: Row, applied: Applied): Gtid | null {
+  return lastCurrentOf(parseGtids(textOf(status["Gtid_IO_Pos"])), applied);
+}
+
+async function readApplied(control: Control): Promise<Applied> {
+  const [row] = await ask(control, "SELECT @@global.gtid_binlog_pos AS written, @@global.gtid_slave_pos AS replicated");
+  return { written: parseGtids(textOf(row?.["written"])), replicated: parseGtids(textOf(row?.["replicated"])) };
 }
 
 async function appliedOf(control: Control): Promise<number> {
@@ -120,8 +133,8 @@ export const RECEIVING: Receiving = {
 // too, and a replica, which logs rows, has nothing to log for it.
 
 /** The last transaction that replication has applied, if there was nothing to log for it; null otherwise. */
-export function unloggedIn(dataDirectory: string, written: readonly Gtid[], replicated: readonly Gtid[]): Gtid | null {
-  const [logged, applied] = [lastOf(written), lastOf(replicated)];
+export function unloggedIn(dataDirectory: string, gtids: Applied): Gtid | null {
+  const [logged, applied] = [lastOf(gtids.written), lastCurrentOf(gtids.replicated, gtids)];
   if (logged === null || applied === null) return null;
   // Every reign begins with a row. A log that lacks that has lost something, and so has one that had stopped.
   const isSamePrimary = applied.domain === logged.domain && applied.server === logged.server;

@@ -5,6 +5,9 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, hasReached, type Position } from "#shared/domain/position.ts";
+import { printedRemedy } from "../remedies/printed.ts";
+import { eventually } from "../support/eventually.ts";
+import { statementsIn } from "./watched.ts";
 import { follow, KILL, makePair, OK, open, type Pair, type Server, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
 
 const OUTSIDE = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
@@ -74,6 +77,28 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       expect(await db1.engine.start(STEP_MS)).toEqual(OK);
       await follow(db1, db2);
       expect((await db1.engine.observe()).health.unlogged).toBeUndefined();
+    },
+  );
+
+  test.each([kind].filter((one) => one === "mariadb"))(
+    "a second GTID domain is named, and counts for nothing once it is deleted, however long it was",
+    async () => {
+      await db2.sql("SET gtid_domain_id = 7, gtid_seq_no = 5000", insert());
+      const seen = await untilSeen(db1, "it has no position", ({ position }) => position === null);
+      expect(seen.health.troubles).toMatchObject([{ code: "several-domains", detail: "it has GTID domains 0 and 7" }]);
+      const [rotate = "", purge = "", remove = ""] = statementsIn(printedRemedy(seen, "several-domains"));
+      for (const { sql } of [db1, db2]) {
+        const [newest] = await sql(rotate, "SHOW MASTER STATUS");
+        // A log that a replica is still reading is not purged yet.
+        await eventually("the domain is deleted", () =>
+          sql(purge.replace("NEWEST", String(newest?.["File"])), remove.replace("(N)", "(7)")).catch(() => null),
+        );
+      }
+      const position = await positionOf(db2);
+      expect(await positionOf(db1)).toEqual(position);
+      await db1.sql("STOP REPLICA");
+      expect(await positionOf(db1)).toEqual(position);
+      await follow(db1, db2);
     },
   );
 

@@ -686,33 +686,6 @@ test("a former primary that was restarted and opened by hand is named, and promo
   expect((await engineOf(1).observe()).health.troubles).toEqual([]);
 });
 
-test("a second GTID domain makes a server's position unknown, and is named", async () => {
-  const { report } = await engineOf(0).observe();
-  const primary = report.state === "running" && report.writable ? 0 : 1;
-  await sql(primary, "SET GLOBAL gtid_domain_id = 7");
-  await write(primary, 1);
-  await sql(primary, "SET GLOBAL gtid_domain_id = 0");
-  const seen = await engineOf(primary).observe();
-  expect(seen.position).toBeNull();
-  expect(seen.health.troubles).toMatchObject([{ code: "several-domains", detail: "it has GTID domains 0 and 7" }]);
-  const [rotate = "", purge = "", remove = ""] = statementsIn(printedRemedy(seen, "several-domains"));
-  await eventually("the replica has it too", async () => (await engineOf(1 - primary).observe()).position === null);
-  for (const index of [0, 1]) {
-    await sql(index, rotate);
-    const [newest] = await sql(index, "SHOW MASTER STATUS");
-    // A log that a replica is still reading is not purged yet.
-    await eventually("the domain is removed", async () => {
-      await sql(index, purge.replace("NEWEST", String(newest?.["File"])));
-      const removed = sql(index, remove.replace("(N)", "(7)"));
-      return removed.then(
-        () => true,
-        () => false,
-      );
-    });
-    expect((await engineOf(index).observe()).position).not.toBeNull();
-  }
-});
-
 // Spec: SWITCH-4
 async function stopLog(index: number): Promise<void> {
   const [row] = await sql(index, "SELECT @@log_bin_basename AS name");
