@@ -1,6 +1,7 @@
 /** The operation under way as `ls` and the status page show it: what it waits for, and whether it can be cancelled. */
 import { copyLeftMs, timeText } from "../../domain/copy-progress.ts";
 import type { MemberName } from "../../domain/names.ts";
+import { startingHolder } from "./failover/at-work.ts";
 import { copyInto } from "./operations/copies.ts";
 import { isCancellable } from "./requests/cancel-command.ts";
 import type { ClusterState, DurabilityStep, DurableState, Phase, RecoverPlan, SwitchPlan } from "./state.ts";
@@ -26,13 +27,14 @@ export interface CopyView {
 export function operationView(state: ClusterState): OperationView | null {
   const { operation, plan, durabilityChange, phase } = state.durable;
   if (operation === null) return null;
-  const waitsFor = awaitedBy(state.durable);
+  const starting = startingHolder(state);
+  const waitsFor = starting === null ? awaitedBy(state.durable) : `the server of ${starting} to start`;
   return {
     op: operation.op,
     kind: operation.kind,
     step: plan?.step.kind ?? durabilityChange?.step.kind ?? phase.kind,
     ...(waitsFor !== null && { waitsFor }),
-    canCancel: isCancellable(plan),
+    canCancel: isCancellable(state),
     ...copyOf(state),
   };
 }

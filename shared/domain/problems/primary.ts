@@ -228,7 +228,7 @@ const LOSING = {
 const ELECTION = {
   deposed: "db1",
   cause: "server-died",
-  waitsFor: "nothing" as "nothing" | "reopening" | "promises" | "budget" | "members" | "domains",
+  waitsFor: "nothing" as "nothing" | "reopening" | "promises" | "budget" | "members" | "domains" | "start",
   uncompared: [] as readonly string[],
   awaited: [] as readonly string[],
   heldBackMs: 0,
@@ -279,6 +279,7 @@ export const PRIMARY_PROBLEMS = {
     detail: (facts) => {
       const { deposed, waitsFor, awaited, heldBackMs } = facts;
       if (waitsFor === "reopening") return `${leaseExpired(deposed)} It is being opened again.`;
+      if (waitsFor === "start") return `${deposed} is being opened again, and its server is still starting.`;
       if (waitsFor === "domains") return `${fallOf(facts)}, and ${cannotCompare(facts.uncompared)}.`;
       const more = {
         nothing: ".",
@@ -291,6 +292,8 @@ export const PRIMARY_PROBLEMS = {
     remedy: (facts) => {
       const { waitsFor, awaited } = facts;
       if (waitsFor === "domains") return deleteDomain(facts);
+      if (waitsFor === "start")
+        return say`To let another member take over instead, type ${rex("cancel")} and ${FAILOVER}.`;
       if (waitsFor === "budget")
         return say`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
       if (waitsFor !== "members") return "";

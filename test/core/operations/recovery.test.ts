@@ -105,6 +105,36 @@ describe("datasource M recover", () => {
     },
   );
 
+  // Spec: RECOVER-4, CANCEL-1
+  test.each(["succeeded", "cancelled"])("waits as long for the last primary, until that has %s", (end) => {
+    const cluster = phases["reigning-opened"]();
+    ask(cluster, { kind: "set-policy", policy: "manual" });
+    live(cluster, 2_000);
+    killServer(cluster, "db2");
+    live(cluster, 2_000);
+    const told = listen(cluster);
+    ask(cluster, { kind: "datasource-recover", member: "db2" });
+    const { health } = serverOf(cluster, "db2");
+    for (let forMs = 0; forMs < 35_000; forMs += 1_000) {
+      const start = { forMs, bytes: forMs };
+      say(cluster, "db2", { server: { report: { state: "starting" }, health: { ...health, start } } });
+      live(
+        cluster,
+        1_000,
+        when("start", () => ({})),
+      );
+    }
+    expect(reasonsOf(told, "server-still-starting").map(({ forMs }) => forMs)).toEqual([10_000, 20_000, 30_000]);
+    if (end === "cancelled") ask(cluster, { kind: "cancel" });
+    else say(cluster, "db2", { server: { report: IN_RECOVERY, health } });
+    liveUntil(cluster, () => !isBusy(cluster));
+    expect(endOf(told, "datasource-recover")).toContain(end);
+    if (end === "cancelled") ask(cluster, { kind: "failover", to: null });
+    liveUntil(cluster, () => !isBusy(cluster));
+    expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", opened: true });
+    expect(stateOf(cluster, "db2") === "primary online").toBe(end === "succeeded");
+  });
+
   test("rebuilds what has diverged, from the last place that the two logs have in common", () => {
     const cluster = withDivergence();
     const { told, ended } = recover(cluster, "db1");

@@ -37,6 +37,17 @@ export function isCandidateAtWork(
   });
 }
 
+/**
+ * The last primary, if an operator has asked to open it again and the start of its server makes progress; otherwise null.
+ * Spec: RECOVER-4
+ */
+export function startingHolder(state: ClusterState): MemberName | null {
+  const { phase } = state.durable;
+  if (phase.kind !== "collecting" || !phase.byOperator || phase.target !== phase.deposed) return null;
+  const isStarting = isHeard(state, phase.deposed) && state.live.hosts[phase.deposed]?.poll.server?.health.start;
+  return isStarting ? phase.deposed : null;
+}
+
 /** Counts the poll that is being handled, too. */
 function pollsSinceTheEnd({ live }: ClusterState, name: MemberName): number {
   const host = live.hosts[name];

@@ -8,7 +8,7 @@ import { amountOf, coversPosition, wentThrough } from "../../../domain/position.
 import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
 import { BUSY_TIMES } from "../../../domain/timing.ts";
 import { abort } from "./abort.ts";
-import { isCandidateAtWork } from "./at-work.ts";
+import { isCandidateAtWork, startingHolder } from "./at-work.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import {
   type Candidate,
@@ -42,6 +42,7 @@ import { ownEpochOf } from "../voucher.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { judgeHandover, STOP_TIMEOUT_MS } from "./handover.ts";
 import { notePossibleLoss } from "../operations/lost-writes.ts";
+import { emitStartProgress } from "../operations/recovery.ts";
 import { resultOf } from "../operations/switchover.ts";
 import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease/promises.ts";
 import { emitFailoverSteps, type StepContext, emit, emitOnce, member, setPhase, setStep } from "../context.ts";
@@ -74,6 +75,10 @@ export function collect(ctx: StepContext, given: PhaseOf<"collecting">): void {
   if (phase.inquiry.kind === "asking") return inquire(ctx, phase);
   if (phase.cause === "switch") return handOver(ctx, phase);
   if (abortIfRefused(ctx, phase)) return;
+  if (startingHolder(ctx) !== null) {
+    ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+    return emitStartProgress(ctx, phase.op, phase.deposed);
+  }
   // A winner that fetches the old primary's tail is waited for.
   if (hasLostFetcher(ctx, phase)) return setPhase(ctx, { ...phase, salvage: { kind: "none" } });
   if (isFetcherAtWork(ctx, phase)) ctx.live = { ...ctx.live, phaseAt: ctx.live.at };

@@ -91,12 +91,16 @@ function noteCopied(ctx: StepContext, { member: name }: RecoverPlan): void {
 function noteStarting(ctx: StepContext, { op, member: name, step }: RecoverPlan): void {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || !isHeard(ctx, name) || (step.kind !== "verifying" && step.kind !== "restarting")) return;
-  const { start } = server.health;
   const isAwaited =
     server.report.state === "starting" && resultOf(ctx, name, { kind: "start", op })?.outcome === "accepted";
-  if (start || isAwaited) ctx.live = { ...ctx.live, stepAt: ctx.live.at };
+  if (server.health.start || isAwaited) ctx.live = { ...ctx.live, stepAt: ctx.live.at };
+  emitStartProgress(ctx, op, name);
+}
+
+export function emitStartProgress(ctx: StepContext, op: number, name: MemberName): void {
+  const start = ctx.live.hosts[name]?.poll.server?.health.start;
   const progressMark = Math.floor((start?.forMs ?? 0) / TELL_EVERY_MS);
-  if (!start || progressMark <= ctx.live.progressMark) return;
+  if (!start || progressMark === 0 || progressMark === ctx.live.progressMark) return;
   ctx.live = { ...ctx.live, progressMark };
   emit(ctx, { kind: "server-still-starting", op, member: name, ...start }, op);
 }

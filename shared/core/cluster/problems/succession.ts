@@ -13,6 +13,7 @@ import { lossLimitOf } from "../../../domain/settings.ts";
 import { isHeard } from "../datasources.ts";
 import { missingIn, missingQuorums } from "../durability/sync-sets.ts";
 import { engineOf } from "../engines.ts";
+import { startingHolder } from "../failover/at-work.ts";
 import { heldBackMs } from "../failover/budget.ts";
 import {
   candidatesOf,
@@ -119,6 +120,7 @@ function electionFacts(state: ClusterState, phase: PhaseOf<"collecting">): Elect
     awaited: unreadMembers(state, phase),
     heldBackMs: heldBackMs(state, phase),
   };
+  if (startingHolder(state) !== null) return { ...facts, waitsFor: "start" };
   if (uncompared.length > 0) return { ...facts, waitsFor: "domains" };
   if (cause === "lease-lost" && proof === "released") return { ...facts, waitsFor: "reopening" };
   if (proof !== "released" && promisedUntil(state) !== null) return { ...facts, waitsFor: "promises" };

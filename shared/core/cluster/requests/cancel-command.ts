@@ -1,12 +1,14 @@
 /** The operator's command to cancel the operation under way. */
 import { type Answer, noPrimary, refused } from "../responses.ts";
 import { livingPrimary } from "../datasources.ts";
+import { abort } from "../failover/abort.ts";
+import { startingHolder } from "../failover/at-work.ts";
 import { unattendedCopy, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
 import { cancelRecovery } from "../operations/recovery.ts";
 import { postponeRejoin } from "../operations/rejoin.ts";
 import { isUndoable, rollBack } from "../operations/switchover.ts";
-import { type StepContext, beginOperation, emit, nextOp, setPlan } from "../context.ts";
-import type { Plan } from "../state.ts";
+import { type StepContext, beginOperation, emit, endOperation, nextOp, setPlan } from "../context.ts";
+import type { ClusterState } from "../state.ts";
 
 interface Asked {
   by: string;
@@ -19,7 +21,7 @@ interface Asked {
  * Spec: CANCEL-1
  */
 export function cancelOperation(ctx: StepContext, meant: number | undefined, { by, tell }: Asked): Answer {
-  const { operation, plan } = ctx.durable;
+  const { operation, plan, phase } = ctx.durable;
   if (meant !== undefined && meant !== operation?.op)
     return refused(
       "wrong-state",
@@ -27,21 +29,25 @@ export function cancelOperation(ctx: StepContext, meant: number | undefined, { b
     );
   if (operation === null) return cancelCopy(ctx, { by, tell });
   const { op } = operation;
-  if (plan === null || !isCancellable(plan)) {
+  if (!isCancellable(ctx)) {
     return refused("operation-under-way", `operation ${op} can no longer be undone: wait for its end`);
   }
   tell();
   emit(ctx, { kind: "operation-cancelled", op, by }, op);
-  if (plan.kind === "switch") rollBack(ctx, plan, "cancelled");
-  else {
+  if (plan?.kind === "switch") rollBack(ctx, plan, "cancelled");
+  else if (plan) {
     for (const name of [plan.member, ...plan.waiting]) postponeRejoin(ctx, name);
     cancelRecovery(ctx, plan);
+  } else if (phase.kind === "collecting") {
+    endOperation(ctx, "cancelled");
+    abort(ctx, phase, "target-not-eligible", [phase.deposed]);
   }
   return { kind: "accepted", op };
 }
 
-export function isCancellable(plan: Plan | null): boolean {
-  return plan !== null && (plan.kind !== "switch" || isUndoable(plan.step));
+export function isCancellable(state: ClusterState): boolean {
+  const { plan } = state.durable;
+  return plan === null ? startingHolder(state) !== null : plan.kind !== "switch" || isUndoable(plan.step);
 }
 
 /** A recovery of its own tells the agent to end the copy. */
