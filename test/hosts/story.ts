@@ -3,6 +3,7 @@ import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { type HostOptions, whyNoHosts } from "../../harness/hosts/hosts.ts";
 import { Company, type Engine } from "./company.ts";
 import { ROOT } from "../../harness/hosts/page.ts";
@@ -136,14 +137,25 @@ export function story(engine: Engine, more: (company: () => Company) => void): v
       expect(await replica.type(exe)).not.toContain("deleted");
     });
 
+    // Spec: LEASE-11
     test("an upgrade of Interrex restarts nothing, and the agent's restart finds no server in its unit", async () => {
       const company = get();
       const { primary } = await company.settled();
       const pid = await primary.type(`pgrep -ox ${program}`);
+      const before = await company.moves();
+      // The restart outlasts an ordinary lease.
+      const dropIns = "/run/systemd/system/interrex-agent.service.d";
+      const seconds = Math.ceil(DEFAULT_SETTINGS.ttlMs / 1_000) + 2;
+      await primary.type(
+        `mkdir ${dropIns}; printf '[Service]\\nExecStartPre=sleep ${seconds}\\n' > ${dropIns}/slow.conf`,
+      );
       await company.losesNothing("upgrade of Interrex", async () => {
         await primary.type("apt-get install --reinstall ./interrex_*.deb");
         expect(await primary.type("rex agent setup --apply")).toContain("restart interrex-agent.service");
       });
+      await primary.type(`rm -r ${dropIns}; systemctl daemon-reload`);
+      await company.settled();
+      expect(await company.moves()).toEqual(before);
       expect(await primary.type(`pgrep -ox ${program}`)).toBe(pid);
       expect(await primary.type(`cat /proc/${pid.trim()}/cgroup`)).toContain(service);
       expect(await primary.type("journalctl -u interrex-agent -n 30 -o cat")).not.toMatch(
