@@ -1,6 +1,7 @@
 /** A coordinator that hears no member cannot know whose fault that is. Spec: STATE-6 */
 import { expect, test } from "vitest";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { isSilenceRaised, NONE_RAISED, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import { ROUTER, runningCluster } from "./builders.ts";
 import { live } from "./living.ts";
@@ -22,4 +23,25 @@ test.each([
 
   live(cluster, 2_000, { silent: ["db1", "db2", "db3"] });
   expect(problemsOf(cluster.state).map(({ code }) => code)).not.toContain("no-member-heard");
+});
+
+// Spec: PROBLEM-2, PROBLEM-3
+test("the silence of all members is reviewed until it is raised, and resolves no other problem", () => {
+  const cluster = runningCluster();
+  let raised = NONE_RAISED;
+  const told: string[] = [];
+  const reviewFor = (seconds: number, silent: string[]): void => {
+    for (let second = 0; second < seconds; second += 1) {
+      live(cluster, 1_000, { silent });
+      const review = reviewProblems(raised, cluster.state, problemsOf(cluster.state));
+      ({ raised } = review);
+      told.push(...review.events.map(({ kind, member, code }) => `${kind} ${member ?? code}`));
+    }
+  };
+  reviewFor(45, ["db4"]);
+  reviewFor(10, MEMBERS);
+  expect(isSilenceRaised(raised, cluster.state)).toBe(false);
+  reviewFor(15, MEMBERS);
+  expect(isSilenceRaised(raised, cluster.state)).toBe(true);
+  expect(told).toEqual(["problem-raised db4", "problem-raised no-member-heard"]);
 });

@@ -5,7 +5,7 @@ import type { Outcome } from "#shared/core/shell/ports.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import { clocksAt, IN_RECOVERY } from "./builders.ts";
-import { closedDurable, liveOf, viewOf } from "./member-events.ts";
+import { closedDurable, liveOf, memberPhases, viewOf } from "./member-events.ts";
 
 const SEEN = { epoch: 2, op: 5 };
 const FREEZE: Task = { id: 7, kind: "freeze", deadlineMs: 1_000 };
@@ -37,9 +37,9 @@ class Host {
   deadlineMs: number | null = null;
   readonly shell: AgentShell;
 
-  constructor(make: (event: MemberEvent) => Made) {
+  constructor(make: (event: MemberEvent) => Made, first?: MemberState) {
     const durable = closedDurable(SEEN);
-    const state: MemberState = {
+    const state: MemberState = first ?? {
       durable,
       phase: { kind: "closed", running: null, queued: null },
       live: liveOf(IN_RECOVERY),
@@ -138,6 +138,15 @@ test("the machine looks at the time right after its deadline, although nothing e
   host.told.length = 0;
   host.timers[0]?.ring();
   expect(host.told).toContain("tick");
+});
+
+// Spec: TOKEN-5
+test("the primary's agent gives no route to a barred host", () => {
+  const { state, atMs } = memberPhases.open();
+  const host = new Host(() => ({}), { ...state, live: { ...state.live, barred: ["db2"] } });
+  host.nowMs = atMs;
+  expect(host.shell.route("db3")).toMatchObject({ service: "read-write" });
+  expect(host.shell.route("db2")).toBeNull();
 });
 
 describe("the end of a task", () => {

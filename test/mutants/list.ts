@@ -6,6 +6,7 @@ import { AGENT_FAULTS } from "./agents.ts";
 import type { Fault } from "./fault.ts";
 import { LIVING_FAULTS } from "./living.ts";
 import { OPERATION_FAULTS } from "./operations.ts";
+import { REACH_FAULTS } from "./reach.ts";
 import { RENEWAL_FAULTS } from "./renewals.ts";
 import { SHELL_FAULTS } from "./shell.ts";
 import { SITE_FAULTS } from "./sites.ts";
@@ -2007,6 +2008,7 @@ export const FAULTS: readonly Fault[] = [
   ...RENEWAL_FAULTS,
   ...SHELL_FAULTS,
   ...SITE_FAULTS,
+  ...REACH_FAULTS,
   ...COMMAND_FAULTS,
   ...AGENT_FAULTS,
 ];

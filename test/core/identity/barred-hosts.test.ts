@@ -3,15 +3,30 @@ import { expect, test } from "vitest";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { type Cluster, phaseOf, poll, ROUTER, runningCluster, WAIT_MS } from "../builders.ts";
-import { routeOf } from "../listening.ts";
+import {
+  ask,
+  type Cluster,
+  endedPatch,
+  phaseOf,
+  poll,
+  releasedPatch,
+  REPLICAS,
+  ROUTER,
+  runningCluster,
+  WAIT_MS,
+} from "../builders.ts";
+import { refusalOf, routeOf } from "../listening.ts";
 import { killServer, live, liveUntil } from "../living.ts";
 
-function changed(change: HostChange): Cluster {
+function change(cluster: Cluster, how: HostChange): void {
+  const { atMs: at } = cluster;
+  cluster.state = step(cluster.state, { kind: "hosts", at, wallMs: at, change: how, by: "operator" }).state;
+}
+
+function changed(how: HostChange): Cluster {
   const cluster = runningCluster();
   live(cluster, 2_000);
-  const { atMs: at } = cluster;
-  cluster.state = step(cluster.state, { kind: "hosts", at, wallMs: at, change, by: "operator" }).state;
+  change(cluster, how);
   return cluster;
 }
 
@@ -47,6 +62,21 @@ test("a replica serves no readers, and is not elected on its last report", () =>
   killServer(cluster, "db1");
   liveUntil(cluster, () => cluster.state.durable.epoch === 2, { silent: ["db2"] });
   expect(phaseOf(cluster)).toMatchObject({ primary: "db3" });
+});
+
+test("a replica is not elected on a final position that it reported before it was barred", () => {
+  const cluster = runningCluster();
+  live(cluster, 2_000);
+  for (const host of REPLICAS) poll(cluster, host, endedPatch("db1"));
+  change(cluster, { kind: "bar-host", name: "db2" });
+  poll(cluster, "db1", releasedPatch(1));
+  liveUntil(cluster, () => cluster.state.durable.epoch === 2, { silent: ["db2"] });
+  expect(phaseOf(cluster)).toMatchObject({ primary: "db3" });
+});
+
+test("a switch to a replica is refused", () => {
+  const cluster = changed({ kind: "bar-host", name: "db2" });
+  expect(refusalOf(ask(cluster, { kind: "switch", to: "db2" }))).toBe("target-not-eligible");
 });
 
 test("a removed router is named to the primary, and is no problem", () => {
