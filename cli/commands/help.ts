@@ -23,12 +23,12 @@ export function helpCommand(table: Table): CommandSpec {
     example: "help switch",
     next: (before) => (before.length === 0 ? table.commandsIn("session").map(({ name }) => name) : []),
     run: async ({ operands }, session) => {
-      // Further words are those of the command, as in `help set durability`.
-      const [word] = operands;
+      const [word, operand] = operands;
       const place = placeOf(session);
       if (word === undefined) return showAll(session, table.commandsIn(place));
-      const wanted = table.findCommand(word, place);
-      if (!wanted) throw table.noSuchCommand(word, place);
+      const whole = table.findCommand(word, place);
+      if (!whole) throw table.noSuchCommand(word, place);
+      const wanted = { ...whole, ...(operand !== undefined && whole.partOf?.(operand.toLowerCase())) };
       if (session.json) writeJson(session, described(wanted));
       else session.screen.write(renderCommandHelp(wanted));
     },

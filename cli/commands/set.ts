@@ -16,28 +16,66 @@ const TRUTHS = ["true", "false"] as const;
 const DURABILITIES = ["async", "sync"] as const;
 const LOSSES = ["block", "degrade"] as const;
 const TYPED_NAMES = SETTING_KEYS.map(typedName);
-/** What can be set and is no setting of the dataservice. */
-const OTHERS: ReadonlySet<string> = new Set(["policy", "durability", "timing", "force"]);
+const UNITS = "Values can have units (5s, 2min, 10MB); yes and on mean true; NAME=VALUE works too.";
+
+/** What is no setting, each with its own help. */
+const PARTS = {
+  policy: {
+    operands: `policy {${POLICIES.join("|")}}`,
+    summary: "set what the coordinator does by itself after a failure",
+    details: [
+      "automatic    failures are detected, fenced and repaired",
+      "manual       failures are detected and fenced; `failover` and `recover` are yours",
+      "maintenance  failures are shown and nothing is done: work on the hosts in peace",
+    ],
+    example: "set policy maintenance",
+  },
+  durability: {
+    operands: `durability {async | sync [K] [${LOSSES.join("|")}]}`,
+    summary: "set whether commits wait for replicas",
+    details: [
+      "sync K       K replicas (1) acknowledge every commit; with fewer left commits wait (block) or continue (degrade)",
+      "async        no commit waits for a replica: a failover can lose the newest ones",
+      "Durability is changed step by step while clients continue; it is promised when the transcript says so, not before.",
+    ],
+    example: "set durability sync 1",
+  },
+  timing: {
+    operands: `timing {${TIMING_NAMES.join("|")}}`,
+    summary: "choose a tested set of timeouts",
+    details: [
+      "timing       how soon a lost host is replaced: fast (a lease of 1.8 s, for a near coordinator), default (5 s), distant (10 s)",
+    ],
+    example: "set timing fast",
+  },
+  force: {
+    operands: "force {true|false}",
+    summary: "set this session's force",
+    details: [
+      "Force overrides guards, as long as this session lasts: `help failover` and `help datasource` tell which.",
+      "Every command that changes something is expert-level meanwhile.",
+    ],
+    example: "set force true",
+  },
+};
+const OTHERS: ReadonlySet<string> = new Set(Object.keys(PARTS));
 
 /** Sets the dataservice's policy, durability, timing or a setting, or this session's force. */
 export const SET: CommandSpec = {
   ...ORDINARY,
   name: "set",
-  operands: `{policy {${POLICIES.join("|")}} | durability {async | sync [K] [${LOSSES.join("|")}]} | timing {${TIMING_NAMES.join("|")}} | NAME VALUE ... | force {true|false}}`,
+  operands: `{${PARTS.policy.operands} | ${PARTS.durability.operands} | ${PARTS.timing.operands} | NAME VALUE ... | ${PARTS.force.operands}}`,
   summary: "set the dataservice's policy, durability, timing or a setting, or this session's force",
   details: [
-    "automatic    failures are detected, fenced and repaired",
-    "manual       failures are detected and fenced; `failover` and `recover` are yours",
-    "maintenance  failures are shown and nothing is done: work on the hosts in peace",
-    "sync K       K replicas (1) acknowledge every commit; with fewer left commits wait (block) or continue (degrade)",
-    "async        no commit waits for a replica: a failover can lose the newest ones",
-    "Durability is changed step by step while clients continue; it is promised when the transcript says so, not before.",
-    "timing       how soon a lost host is replaced: fast (a lease of 1.8 s, for a near coordinator), default (5 s), distant (10 s)",
+    ...PARTS.policy.details,
+    ...PARTS.durability.details,
+    ...PARTS.timing.details,
     "NAME VALUE   a setting: `settings` shows which there are, and what each is for. Several are changed together",
-    "Values can have units (5s, 2min, 10MB); yes and on mean true; NAME=VALUE works too.",
-    "Force overrides guards, as long as this session lasts: `help failover` and `help datasource` tell which.",
-    "Every command that changes something is expert-level meanwhile.",
+    UNITS,
+
+    ...PARTS.force.details,
   ],
+  partOf: (what) => (OTHERS.has(what) ? PARTS[what as keyof typeof PARTS] : settingHelp(what)),
   example: "set policy maintenance",
   next: ([what, value, ...rest]) => {
     if (what === undefined) return ["policy", "durability", "timing", "force", ...TYPED_NAMES];
@@ -87,6 +125,20 @@ function parseSetting({ operands }: Call): Setting {
 }
 
 /** The setting that was typed: `auto_rejoin`, `autoRejoin` or `AUTO-REJOIN`; null if there is none. */
+function settingHelp(name: string): typeof PARTS.policy | null {
+  const key = keyOf(name) ?? keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`);
+  if (key === null) return null;
+  const { type, choices, meaning, default: usual } = SETTINGS[key];
+  const values = type === "boolean" ? TRUTHS : choices;
+  const hasUnits = type === "duration" || type === "size";
+  return {
+    operands: `${typedName(key)} ${values ? `{${values.join("|")}}` : "VALUE"}`,
+    summary: meaning,
+    details: [`The default is ${String(usual)}. \`settings\` shows the value in force.`, ...(hasUnits ? [UNITS] : [])],
+    example: "",
+  };
+}
+
 function keyOf(name: string): keyof Settings | null {
   return SETTING_KEYS.find((key) => key.toLowerCase() === name.toLowerCase().replaceAll(/[_-]/g, "")) ?? null;
 }

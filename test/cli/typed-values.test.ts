@@ -23,13 +23,21 @@ test.each([
   ).toBe(pairs);
 });
 
-test("help takes the further words of a command", async () => {
+test.each([
+  ["set durability", /^usage: set durability .*sync K /s, /maintenance|timing/],
+  ["set POLICY manual", /^usage: set policy .*maintenance {2}/s, /durability/i],
+  ["set ttl_ms", /^usage: set ttl_ms VALUE\n.*The default is 5000\./s, /policy/],
+  ["set site_failover", /^usage: set site_failover \{manual\|automatic\}/, /units/],
+  ["set nonsense", /^usage: set \{policy /, /nonsense/],
+  ["switch to db2", /^usage: switch /, /usage: set/],
+])("`help %s` explains that part of the command", async (words, shown, leftOut) => {
   let said = "";
   const print = (text: string) => (said += text);
   const screen = { write: print, note: print } as unknown as Screen;
   const how = { input: "script", signal: new AbortController().signal } as const;
-  await runWords({ screen, state: freshState(), environment: {}, flags: {} }, ["help", "set", "durability"], how);
-  expect(said).toMatch(/^usage: set /);
+  await runWords({ screen, state: freshState(), environment: {}, flags: {} }, ["help", ...words.split(" ")], how);
+  expect(said).toMatch(shown);
+  expect(said).not.toMatch(leftOut);
 });
 
 test("quotes keep a label together, and an apostrophe is a letter", () => {
