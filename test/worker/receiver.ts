@@ -38,7 +38,8 @@ export class Receiver {
   }
 
   static async start(): Promise<Receiver> {
-    const server = createServer();
+    // An idle connection that is closed just as a letter comes would lose it, and the tests' clock stands until the retry.
+    const server = createServer({ keepAliveTimeout: 0 });
     server.listen(0, "127.0.0.1");
     await once(server, "listening");
     const receiver = new Receiver(server);
