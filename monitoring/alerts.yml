@@ -164,11 +164,12 @@ groups:
           description: The oldest event has waited for {{ $value | humanizeDuration }}.
 
       - alert: InterrexProblem
-        # A member that is out has an alert of its own, InterrexMemberOut.
+        # A member that is out has an alert of its own, InterrexMemberOut. So has the policy, InterrexNotAutomatic.
         expr: |
-          interrex_problem{code!~"commits-wait|commit-stalled|disk-full|standby-missing|writes-lost|replica-behind|backup-old|backup-failed"} == 1
+          interrex_problem{code!~"commits-wait|commit-stalled|disk-full|standby-missing|writes-lost|replica-behind|backup-old|backup-failed|not-automatic"} == 1
             unless on (dataservice, member, code) interrex_problem_info{severity="critical"}
             unless on (dataservice, member) interrex_member_state{state=~"failed|shunned"} == 1
+            unless (interrex_problem{code="no-candidate"} and on (dataservice) ALERTS{alertname="InterrexNobodyCanTakeOver"})
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -1,4 +1,5 @@
 /** The first thing that an operator needs to know: can clients write? */
+import { isOutage } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
 
 export interface Verdict {
@@ -43,8 +44,7 @@ export function verdictOf(status: Status): Verdict {
   if (problems.some(({ code, member }) => HANGING.has(code) && (member === null || member === primary))) {
     return { tone: "bad", headline: `Writes to ${primary} may hang` };
   }
-  if (problems.some(({ code, severity }) => severity === "critical" && code !== "writes-lost"))
-    return { tone: "bad", headline: `Clients may be unable to write to ${primary}` };
+  if (problems.some(isOutage)) return { tone: "bad", headline: `Clients may be unable to write to ${primary}` };
   return { tone: "good", headline: `Clients can write to ${primary}` };
 }
 

@@ -1,4 +1,5 @@
 /** What the receiver of webhooks knew, and when. */
+import { outlastsRepair } from "../../harness/problems.ts";
 import { type Alarm, entriesOf, type Entry } from "./history.ts";
 
 /** The only problem that outlasts its cause: it stands until a person acknowledges it. */
@@ -21,7 +22,9 @@ export function alarmsOf(history: readonly Entry[]): Standing[] {
   return alarms;
 }
 
-/** Those that stand at that time, and must end by themselves. */
+/** Those that stand at that time, and must end soon after the repair. */
 export function standingAt(history: readonly Entry[], atMs: number): Standing[] {
-  return alarmsOf(history).filter(({ code, fromMs, toMs }) => code !== WRITES_LOST && fromMs <= atMs && atMs < toMs);
+  return alarmsOf(history).filter(
+    ({ code, fromMs, toMs }) => code !== WRITES_LOST && !outlastsRepair(code) && fromMs <= atMs && atMs < toMs,
+  );
 }

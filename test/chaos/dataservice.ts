@@ -9,6 +9,7 @@ import { Hosts, whyNoHosts } from "../../harness/hosts/hosts.ts";
 import { Installation } from "../../harness/hosts/installation.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
 import { administer, installMysql } from "../../harness/hosts/mysql.ts";
+import { outlastsRepair } from "../../harness/problems.ts";
 import { until } from "../../harness/until.ts";
 import type { Sample } from "./history.ts";
 
@@ -116,7 +117,7 @@ export class Dataservice extends Installation {
     return east.includes(host) ? { inside: east, other: "west" } : { inside: west, other: "east" };
   }
 
-  /** `wrong` is empty if all members are ONLINE, nothing is under way, and `ls` names no problem. */
+  /** `wrong` is empty if all members are ONLINE, nothing is under way, and `ls` names no problem that a repair ends. */
   async look(): Promise<{ status: Status | null; wrong: string[] }> {
     try {
       const status = await this.status();
@@ -125,7 +126,9 @@ export class Dataservice extends Installation {
         ...status.datasources
           .filter(({ state }) => state !== "online")
           .map(({ member, state }) => `${member} ${state}`),
-        ...(status.problems ?? []).map(({ code, member }) => (member === null ? code : `${code} of ${member}`)),
+        ...(status.problems ?? [])
+          .filter(({ code }) => !outlastsRepair(code))
+          .map(({ code, member }) => (member === null ? code : `${code} of ${member}`)),
         ...(status.operation ? [`${status.operation.kind} under way`] : []),
         ...(status.policy === "automatic" ? [] : [`policy ${status.policy}`]),
         ...(this.#hasStandby && status.coordinator.standby?.state !== "online" ? ["no standby"] : []),

@@ -8,6 +8,7 @@ import {
   requestChecks,
   scheduleCheck,
 } from "#shared/core/cluster/host-checks.ts";
+import { NOTHING_BESIDE, problemListOf } from "#shared/core/cluster/problem-list.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult } from "#shared/domain/host-check.ts";
@@ -191,5 +192,19 @@ describe("readiness", () => {
     expect(it.poll(CHECK_TIMEOUT_MS)).toEqual([]);
     expect(it.readiness).toMatchObject({ ready: false, findings: [{ code: "check-timed-out" }] });
     expect(it.validate().ready).toBe(true);
+  });
+
+  // Spec: PROBLEM-5
+  test("and the second check in a row that times out is a problem, until one reports", () => {
+    const it = new Checked();
+    const listed = () => problemListOf(it.state, [], { ...NOTHING_BESIDE, checks: it.checks }).listed;
+    for (const expected of [[], [{ code: "check-timed-out" }]]) {
+      it.request();
+      it.poll();
+      it.poll(CHECK_TIMEOUT_MS);
+      expect(listed()).toMatchObject(expected);
+    }
+    it.validate();
+    expect(listed()).toEqual([]);
   });
 });

@@ -5,6 +5,7 @@ import { createInterface } from "node:readline";
 import { Hosts, type HostName, type HostOptions } from "../../harness/hosts/hosts.ts";
 import { Installation } from "../../harness/hosts/installation.ts";
 import type { Machine } from "../../harness/hosts/machine.ts";
+import { outlastsRepair } from "../../harness/problems.ts";
 import { until } from "../../harness/until.ts";
 import { ROOT } from "../../harness/hosts/page.ts";
 
@@ -30,7 +31,9 @@ export class Company extends Installation {
       const { datasources, problems, operation } = await this.status();
       const hostOf = (role: string) => this.at[datasources.find((each) => each.role === role)?.member as HostName];
       // An asynchronous failover may have lost writes, which stands until somebody acknowledges it.
-      const isClear = problems.every(({ code }) => code === "writes-lost" || code.startsWith("backup-"));
+      const isClear = problems.every(
+        ({ code }) => code === "writes-lost" || code.startsWith("backup-") || outlastsRepair(code),
+      );
       const isWell = datasources.every(({ state }) => state === "online") && isClear && !operation;
       this.isInstalled ||= isWell;
       return isWell

@@ -107,12 +107,13 @@ test.each(ALL)("$code is shown, measured, raised once and resolved once", (probl
 
 /** Their alerts read the metric that the problem is computed from. */
 const OWN_METRICS: Record<string, (dataservice: string) => { series: string; values: string }[]> = {
-  "standby-missing": (s) => [{ series: `interrex_standby_up{dataservice="${s}"}`, values: "0x20" }],
-  "replica-behind": (s) => [{ series: `interrex_member_lag_seconds{dataservice="${s}"}`, values: "87x20" }],
-  "backup-failed": (s) => [{ series: `interrex_backup_failed{dataservice="${s}"}`, values: "1x20" }],
+  "standby-missing": (s) => [{ series: `interrex_standby_up{dataservice="${s}"}`, values: "0x70" }],
+  "replica-behind": (s) => [{ series: `interrex_member_lag_seconds{dataservice="${s}"}`, values: "87x70" }],
+  "not-automatic": (s) => [{ series: `interrex_policy{dataservice="${s}",policy="automatic"}`, values: "0x70" }],
+  "backup-failed": (s) => [{ series: `interrex_backup_failed{dataservice="${s}"}`, values: "1x70" }],
   "backup-old": (s) => [
-    { series: `interrex_backup_age_seconds{dataservice="${s}"}`, values: "2x20" },
-    { series: `interrex_backup_max_age_seconds{dataservice="${s}"}`, values: "1x20" },
+    { series: `interrex_backup_age_seconds{dataservice="${s}"}`, values: "2x70" },
+    { series: `interrex_backup_max_age_seconds{dataservice="${s}"}`, values: "1x70" },
   ],
 };
 
@@ -135,10 +136,10 @@ test.skipIf(spawnSync("promtool", ["--version"]).status !== 0)(
           interval: "1m",
           input_series: each.flatMap(({ problem, dataservice }) =>
             seriesOf(problem, dataservice)
-              .map((series) => ({ series, values: "1x20" }))
-              .concat(OWN_METRICS[problem.code]?.(dataservice) ?? []),
+              .map((series) => ({ series, values: "1x70" }))
+              .concat(problem.severity === "critical" ? [] : (OWN_METRICS[problem.code]?.(dataservice) ?? [])),
           ),
-          promql_expr_test: [firing(1, 'severity="critical"', critical), firing(17, "", each)],
+          promql_expr_test: [firing(1, 'severity="critical"', critical), firing(62, "", each)],
         },
       ],
     };

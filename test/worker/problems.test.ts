@@ -134,6 +134,22 @@ describe("a problem", { timeout: 120_000 }, () => {
     ]);
   });
 
+  // Spec: PROBLEM-5
+  it("that nobody could take over is in the status once it has lasted, and reaches the chat", async ({ service }) => {
+    const slack = await subscribe({ template: "slack" });
+    const codes = async () => (await status()).problems?.map(({ code }) => code);
+    for (const member of ["db2", "db3"]) {
+      await command({ command: "datasource-shun", member });
+      await run(service, 3);
+    }
+    expect(await codes()).toEqual(["manually-shunned", "manually-shunned"]);
+    await run(service, 33);
+    expect(await codes()).toEqual(["manually-shunned", "manually-shunned", "no-candidate"]);
+    expect(await chat(slack)).toEqual([
+      expect.stringMatching(/^Warning in alpha: If db1 fails now, nobody takes over/),
+    ]);
+  });
+
   it("is not raised by a switch", async ({ service }) => {
     await command({ command: "switch", to: "db2" });
     await roundsUntil(service, () => isWhole(2), { limit: 200 });

@@ -8,7 +8,7 @@
  * does, each transaction also checks that no other instance has started.
  */
 import { DurableObject } from "cloudflare:workers";
-import { NO_CHECKS, recordCheck, requestChecks, scheduleCheck } from "#shared/core/cluster/host-checks.ts";
+import { recordCheck, requestChecks, scheduleCheck } from "#shared/core/cluster/host-checks.ts";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import { isStandby } from "#shared/core/cluster/identity/installation.ts";
 import { type Measures, measuresOf } from "#shared/core/cluster/measures.ts";
@@ -140,7 +140,6 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   readonly #copies: Copies;
   /** Null until the dataservice is created, and after it is deleted. */
   #dataservice: Dataservice | null = null;
-  #checks = NO_CHECKS;
 
   constructor(ctx: DurableObjectState, env: CoordinatorEnv) {
     super(ctx, env);
@@ -228,8 +227,9 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const { state } = done.value;
     this.#observe(state);
     this.#versions.note(poll, userAgent);
-    this.#checks = scheduleCheck(state, this.#checks, poll.host);
-    const check = this.#checks.get(poll.host)?.running?.id;
+    const { problems } = found.value;
+    problems.checks = scheduleCheck(state, problems.checks, poll.host);
+    const check = problems.checks.get(poll.host)?.running?.id;
     const reply = check === undefined ? answer.reply : { ...answer.reply, check };
     return { ok: true, value: signedReply(this.#macs, poll.dataservice, reply) };
   }
@@ -282,7 +282,12 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
-    const status = statusOf(state, this.env.COORDINATOR_NAME, failedRecoveries(this.#store, state));
+    const status = statusOf(
+      state,
+      this.env.COORDINATOR_NAME,
+      failedRecoveries(this.#store, state),
+      found.value.problems,
+    );
     return { ok: true, value: this.#versions.addTo(withTransactions(status, this.#store, state)) };
   }
 
@@ -303,14 +308,16 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
-    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), this.#checks, this.env.SITE) };
+    const { checks, coordinatorSite } = found.value.problems;
+    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), checks, coordinatorSite) };
   }
 
   /** Has every host checked again. `readiness` shows when they have reported. */
   requestChecks(caller: Caller): Answer<null> {
     const found = this.#find(caller, "read");
     if (!found.ok) return found;
-    this.#checks = requestChecks(found.value.state, this.#checks, mayManage(caller) ? 0 : VIEWER_CHECK_GAP_MS);
+    const { state, problems } = found.value;
+    problems.checks = requestChecks(state, problems.checks, mayManage(caller) ? 0 : VIEWER_CHECK_GAP_MS);
     return { ok: true, value: null };
   }
 
@@ -320,8 +327,9 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!found.ok) return found;
     const refused = this.#rights.refuseHost(caller, host);
     if (refused) return refused;
-    const recorded = recordCheck(this.#checks, host, report);
-    this.#checks = recorded ?? this.#checks;
+    const { problems } = found.value;
+    const recorded = recordCheck(problems.checks, host, report);
+    problems.checks = recorded ?? problems.checks;
     return { ok: true, value: recorded !== null };
   }
 
@@ -508,7 +516,6 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     this.#dataservice = null;
     this.#samples.clear();
     this.#versions.clear();
-    this.#checks = NO_CHECKS;
     this.#streams.end();
     await this.ctx.storage.deleteAlarm();
     await this.ctx.storage.deleteAll();
@@ -535,6 +542,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
         store: this.#store,
         clock: this.#clock,
         place: this.env.PLACE ?? null,
+        site: this.env.SITE ?? null,
         allowInsecureWebhooks: allowsInsecureWebhooks(this.env),
       });
     });

@@ -12,6 +12,7 @@ import {
   type Wait,
 } from "#shared/core/cluster/confirmations.ts";
 import { superseded } from "#shared/core/cluster/identity/installation.ts";
+import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
@@ -28,6 +29,7 @@ export interface DataserviceOptions {
   store: Store;
   clock: Clock;
   place: string | null;
+  site: CoordinatorSite;
   allowInsecureWebhooks: boolean;
 }
 
@@ -37,13 +39,13 @@ export interface Confirmed<T> {
 }
 
 export class Dataservice {
+  readonly problems: ProblemWatch;
   readonly #storage: DurableObjectStorage;
   readonly #store: Store;
   readonly #clock: Clock;
   readonly #alarm: Alarm;
   readonly #deliverer: Deliverer;
   readonly #instance: Instance;
-  readonly #problems: ProblemWatch;
   readonly #waits = new Waits();
   readonly #shell: CoordinatorShell;
   #isStartLogged = false;
@@ -55,7 +57,7 @@ export class Dataservice {
    * after it.
    * Spec: ID-8, LEASE-5
    */
-  constructor({ storage, store, clock, place, allowInsecureWebhooks }: DataserviceOptions) {
+  constructor({ storage, store, clock, place, site, allowInsecureWebhooks }: DataserviceOptions) {
     this.#storage = storage;
     this.#store = store;
     this.#clock = clock;
@@ -70,7 +72,7 @@ export class Dataservice {
       disable: (webhook, why) => disableWebhook(store, webhook, { why, wallMs: clock.read().wallMs }),
     });
     this.#instance = store.nextInstance();
-    this.#problems = new ProblemWatch(store, (change) => this.#transaction(change));
+    this.problems = new ProblemWatch(store, (change) => this.#transaction(change), site);
     this.#shell = new CoordinatorShell(
       { clock, step, store: (before, next, { wallMs }) => store.save(before, next, wallMs) },
       { ...store.load(), generation: this.#instance.generation, place, random: Math.random() },
@@ -100,7 +102,7 @@ export class Dataservice {
   replace(write: () => void): void {
     this.#transaction(write);
     this.#shell.continueOn(this.#store.load());
-    this.#problems.reload();
+    this.problems.reload();
     this.#deliverer.reset();
   }
 
@@ -138,7 +140,7 @@ export class Dataservice {
     const { answer, hasAdvanced, state } = done.value;
     const awaited = answer.kind === "none" && awaitedBy(state, request);
     if (awaited) this.#wait = { awaited, version: state.durable.version };
-    this.#review(() => this.#problems.afterStep(done.value, this.#clock.last));
+    this.#review(() => this.problems.afterStep(done.value, this.#clock.last));
     this.#waits.check();
     if (hasAdvanced) this.startDue();
     return answer.kind === "refused" ? (this.referral ?? { ok: false, ...answer.refusal }) : done;
@@ -175,7 +177,7 @@ export class Dataservice {
   wake(): void {
     this.#alarm.setBackstop(this.#clock.read().wallMs);
     const isStepped = isAtRest(this.state) || this.step({ kind: "tick" }).ok;
-    this.#review(() => this.#problems.atAlarm(this.state, this.#clock.last));
+    this.#review(() => this.problems.atAlarm(this.state, this.#clock.last));
     this.#waits.check();
     this.startDue();
     if (isStepped) this.#alarm.postpone(this.#dueMs());
@@ -213,7 +215,7 @@ export class Dataservice {
 
   #dueMs(): number | null {
     if (this.referral) return null;
-    return dueAt(this.state, [this.#deliverer.dueMs(), this.#problems.dueMs(this.state, this.#clock.last)]);
+    return dueAt(this.state, [this.#deliverer.dueMs(), this.problems.dueMs(this.state, this.#clock.last)]);
   }
 
   /** A review that fails does not fail the request, and the next one makes up for it. Only the active coordinator of a pair reviews. */

@@ -1,6 +1,8 @@
 /** Reviews the problems of a dataservice, stores which are raised, and writes their events. */
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { type HostChecks, NO_CHECKS } from "#shared/core/cluster/host-checks.ts";
+import { type Beside, problemListOf } from "#shared/core/cluster/problem-list.ts";
 import { isSilenceRaised, type Raised, REVIEW_EVERY_MS, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
+import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
 import type { Time } from "#shared/core/cluster/shell.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { failedRecoveries } from "./operations.ts";
@@ -9,15 +11,23 @@ import type { Store } from "./store.ts";
 /** Agents poll 50 times a second in an operation. */
 const MIN_REVIEW_GAP_MS = 1_000;
 
-export class ProblemWatch {
+export class ProblemWatch implements Beside {
+  /** Kept in memory only. */
+  checks: HostChecks = NO_CHECKS;
+  readonly coordinatorSite: CoordinatorSite;
   readonly #store: Store;
   readonly #transaction: (change: () => void) => void;
   #raised: Raised;
 
-  constructor(store: Store, transaction: (change: () => void) => void) {
+  constructor(store: Store, transaction: (change: () => void) => void, coordinatorSite: CoordinatorSite) {
+    this.coordinatorSite = coordinatorSite;
     this.#store = store;
     this.#transaction = transaction;
     this.#raised = store.raised();
+  }
+
+  get raised(): Raised {
+    return this.#raised;
   }
 
   /** To be called when the storage was replaced by a copy. */
@@ -44,8 +54,8 @@ export class ProblemWatch {
 
   #review(last: ClusterState, now: Time, storesWaits: boolean): void {
     const state = seenAt(last, now);
-    const problems = problemsOf(state, failedRecoveries(this.#store, state));
-    const { raised, events } = reviewProblems(this.#raised, state, problems);
+    const { found, unlisted } = problemListOf(state, failedRecoveries(this.#store, state), this);
+    const { raised, events } = reviewProblems(this.#raised, state, found, unlisted);
     const hasChanged = storesWaits && JSON.stringify(raised.entries) !== JSON.stringify(this.#store.raised().entries);
     if (events.length > 0 || hasChanged)
       this.#transaction(() => {

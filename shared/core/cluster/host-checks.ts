@@ -12,6 +12,8 @@ export const CHECK_EVERY_MS = 4 * 3_600_000;
 /** A start, a failover or another change must be over for this long before a check that nobody waits for. */
 export const CHECK_SETTLE_MS = 60_000;
 const RETRY_MS = 600_000;
+/** A failure that two checks have found is a problem, and only another check can end it. */
+export const RECHECK_EVERY_MS = 300_000;
 const FIRST_PROTOCOL_WITH_CHECKS = 3;
 
 export interface HostCheck {
@@ -25,10 +27,12 @@ export interface HostCheck {
   /** The earliest time for that check. */
   notBeforeAt: number;
   running: { id: string; at: number; basis: string; isRequested: boolean } | null;
-  /** `at`: when that check began. */
-  last: { results: CheckResult[]; at: number; basis: string } | null;
+  /** `at`: when that check began. `confirmed`: its failures that the check before it has found too. */
+  last: { results: CheckResult[]; confirmed: CheckResult[]; at: number; basis: string } | null;
   /** When a check timed out; null if one has reported since. */
   timedOutAt: number | null;
+  /** How many checks in a row have timed out. */
+  timeouts: number;
 }
 
 export type HostChecks = ReadonlyMap<HostName, HostCheck>;
@@ -48,7 +52,9 @@ function scheduled(state: ClusterState, checks: HostChecks, host: HostName): Hos
   const check = known.basis === basis ? known : { ...known, basis, basisAt: at };
   if (isBusy(state, host)) return { ...check, busyAt: at, isRequested: false, running: null };
   if (check.running !== null)
-    return at - check.running.at < CHECK_TIMEOUT_MS ? check : { ...check, running: null, timedOutAt: at };
+    return at - check.running.at < CHECK_TIMEOUT_MS
+      ? check
+      : { ...check, running: null, timedOutAt: at, timeouts: check.timeouts + 1 };
   const isRequested = check.isRequested && at >= check.notBeforeAt;
   if (!isRequested && (!isDue(check, at) || isAnyRunning(checks, at))) return check;
   return {
@@ -60,15 +66,25 @@ function scheduled(state: ClusterState, checks: HostChecks, host: HostName): Hos
 
 function firstCheck(state: ClusterState, host: HostName): HostCheck {
   const { at } = state.live;
-  const nothing = { isRequested: false, notBeforeAt: at, running: null, last: null, timedOutAt: null };
+  const nothing = { isRequested: false, notBeforeAt: at, running: null, last: null, timedOutAt: null, timeouts: 0 };
   return { basis: basisOf(state, host), basisAt: at, busyAt: at, ...nothing };
 }
 
 function isDue({ basis, basisAt, busyAt, last, timedOutAt }: HostCheck, at: number): boolean {
   if (at - busyAt < CHECK_SETTLE_MS) return false;
   if (timedOutAt !== null) return at - timedOutAt >= RETRY_MS;
-  if (last === null || at - last.at >= CHECK_EVERY_MS) return true;
+  if (last === null || at - last.at >= intervalAfter(last)) return true;
   return last.basis !== basis && at - basisAt >= CHECK_SETTLE_MS;
+}
+
+function intervalAfter({ results, confirmed }: NonNullable<HostCheck["last"]>): number {
+  const failures = results.filter(isFailure).length;
+  if (failures === 0) return CHECK_EVERY_MS;
+  return failures > confirmed.length ? CHECK_SETTLE_MS : RECHECK_EVERY_MS;
+}
+
+function isFailure({ level }: CheckResult): boolean {
+  return level === "fail";
 }
 
 /** Checks that nobody waits for take turns, because each connects to the other members' servers. */
@@ -94,7 +110,10 @@ export function recordCheck(checks: HostChecks, host: HostName, { id, results }:
   const check = checks.get(host);
   if (check?.running?.id !== id) return null;
   const { at, basis } = check.running;
-  return new Map(checks).set(host, { ...check, running: null, timedOutAt: null, last: { results, at, basis } });
+  const before = check.last?.results.filter(isFailure) ?? [];
+  const confirmed = results.filter((result) => isFailure(result) && before.some(({ name }) => name === result.name));
+  const last = { results, confirmed, at, basis };
+  return new Map(checks).set(host, { ...check, running: null, timedOutAt: null, timeouts: 0, last });
 }
 
 /** Whether the host's agent is of a version that checks. */

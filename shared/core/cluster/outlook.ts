@@ -117,14 +117,25 @@ function withPosition(candidate: Candidate, position: Position): Candidate {
   return { ...candidate, position };
 }
 
+export function forecastOf(
+  state: ClusterState,
+  primary: MemberName,
+  code: keyof typeof FORECASTS,
+  members: readonly MemberName[] = [],
+): Problem {
+  const { policy, settings } = state.durable;
+  const { bytes: lossLimit, unit: lossUnit = "bytes" } = lossLimitOf(settings, engineOf(state, primary));
+  return problemOf(FORECASTS, code, { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayOf(state) });
+}
+
+function delayOf(state: ClusterState): number {
+  return heldBackMs(state, { cause: "server-died", byOperator: false });
+}
+
 /** Why nobody would take over by itself if the primary failed now; null if somebody would. */
 function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candidate[]): Problem | null {
-  const { policy, settings } = state.durable;
-  const primary = fall.deposed;
-  const { bytes: lossLimit, unit: lossUnit = "bytes" } = lossLimitOf(settings, engineOf(state, primary));
-  const delayMs = heldBackMs(state, { cause: "server-died", byOperator: false });
   const forecast = (code: keyof typeof FORECASTS, members: readonly MemberName[] = []) =>
-    problemOf(FORECASTS, code, { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayMs });
+    forecastOf(state, fall.deposed, code, members);
   const choice = choose(candidates);
   const reached = reachedAmong(candidates);
   if (choice.kind === "none" || reached.length === 0) return forecast("no-candidate");
@@ -138,7 +149,7 @@ function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candid
   const hasAll = hasReceivedAll(state, member) && unloggedOf(state, member) === 0;
   const isBehind = !hasAll && !isProtected(state) && isLossBeyondLimit(newContext(state), fall);
   if (isBehind) return forecast("loss-exceeds-limit", [member]);
-  return delayMs === 0 ? null : forecast("failover-held-back", [member]);
+  return delayOf(state) === 0 ? null : forecast("failover-held-back", [member]);
 }
 
 function electable(candidate: Candidate, winner: Candidate): MemberOutlook {

@@ -1,6 +1,6 @@
 /**
- * What is wrong in a dataservice, for its operator: each problem with its cause, and what to type or do. The console, the
- * status page, the metrics and the webhooks all show this list. No decision rests on it.
+ * What is wrong in a dataservice, for its operator: each problem with its cause, and what to type or do. What would only hurt
+ * a failover is added by problem-list.ts. No decision rests on either.
  */
 import type { MemberName } from "../../domain/names.ts";
 import { livingPrimary, isHeard, isStoppedByHost } from "./datasources.ts";

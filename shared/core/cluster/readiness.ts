@@ -1,9 +1,9 @@
 /** Whether a failover would succeed now: everything that would stop or hurt it, and what it would do. */
-import { livingPrimary } from "./datasources.ts";
 import { type HostChecks, NO_CHECKS } from "./host-checks.ts";
 import { standbyOf } from "./identity/standby.ts";
 import { type Outlook, outlookOf } from "./outlook.ts";
 import { problemsOf } from "./problems.ts";
+import { forecastsOf } from "./problems/forecasts.ts";
 import { type CheckedProblem, checkedOf, type CheckedView } from "./problems/host-checks.ts";
 import type { FailedRecovery } from "./problems/member.ts";
 import { risksOf } from "./problems/risks.ts";
@@ -41,11 +41,9 @@ export function readinessOf(
 ): ReadinessView {
   const listed = problemsOf(state, failures);
   const problems = listed.filter(hurtsFailover);
-  const { obstacle, ...outlook } = outlookOf(state, problems);
-  // Without a primary the problems say why already.
-  const isNews =
-    obstacle !== null && livingPrimary(state) !== null && !problems.some(({ code }) => code === obstacle.code);
-  const known = [...problems, ...(isNews ? [obstacle] : []), ...risksOf(state)];
+  const { obstacle: _, ...outlook } = outlookOf(state, problems);
+  const forecasts = forecastsOf(state).filter((forecast) => !problems.some(({ code }) => code === forecast.code));
+  const known = [...problems, ...forecasts, ...risksOf(state)];
   const harmless = listed.filter((problem) => !hurtsFailover(problem));
   const { failures: failed, ...checked } = checkedOf(state, checks, [...known, ...harmless]);
   const placement = placementOf(state, coordinatorSite);

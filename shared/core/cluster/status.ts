@@ -21,7 +21,7 @@ import { isDeciding, isStandby } from "./identity/installation.ts";
 import { standbyOf, type StandbyView } from "./identity/standby.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import { type OperationView, operationView } from "./operation-view.ts";
-import { problemsOf } from "./problems.ts";
+import { type Beside, NOTHING_BESIDE, problemListOf } from "./problem-list.ts";
 import { isolationProblem } from "./problems/dataservice.ts";
 import type { FailedRecovery } from "./problems/member.ts";
 import { dataAgeMs } from "./replication.ts";
@@ -134,6 +134,7 @@ export function statusOf(
   state: ClusterState,
   coordinatorName: string,
   failures: readonly FailedRecovery[] = [],
+  beside: Beside = NOTHING_BESIDE,
 ): DataserviceView {
   const { durable, live } = state;
   const { phase } = durable;
@@ -159,7 +160,7 @@ export function statusOf(
     operation: operationView(state),
     datasources: Object.values(durable.members).map((record) => datasourceView(state, record, heard)),
     routers: routerViews(state, heard),
-    problems: problemsOf(state, failures),
+    problems: problemListOf(state, failures, beside).listed,
     ...backupSummary(state),
     ...siteViews(state),
   };
@@ -211,7 +212,6 @@ function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record
   const host = heard[record.name];
   const server = host?.poll.server ?? null;
   const isHeard = host !== undefined && !hasManagerStopped(state, host);
-  const isMaintained = state.durable.policy === "maintenance";
   const report = isHeard && server?.report.state === "running" ? server.report : null;
   const replicator = replicatorView(record, isHeard ? server : null, isOldPrimary(state, record));
   const dataserver = isHeard && server ? dataserverState(server) : "unknown";
@@ -221,7 +221,7 @@ function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record
     state: record.state,
     reason: publishedReason(record.reason),
     cause: record.reason.kind,
-    status: statusWord(record, isMaintained || (isHeard && replicator.state !== "offline" && dataserver === "online")),
+    status: statusWord(record, isHeard && replicator.state !== "offline" && dataserver === "online"),
     ...(!isHeard && isOnlyStored(state, record) && { isUnknown: true }),
     sinceWallMs: record.sinceWallMs,
     position: server?.position ?? null,
@@ -316,7 +316,7 @@ function dataserverState(server: MemberServerReport): DataserverState {
   }
 }
 
-/** `isWhole`: every component is up, or the operator is at work on them. */
+/** `isWhole`: every component is up. */
 function statusWord(record: MemberRecord, isWhole: boolean): StatusWord {
   switch (record.state) {
     case "online":

@@ -1,4 +1,4 @@
-/** Problems of the bootstrap and of the coordinator, and what only `validate` prints. */
+/** Problems of the bootstrap and of the coordinator, and what would stop or hurt a failover. */
 import { listed, rex, rowsWith, say, type Severity } from "./declare.ts";
 
 const BOOTSTRAP = { dataservice: "alpha", primary: "db1", members: ["db2"] as readonly string[] };
@@ -195,7 +195,7 @@ export const FORECASTS = {
   "not-automatic": forecast({
     detail: (facts) => `${nobody(facts)} by itself: the policy is ${facts.policy.toUpperCase()}.`,
     remedy: () => say`Type ${rex("set policy automatic")}.`,
-    severity: "warning",
+    severity: "info",
     note: "Usual during maintenance.",
   }),
   "read-quorum-missing": forecast({

@@ -30,6 +30,11 @@ export interface Problem {
   facts: Facts;
 }
 
+/** Whether a problem keeps clients from writing. An older coordinator reports no severity. */
+export function isOutage({ code, severity }: { code: string; severity?: Severity | undefined }): boolean {
+  return severity === "critical" && code !== "writes-lost";
+}
+
 /** A text, with the commands of the console that it names. */
 export interface Remedy {
   text: string;

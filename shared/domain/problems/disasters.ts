@@ -25,7 +25,7 @@ export const SITE_PROBLEMS = {
     remedy: ({ syncSite }) =>
       `It ends when enough replicas in ${syncSite === "remote" ? "another" : "the same"} site are ONLINE: recover or add them.`,
     severity: "warning",
-    note: "`ls` shows it too. After a failover to another site, with `degrade`, or if the sites have too few members.",
+    note: "After a failover to another site, with `degrade`, or if the sites have too few members.",
   }),
   "sync-site-unused": rowsWith({ syncSite: "remote" })({
     detail: ({ syncSite }) => `sync_site is ${syncSite}, but commits are asynchronous, and wait for no site.`,

@@ -19,7 +19,7 @@ describe("in MAINTENANCE the primary's server is killed", () => {
   });
 
   // Spec: POLICY-1
-  it("still shows db1(master:ONLINE), STATUS [OK], its server STOPPED, and promotes nobody", async () => {
+  it("still shows db1(master:ONLINE), STATUS [DIMINISHED], its server STOPPED, and promotes nobody", async () => {
     expect(await story.play("set-policy-maintenance")).toBe(0);
     await story.cluster.host("db1").kill();
     await story.untilPage("maintenance-server-stopped");

@@ -43,8 +43,13 @@ const NUMBERS: readonly [RegExp, string][] = [
   [/token [0-9a-f]{12} /g, "token e3d5700406a1 "],
 ];
 
+/** The problem `failover-held-back`. It depends on how many stories have killed a primary in the last ten minutes. */
+const HELD_BACK = /^\* If \w+ fails now, \w+ takes over \d+ s later:.*\n(?: {2}.*\n)*/gm;
+const NO_PROBLEMS = /\nPROBLEMS:\n(?!\* )/g;
+
 /** A screen with the numbers and times of a page; rows are wrapped again. */
-export function normalised(screen: string): string {
+export function normalised(printed: string): string {
+  const screen = printed.replaceAll(HELD_BACK, "").replaceAll(NO_PROBLEMS, "");
   const text = NUMBERS.reduce((rest, [pattern, stand]) => rest.replaceAll(pattern, stand), screen);
   const before = screen.split("\n");
   return text

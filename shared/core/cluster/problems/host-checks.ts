@@ -1,4 +1,4 @@
-/** What the hosts' own checks add to the problems, and whose check is old or missing. `validate` prints it. */
+/** What the hosts' own checks add to the problems, and whose check is old or missing. */
 import { CHECK_TIMEOUT_MS, type CheckResult } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { isHeard } from "../datasources.ts";
@@ -41,6 +41,23 @@ export function checkedOf(state: ClusterState, checks: HostChecks, problems: rea
       return { host, ageMs: last && state.live.at - last.at, isPending };
     }),
   };
+}
+
+/** The checks with only what two in a row have found. One alone may have met a moment of trouble. Spec: PROBLEM-5 */
+export function confirmedIn(checks: HostChecks): HostChecks {
+  const confirmed = ({ last, timeouts, ...check }: HostCheck): HostCheck => ({
+    ...check,
+    timeouts,
+    last: last && { ...last, results: last.confirmed },
+    timedOutAt: timeouts > 1 ? check.timedOutAt : null,
+  });
+  return new Map(Array.from(checks, ([host, check]) => [host, confirmed(check)]));
+}
+
+/** Whether it is unknown what a host's check would find, although it is to be checked. */
+export function awaitsCheck(state: ClusterState, checks: HostChecks, host: HostName): boolean {
+  if (!Object.hasOwn(state.durable.identities, host)) return false;
+  return !isHeard(state, host) || (canCheck(state, host) && !checks.get(host)?.last);
 }
 
 /** Something that is said of one host. */

@@ -3,8 +3,9 @@
  * entry, so that one of them is raised at a time. No decision about the cluster rests on this.
  * Spec: PROBLEM-1, PROBLEM-2
  */
-import type { MemberName } from "../../../domain/names.ts";
-import { type Problem, SEVERITIES, type Severity } from "../../../domain/problems/declare.ts";
+import type { HostName, MemberName } from "../../../domain/names.ts";
+import { FORECASTS } from "../../../domain/problems/dataservice.ts";
+import { isOutage, type Problem, SEVERITIES, type Severity } from "../../../domain/problems/declare.ts";
 import { STATES } from "../../../domain/problems/members.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
 import { recentMs } from "../replication.ts";
@@ -34,9 +35,26 @@ export type ProblemEvent =
   /** `replacedBy`: it is no better. A problem with this code and the same cause is raised next. `isRecovered`: a recovery has ended it. */
   | (Announced & { kind: "problem-resolved"; replacedBy?: string; isRecovered?: true });
 
+interface Marks {
+  version: string;
+  epoch: number;
+  /** Only its member's agent can tell whether it lasts. */
+  isReported: boolean;
+  /** The hosts whose checks have found it. */
+  checked?: readonly HostName[];
+}
+
+/** What the list does not show, and may last all the same. Such a problem is not resolved. */
+export interface Unlisted {
+  /** Found, and left out because another problem covers them or they are not confirmed yet. */
+  problems: readonly Problem[];
+  /** The hosts of which no check is known. */
+  unchecked: readonly HostName[];
+}
+
 interface Entry {
   /** Null while no problem of this cause has lasted long enough. */
-  raised: (Announced & { version: string; epoch: number; isReported: boolean }) | null;
+  raised: (Announced & Marks) | null;
   /** How long a problem has been waiting to be raised; null if none is. */
   waitingMs: number | null;
   /** How long the cause has been gone; null while it is not. */
@@ -54,7 +72,7 @@ export interface Raised {
 export const NONE_RAISED: Raised = { reviewedWallMs: 0, entries: {} };
 
 /** The ways in which a member is out of service, or does not replicate. */
-const OF_SERVICE: ReadonlySet<string> = new Set([
+export const OF_SERVICE: ReadonlySet<string> = new Set([
   ...Object.keys(STATES),
   "agent-silent",
   "no-answer",
@@ -69,11 +87,22 @@ const OF_SERVICE: ReadonlySet<string> = new Set([
   "errant-transactions",
 ]);
 
-function causeOf({ code, member, severity, facts }: Problem): string {
-  if (severity === "critical" && code !== "writes-lost") return OUTAGE;
+/** Found in the reports of the member's agent. So is every problem for which an agent gives advice. */
+const MEASURED: ReadonlySet<string> = new Set(["clock-differs", "replay-late"]);
+
+function causeOf(problem: Problem): string {
+  const { code, member, facts } = problem;
+  if (isOutage(problem)) return OUTAGE;
+  // Only the first obstacle to a failover is known. The policy is a cause of its own.
+  if (Object.hasOwn(FORECASTS, code) && code !== "not-automatic") return "takeover";
   if (member !== null && OF_SERVICE.has(code)) return `member/${member}`;
-  const subject = member ?? facts["host"];
+  const subject = facts["check"] ?? member ?? facts["host"];
   return typeof subject === "string" ? `${code}/${subject}` : code;
+}
+
+/** Whether this problem, or another of its cause, is raised. */
+export function isRaised({ entries }: Raised, problem: Problem): boolean {
+  return Boolean(entries[causeOf(problem)]?.raised);
 }
 
 /** Changes when a problem must be raised again. Each further loss of writes is news. */
@@ -86,6 +115,7 @@ const rank = ({ severity }: Pick<Problem, "severity">): number => SEVERITIES.ind
 interface Review {
   state: ClusterState;
   passedMs: number;
+  unlisted: Unlisted;
   events: ProblemEvent[];
 }
 
@@ -94,10 +124,11 @@ export function reviewProblems(
   before: Raised,
   state: ClusterState,
   problems: readonly Problem[],
+  unlisted: Unlisted = { problems: [], unchecked: [] },
 ): { raised: Raised; events: ProblemEvent[] } {
   const { wallMs } = state.live;
   const passedMs = Math.min(Math.max(0, wallMs - before.reviewedWallMs), MAX_COUNTED_MS);
-  const review: Review = { state, passedMs, events: [] };
+  const review: Review = { state, passedMs, unlisted, events: [] };
   const entries: Raised["entries"] = {};
   for (const cause of new Set([...Object.keys(before.entries), ...problems.map(causeOf)])) {
     const present = problems.filter((problem) => causeOf(problem) === cause).toSorted((a, b) => rank(a) - rank(b));
@@ -140,8 +171,18 @@ function whilePresent(review: Review, entry: Entry, worst: Problem, all: readonl
   const { code, member, severity, detail, remedy, facts } = worst;
   const announced = { code, member, severity, detail, cause: causeOf(worst) };
   review.events.push({ kind: "problem-raised", ...announced, remedy });
-  const marks = { version: versionOf(worst), epoch: openedEpoch(review.state), isReported: "advice" in facts };
+  const checked = code === "host-check" || code === "check-timed-out" ? all.flatMap(hostsOf) : null;
+  const marks: Marks = {
+    version: versionOf(worst),
+    epoch: openedEpoch(review.state),
+    isReported: "advice" in facts || MEASURED.has(code),
+    ...(checked && { checked }),
+  };
   return { raised: { ...announced, ...marks }, waitingMs: null, goneMs: null };
+}
+
+function hostsOf({ facts: { hosts } }: Problem): readonly HostName[] {
+  return typeof hosts === "object" ? (hosts ?? []) : [];
 }
 
 /** A recovery stops and starts a server, and takes its member through several states. They are no news. */
@@ -155,12 +196,17 @@ function whileAbsent(review: Review, entry: Entry, cause: string): Entry | null 
   const { raised } = entry;
   if (isHidden(state, cause, raised?.isReported === true ? raised.member : null)) return { ...entry, goneMs: null };
   if (raised === null) return null;
+  if (mayLast(review.unlisted, raised)) return { ...entry, waitingMs: null, goneMs: null };
   // A new instance of the coordinator needs this long to find again what takes time to show.
   const isTooEarly = state.live.at < state.durable.settings.silentMs + recentMs(state);
   const goneMs = isTooEarly ? null : entry.goneMs === null ? 0 : entry.goneMs + passedMs;
   if (goneMs === null || goneMs < RESOLVE_AFTER_MS) return { ...entry, waitingMs: null, goneMs };
   resolve(review, raised, entry.isRecovered ? { isRecovered: true } : {});
   return null;
+}
+
+function mayLast({ problems, unchecked }: Unlisted, { cause, checked = [] }: Announced & Marks): boolean {
+  return problems.some((problem) => causeOf(problem) === cause) || checked.some((host) => unchecked.includes(host));
 }
 
 /** Whether the list would lack a problem even if it lasted. `reporter` is the member whose agent has reported it. */

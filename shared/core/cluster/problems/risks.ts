@@ -1,4 +1,4 @@
-/** What does no harm while the primary serves, and would hurt a failover. `validate` prints it below the problems. */
+/** What does no harm while the primary serves, and would hurt a failover. */
 import type { MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs, findConflicts } from "../../../domain/settings.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";

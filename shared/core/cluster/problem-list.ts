@@ -1,0 +1,61 @@
+/**
+ * The one list that the console, the status page, the metrics and the webhooks show: what is wrong now, and then what would stop or
+ * hurt a failover.
+ * Spec: PROBLEM-5
+ */
+import { isOutage, type Problem } from "../../domain/problems/declare.ts";
+import { type HostChecks, NO_CHECKS } from "./host-checks.ts";
+import { problemsOf } from "./problems.ts";
+import { installationProblem, isolationProblem } from "./problems/dataservice.ts";
+import { forecastsOf, isExplained, isOfConfiguration } from "./problems/forecasts.ts";
+import { awaitsCheck, type CheckedProblem, checkedOf, confirmedIn } from "./problems/host-checks.ts";
+import type { FailedRecovery } from "./problems/member.ts";
+import { isRaised, NONE_RAISED, type Raised, type Unlisted } from "./problems/raised.ts";
+import { risksOf } from "./problems/risks.ts";
+import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
+import type { ClusterState } from "./state.ts";
+
+/** What the coordinator knows beside the state of its machine. */
+export interface Beside {
+  checks: HostChecks;
+  coordinatorSite: CoordinatorSite;
+  raised: Raised;
+}
+
+export const NOTHING_BESIDE: Beside = { checks: NO_CHECKS, coordinatorSite: null, raised: NONE_RAISED };
+
+export interface ProblemList {
+  /** What is shown, the most urgent first. */
+  listed: Problem[];
+  /** The same, and the risks that have not lasted long enough to be shown. */
+  found: Problem[];
+  unlisted: Unlisted;
+}
+
+export function problemListOf(
+  state: ClusterState,
+  failures: readonly FailedRecovery[],
+  { checks, coordinatorSite, raised }: Beside,
+): ProblemList {
+  const present = problemsOf(state, failures);
+  if (installationProblem(state) ?? isolationProblem(state))
+    return { listed: present, found: present, unlisted: { problems: [], unchecked: [] } };
+  const risks = [...forecastsOf(state), ...risksOf(state), ...placementOf(state, coordinatorSite).findings];
+  const news = present.some(isOutage) ? [] : risks.filter((risk) => !isExplained(state, risk, present));
+  const failed = checkedOf(state, confirmedIn(checks), [...present, ...risks]).failures.map(withoutCheck);
+  // What is measured comes and goes with every switch, restart and burst of writes.
+  const lasting = news.filter((risk) => isOfConfiguration(state, risk) || isRaised(raised, risk));
+  return {
+    listed: [...present, ...lasting, ...failed],
+    found: [...present, ...news, ...failed],
+    unlisted: {
+      problems: [...risks, ...checkedOf(state, checks, []).failures],
+      unchecked: Object.keys(state.durable.identities).filter((host) => awaitsCheck(state, checks, host)),
+    },
+  };
+}
+
+function withoutCheck(checked: CheckedProblem): Problem {
+  const { check: _, ...problem } = checked;
+  return problem;
+}

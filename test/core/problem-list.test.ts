@@ -1,0 +1,199 @@
+/** What would stop or hurt a failover is in the one list: once, without flapping, and until it ends. Spec: PROBLEM-5 */
+import { describe, expect, test, vi } from "vitest";
+import {
+  CHECK_SETTLE_MS,
+  NO_CHECKS,
+  RECHECK_EVERY_MS,
+  recordCheck,
+  scheduleCheck,
+} from "#shared/core/cluster/host-checks.ts";
+import { type Beside, problemListOf } from "#shared/core/cluster/problem-list.ts";
+import { NONE_RAISED, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
+import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import type { ClusterState } from "#shared/core/cluster/state.ts";
+import { statusOf } from "#shared/core/cluster/status.ts";
+import type { CheckResult } from "#shared/domain/host-check.ts";
+import { ask, REPLICAS, runningCluster, setDurable } from "./builders.ts";
+import { killServer, live, say } from "./living.ts";
+
+// Each test plays minutes of polls.
+vi.setConfig({ testTimeout: 120_000 });
+
+const HBA: CheckResult = {
+  name: "streaming from db3",
+  level: "fail",
+  found: "no pg_hba.conf entry",
+  remedy: "add one",
+};
+
+/** A dataservice with what its coordinator keeps beside it. */
+class Watched implements Beside {
+  readonly cluster = runningCluster();
+  checks = NO_CHECKS;
+  raised = NONE_RAISED;
+  readonly coordinatorSite = null;
+  /** What the checks of each host find. */
+  results: Record<string, CheckResult[]> = {};
+  /** How far the clock of db2 is ahead. */
+  aheadMs = 0;
+  silent: string[] = [];
+  readonly story: string[] = [];
+  /** Every code that was ever listed. */
+  readonly seen = new Set<string>();
+
+  constructor() {
+    live(this.cluster, 20_000);
+  }
+
+  get state(): ClusterState {
+    const { state } = this.cluster;
+    const hosts = Object.entries(state.live.hosts).map(([name, host]) => {
+      const wallMs = state.live.wallMs - (state.live.at - host.handledAt) + (name === "db2" ? this.aheadMs : 0);
+      return [name, { ...host, poll: { ...host.poll, protocol: 4, clocks: { ...host.poll.clocks, wallMs } } }];
+    });
+    return { ...state, live: { ...state.live, hosts: Object.fromEntries(hosts) } };
+  }
+
+  get listed(): string[] {
+    return statusOf(this.state, "mon1", [], this).problems.map(({ code, severity }) => `${code} ${severity}`);
+  }
+
+  /** The list after that time. `validate` has named each of its problems meanwhile. */
+  after(ms: number): string[] {
+    for (const endMs = this.cluster.atMs + ms; this.cluster.atMs < endMs;) {
+      say(this.cluster, "db1", { electorateVersion: this.cluster.state.durable.electorate.version });
+      live(this.cluster, 1_000, { silent: this.silent });
+      const { state } = this;
+      for (const host of Object.keys(state.live.hosts)) this.#check(state, host);
+      const { listed, found, unlisted } = problemListOf(state, [], this);
+      const { raised, events } = reviewProblems(this.raised, state, found, unlisted);
+      this.raised = raised;
+      this.story.push(...events.map(({ kind, code }) => `${kind.slice("problem-".length)} ${code}`));
+      const { findings, warnings } = readinessOf(state, [], this.checks);
+      const named = new Set([...findings, ...warnings].map(({ code }) => code));
+      for (const { code } of listed) {
+        if (!named.has(code)) throw new Error(`validate does not name ${code}`);
+        this.seen.add(code);
+      }
+    }
+    return this.listed;
+  }
+
+  #check(state: ClusterState, host: string): void {
+    this.checks = scheduleCheck(state, this.checks, host);
+    const id = this.checks.get(host)?.running?.id;
+    if (id !== undefined) this.checks = recordCheck(this.checks, host, { id, results: this.results[host] ?? [] })!;
+  }
+
+  allowPrimary(isAllowed: boolean, names: readonly string[] = REPLICAS): void {
+    const members = { ...this.cluster.state.durable.members };
+    for (const name of names) members[name] = { ...members[name]!, neverPrimary: !isAllowed };
+    setDurable(this.cluster, { members });
+  }
+}
+
+test("a healthy dataservice lists no risk, nor do a switch and a failover", () => {
+  const it = new Watched();
+  expect(it.after(70_000)).toEqual([]);
+  ask(it.cluster, { kind: "switch", to: "db2" });
+  expect(it.after(40_000)).toEqual([]);
+  killServer(it.cluster, "db2");
+  it.after(40_000);
+  expect([...it.seen].filter((code) => /candidate|quorum|loss|promises|late|check/.test(code))).toEqual([]);
+});
+
+describe("that nobody could take over", () => {
+  test("is listed at once if no replica may, and is resolved", () => {
+    const it = new Watched();
+    it.allowPrimary(false);
+    expect(it.listed).toEqual(["no-candidate warning"]);
+    it.after(35_000);
+    it.allowPrimary(true, ["db2"]);
+    expect(it.after(10_000)).toEqual([]);
+    expect(it.story).toEqual(["raised no-candidate", "resolved no-candidate"]);
+  });
+
+  test("is no second warning for a replica that has failed", () => {
+    const it = new Watched();
+    it.allowPrimary(false, REPLICAS.slice(1));
+    it.silent = ["db2"];
+    expect(it.after(60_000)).toEqual(["manager-stopped warning"]);
+    expect(readinessOf(it.state).code).toBe("no-candidate");
+  });
+
+  test("is a warning when an operator has taken the last candidate out, and does not end when that fails too", () => {
+    const it = new Watched();
+    it.allowPrimary(false, REPLICAS.slice(1));
+    ask(it.cluster, { kind: "datasource-shun", member: "db2" });
+    expect(it.after(10_000)).toEqual(["manually-shunned info"]);
+    expect(it.after(25_000)).toEqual(["manually-shunned info", "no-candidate warning"]);
+    ask(it.cluster, { kind: "datasource-recover", member: "db2" });
+    it.silent = ["db2"];
+    expect(it.after(60_000)).toEqual(["manager-stopped warning"]);
+    expect(it.story).not.toContain("resolved no-candidate");
+    it.silent = [];
+    expect(it.after(20_000)).toEqual([]);
+    expect(it.story).toContain("resolved no-candidate");
+  });
+
+  test("by the policy is a notice of its own", () => {
+    const it = new Watched();
+    ask(it.cluster, { kind: "set-policy", policy: "manual" });
+    expect(it.listed).toEqual(["not-automatic info"]);
+    it.after(35_000);
+    it.allowPrimary(false);
+    expect(it.after(10_000)).toEqual(["no-candidate warning", "not-automatic info"]);
+    it.allowPrimary(true);
+    ask(it.cluster, { kind: "set-policy", policy: "automatic" });
+    expect(it.after(10_000)).toEqual([]);
+    expect(it.story).toEqual(["raised not-automatic", "resolved not-automatic"]);
+  });
+});
+
+test("what is measured is listed when it has lasted, and is not resolved by its agent's silence", () => {
+  const it = new Watched();
+  for (const aheadMs of [9_000, 0, 9_000]) {
+    it.aheadMs = aheadMs;
+    expect(it.after(20_000)).toEqual([]);
+  }
+  expect(it.after(15_000)).toEqual(["clock-differs warning"]);
+  it.silent = ["db2"];
+  it.after(25_000);
+  expect(it.story).toEqual(["raised clock-differs"]);
+  [it.silent, it.aheadMs] = [[], 0];
+  expect(it.after(15_000)).toEqual([]);
+  expect(it.story).toEqual(["raised clock-differs", "resolved clock-differs"]);
+});
+
+describe("the check of a host", () => {
+  test("that fails once, or only warns, is no problem", () => {
+    const it = new Watched();
+    it.results = { db1: [HBA], db2: [{ ...HBA, level: "warning" }] };
+    it.after(CHECK_SETTLE_MS + 10_000);
+    expect(readinessOf(it.state, [], it.checks).ready).toBe(false);
+    it.results["db1"] = [];
+    it.after(CHECK_SETTLE_MS + 10_000);
+    expect([[...it.seen], it.story]).toEqual([[], []]);
+  });
+
+  test("that fails twice is one problem for all hosts, until a check passes, also at a restarted coordinator", () => {
+    const it = new Watched();
+    it.results = { db1: [HBA], db2: [HBA] };
+    expect(it.after(2 * CHECK_SETTLE_MS + 40_000)).toEqual(["host-check warning"]);
+    it.checks = NO_CHECKS;
+    expect(it.after(2 * CHECK_SETTLE_MS + 10_000)).toEqual(["host-check warning"]);
+    expect(it.story).toEqual(["raised host-check"]);
+    it.results = {};
+    expect(it.after(RECHECK_EVERY_MS + 10_000)).toEqual([]);
+    expect(it.story).toEqual(["raised host-check", "resolved host-check"]);
+  });
+});
+
+test("a primary whose server is dead is not OK in MAINTENANCE", () => {
+  const it = new Watched();
+  ask(it.cluster, { kind: "set-policy", policy: "maintenance" });
+  it.after(3_000);
+  killServer(it.cluster, "db1");
+  expect(it.after(3_000)).toEqual(["not-automatic critical"]);
+  expect(statusOf(it.state, "mon1").datasources[0]).toMatchObject({ state: "online", status: "diminished" });
+});
