@@ -6,7 +6,9 @@ import type { KeyedRequest } from "../object/answered-requests.ts";
 import type { ChangeName, Coordinator } from "../object/coordinator.ts";
 import type { Registry } from "../object/registry.ts";
 import type { App } from "./env.ts";
-import { CONFIRMATION_WAIT_MS } from "./routes/parts.ts";
+
+/** How long an answer waits for the hosts to confirm a request. It outlasts the default wait, and suits clients with a timeout of 5 s. */
+export const CONFIRMATION_WAIT_MS = 4_500;
 
 /** The object of a dataservice. The platform must not repeat a failed call: an old poll would then arrive late. */
 export function coordinator(

@@ -11,9 +11,9 @@ import {
 } from "#shared/protocol/api.ts";
 import type { App } from "../env.ts";
 import { refuseInput } from "../invalid-input.ts";
-import { coordinator, makeChange } from "../objects.ts";
+import { CONFIRMATION_WAIT_MS, coordinator, makeChange } from "../objects.ts";
 import { Refusal, valueOf } from "../problems.ts";
-import { body, CONFIRMATION_WAIT_MS, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
+import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
 import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 
 const commandDataservice = createRoute({

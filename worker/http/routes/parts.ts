@@ -17,9 +17,6 @@ const zProblem = z
   })
   .openapi("Problem");
 
-/** How long an answer waits for the hosts to confirm a request. It outlasts the default wait, and suits clients with a timeout of 5 s. */
-export const CONFIRMATION_WAIT_MS = 4_500;
-
 /** Ends the description of a route that waits for the hosts. */
 export const WAITS_FOR_HOSTS =
   "The answer comes when the agents have confirmed the change, or after 4.5 s: the header `Interrex-Unconfirmed` then names the hosts that have not.";
