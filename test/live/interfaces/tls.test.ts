@@ -97,7 +97,7 @@ test("with its own CA a host joins through a proxy, and a copy of the folder is 
     token: line.token,
     coordinator: url.replace("127.0.0.1", "rex.test"),
   };
-  const more = { ca_file: "ca.pem", proxy: proxy.url, state_directory: "state", poll_timeout_ms: "10s" };
+  const more = { ca_file: "ca.pem", proxy: proxy.url, state_directory: "state" };
   const lines = Object.entries({ ...keys, ...more }).map(([key, value]) => `${key} = "${value}"`);
   writeFileSync(at("agent.toml"), [...lines, "[connector]", "port = 0"].join("\n"), { mode: 0o600 });
   const agent = start("agent", "--config", at("agent.toml"));

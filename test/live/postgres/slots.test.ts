@@ -170,6 +170,8 @@ test.runIf(newestOnly.some(({ major }) => major >= 17))("a logical slot continue
       until("the copy", LOOK, async () => {
         await keep();
         await query(source.member, "INSERT INTO kept VALUES (1)");
+        // It needs a record of the running transactions, which the server writes by itself only every 15 s.
+        await query(source.member, "SELECT pg_log_standby_snapshot()");
         // The copy begins where the consumer has come to, and so needs one that continues.
         await query(source.member, CONSUME_SQL);
         const rows = await query(node.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
