@@ -3,12 +3,12 @@
  * two servers. db1 is the primary of the first, and db2 of the others.
  * Spec: CHOOSE-4
  */
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { comparePositions, hasReached, type Position } from "#shared/domain/position.ts";
 import { printedRemedy } from "../remedies/printed.ts";
 import { eventually } from "../support/eventually.ts";
 import { statementsIn } from "./watched.ts";
-import { follow, KILL, makePair, OK, open, type Pair, type Server, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
+import { follow, KILL, OK, type Server, sharePair, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
 
 const OUTSIDE = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
 const DUMPED = "bbbbbbbb-bbbb-bbbb-bbbb-bbbbbbbbbbbb";
@@ -18,19 +18,11 @@ async function positionOf(server: Server): Promise<Position> {
 }
 
 describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
-  let pair: Pair;
   let db1: Server;
   let db2: Server;
   let lastId = 0;
 
-  beforeAll(async () => {
-    pair = await makePair(kind);
-    ({ db1, db2 } = pair);
-    await open(pair);
-    await db1.sql("CREATE TABLE app.kept (id INT PRIMARY KEY)");
-  });
-
-  afterAll(() => pair.remove());
+  sharePair(kind, (pair) => ({ db1, db2 } = pair));
 
   const insert = () => `INSERT INTO app.kept VALUES (${(lastId += 1)})`;
   const asOutsider = () => (kind === "mysql" ? `SET gtid_next = '${OUTSIDE}:${lastId + 1}'` : "SET server_id = 7");

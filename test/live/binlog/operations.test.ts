@@ -5,7 +5,7 @@
 import { appendFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn, setTimeout as pause } from "node:timers/promises";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { type TailRange, UNWATCHED } from "../../../agent/engine/engine.ts";
@@ -13,19 +13,7 @@ import { bytesMovedBy } from "../../../agent/os/disks.ts";
 import { processSeen, signal } from "../../../agent/os/processes.ts";
 import { optionFileOf, REPLICATOR } from "../../../harness/mariadb.ts";
 import { fixedPorts } from "../../../harness/ports.ts";
-import {
-  follow,
-  KILL,
-  makePair,
-  OK,
-  open,
-  type Pair,
-  type Server,
-  STEP_MS,
-  STOP,
-  untilLevel,
-  untilSeen,
-} from "./pair.ts";
+import { follow, KILL, OK, type Server, sharePair, STEP_MS, STOP, untilLevel, untilSeen } from "./pair.ts";
 import { eventually } from "../support/eventually.ts";
 
 const SHORT_MS = 5_000;
@@ -50,18 +38,11 @@ async function absentServer(): Promise<Endpoint> {
 }
 
 describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
-  let pair: Pair;
   let db1: Server;
   let db2: Server;
   let lastId = 0;
 
-  beforeAll(async () => {
-    pair = await makePair(kind);
-    ({ db1, db2 } = pair);
-    await open(pair);
-    await db1.sql("CREATE TABLE app.kept (id INT PRIMARY KEY)");
-  });
-  afterAll(() => pair.remove());
+  sharePair(kind, (pair) => ({ db1, db2 } = pair));
 
   async function write(on = db1): Promise<void> {
     lastId += 1;

@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { dirname, join } from "node:path";
 import { writeFileSync } from "node:fs";
 import { createConnection } from "mysql2/promise";
-import { expect } from "vitest";
+import { afterAll, beforeAll, expect } from "vitest";
 import type { Observation, Engine } from "../../../agent/engine/engine.ts";
 import type { Row } from "../../../agent/engine/binlog/connection/connection.ts";
 import { MARIADB as MARIADB_DIALECT } from "../../../agent/engine/mariadb/engine.ts";
@@ -95,6 +95,18 @@ export async function open({ db1, db2 }: Pair): Promise<void> {
   expect(await Promise.all([db1, db2].map(({ engine }) => engine.start(STEP_MS)))).toEqual([OK, OK]);
   expect(await db1.engine.promote(2, STEP_MS)).toEqual(OK);
   await follow(db2, db1);
+}
+
+/** Gives the tests of the enclosing group an open pair with the table `app.kept`, and removes it after them. */
+export function sharePair(kind: "mariadb" | "mysql", take: (pair: Pair) => void): void {
+  let pair: Pair;
+  beforeAll(async () => {
+    pair = await makePair(kind);
+    take(pair);
+    await open(pair);
+    await pair.db1.sql("CREATE TABLE app.kept (id INT PRIMARY KEY)");
+  });
+  afterAll(() => pair.remove());
 }
 
 export async function follow(replica: Server, primary: Server): Promise<void> {
