@@ -1,5 +1,6 @@
 /** A primary that has transactions which it never logged, as after the load of a dump. Spec: CHOOSE-6 */
 import { describe, expect, test } from "vitest";
+import { outlookOf } from "#shared/core/cluster/outlook.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import { NOTHING_SAID } from "#shared/domain/messages.ts";
 import { ask, type Cluster, phaseOf, REPLICAS, runningCluster } from "./builders.ts";
@@ -25,6 +26,7 @@ describe.each([
     expect(problemsOf(state).filter(({ code }) => code === "unlogged-transactions")).toMatchObject([
       { member: "db1", facts: { count: UNLOGGED, lacking: REPLICAS } },
     ]);
+    expect(outlookOf(state, []).detail).toContain("lacks transactions that db1 has not logged");
   });
 
   test("a switch is refused", () => {

@@ -125,7 +125,9 @@ export function forecastOf(
 ): Problem {
   const { policy, settings } = state.durable;
   const { bytes: lossLimit, unit: lossUnit = "bytes" } = lossLimitOf(settings, engineOf(state, primary));
-  return problemOf(FORECASTS, code, { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayOf(state) });
+  const lacksUnlogged = members.some((name) => unloggedOf(state, name) > 0);
+  const facts = { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayOf(state) };
+  return problemOf(FORECASTS, code, { ...facts, ...(lacksUnlogged && { lacksUnlogged }) });
 }
 
 function delayOf(state: ClusterState): number {

@@ -171,8 +171,9 @@ const FORECAST = {
   lossUnit: "bytes",
   heldBackMs: 4_000,
 };
-export type Forecast = typeof FORECAST;
-const forecast = rowsWith(FORECAST);
+/** `lacksUnlogged`: one of `members` lacks transactions that the primary has not logged. */
+export type Forecast = typeof FORECAST & { lacksUnlogged?: boolean };
+const forecast = rowsWith<Forecast>(FORECAST);
 const nobody = ({ primary }: Forecast): string => `If ${primary} fails now, nobody takes over`;
 
 export const SHUN_ONE = "Shun the member whose writes may be lost: `datasource MEMBER shun`.";
@@ -216,8 +217,11 @@ export const FORECASTS = {
   ),
   "loss-exceeds-limit": forecast({
     detail: (facts) =>
-      `${nobody(facts)} by itself: ${listed(facts.members)} lacks more than the ${facts.lossLimit} ${facts.lossUnit} that may be lost.`,
-    remedy: ({ members, lossUnit }) => `Find out why ${listed(members)} lags, or raise max_loss_${lossUnit}.`,
+      `${nobody(facts)} by itself: ${listed(facts.members)} lacks ${facts.lacksUnlogged ? `transactions that ${facts.primary} has not logged` : `more than the ${facts.lossLimit} ${facts.lossUnit} that may be lost`}.`,
+    remedy: ({ members, lossUnit, lacksUnlogged }) =>
+      lacksUnlogged
+        ? say`Type ${rex(`datasource ${listed(members)} provision`)}.`
+        : `Find out why ${listed(members)} lags, or raise max_loss_${lossUnit}.`,
     severity: "warning",
     note: "With asynchronous durability.",
   }),
