@@ -138,11 +138,13 @@ function judgeRest(ports: FaultPorts): void {
   const acknowledged = (): number => hosts.reduce((sum, { server }) => sum + server.acknowledged.length, 0);
   const before = { epoch: coordinator.stored.durable.epoch, acknowledged: acknowledged() };
   world.after(scenario.chaosUntilMs - SETTLED_MS - 1, () => {
-    const { epoch } = coordinator.stored.durable;
+    const { epoch, electorate, syncSets } = coordinator.stored.durable;
     if (epoch !== before.epoch) return checkers.fail("L1", `epoch ${epoch} begins long after the last fault`);
     if (acknowledged() > before.acknowledged) return world.note("world", "commits flow despite the cut");
     const primary = hosts.find(({ server }) => server.accepts);
     if (!primary) return checkers.fail("L1", "the takeover has left no primary");
+    // A replica that has left the electorate is not read, and may have acknowledged a commit. Spec: SYNC-1
+    if (syncSets.some(({ members }) => members.some(({ name }) => !electorate.members.includes(name)))) return;
     const heir = hosts.find(
       (host) => host.server.stream?.upstream === primary.server && couldCommit(ports, host, primary),
     );
