@@ -112,7 +112,14 @@ export function attackTakeover(ports: FaultPorts): void {
     };
     world.after(fromMs - world.nowMs, look);
   }
-  world.after(SETTLED_MS - world.nowMs, () => judgeRest(ports));
+  world.after(STRIKES_UNTIL_MS - world.nowMs, () => {
+    const { epoch: late } = coordinator.stored.durable;
+    world.after(SETTLED_MS - STRIKES_UNTIL_MS, () => {
+      // Some simulated promotions time out. That is one more fault, and too late a one.
+      const { reigns } = coordinator.stored.durable;
+      if (reigns.every((reign) => reign.epoch < late || reign.opened)) judgeRest(ports);
+    });
+  });
 }
 
 function hasCome(moment: (typeof MOMENTS)[number], { phase, epoch }: DurableState, firstEpoch: number): boolean {
