@@ -30,7 +30,8 @@ import { until } from "../../harness/until.ts";
 const ROOT = join(import.meta.dirname, "..", "..");
 const MAJORS = [20, 22, 24];
 const INSTALL_MS = 600_000;
-const COMMAND_MS = 20_000;
+/** These tests give way to those of servers, and can be left without a core for a long time. */
+const COMMAND_MS = 60_000;
 const LOOK = { deadlineMs: 20_000, everyMs: 50 };
 /** Whoever runs the tests as root runs the installed package as nobody. */
 const NOBODY = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
