@@ -27,12 +27,17 @@ export function helpCommand(table: Table): CommandSpec {
       const place = placeOf(session);
       if (word === undefined) return showAll(session, table.commandsIn(place));
       const whole = table.findCommand(word, place);
-      if (!whole) throw table.noSuchCommand(word, place);
-      const wanted = { ...whole, ...(operand !== undefined && whole.partOf?.(operand.toLowerCase())) };
+      const wanted = whole ? (partOf(whole, operand) ?? whole) : partOf(table.findCommand("set", place), word);
+      if (!wanted) throw table.noSuchCommand(word, place);
       if (session.json) writeJson(session, described(wanted));
       else session.screen.write(renderCommandHelp(wanted));
     },
   };
+}
+
+function partOf(whole: CommandSpec | null, word: string | undefined): CommandSpec | null {
+  const part = word !== undefined && whole?.partOf?.(word.toLowerCase());
+  return whole && part ? { ...whole, ...part } : null;
 }
 
 function showAll(session: Session, commands: CommandSpec[]): void {
