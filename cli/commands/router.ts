@@ -1,6 +1,5 @@
 import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { createClient } from "../client.ts";
 import { usageFailure } from "../failure.ts";
 import { fetchStatus, untilStatus } from "../status.ts";
 import { JOIN, joinerOf, showAgentToken } from "../join.ts";
@@ -24,6 +23,7 @@ export const ROUTER: CommandSpec = {
   details: [
     "offline  the host's connector refuses clients, and ends open sessions",
     "drain    it refuses new clients; the command waits until the last session has ended",
+    "         If --wait ends first, it says so, and `isDrained` of --json is false.",
     "online   it lets clients in again",
     "HOST is a name, connector@NAME as `ls` shows it, or * for all.",
     "`add` writes the token of the new host's agent to standard output, this once.",
@@ -76,24 +76,26 @@ async function remove(session: Session, name: string): Promise<void> {
 
 async function obey(session: Session, typed: string, order: ConnectorOrder): Promise<void> {
   const hosts = typed === "*" ? (await fetchStatus(session)).routers.map(({ host }) => host) : [hostOf(typed)];
-  // The status is watched for longer than the API waits, and has the last word.
-  const [client, service] = [createClient(session.settings(), session.signal), serviceOf(session)];
-  await withProgress(
-    session,
-    "waiting for the connector",
-    Promise.all(hosts.map((host) => client.orderConnector(service, host, order))),
-  );
-  const isObeyed = await untilStatus(session, {
+  const [client, service] = [clientOf(session), serviceOf(session)];
+  const ordered = Promise.all(hosts.map((host) => client.orderConnector(service, host, order)));
+  await withProgress(session, "waiting for the connector", ordered);
+  // The status shows a silent connector as offline, whatever it does.
+  const heard = hosts.filter((host) => !session.state.unconfirmed.includes(host));
+  const status = await untilStatus(session, {
     what: order === "drain" ? "the last sessions" : "the connector",
     isSo: ({ routers }) =>
-      hosts.every((host) => routers.some((router) => router.host === host && obeys(router, order))),
+      heard.every((host) => routers.some((router) => router.host === host && obeys(router, order))),
     ...(order !== "drain" && { withinMs: OBEYED_WITHIN_MS }),
   });
-  if (session.json) return writeJson(session, { hosts, order, isDrained: order !== "drain" || isObeyed !== null });
+  const isDrained = heard.length === hosts.length && (order !== "drain" || status !== null);
+  if (session.json) return writeJson(session, { hosts, order, isDrained });
   const state = order === "online" ? "ONLINE" : "OFFLINE";
-  const late =
-    order === "drain" ? "OFFLINE, and its last sessions continue" : `to be ${state}, and has not reported that yet`;
-  session.screen.write(hosts.map((host) => `Router 'connector@${host}' is now ${isObeyed ? state : late}\n`).join(""));
+  const outcome = (host: string): string => {
+    if (heard.includes(host) && status) return state;
+    if (heard.includes(host) && order === "drain") return "OFFLINE, and its last sessions continue";
+    return `to be ${state}, and has not reported that yet`;
+  };
+  session.screen.write(hosts.map((host) => `Router 'connector@${host}' is now ${outcome(host)}\n`).join(""));
 }
 
 function obeys({ state, active }: Status["routers"][number], order: ConnectorOrder): boolean {

@@ -28,6 +28,7 @@ export const TOKEN = "rex_operator_alpha_k1_sesame";
 
 /** What one request is answered with. */
 export interface Answer {
+  headers?: Record<string, string>;
   status: number;
   body: unknown;
 }
@@ -90,7 +91,7 @@ async function handle(api: ApiServer, request: IncomingMessage, response: Server
     (isAllowed
       ? route(api, `${request.method} ${request.url}`, body)
       : refuse("unauthorized", "the token is not known"));
-  response.writeHead(answer.status, { "content-type": "application/json" });
+  response.writeHead(answer.status, { "content-type": "application/json", ...answer.headers });
   response.end(typeof answer.body === "string" ? answer.body : JSON.stringify(answer.body));
 }
 

@@ -863,4 +863,19 @@ describe("connections and routers", () => {
     expect(api.requests).toContain('PATCH /v1/dataservices/alpha/routers/app1 {"order":"offline"}');
     expect(api.requests.at(-1)).toBe("GET /v1/dataservices/alpha");
   });
+
+  it("router app1 drain does not take a silent connector for a drained one", async () => {
+    serve(1);
+    api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+    const answer = { status: 200, body: { order: "drain" }, headers: { "Interrex-Unconfirmed": "app1" } };
+    api.override = (line) => (line.startsWith("PATCH") ? answer : undefined);
+    expect(await run(["router", "app1", "drain"])).toMatchObject({
+      out: "Router 'connector@app1' is now to be OFFLINE, and has not reported that yet\n",
+      err: expect.stringContaining("WARNING: not confirmed by app1."),
+    });
+    expect(await run(["--json", "router", "app1", "drain"])).toMatchObject({
+      out: '{"hosts":["app1"],"order":"drain","isDrained":false}\n',
+      err: '{"unconfirmed":["app1"]}\n',
+    });
+  });
 });

@@ -319,10 +319,10 @@ describe("of an agent that is refused", () => {
   });
 });
 
-test("a router that a new coordinator has never heard is named, until it reports", () => {
+test.each([false, true])("a silent router is named until it reports (never heard by this coordinator: %s)", (isNew) => {
   const cluster = healthy();
   const { [ROUTER]: _, ...hosts } = cluster.state.live.hosts;
-  cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts } };
+  if (isNew) cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts } };
   live(cluster, 12_000, { silent: [ROUTER] });
   expect(problemsOf(cluster.state)).toMatchObject([{ code: "router-missing", commands: [`router remove ${ROUTER}`] }]);
   send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
@@ -385,6 +385,7 @@ test("a replica that receives and does not apply is listed after a minute, and `
   const behindAfter = (seconds: number) => {
     for (let second = 0; second < seconds; second += 1) {
       pass(cluster, 1_000);
+      send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
       for (const host of MEMBERS) {
         const own = host === "db3" ? { applied, latencyMs: 87_000 } : { applied: (applied ?? 0) + 0x1008 };
         talk(cluster, host, { server: { position: ahead, ...own } });

@@ -23,7 +23,7 @@ export const SITE_PROBLEMS = {
     detail: ({ primary, syncSite, members }) =>
       `sync_site is ${syncSite}, but ${listed(members)} may acknowledge the commits of ${primary}${syncSite === "remote" ? ": they may be lost with its site" : ", across the link"}.`,
     remedy: ({ syncSite }) =>
-      `It ends when enough replicas in ${syncSite === "remote" ? "another" : "the same"} site are ONLINE: recover or add them.`,
+      `It ends when enough replicas in ${syncSite === "remote" ? "another" : "the same"} site are ONLINE and have caught up. If there are too few, recover or add them.`,
     severity: "warning",
     note: "After a failover to another site, with `degrade`, or if the sites have too few members.",
   }),

@@ -371,7 +371,7 @@ export const MEMBER_PROBLEMS = {
   }),
   "router-missing": rowsWith({ host: "app1" })({
     detail: ({ host }) =>
-      `The router ${host} has not reported since this coordinator started. Its clients would not follow a failover or switch.`,
+      `The router ${host} does not report to this coordinator. Its clients would not follow a failover or switch.`,
     remedy: ({ host }) =>
       say`Start its agent, with this coordinator's address in its agent.toml. If the host is gone, type ${rex(`router remove ${host}`)}.`,
     severity: "warning",

@@ -4,13 +4,12 @@ import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS } from "../../../domain/proble
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
-import { isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
+import { isHeard, isSilent, livingPrimary, streamsFrom } from "../datasources.ts";
 import { awaitedMembers, isDeciding, isStandby } from "../identity/installation.ts";
 import { awaitedByStandby, standbyOf, unansweredHosts } from "../identity/standby.ts";
 import { refusedNow } from "../identity/refused-polls.ts";
 import { standsStill } from "../replication.ts";
 import { bootstrapOf } from "../requests/bootstrap-commands.ts";
-import { silentSince } from "../silence.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { isHanging } from "./server.ts";
@@ -71,14 +70,13 @@ export function restorationProblem(state: ClusterState): Problem | null {
   return problemOf(COORDINATOR_PROBLEMS, "coordinator-restoring", { awaited, hasPair });
 }
 
-/** A router that has never reported to this instance is not even on the screen. */
+/** A member that is silent has a problem of its own. */
 export function connectorProblems(state: ClusterState): Problem[] {
-  const { identities, members, settings } = state.durable;
+  const { identities, members } = state.durable;
   return Object.entries(identities).flatMap(([host, { connectorOrder, startCount }]) => {
     if (connectorOrder !== "online") return problemOf(MEMBER_PROBLEMS, "connector-offline", { host });
-    if (Object.hasOwn(members, host) || startCount === 0 || state.live.hosts[host]) return [];
-    const isOverdue = state.live.at - silentSince(state, host) >= settings.silentMs;
-    return isOverdue ? problemOf(MEMBER_PROBLEMS, "router-missing", { host }) : [];
+    if (Object.hasOwn(members, host) || startCount === 0) return [];
+    return isSilent(state, host) ? problemOf(MEMBER_PROBLEMS, "router-missing", { host }) : [];
   });
 }
 
