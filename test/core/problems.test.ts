@@ -385,7 +385,7 @@ test("a replica that receives and does not apply is listed after a minute, and `
   const behindAfter = (seconds: number) => {
     for (let second = 0; second < seconds; second += 1) {
       pass(cluster, 1_000);
-      send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
+      talk(cluster, ROUTER);
       for (const host of MEMBERS) {
         const own = host === "db3" ? { applied, latencyMs: 87_000 } : { applied: (applied ?? 0) + 0x1008 };
         talk(cluster, host, { server: { position: ahead, ...own } });
