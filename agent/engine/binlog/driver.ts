@@ -174,7 +174,7 @@ class BinlogDriver implements Driver {
       means: {
         run: (work) => assertOk(this.#exclusively(RESTORE_MS, work)),
         follow: async (control, upstream) => this.#follow(control, upstream, await this.#loginAt(upstream)),
-        wake: () => this.#apart(wakeCommits),
+        wake: () => this.#apart((connection) => wakeCommits(connection, this.#dialect.semiSync)),
       },
     });
     this.#sessionBlock = new SessionBlock(
@@ -434,7 +434,7 @@ class BinlogDriver implements Driver {
     await this.#exclusively(REVIEW_MS.change, (control) =>
       admit({ ...control, semiSync, onChange }, this.#acknowledgers),
     );
-    await this.#apart((connection) => wakeCommits(connection)).catch(() => {});
+    await this.#apart((connection) => wakeCommits(connection, semiSync)).catch(() => {});
   }
 
   async #unblockCopy(): Promise<void> {

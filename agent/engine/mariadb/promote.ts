@@ -68,7 +68,7 @@ async function logEndOfReign(control: Control, opener: ServerConnection, timelin
   const logNothing = (server: number, sequence: number) =>
     opener.ask(
       `BEGIN NOT ATOMIC SET SESSION server_id = ${server}, gtid_seq_no = ${sequence};
-         DROP TABLE IF EXISTS interrex.nothing; SET SESSION server_id = @@global.server_id; END`,
+         ${MARIADB_SEMI_SYNC.noOperation} interrex.nothing; SET SESSION server_id = @@global.server_id; END`,
       control.deadline.remainingMs,
     );
   if (!last.isLogged) await logNothing(last.server, last.sequence);

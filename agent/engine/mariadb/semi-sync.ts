@@ -17,6 +17,8 @@ export const MARIADB_SEMI_SYNC: SemiSync = {
     definition.replace(/^CREATE USER/, "CREATE OR REPLACE USER"),
     `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
   ],
+  // Not DROP TABLE: a replica that crashes while it applies one logs it again, as a transaction of its own.
+  noOperation: "FLUSH TABLES",
   copies: "SELECT 0 AS sent FROM information_schema.processlist WHERE info LIKE 'BACKUP STAGE %'",
   blockedLogins: null,
   abandonCommits: async (control, onUnacknowledged) => {

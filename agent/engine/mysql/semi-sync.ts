@@ -29,6 +29,7 @@ export const MYSQL_SEMI_SYNC: SemiSync = {
     `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
     ...(definition.includes(" ACCOUNT UNLOCK") ? [`ALTER USER ${account} ACCOUNT UNLOCK`] : []),
   ],
+  noOperation: "DROP TABLE IF EXISTS",
   copies: `SELECT s.variable_value AS sent FROM information_schema.processlist p
     LEFT JOIN performance_schema.threads t ON t.processlist_id = p.id
     LEFT JOIN performance_schema.status_by_thread s ON s.thread_id = t.thread_id AND s.variable_name = 'Bytes_sent'

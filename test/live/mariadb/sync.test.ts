@@ -88,6 +88,11 @@ async function connect(index: number, user = CLIENT): Promise<Connection> {
   return connection;
 }
 
+function sessionOn(index: number): ServerConnection {
+  const at = { socketPath: socketPathOf(members[index] as RealMember) };
+  return new ServerConnection({ at, user: AGENT, password: () => "" });
+}
+
 async function rowsOn(index: number): Promise<number[]> {
   const client = await connect(index);
   const [rows] = await client.query("SELECT id FROM kept ORDER BY id");
@@ -138,13 +143,18 @@ test("a commit that waits continues with the next set, though its members have h
   await sync(engines[0], ["db3"]);
   for (const { end } of written) expect(await end).toBe("acknowledged");
   await follow(engines[1]);
+  // What was sent to make them continue is no DDL, which a replica that crashes meanwhile would log as its own.
+  const primary = sessionOn(0);
+  const { File: file } = await primary.askOne("SHOW MASTER STATUS");
+  const logged = (await primary.ask(`SHOW BINLOG EVENTS IN '${String(file)}'`)).map((event) => String(event["Info"]));
+  primary.discard();
+  const verbs = logged.filter((info) => info.includes("wake_")).map((info) => /\b(DROP|FLUSH)\b/.exec(info)?.[1]);
+  expect(new Set(verbs)).toEqual(new Set(["FLUSH"]));
 });
 
 // Spec: SYNC-11
 test("a dump thread that hangs is freed, and that acknowledges no commit", async () => {
-  const session = (index: number, user: string) =>
-    new ServerConnection({ at: { socketPath: socketPathOf(members[index] as RealMember) }, user, password: () => "" });
-  const [primary, db3] = [session(0, AGENT), session(2, AGENT)];
+  const [primary, db3] = [sessionOn(0), sessionOn(2)];
   const serverId = Number((await db3.askOne("SELECT @@server_id AS id"))["id"]);
   db3.discard();
   const ending = () =>

@@ -18,6 +18,8 @@ export interface SemiSync {
   unlocked: (control: Control, work: () => Promise<void>) => Promise<void>;
   /** The statements that replace `account` by one that may replicate. `definition` is a `CREATE USER`. */
   creation: (account: string, definition: string) => string[];
+  /** Before the name of a table that does not exist: a statement that changes nothing, and is logged all the same. */
+  noOperation: string;
   /** Asks for the sessions of copies that may be waiting for commits, with the bytes that each has `sent`. */
   copies: string;
   /** Asks for the `id` of each login that waits for a commit. Null where a commit holds no lock that a login needs. */

@@ -68,12 +68,12 @@ export async function waitForReplicas(say: Ask, semiSync: SemiSync, k: number): 
  * Has the server send something more. A replica of MariaDB that comes back acknowledges nothing that it had before, so a
  * commit would wait for ever if no other follows it.
  */
-export async function wakeCommits(connection: ServerConnection): Promise<void> {
+export async function wakeCommits(connection: ServerConnection, { noOperation }: SemiSync): Promise<void> {
   const { value } = await connection.askOne("SELECT @@global.read_only AS value", WAKE_MS);
   // A server that was restarted meanwhile is a replica, and must log nothing.
   if (isEnabled(value) || connection.id === null) return;
-  // It changes nothing, and is logged all the same. One that waits locks its table's name, so each has another.
-  await connection.ask(`DROP TABLE IF EXISTS interrex.wake_${Date.now()}`, WAKE_MS);
+  // One that waits locks its table's name, so each has another.
+  await connection.ask(`${noOperation} interrex.wake_${Date.now()}`, WAKE_MS);
 }
 
 // A server that counts to two remembers the first acknowledgement, also after its replica has left the set. With that of a
