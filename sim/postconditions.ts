@@ -191,7 +191,7 @@ function hasReportedIn({ identities }: DurableState): (host: Host) => boolean {
 
 /** What an agent has in memory; null unless it runs and has had a reply. */
 function heardBy({ agent }: Host): MemberState["live"] | null {
-  return agent?.isAlive && agent.state?.live.answered ? agent.state.live : null;
+  return agent?.isAlive && agent.state?.live.answeredSeq ? agent.state.live : null;
 }
 
 function usesSettings(host: Host, { after: { settings, syncTold, phase } }: Typed): Claim[] {
