@@ -3,10 +3,10 @@ import type { ConnectorOrder, ConnectorReport, Reply } from "#shared/domain/mess
 import type { World } from "./world.ts";
 
 export class Connector {
+  order: ConnectorOrder = "online";
   readonly #world: World;
   #answeredSeq = 0;
   #isHolding = false;
-  #order: ConnectorOrder = "online";
   #readers = { members: [] as string[], untilMs: 0 };
 
   constructor(world: World) {
@@ -15,12 +15,7 @@ export class Connector {
 
   get report(): ConnectorReport {
     const state = this.#isHolding ? "on-hold" : "online";
-    return { pid: 1, state: this.#order === "online" ? state : "offline", created: 0, active: 0, targets: [] };
-  }
-
-  /** Null until it has heard the coordinator. */
-  get order(): ConnectorOrder | null {
-    return this.#answeredSeq === 0 ? null : this.#order;
+    return { pid: 1, state: this.order === "online" ? state : "offline", created: 0, active: 0, targets: [] };
   }
 
   /** Whether a new reader can be led to this member. */
@@ -31,7 +26,7 @@ export class Connector {
   hear({ answersSeq, routes, connector }: Reply): void {
     if (answersSeq <= this.#answeredSeq) return;
     this.#answeredSeq = answersSeq;
-    this.#order = connector?.order ?? "online";
+    this.order = connector?.order ?? "online";
     for (const route of routes) {
       if (route.service === "read-write") this.#isHolding = route.hold;
       else {

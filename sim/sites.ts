@@ -1,7 +1,7 @@
 /** Worlds of two and three sites, which lose their power and their links while operators move between them. */
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
-import { seededRandom } from "./random.ts";
+import { type Random, seededRandom } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
 
 export const SITES: Partial<Scenario> = {
@@ -32,15 +32,21 @@ export const SITES: Partial<Scenario> = {
 /** A letter for each member's site. */
 const LAYOUTS = ["aab", "abb", "aabb", "aabb", "abc", "aabc"];
 
-export function withSites(scenario: Scenario): Scenario {
-  if (!scenario.hasSites) return scenario;
-  const random = seededRandom(scenario.seed).fork("sites");
-  const members = Array.from(random.pick(LAYOUTS), (site, index) => ({
+/** Members in the sites of one of these layouts, and their engine. */
+export function drawLayout(random: Random, layouts: string[]): Pick<Scenario, "members" | "engine"> {
+  const members = Array.from(random.pick(layouts), (site, index) => ({
     name: `db${index + 1}`,
     priority: random.whole(0, 2),
     site,
   }));
   const engine = random.pick(["postgres", "postgres", "mariadb", "mysql"] as const);
+  return { members, engine };
+}
+
+export function withSites(scenario: Scenario): Scenario {
+  if (!scenario.hasSites) return scenario;
+  const random = seededRandom(scenario.seed).fork("sites");
+  const { members, engine } = drawLayout(random, LAYOUTS);
   return {
     ...scenario,
     members,

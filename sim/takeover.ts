@@ -8,6 +8,7 @@ import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import { seededRandom } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
+import { drawLayout } from "./sites.ts";
 
 export const TAKEOVER: Partial<Scenario> = {
   hasTakeover: true,
@@ -31,12 +32,7 @@ const LAYOUTS = ["aab", "aabb", "aabc", "aaab", "aaab", "aaabb"];
 export function withTakeover(scenario: Scenario): Scenario {
   if (!scenario.hasTakeover) return scenario;
   const random = seededRandom(scenario.seed).fork("takeover");
-  const members = Array.from(random.pick(LAYOUTS), (site, index) => ({
-    name: `db${index + 1}`,
-    priority: random.whole(0, 2),
-    site,
-  }));
-  const engine = random.pick(["postgres", "postgres", "mariadb", "mysql"] as const);
+  const { members, engine } = drawLayout(random, LAYOUTS);
   const mayAwaitTwo = engine !== "mariadb" && members.filter(({ site }) => site !== "a").length > 1;
   return {
     ...scenario,
