@@ -2,7 +2,6 @@
 import { expect, test } from "vitest";
 import type { HostChange } from "#shared/core/cluster/hosts.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { step } from "#shared/core/cluster/step.ts";
 import {
   ask,
   type Cluster,
@@ -13,14 +12,14 @@ import {
   REPLICAS,
   ROUTER,
   runningCluster,
+  send,
   WAIT_MS,
 } from "../builders.ts";
 import { refusalOf, routeOf } from "../listening.ts";
 import { killServer, live, liveUntil } from "../living.ts";
 
 function change(cluster: Cluster, how: HostChange): void {
-  const { atMs: at } = cluster;
-  cluster.state = step(cluster.state, { kind: "hosts", at, wallMs: at, change: how, by: "operator" }).state;
+  send(cluster, { kind: "hosts", change: how, by: "operator" });
 }
 
 function changed(how: HostChange): Cluster {
