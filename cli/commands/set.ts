@@ -72,7 +72,6 @@ export const SET: CommandSpec = {
     ...PARTS.timing.details,
     "NAME VALUE   a setting: `settings` shows which there are, and what each is for. Several are changed together",
     UNITS,
-
     ...PARTS.force.details,
   ],
   partOf: (what) => (OTHERS.has(what) ? PARTS[what as keyof typeof PARTS] : settingHelp(what)),
@@ -124,7 +123,6 @@ function parseSetting({ operands }: Call): Setting {
   return { what: "settings", value: Object.fromEntries(pairs.map(([name, text]) => settingOf(name, text))) };
 }
 
-/** The setting that was typed: `auto_rejoin`, `autoRejoin` or `AUTO-REJOIN`; null if there is none. */
 function settingHelp(name: string): typeof PARTS.policy | null {
   const key = keyOf(name) ?? keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`);
   if (key === null) return null;
@@ -139,6 +137,7 @@ function settingHelp(name: string): typeof PARTS.policy | null {
   };
 }
 
+/** The setting that was typed: `auto_rejoin`, `autoRejoin` or `AUTO-REJOIN`; null if there is none. */
 function keyOf(name: string): keyof Settings | null {
   return SETTING_KEYS.find((key) => key.toLowerCase() === name.toLowerCase().replaceAll(/[_-]/g, "")) ?? null;
 }
