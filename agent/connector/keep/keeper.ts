@@ -37,6 +37,8 @@ export interface Keeper {
   isHolding?: () => boolean;
   /** No request is open or begun, and no transaction. */
   readonly isIdle: boolean;
+  /** Why the session cannot move, as far as is known now without asking it. Read often, so it is cheap. `save` agrees with it. */
+  readonly obstacle: CutReason | null;
   /** Asks the idle session for its state. Unless it stays, says goodbye to the server. */
   save: (server: Channel) => Promise<Saved>;
   /** Logs in at another server and restores the state. May be tried again. Resolves with what the client must be told. */

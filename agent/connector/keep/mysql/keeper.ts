@@ -102,11 +102,15 @@ class MysqlKeeper implements Keeper {
     return this.#session?.activity.isIdle ?? false;
   }
 
+  get obstacle(): CutReason | null {
+    return this.#session?.activity.obstacle ?? null;
+  }
+
   async save(server: Channel): Promise<Saved> {
     if (!this.#session) throw new Error("no session has logged in");
     const { activity, dialect } = this.#session;
     const state =
-      activity.obstacle ??
+      this.obstacle ??
       (await askState(new Questions(new Wire(server), dialect), this.#shared.variables, activity.tablesCreated));
     if (typeof state === "string") return { staysFor: state, toClient: NOTHING };
     this.#state = state;

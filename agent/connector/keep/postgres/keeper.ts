@@ -86,9 +86,13 @@ class PostgresKeeper implements Keeper {
     return this.#activity.isIdle;
   }
 
+  get obstacle(): CutReason | null {
+    return this.#activity.isTooLarge ? "too-large" : null;
+  }
+
   async save(server: Channel): Promise<Saved> {
-    const activity = this.#activity;
-    if (activity.isTooLarge) return { staysFor: "too-large", toClient: NOTHING };
+    const [activity, staysFor] = [this.#activity, this.obstacle];
+    if (staysFor !== null) return { staysFor, toClient: NOTHING };
     const questions = new Questions(server);
     const names = new Set([...this.#shared.settings, ...activity.names, ...(await this.#namesInFunctions(questions))]);
     const state = await askState(questions, names);
