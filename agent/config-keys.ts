@@ -195,9 +195,20 @@ export const zConnector = z
     server_tls: choice("disable", "prefer", "require", "verify-ca", "verify-full")
       .default("prefer")
       .describe(
-        "how kept sessions are encrypted on the way to the server: `disable`, `prefer`, `require`, `verify-ca` or `verify-full`",
+        "for `keep_sessions`: how sessions are encrypted on the way to the server: `disable`, `prefer`, `require`, `verify-ca` or `verify-full`",
       ),
     server_ca_file: zText.optional().describe("the CA for `verify-ca` and `verify-full`; by default the public ones"),
+    client_tls: choice("passthrough", "terminate", "require")
+      .default("passthrough")
+      .describe(
+        "for `keep_sessions`: a client's TLS ends in the server (`passthrough`) or in the connector (`terminate`); `require` also refuses clients without TLS",
+      ),
+    tls_cert_file: zText
+      .optional()
+      .describe(
+        "for `client_tls`: the connector's certificate and its chain; by default one from the dataservice's CA",
+      ),
+    tls_key_file: zText.optional().describe("the private key of that certificate"),
     carrier_threads: typed("count", z.int().min(0).max(16))
       .default(2)
       .describe(
@@ -236,9 +247,26 @@ export const zConnector = z
     path: ["host"],
     error: "is a name, and socket_activation needs an address: give one such as 127.0.0.1",
   })
-  .refine(({ keep_sessions, password_file }) => !keep_sessions || password_file !== undefined, {
+  .refine((keys) => !keys.keep_sessions || keys.client_tls !== "passthrough" || keys.password_file !== undefined, {
     path: ["keep_sessions"],
-    error: "needs the applications' passwords, to log in at the next server: add password_file",
+    error:
+      'needs the applications\' passwords, to log in at the next server: add password_file, or client_tls = "terminate"',
+  })
+  .refine(({ keep_sessions, client_tls }) => keep_sessions || client_tls === "passthrough", {
+    path: ["client_tls"],
+    error: "is about kept sessions: add keep_sessions = true",
+  })
+  .refine(({ tls_cert_file, client_tls }) => tls_cert_file === undefined || client_tls !== "passthrough", {
+    path: ["tls_cert_file"],
+    error: 'is not used while TLS ends in the server: add client_tls = "terminate"',
+  })
+  .refine(({ tls_cert_file, tls_key_file }) => tls_cert_file === undefined || tls_key_file !== undefined, {
+    path: ["tls_cert_file"],
+    error: "needs its private key: add tls_key_file",
+  })
+  .refine(({ tls_cert_file, tls_key_file }) => tls_key_file === undefined || tls_cert_file !== undefined, {
+    path: ["tls_key_file"],
+    error: "needs its certificate: add tls_cert_file",
   });
 
 const zPeer = z.strictObject({

@@ -94,11 +94,13 @@ function speaking(connector: ConnectorConfig, engine: EngineName = "postgres"): 
 
 /** The connector's section with absolute paths. */
 function placeConnector(connector: ConnectorConfig, base: string): ConnectorConfig {
-  const { password_file, server_ca_file } = connector;
+  const { password_file, server_ca_file, tls_cert_file, tls_key_file } = connector;
   return {
     ...connector,
     ...(password_file !== undefined && { password_file: within(base, password_file) }),
     ...(server_ca_file !== undefined && { server_ca_file: within(base, server_ca_file) }),
+    ...(tls_cert_file !== undefined && { tls_cert_file: within(base, tls_cert_file) }),
+    ...(tls_key_file !== undefined && { tls_key_file: within(base, tls_key_file) }),
   };
 }
 
@@ -161,6 +163,8 @@ function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zCo
     ...Object.fromEntries(SERVER_PATHS.map((key) => [`server.${key}`, server?.[key]])),
     "connector.password_file": connector?.password_file,
     "connector.server_ca_file": connector?.server_ca_file,
+    "connector.tls_cert_file": connector?.tls_cert_file,
+    "connector.tls_key_file": connector?.tls_key_file,
     "hooks.on_role_change": hooks?.on_role_change,
   };
   const lines = Object.entries(paths).flatMap(([key, value = ""]) => {

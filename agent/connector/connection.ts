@@ -17,7 +17,8 @@ import { NOTHING } from "./bytes.ts";
 import { Attempt, type AttemptOptions } from "./attempt.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
-import { CannotMove, ServerUnavailable } from "./keep/keeper.ts";
+import { isFromThisHost } from "./keep/client-tls.ts";
+import { CannotMove, LoginRefused, ServerUnavailable } from "./keep/keeper.ts";
 import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
@@ -40,6 +41,7 @@ export interface ConnectionContext {
   dialTimeoutMs: number;
   lookup: LookupFunction | undefined;
   sendProxy: SendProxy;
+  acceptProxy: boolean;
   /** The carrier to which a new session may be lent; null without one. */
   nextCarrier: () => Carrier | null;
   /** Null without `keep_sessions`. */
@@ -110,7 +112,8 @@ const LOGIN_MS = 1_000;
 const EARLY_BYTES = 65_536;
 
 export class Connection {
-  readonly #client: Socket;
+  /** Its stream changes when its TLS ends here. */
+  #link: Link;
   readonly #context: ConnectionContext;
   /** For servers that expect the PROXY protocol; null for others. */
   readonly #proxyHeader: Buffer | null;
@@ -127,7 +130,7 @@ export class Connection {
    * load balancer has named the client.
    */
   constructor(client: Socket, context: ConnectionContext, received: Buffer | null = null) {
-    this.#client = client;
+    this.#link = { raw: client, stream: client };
     this.#context = context;
     this.#proxyHeader = context.sendProxy === false ? null : (received ?? proxyHeader(client));
     this.#holdTimer = setTimeout(this.#holdOver, context.holdTimeoutMs);
@@ -137,6 +140,17 @@ export class Connection {
     client.on("data", this.#earlyBytes).once("end", this.#earlyEnd);
     this.#dial();
   }
+
+  /** All of the client's bytes pass through it. */
+  get #client(): Socket {
+    return this.#link.stream;
+  }
+
+  readonly #encrypted = (link: Link): void => {
+    this.#client.off("close", this.#clientClosed);
+    this.#link = link;
+    this.#client.once("close", this.#clientClosed);
+  };
 
   get phase(): Phase["kind"] {
     return this.#phase.kind;
@@ -330,8 +344,9 @@ export class Connection {
     if (this.#cancel()) return;
     const phase = this.#phase;
     if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;
-    const kept = phase.destination.isFallback || phase.sent > 0 ? null : this.#kept;
-    const isTaken = kept === null ? false : this.isParked || kept.moves.protocol.takes(this.#early);
+    const kept = phase.sent > 0 ? null : this.#kept;
+    const asked = { isFallback: phase.destination.isFallback === true, endsTls: kept?.moves.clientTls !== undefined };
+    const isTaken = kept === null ? false : this.isParked || kept.moves.protocol.takes(this.#early, asked);
     if (isTaken === null && !phase.attempt.hasAnswered) return;
     if (kept && isTaken) return this.#beginKept(phase, kept);
     const resendable = this.#context.protocol.resendable(this.#early);
@@ -434,12 +449,14 @@ export class Connection {
     about: Omit<PhaseOf<"talking">, "kind" | "talk"> & { purpose: Purpose; server: { link: Link; first: Buffer } },
   ): void {
     const { purpose, server, destination, kept, dialledMs } = about;
-    const { covers, turnEnded, now } = this.#context;
+    const { covers, turnEnded, now, acceptProxy } = this.#context;
+    const isLocal = !acceptProxy && isFromThisHost(this.#link.raw);
     const talk = new Talk({
       purpose,
       destination,
       server,
-      client: purpose === "login" ? { socket: this.#client, first: this.#early } : null,
+      client: purpose === "login" ? { link: this.#link, first: this.#early, isLocal, onLink: this.#encrypted } : null,
+      wasEncrypted: kept.wasEncrypted,
       moves: kept.moves,
       mayPass: () => covers(destination),
       // The rest of a login takes as long as its client likes.
@@ -472,7 +489,7 @@ export class Connection {
       return this.#dial();
     }
     if (talk.purpose !== "save") this.#opened(destination, dialledMs);
-    const edits = kept.passesFor === null ? kept.keeper : null;
+    const edits = kept.passesFor === null ? kept.keeper : (kept.keeper.filter ?? null);
     this.#pass(destination, { server, fromServer, own: kept.arrive(), edits });
     // The route or the socket has changed while the keeper finished.
     if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
@@ -498,6 +515,7 @@ export class Connection {
       return this.#attemptFailed(member, why, dialledMs !== null);
     }
     if (!(error instanceof CannotMove)) kept.moves.failed({ step: talk.purpose, member, why });
+    if (error instanceof LoginRefused) return this.#closeWith(error.last);
     this.#cut(error instanceof CannotMove ? error.reason : "failed", talk.purpose === "login" ? why : null);
   }
 
@@ -505,16 +523,20 @@ export class Connection {
   #cut(reason: CutReason, loginFailure: string | null = null): void {
     const kept = this.#kept;
     if (!kept) return;
-    this.#leavePhase();
-    clearTimeout(this.#holdTimer);
-    this.#stopReadingEarly();
-    this.#phase = { kind: "refusing" };
     if (loginFailure === null) kept.countCut(reason);
     const text =
       loginFailure === null
         ? `the connector cannot keep some sessions in a switch: ${CUT_REASONS[reason]}`
         : `the connector could not pass the login on: ${loginFailure}`;
-    closeWith(this.#client, kept.keeper.farewell(text));
+    this.#closeWith(kept.keeper.farewell(text));
+  }
+
+  #closeWith(last: Buffer): void {
+    this.#leavePhase();
+    clearTimeout(this.#holdTimer);
+    this.#stopReadingEarly();
+    this.#phase = { kind: "refusing" };
+    closeWith(this.#client, last);
   }
 
   readonly #clientClosed = (hadError: boolean): void => {

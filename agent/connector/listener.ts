@@ -341,6 +341,7 @@ export class Listener<State, AnyRoute extends Route> {
       protocol,
       now,
       sendProxy,
+      acceptProxy: this.#options.acceptProxy,
       nextCarrier,
       holdTimeoutMs,
       dialTimeoutMs,

@@ -1,8 +1,10 @@
 /** A socket on which the connector itself speaks: for a login, and to save or restore a session. */
+import type { X509Certificate } from "node:crypto";
 import { isIP, type Socket } from "node:net";
 import { connect, type SecureContext } from "node:tls";
 import type { Upstream } from "#shared/domain/messages.ts";
 import { ByteQueue } from "../bytes.ts";
+import { answerHandshake, type ClientTls } from "./client-tls.ts";
 import { CannotMove } from "./keeper.ts";
 
 /** A shorter message counts as so long: it takes memory too. */
@@ -22,6 +24,8 @@ export interface ServerTls {
 export interface Link {
   raw: Socket;
   stream: Socket;
+  /** What the connector has shown a client. */
+  certificate?: X509Certificate;
 }
 
 export interface ChannelOptions {
@@ -35,6 +39,16 @@ export interface ChannelOptions {
   mayPass: () => boolean;
   /** How much may be read in all. That also limits what is kept of it, or queued for a peer that does not read. Spec: KEEP-5 */
   maxBytes: number;
+  /** Of a server: whether the session has been encrypted so far, here or on its last server. */
+  wasEncrypted?: () => boolean;
+  /** Of a server: whether it is the primary, and the client a reader whose session must be read-only. */
+  isFallback?: boolean;
+  /** Of a client, if its TLS ends in the connector. */
+  clientTls?: ClientTls | undefined;
+  /** Of a client: whether its bytes have not left this host. */
+  isLocal?: boolean;
+  /** A client's handshake has begun: from now on its bytes pass through the new stream. */
+  onLink?: (link: Link) => void;
   onData?: () => void;
   /** No more bytes will come. */
   onEnd?: () => void;
@@ -72,6 +86,31 @@ export class Channel {
     return this.#link.stream !== this.#link.raw;
   }
 
+  /** Of a client: whether its TLS ends in the connector, which may then also complete its login. */
+  get endsTls(): boolean {
+    return this.#options.clientTls !== undefined;
+  }
+
+  /** Of a client: whether it is refused without TLS. */
+  get requiresTls(): boolean {
+    return this.#options.clientTls?.isRequired === true;
+  }
+
+  /** Of a client: whether it is on this host, and so may be asked for its password without TLS. Never behind `accept_proxy`. */
+  get isLocal(): boolean {
+    return this.#options.isLocal === true;
+  }
+
+  /** Of a server: whether the session must be made read-only. Spec: READ-3 */
+  get isFallback(): boolean {
+    return this.#options.isFallback === true;
+  }
+
+  /** How many bytes have arrived that were not read. */
+  get unreadBytes(): number {
+    return this.#unread.length;
+  }
+
   /** Whether to encrypt the connection to a server that offers it. */
   get wantsTls(): boolean {
     return this.#options.tls.mode !== "disable";
@@ -80,7 +119,12 @@ export class Channel {
   /** Throws if a server that offers no TLS must not be used. */
   assertPlainIsAllowed(): void {
     const { mode } = this.#options.tls;
-    if (this.wantsTls && mode !== "prefer") throw new Error(`the server offers no TLS, and server_tls is ${mode}`);
+    if (!this.wantsTls) return;
+    if (mode !== "prefer") throw new Error(`the server offers no TLS, and server_tls is ${mode}`);
+    if (this.#options.wasEncrypted?.())
+      throw new Error(
+        'the server offers no TLS, and the session is encrypted: turn TLS on in the server, or set server_tls = "disable"',
+      );
   }
 
   /** The next `bytes` bytes, which stay to be read. The caller limits their number. Throws `ChannelClosed`. */
@@ -132,7 +176,11 @@ export class Channel {
       ...(tls.mode !== "verify-full" && { checkServerIdentity: () => undefined }),
     });
     const handshake: { isDone: boolean; error: NodeJS.ErrnoException | null } = { isDone: false, error: null };
-    stream.on("error", (error) => (handshake.error ??= error));
+    stream.on("error", (error) => {
+      handshake.error ??= error;
+      // A damaged record leaves the socket open.
+      stream.destroy();
+    });
     stream.once("secureConnect", () => {
       handshake.isDone = true;
       this.wake();
@@ -146,6 +194,29 @@ export class Channel {
       const isLost = error === null || error.code === "ECONNRESET" || error.code === "EPIPE";
       throw isLost ? closed : new Error(`TLS with the server failed: ${error.message}`);
     }
+  }
+
+  /**
+   * Begins TLS as a server, once the protocol has agreed on it. Bytes that were not read are the beginning of the handshake. A client
+   * that names protocols must name `alpn`. A handshake that fails closes the socket. Throws `ChannelClosed`.
+   */
+  async acceptTls(alpn?: string): Promise<void> {
+    const { clientTls, onLink } = this.#options;
+    if (!clientTls || this.isEncrypted) throw new Error("TLS cannot begin here");
+    const { raw } = this.#link;
+    if (this.#ended !== null || raw.destroyed) throw new ChannelClosed(this.#ended ?? "closed");
+    this.#stopListening();
+    const { context, certificate } = clientTls.identity();
+    const stream = answerHandshake(raw.pause(), { early: this.#unread.take(), context, alpn });
+    const handshake = { isDone: false };
+    stream.once("secure", () => {
+      handshake.isDone = true;
+      this.wake();
+    });
+    this.#link = { raw, stream, certificate };
+    onLink?.(this.#link);
+    this.#listen();
+    while (!handshake.isDone) await this.#news();
   }
 
   /** The proof may have changed. */

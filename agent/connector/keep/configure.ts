@@ -1,9 +1,11 @@
 /** Makes what `keep_sessions` needs from the connector's section of `agent.toml`. */
+import { X509Certificate } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
 import { createSecureContext, type SecureContext } from "node:tls";
 import { findPassword } from "../../engine/postgres/files/password-file.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import type { TlsMode } from "./channel.ts";
+import type { ClientTls } from "./client-tls.ts";
 import type { KeepingOptions } from "./keeper.ts";
 import type { Keeping } from "./moves.ts";
 import { mysqlKeeping } from "./mysql/keeper.ts";
@@ -20,14 +22,17 @@ export interface KeepingKeys {
   keep_settings?: string | undefined;
   server_tls: TlsMode;
   server_ca_file?: string | undefined;
+  client_tls?: "passthrough" | "terminate" | "require";
+  tls_cert_file?: string | undefined;
+  tls_key_file?: string | undefined;
 }
 
-/** Undefined without `keep_sessions`. */
-export function keepingOf(keys: KeepingKeys, log: ConnectorLog): Keeping | undefined {
-  const { password_file: path, server_ca_file: caFile } = keys;
-  if (!keys.keep_sessions || path === undefined) return undefined;
+/** Undefined without `keep_sessions`. `identity` is for `client_tls`. */
+export function keepingOf(keys: KeepingKeys, log: ConnectorLog, identity?: ClientTls["identity"]): Keeping | undefined {
+  const { password_file: path, server_ca_file: caFile, client_tls: clientMode = "passthrough" } = keys;
+  if (!keys.keep_sessions) return undefined;
   const options = {
-    passwordFor: passwordsIn(path, keys.port, log),
+    passwordFor: path === undefined ? () => undefined : passwordsIn(path, keys.port, log),
     settings: keys.keep_settings?.match(/[^\s,]+/g) ?? [],
   };
   let context: SecureContext | undefined;
@@ -35,7 +40,18 @@ export function keepingOf(keys: KeepingKeys, log: ConnectorLog): Keeping | undef
   return {
     protocol: keys.protocol === "mysql" ? mysqlKeeping(options) : postgresKeeping(options),
     tls: { mode: keys.server_tls, context: () => (context ??= makeContext()) },
+    ...(clientMode !== "passthrough" && {
+      clientTls: { isRequired: clientMode === "require", identity: identity ?? identityIn(keys) },
+    }),
   };
+}
+
+function identityIn({ tls_cert_file: certFile, tls_key_file: keyFile }: KeepingKeys): ClientTls["identity"] {
+  if (certFile === undefined || keyFile === undefined) throw new Error("client_tls needs a certificate");
+  const [cert, key] = [readFileSync(certFile), readFileSync(keyFile)];
+  const context = createSecureContext({ cert, key, minVersion: "TLSv1.2" });
+  const identity = { context, certificate: new X509Certificate(cert) };
+  return () => identity;
 }
 
 /** A line counts if it names the server, or the connector as applications name it. */

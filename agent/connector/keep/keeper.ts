@@ -1,14 +1,17 @@
 /** What a database's protocol supplies so that sessions can move to another server. Spec: KEEP-1 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import type { Edit, SessionEnds } from "../protocol/wire-protocol.ts";
+import type { Edit, ReadOnlyFilter, SessionEnds } from "../protocol/wire-protocol.ts";
 import type { Channel } from "./channel.ts";
 
 /** One for each connector. */
 export interface KeepingProtocol {
-  /** Whether a client that has sent `early` so far logs in through a keeper; null while that cannot be told. */
-  takes: (early: Buffer) => boolean | null;
+  /**
+   * Whether a client that has sent `early` so far logs in through a keeper; null while that cannot be told. `isFallback`: it is a
+   * reader on the primary, whose session the keeper must then make read-only. `endsTls`: see `Channel`.
+   */
+  takes: (early: Buffer, about: { isFallback: boolean; endsTls: boolean }) => boolean | null;
   /** For one client. */
-  keeper: (ends: Pick<SessionEnds, "wakeClient">) => Keeper;
+  keeper: (ends: SessionEnds) => Keeper;
   /** A client's request to cancel a statement, with the key that its session has now. */
   cancelFor: (request: Buffer) => Buffer;
 }
@@ -30,6 +33,8 @@ export interface Keeper {
    * bytes pass unread, also those that are left in the channels.
    */
   login: (client: Channel, server: Channel) => Promise<CutReason | null>;
+  /** Edits those further bytes of a session that cannot be kept. */
+  readonly filter?: ReadOnlyFilter | null;
   /** They see each chunk after the login, in order. A chunk's memory is used again afterwards. They never throw. */
   toServer: Edit;
   toClient: Edit;
@@ -67,6 +72,16 @@ export class ServerUnavailable extends Error {
   constructor(why: string, isDown = false) {
     super(why);
     this.isDown = isDown;
+  }
+}
+
+/** The connector itself ends a login. The message is logged, and the client is sent `last`. */
+export class LoginRefused extends Error {
+  readonly last: Buffer;
+
+  constructor(why: string, last: Buffer) {
+    super(why);
+    this.last = last;
   }
 }
 

@@ -1,5 +1,4 @@
 /** What one client of a connector with `keep_sessions` has beyond others: its keeper, and how far its move has come. */
-import type { Socket } from "node:net";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { SessionEnds } from "../protocol/wire-protocol.ts";
 import type { Destination } from "../route-rules.ts";
@@ -23,6 +22,8 @@ export class KeptSession {
   staysFor: CutReason | null = null;
   /** The server that it has left, until it is restored on another. */
   from: Destination | null = null;
+  /** Whether the way to one of its servers was encrypted. */
+  wasEncrypted = false;
   /** What the client is to be told when bytes pass again. */
   #owed: Buffer[] = [];
   #isCut = false;
@@ -47,6 +48,7 @@ export class KeptSession {
       this.staysFor = staysFor;
       if (staysFor === null) return "saved";
     }
+    this.wasEncrypted ||= server.isEncrypted;
     return "continues";
   }
 
@@ -75,7 +77,8 @@ export interface TalkOptions {
   destination: Destination;
   server: { link: Link; first: Buffer };
   /** For a login. */
-  client: { socket: Socket; first: Buffer } | null;
+  client: { link: Link; first: Buffer; isLocal: boolean; onLink: (link: Link) => void } | null;
+  wasEncrypted: boolean;
   moves: Moves;
   mayPass: () => boolean;
   /** The server has sent something. */
@@ -89,18 +92,25 @@ export class Talk {
   readonly client: Channel | null;
   readonly #timer: NodeJS.Timeout | undefined;
 
-  constructor({ purpose, destination: { target }, server, client, moves: { tls }, mayPass, onAnswer }: TalkOptions) {
-    const common = { target, tls, mayPass, maxBytes: MAX_BYTES[purpose] };
+  constructor({ purpose, destination, server, client, wasEncrypted, moves, mayPass, onAnswer }: TalkOptions) {
+    const common = { target: destination.target, tls: moves.tls, mayPass, maxBytes: MAX_BYTES[purpose] };
     this.purpose = purpose;
-    this.server = new Channel({ ...common, ...server, onData: onAnswer, onEnd: () => this.interrupt("closed") });
+    this.server = new Channel({
+      ...common,
+      ...server,
+      isFallback: destination.isFallback === true,
+      wasEncrypted: () => wasEncrypted || this.client?.isEncrypted === true,
+      onData: onAnswer,
+      onEnd: () => this.interrupt("closed"),
+    });
     this.client =
       client &&
       new Channel({
         ...common,
-        link: { raw: client.socket, stream: client.socket },
-        first: client.first,
+        ...client,
+        clientTls: moves.clientTls,
         // A client that closes before it has logged in has given up.
-        onEnd: () => client.socket.destroy(),
+        onEnd: () => this.client?.link.stream.destroy(),
       });
     if (!client) this.#timer = setTimeout(() => this.interrupt(`no answer in ${TALK_TIMEOUT_MS} ms`), TALK_TIMEOUT_MS);
   }

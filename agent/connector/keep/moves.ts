@@ -3,6 +3,7 @@ import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import { SpacedSignal } from "../spaced-signal.ts";
 import type { ServerTls } from "./channel.ts";
+import type { ClientTls } from "./client-tls.ts";
 import type { KeepingProtocol } from "./keeper.ts";
 import { Turns } from "./turns.ts";
 
@@ -14,6 +15,8 @@ const SAVES_AT_A_TIME = 32;
 export interface Keeping {
   protocol: KeepingProtocol;
   tls: ServerTls;
+  /** Without it, a client's TLS ends in the server. */
+  clientTls?: ClientTls;
 }
 
 export class MoveCounts {
@@ -33,6 +36,7 @@ export class MoveCounts {
 export class Moves {
   readonly protocol: KeepingProtocol;
   readonly tls: ServerTls;
+  readonly clientTls: ClientTls | undefined;
   readonly saves = new Turns(SAVES_AT_A_TIME);
   /** Since the connector's start. */
   readonly totals = new MoveCounts();
@@ -43,9 +47,10 @@ export class Moves {
   #failure = {};
 
   /** `onChange`: sessions have left their server, arrived at another, or were cut. */
-  constructor({ protocol, tls }: Keeping, log: ConnectorLog, onChange: () => void) {
+  constructor({ protocol, tls, clientTls }: Keeping, log: ConnectorLog, onChange: () => void) {
     this.protocol = protocol;
     this.tls = tls;
+    this.clientTls = clientTls;
     this.#changes = new SpacedSignal(CHANGES_SPACING_MS, onChange);
     this.#failures = new SpacedSignal(FAILURES_SPACING_MS, () => log.warn(this.#failure, "a session was not kept"));
   }

@@ -21,7 +21,7 @@ import { damage, damaged, feed, GREETING, HELLO, MYSQL_OK, packets, RUNS, sizes,
 /** From the file, and from the client. */
 const [PASSWORD, TYPED] = ["filed-secret", "typed-secret"];
 const OPTIONS = { passwordFor: () => PASSWORD, settings: [] };
-const ENDS = { wakeClient: () => {} };
+const ENDS = { wakeClient: () => {}, refuse: () => {} };
 const ask = (method: number, data = ""): Buffer => message("R", int32(method), data);
 const WELCOME = [ask(0), message("S", "a\0b\0"), message("K", "pid-key!"), message("Z", "I")];
 const SWITCH = `\xfemysql_native_password\0${"n".repeat(20)}\0`;

@@ -41,7 +41,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
   const shared: Shared = { passwordFor, ids: new ConnectionIds(), variables: new VariableReader() };
   return {
     // The server speaks first.
-    takes: () => true,
+    takes: (_early, { isFallback }) => !isFallback,
     keeper: ({ wakeClient }) => new MysqlKeeper(shared, wakeClient),
     cancelFor: (request) => request,
   };

@@ -34,7 +34,8 @@ interface Shared extends KeepingOptions {
 export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
   const shared: Shared = { ...options, keys: new Map(), functions: new SharedAnswers(FUNCTIONS_FOR_MS) };
   return {
-    takes: (early) => {
+    takes: (early, { isFallback }) => {
+      if (isFallback) return false;
       const packet = readFirstPacket(early);
       return packet.kind === "incomplete" ? null : "length" in packet;
     },
