@@ -1,4 +1,5 @@
 /** The commands that the page can give: how a console types them, and what they will do. */
+import { forecastSentences } from "#shared/domain/cut-forecast.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "../cli/client.ts";
 
@@ -94,21 +95,28 @@ export function serviceOrders(status: Status): Order[] {
 
 export const POLICIES = ["automatic", "manual", "maintenance"] as const satisfies Policy[];
 
-function switchTo({ primary }: Status, to?: string): Order {
+/** `targets`: the members that may become the primary, unless that is `to` or any. */
+function switchTo({ primary, routers }: Status, to?: string, targets = to === undefined ? null : [to]): Order {
+  const cut = forecastSentences(routers, (member) => targets?.includes(member) ?? true);
+  const sessions = routers.some(({ keepsSessions }) => keepsSessions)
+    ? "Connectors with keep_sessions move the sessions that can move. Others are ended once, and must connect again."
+    : "Open sessions are ended once, so applications must connect again.";
   return {
     words: to === undefined ? "switch" : `switch to ${to}`,
     command: { command: "switch", ...(to === undefined ? {} : { to }) },
     label: to === undefined ? "Move the primary" : `Make ${to} the primary`,
     effects: [
       `${to ?? "The replica with the most data"} becomes the primary, and ${primary ?? "the old one"} a replica. No write is lost.`,
-      "Clients wait meanwhile, for a fraction of a second as a rule. Open sessions are ended once, so applications must connect again.",
+      `Clients wait meanwhile, for a fraction of a second as a rule. ${sessions}`,
+      ...cut.map(({ detail, remedy }) => `${detail} ${remedy.replaceAll("`", "")}`.trimEnd()),
       "If it cannot be done in time, everything stays as it is.",
     ],
   };
 }
 
 function switchToSite(status: Status, site: string): Order {
-  const { effects } = switchTo(status, `A replica in ${site}`);
+  const members = status.sites?.find(({ name }) => name === site)?.members ?? [];
+  const { effects } = switchTo(status, `A replica in ${site}`, members);
   return {
     words: `switch to site ${site}`,
     command: { command: "switch", site },

@@ -1,5 +1,6 @@
 /** The agent's own metrics. They continue while the coordinator is away. docs/operate/monitoring.md lists them. */
 import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
+import { forecastSamples } from "#shared/domain/cut-forecast.ts";
 import { CUT_REASONS, type SessionMoves } from "#shared/domain/kept-sessions.ts";
 import { isStandby } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
@@ -54,6 +55,12 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
   ),
   own("gauge", "connector_sessions", "Sessions that are open through this host's connector.", ({ connector }) =>
     connector ? [{ value: connector.active }] : [],
+  ),
+  own(
+    "gauge",
+    "connector_sessions_would_cut",
+    "Open sessions that a switch is known to cut; with `target`, only a switch to that member.",
+    ({ connector }) => (connector?.forecast ? forecastSamples(connector.forecast) : []),
   ),
   own("counter", "connector_accepted_total", "Connections that the connector has accepted.", ({ connector }) =>
     connector ? [{ value: connector.created }] : [],

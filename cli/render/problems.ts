@@ -1,4 +1,5 @@
 /** The problems and their remedies, below the status screen. */
+import { forecastSentences } from "#shared/domain/cut-forecast.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
@@ -79,7 +80,7 @@ function linesOf(findings: Readiness["findings"], width: number): string[] {
 // The text below the status screen. Scripts rely on the screen's exact bytes, so this is separate. Empty if nothing is
 // wrong or unusual.
 
-/** The operation under way, the problems, and what durability promises, unless that is nothing. `width` is the length of a line. */
+/** The operation under way, the problems, the sessions that a switch would cut, and what durability promises, unless that is nothing. `width` is the length of a line. */
 export function renderBeside(status: Status, width: number): string {
   const { founding, durability, problems } = status;
   // An older coordinator reports no problems, but does say what the bootstrap waits for.
@@ -89,7 +90,7 @@ export function renderBeside(status: Status, width: number): string {
       : renderProblems(problems ?? [], width);
   // Before the bootstrap there is no commit for which anything could be promised.
   const promised = founding !== null || isPlain(durability) ? "" : `Durability: ${promiseOf(durability)}.\n`;
-  const above = renderUnderWay(status, width) + wrong;
+  const above = renderUnderWay(status, width) + wrong + renderForecast(status, width);
   return above + (above !== "" && promised !== "" ? "\n" : "") + promised;
 }
 
@@ -104,6 +105,11 @@ export function renderUnderWay({ operation, coordinator }: Status, width: number
     ...bulleted([{ detail: hint, remedy: "" }], width, "  "),
   ];
   return ["", "UNDER WAY:", ...lines, ""].join("\n");
+}
+
+function renderForecast({ routers }: Status, width: number): string {
+  const sentences = forecastSentences(routers);
+  return sentences.length === 0 ? "" : ["", "SESSIONS:", ...bulleted(sentences, width), ""].join("\n");
 }
 
 function isPlain({ mode, goal, settled }: Status["durability"]): boolean {

@@ -18,6 +18,31 @@ export const CUT_REASONS = {
 
 export type CutReason = keyof typeof CUT_REASONS;
 
+/** What lets such sessions move in the next switch. Commands stand in backticks. */
+const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
+  "client-tls":
+    'Set `client_tls = "terminate"`: run `rex agent setup --keep-sessions --apply` on the connector\'s host.',
+  "no-password":
+    "Give password_file a line for their account, and mode 600. Sessions that logged in without a line must connect again.",
+  "not-supported": "docs/operate/keeping-sessions.md lists these cases under 'What is cut'.",
+  busy: "Keep transactions short, or raise drain_ms.",
+  "temporary-objects": "Drop temporary objects after use, or have the pool reset its connections.",
+  locks: "Use locks that end with the transaction.",
+  cursors: "Close cursors after use.",
+  listen: "Have listeners connect again, and read what they have missed.",
+  "too-large": "Prepare fewer or shorter statements, or have the pool renew its connections sooner.",
+};
+
+/** Undefined for a reason that only a newer agent knows. */
+export function whyCut(reason: string): string | undefined {
+  return Object.entries(CUT_REASONS).find(([known]) => known === reason)?.[1];
+}
+
+/** Empty if none is known. */
+export function remedyFor(reason: string): string {
+  return Object.entries(CUT_REMEDIES).find(([known]) => known === reason)?.[1] ?? "";
+}
+
 /** Of the latest switch. */
 export interface SessionMoves {
   /** The epoch in which it began. */
@@ -37,6 +62,6 @@ export interface CutCount {
 }
 
 export function cutText({ reason, count }: CutCount): string {
-  const why = Object.entries(CUT_REASONS).find(([known]) => known === reason)?.[1];
+  const why = whyCut(reason);
   return `${count} (${why === undefined ? reason : `${reason}: ${why}`})`;
 }

@@ -7,6 +7,7 @@
  */
 import type { AutomaticRebuild, RebuildReport } from "./auto-rebuild.ts";
 import type { Coordinators } from "./standby.ts";
+import type { CutForecast } from "./cut-forecast.ts";
 import type { SessionMoves } from "./kept-sessions.ts";
 import type { Clocks } from "./clocks.ts";
 import type { Policy, State } from "./datasource.ts";
@@ -95,6 +96,8 @@ export interface ConnectorReport {
   targets: { member: MemberName; created: number; active: number }[];
   /** With `keep_sessions`, from the first switch on; protocol version 3. */
   sessions?: SessionMoves | undefined;
+  /** Protocol version 4. */
+  forecast?: CutForecast | undefined;
 }
 
 /** The longest `value` and `detail` of a command's result in a poll, in characters. */

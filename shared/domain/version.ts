@@ -22,6 +22,7 @@
  * - 4: since release 0.4.0.
  *   A poll says what a replica cannot get from its primary's log (`unlogged`), and how far a server's start is (`start`).
  *   A poll says that MAINTENANCE has not reached the lease firewall yet (`awaitsFirewall`).
+ *   A poll says which sessions a switch would cut (`CutForecast`).
  *   A reply names servers to connect to (`ReachOrder`) and hosts that are shut out (`barred`), and a poll what has answered (`Reach`).
  */
 export const PROTOCOL_VERSION = 4;

@@ -291,6 +291,22 @@ export const zStatus = z.strictObject({
       active: z.int(),
       /** The sessions by the member that serves them. Missing from an older coordinator. */
       targets: z.array(z.strictObject({ member: zName, created: z.int(), active: z.int() })).optional(),
+      /** Whether it has `keep_sessions`. Missing, as `wouldCut` is, while its host is silent and for agents before 0.4.0. */
+      keepsSessions: z.boolean().optional(),
+      /** The open sessions that a switch would cut for reasons that are known without asking them. It may cut more. */
+      wouldCut: z
+        .array(
+          z.strictObject({
+            /** As in the transcript of a switch, or `not-kept` without `keep_sessions`. Newer agents may know more. */
+            reason: z.string(),
+            count: z.int(),
+            /** For readers on a replica: only a switch to this member cuts them. */
+            target: zName.optional(),
+            detail: z.string(),
+            remedy: z.string(),
+          }),
+        )
+        .optional(),
     }),
   ),
   /** The problems and their remedies, the most urgent first. Missing from an older coordinator. */

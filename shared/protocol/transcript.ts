@@ -2,7 +2,7 @@
  * The transcript of an operation, in the words that operators of Tungsten's console know. It is made from typed reasons
  * when it is requested. No decision depends on its prose.
  */
-import { type CutCount, cutText } from "../domain/kept-sessions.ts";
+import { type CutCount, cutText, remedyFor } from "../domain/kept-sessions.ts";
 import type { Durability, Role, State } from "../domain/datasource.ts";
 import type { LogPoint } from "../domain/messages.ts";
 import type { HostName, MemberName } from "../domain/names.ts";
@@ -207,7 +207,10 @@ const WORDS: Words = {
   ],
   "sessions-moved": ({ moved, parked, cut }) => [
     `CONNECTORS MOVED ${moved} SESSIONS${parked > 0 ? `, ${parked} MORE STILL WAIT` : ""}`,
-    ...cut.map((each) => `SESSIONS CUT: ${cutText(each)}`),
+    ...cut.flatMap((each) => {
+      const remedy = remedyFor(each.reason);
+      return [`SESSIONS CUT: ${cutText(each)}`, ...(remedy === "" ? [] : [`  ${remedy}`])];
+    }),
   ],
   "transactions-flushing": ({ member }, { dataservice: s }) => [
     `FLUSH TRANSACTIONS ON CURRENT MASTER '${member}@${s}'`,

@@ -6,6 +6,7 @@
  */
 import * as z from "zod";
 import { MAX_REPORTED } from "../domain/auto-rebuild.ts";
+import { MAX_FORECAST } from "../domain/cut-forecast.ts";
 import { MAX_ERRANT } from "../domain/errant.ts";
 import {
   GUARANTEES,
@@ -122,6 +123,8 @@ export const zCommandResult = z.strictObject({
   transactions: z.strictObject({ count: zCount, oldest: z.array(zTransaction).max(MAX_TRANSACTIONS.named) }).optional(),
 });
 
+const zCutCount = z.strictObject({ reason: z.string().regex(/^[a-z-]{1,64}$/), count: zCount });
+
 /** The connector that this agent runs. */
 export const zConnectorReport = z.strictObject({
   /** The connector's process. */
@@ -139,7 +142,14 @@ export const zConnectorReport = z.strictObject({
       leaving: zCount,
       parked: zCount,
       moved: zCount,
-      cut: z.array(z.strictObject({ reason: z.string().regex(/^[a-z-]{1,64}$/), count: zCount })).max(50),
+      cut: z.array(zCutCount).max(50),
+    })
+    .optional(),
+  /** The open sessions that a switch would cut; protocol version 4. */
+  forecast: z
+    .strictObject({
+      keepsSessions: z.boolean(),
+      wouldCut: z.array(zCutCount.extend({ target: zName.optional() })).max(MAX_FORECAST),
     })
     .optional(),
 });

@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { renderBeside } from "../../cli/render/problems.ts";
-import { RECOVERED } from "./statuses.ts";
+import { RECOVERED, router } from "./statuses.ts";
 
 const WIDTH = 83;
 const SYNC: Status["durability"] = { mode: "sync", goal: "sync", k: 1, members: ["db2", "db3"], settled: true };
@@ -82,4 +82,14 @@ describe("what is wrong", () => {
       "\nPROBLEMS:\n* db1: \\u001b[2J\\u000aFATAL\n\nDurability: sync, 1 of db2, db3 acknowledge every commit.\n",
     );
   });
+});
+
+it("names the sessions that a switch would cut, apart from the problems", () => {
+  const wouldCut = [{ reason: "locks", count: 2, detail: "they hold locks\u001B[2J", remedy: "Release them." }];
+  const routers = [{ ...router("db1", 1, 2), keepsSessions: true, wouldCut }];
+  const text = renderBeside({ ...RECOVERED, routers }, 200);
+  expect(text).toMatch(
+    /^\nSESSIONS:\n\* A switch would cut 2 sessions through db1: they hold locks.*\n {2}Release them\.\n$/,
+  );
+  expect(text).not.toContain("\u001B");
 });

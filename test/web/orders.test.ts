@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest";
 import { zOperatorCommand, type Status } from "#shared/protocol/api.ts";
 import { memberOrders, orderOf, serviceOrders } from "../../web/orders.ts";
 import { verdictOf } from "../../web/verdict.ts";
-import { datasource, FAILOVER_ABORTED, status } from "../cli/statuses.ts";
+import { datasource, FAILOVER_ABORTED, router, status } from "../cli/statuses.ts";
 
 const HEALTHY = status({
   datasources: [datasource("db1", { role: "primary", writable: true }), datasource("db2", {}), datasource("db3", {})],
@@ -79,4 +79,18 @@ describe("the first line of the page", () => {
   ])("is %s: %s", (tone, headline, given) => {
     expect(verdictOf({ ...HEALTHY, ...given })).toEqual({ tone, headline });
   });
+});
+
+it("the question before a switch names the sessions that this switch would cut", () => {
+  const cut = { reason: "locks", detail: "they hold locks", remedy: "Release them." };
+  const wouldCut = [
+    { ...cut, count: 2 },
+    { ...cut, count: 5, target: "db3" },
+  ];
+  const kept = { ...HEALTHY, routers: [{ ...router("app1", 1, 7), keepsSessions: true, wouldCut }] };
+  const cutBy = (typed: string) => orderOf(typed, kept)?.effects.filter((effect) => effect.includes("would cut"));
+  expect(cutBy("switch to db2")).toEqual([
+    "A switch would cut 2 sessions through app1: they hold locks (locks). Release them.",
+  ]);
+  expect([cutBy("switch to db3")?.length, cutBy("switch")?.length]).toEqual([2, 2]);
 });

@@ -7,6 +7,7 @@ import type { Order } from "../orders.ts";
 import { Charts } from "./charts.tsx";
 import { Commands } from "./commands.tsx";
 import { Confirmation } from "./confirmation.tsx";
+import { CutForecast } from "./cut-forecast.tsx";
 import { Events } from "./events.tsx";
 import { Headline } from "./headline.tsx";
 import { Operation } from "./operation.tsx";
@@ -58,6 +59,7 @@ export function Dataservice({ api, service, mayCommand, signOut }: DataservicePr
       <Operation status={status} ask={ask} />
       <Problems status={status} ask={ask} />
       <Topology status={status} ask={ask} />
+      <CutForecast status={status} />
       {ask ? <Commands status={status} ask={ask} /> : null}
       <Successions events={events} />
       <Charts samples={samples} members={members} unit={unitOf(engine)} />

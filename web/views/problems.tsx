@@ -16,7 +16,6 @@ export function Problems({ status, ask }: ProblemsProps) {
       <h2 id="problems">What is wrong</h2>
       <ol class="card problems">
         {problems.map(({ code, member, severity, detail, remedy, commands = [] }) => {
-          const parts = remedy.split("`");
           const orders = commands.flatMap((command) => orderOf(command, status) ?? []);
           return (
             <li key={`${code} ${member}`}>
@@ -25,9 +24,7 @@ export function Problems({ status, ask }: ProblemsProps) {
                   {severity ? <span class={`severity ${severity}`}>{severity}</span> : null}
                   {detail}
                 </p>
-                {remedy === "" ? null : (
-                  <p class="soft">{parts.map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part))}</p>
-                )}
+                <Remedy text={remedy} />
               </div>
               {ask && orders.length > 0 ? (
                 <div class="buttons">
@@ -44,4 +41,10 @@ export function Problems({ status, ask }: ProblemsProps) {
       </ol>
     </section>
   );
+}
+
+/** What stands in backticks is to be typed. */
+export function Remedy({ text }: { text: string }) {
+  if (text === "") return null;
+  return <p class="soft">{text.split("`").map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part))}</p>;
 }

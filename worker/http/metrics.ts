@@ -1,6 +1,7 @@
 /** The coordinator's metrics: each with its name, its help, and where its samples come from. docs/reference/metrics.md lists them. */
 import type { Measures } from "#shared/core/cluster/measures.ts";
 import { FAILOVER_STEPS } from "#shared/core/cluster/failover-times.ts";
+import { forecastSamples } from "#shared/domain/cut-forecast.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
@@ -134,6 +135,17 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   ),
   gauge("connector_sessions", "Sessions that are open through the host's connector.", ({ status }) =>
     status.routers.map(({ host, active }) => ({ labels: { host }, value: active })),
+  ),
+  gauge(
+    "connector_sessions_would_cut",
+    "Open sessions that a switch is known to cut; with `target`, only a switch to that member.",
+    ({ status }) =>
+      status.routers.flatMap(({ host, keepsSessions = false, wouldCut }) =>
+        (wouldCut ? forecastSamples({ keepsSessions, wouldCut }) : []).map(({ labels, value }) => ({
+          labels: { host, ...labels },
+          value,
+        })),
+      ),
   ),
   counter("connector_accepted_total", "Connections that the host's connector has accepted.", ({ status }) =>
     status.routers.map(({ host, created }) => ({ labels: { host }, value: created })),

@@ -10,6 +10,7 @@ import {
   type State,
   type StatusWord,
 } from "../../domain/datasource.ts";
+import { explained, type ExplainedCut } from "../../domain/cut-forecast.ts";
 import type { ConnectorReport, Endpoint, MemberServerReport } from "../../domain/messages.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
 import { positionNumber, type Position } from "../../domain/position.ts";
@@ -73,6 +74,9 @@ export interface RouterView {
   active: number;
   /** The sessions by the member that serves them. */
   targets: ConnectorReport["targets"];
+  /** Both are absent for a silent host, and for an agent that does not say. Spec: KEEP-6 */
+  keepsSessions?: boolean;
+  wouldCut?: ExplainedCut[];
 }
 
 export interface DataserviceView {
@@ -344,7 +348,7 @@ function routerViews(state: ClusterState, heard: Record<HostName, Heard>): Route
   return Object.entries(heard)
     .flatMap(([host, { poll, handledAt }]): RouterView[] => {
       if (!poll.connector) return [];
-      const { pid, created, active, targets } = poll.connector;
+      const { pid, created, active, targets, forecast } = poll.connector;
       const isSilent = state.live.at - handledAt >= state.durable.settings.silentMs;
       return [
         {
@@ -355,6 +359,7 @@ function routerViews(state: ClusterState, heard: Record<HostName, Heard>): Route
           created,
           active,
           targets,
+          ...(forecast && !isSilent && { ...forecast, wouldCut: forecast.wouldCut.map(explained) }),
         },
       ];
     })

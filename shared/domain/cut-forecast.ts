@@ -1,0 +1,82 @@
+/** Which open sessions a switch would cut, as far as their connectors know without asking them. Spec: KEEP-6 */
+import { CUT_REASONS, type CutCount, remedyFor, whyCut } from "./kept-sessions.ts";
+import type { HostName, MemberName } from "./names.ts";
+
+/** The reason of all sessions of a connector without `keep_sessions`. */
+export const NOT_KEPT = "not-kept";
+/** The most entries of a forecast in a poll. */
+export const MAX_FORECAST = 500;
+
+export interface WouldCut extends CutCount {
+  /** For readers on a replica: only a switch to this member cuts them. Absent for sessions that every switch cuts. */
+  target?: MemberName | undefined;
+}
+
+export interface CutForecast {
+  keepsSessions: boolean;
+  /** No count is 0. */
+  wouldCut: WouldCut[];
+}
+
+export interface ExplainedCut extends WouldCut {
+  /** Why they are cut, as a clause. For an unknown reason, its code. */
+  detail: string;
+  /** Empty if none is known. */
+  remedy: string;
+}
+
+export function explained(cut: WouldCut): ExplainedCut {
+  if (cut.reason !== NOT_KEPT)
+    return { ...cut, detail: whyCut(cut.reason) ?? cut.reason, remedy: remedyFor(cut.reason) };
+  return {
+    ...cut,
+    detail: "their connector does not have keep_sessions",
+    remedy: "Run `rex agent setup --keep-sessions --apply` on the connector's host.",
+  };
+}
+
+/** The samples of a gauge. Each reason has one for every switch, so that a graph falls to 0 and does not end. */
+export function forecastSamples({ keepsSessions, wouldCut }: CutForecast) {
+  const absent = (keepsSessions ? Object.keys(CUT_REASONS) : [NOT_KEPT]).filter(
+    (reason) => !wouldCut.some((each) => each.reason === reason && each.target === undefined),
+  );
+  const all: WouldCut[] = [...wouldCut, ...absent.map((reason) => ({ reason, count: 0 }))];
+  return all.map(({ reason, target, count }) => ({ labels: { reason, ...(target && { target }) }, value: count }));
+}
+
+interface Router {
+  host: HostName;
+  keepsSessions?: boolean | undefined;
+  wouldCut?: ExplainedCut[] | undefined;
+}
+
+/**
+ * The forecast for people: a sentence for each reason and target, with its remedy. Nothing while no connector keeps sessions: that a
+ * switch ends them is no news then. `mayBeTarget` leaves out readers that a certain switch does not concern.
+ */
+export function forecastSentences(
+  routers: readonly Router[],
+  mayBeTarget: (member: MemberName) => boolean = () => true,
+): { detail: string; remedy: string }[] {
+  if (!routers.some(({ keepsSessions }) => keepsSessions)) return [];
+  const groups = new Map<string, ExplainedCut & { hosts: [HostName, number][] }>();
+  for (const { host, wouldCut = [] } of routers) {
+    for (const cut of wouldCut) {
+      if (cut.target !== undefined && !mayBeTarget(cut.target)) continue;
+      const key = `${cut.reason} ${cut.target ?? ""}`;
+      const { count, hosts } = groups.get(key) ?? { count: 0, hosts: [] };
+      groups.set(key, { ...cut, count: count + cut.count, hosts: [...hosts, [host, cut.count]] });
+    }
+  }
+  const isReaders = ({ target }: WouldCut): number => Number(target !== undefined);
+  const ordered = [...groups.values()].toSorted((a, b) => isReaders(a) - isReaders(b) || b.count - a.count);
+  return ordered.map(({ reason, target, count, hosts, detail, remedy }, index) => {
+    const sessions = `${count} ${count === 1 ? "session" : "sessions"}${target === undefined ? "" : " of readers"}`;
+    const where = hosts.map(([host, own]) => (hosts.length > 1 ? `${host} (${own})` : host)).join(", ");
+    const why = detail === reason ? reason : `${detail} (${reason})`;
+    return {
+      detail: `A switch${target === undefined ? "" : ` to ${target}`} would cut ${sessions} through ${where}: ${why}.`,
+      remedy: ordered.findIndex((each) => each.reason === reason) === index ? remedy : "",
+    };
+  });
+}

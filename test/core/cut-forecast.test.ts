@@ -1,0 +1,65 @@
+/** What the coordinator makes of the sessions that a switch would cut. Spec: KEEP-6 */
+import { expect, test } from "vitest";
+import { statusOf } from "#shared/core/cluster/status.ts";
+import { type CutForecast, forecastSamples, forecastSentences, type WouldCut } from "#shared/domain/cut-forecast.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { type Cluster, passWithout, poll, ROUTER, runningCluster } from "./builders.ts";
+
+const keeping = (...wouldCut: WouldCut[]): CutForecast => ({ keepsSessions: true, wouldCut });
+const NOT_KEEPING = { keepsSessions: false, wouldCut: [{ reason: "not-kept", count: 7 }] };
+const statusIn = (cluster: Cluster) => statusOf(cluster.state, "coordinator");
+const routerIn = (cluster: Cluster) => statusIn(cluster).routers.find(({ host }) => host === ROUTER);
+
+function report(cluster: Cluster, host: string, forecast: CutForecast) {
+  return poll(cluster, host, { connector: { pid: 7, state: "online", created: 9, active: 9, targets: [], forecast } });
+}
+
+test("a count that changes is shown, and is neither stored nor a problem nor an event", () => {
+  const cluster = runningCluster();
+  report(cluster, ROUTER, keeping());
+  const { durable } = cluster.state;
+  const { problems } = statusIn(cluster);
+  const step = report(cluster, ROUTER, keeping({ reason: "client-tls", count: 3 }));
+  expect(routerIn(cluster)?.wouldCut).toMatchObject([{ count: 3, remedy: expect.stringContaining("client_tls") }]);
+  expect(cluster.state.durable).toBe(durable);
+  expect(step.events).toEqual([]);
+  expect(statusIn(cluster).problems).toEqual(problems);
+});
+
+test("nothing is claimed for an agent that does not say, or for a silent host", () => {
+  const cluster = runningCluster();
+  expect(routerIn(cluster)).not.toHaveProperty("wouldCut");
+  report(cluster, ROUTER, keeping({ reason: "client-tls", count: 3 }));
+  passWithout(cluster, DEFAULT_SETTINGS.silentMs + 1_000, [ROUTER]);
+  expect(routerIn(cluster)).not.toHaveProperty("wouldCut");
+});
+
+test("people are told of connectors without keep_sessions only if another one has it", () => {
+  const cluster = runningCluster();
+  const said = (targets?: string[]) =>
+    forecastSentences(statusIn(cluster).routers, (member) => targets?.includes(member) ?? true);
+  report(cluster, "db1", NOT_KEEPING);
+  expect(said()).toEqual([]);
+  const tls = { reason: "client-tls", count: 1 };
+  report(cluster, "db2", keeping(tls, { reason: "newer", count: 1 }));
+  report(cluster, ROUTER, keeping({ ...tls, count: 20, target: "db3" }, { ...tls, count: 2 }));
+  expect(said().map(({ detail, remedy }) => [detail, remedy !== ""])).toEqual([
+    ["A switch would cut 7 sessions through db1: their connector does not have keep_sessions (not-kept).", true],
+    ["A switch would cut 3 sessions through app1 (2), db2 (1): their clients use TLS themselves (client-tls).", true],
+    ["A switch would cut 1 session through db2: newer.", false],
+    [
+      "A switch to db3 would cut 20 sessions of readers through app1: their clients use TLS themselves (client-tls).",
+      false,
+    ],
+  ]);
+  expect(said(["db2"])).toHaveLength(3);
+});
+
+test("the gauge has one sample for each reason and target", () => {
+  expect(forecastSamples(NOT_KEEPING)).toEqual([{ labels: { reason: "not-kept" }, value: 7 }]);
+  const samples = forecastSamples(keeping({ reason: "locks", count: 2, target: "db2" }));
+  expect(samples.filter(({ labels }) => labels.reason === "locks")).toEqual([
+    { labels: { reason: "locks", target: "db2" }, value: 2 },
+    { labels: { reason: "locks" }, value: 0 },
+  ]);
+});

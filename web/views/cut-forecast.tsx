@@ -1,0 +1,24 @@
+/** The sessions that a switch would cut. That is no problem of the dataservice, so it has a place of its own. */
+import { forecastSentences } from "#shared/domain/cut-forecast.ts";
+import type { Status } from "#shared/protocol/api.ts";
+import { Remedy } from "./problems.tsx";
+
+export function CutForecast({ status }: { status: Status }) {
+  const sentences = forecastSentences(status.routers);
+  if (sentences.length === 0) return null;
+  return (
+    <section aria-labelledby="cut-forecast">
+      <h2 id="cut-forecast">Sessions that a switch would cut</h2>
+      <ul class="card problems forecast">
+        {sentences.map(({ detail, remedy }) => (
+          <li>
+            <div>
+              <p>{detail}</p>
+              <Remedy text={remedy} />
+            </div>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
