@@ -8,6 +8,7 @@ import type { EngineName } from "#shared/domain/position.ts";
 import { isUnit, parseBoolean, VALUE_TYPES } from "#shared/domain/values.ts";
 import { isProxySetting, PROXY_RULE } from "#shared/net/proxy.ts";
 import { zName } from "#shared/protocol/wire.ts";
+import { CERTIFICATE_NAME_RULE, isCertificateName, MAX_CERTIFICATE_NAMES } from "#shared/protocol/certificates.ts";
 
 /** Also takes `5s`, `on` and `True` without the quotes that TOML requires. Throws a TomlError. */
 export function parseToml(file: string): Record<string, unknown> {
@@ -165,6 +166,14 @@ export const zServer = z.strictObject({
     ),
 });
 
+/** The host's own names must fit beside them. */
+const MAX_TLS_NAMES = MAX_CERTIFICATE_NAMES / 2;
+
+function isNameList(text: string): boolean {
+  const names = text.match(/[^\s,]+/g) ?? [];
+  return names.length <= MAX_TLS_NAMES && names.every((name) => isCertificateName(name));
+}
+
 export const zConnector = z
   .strictObject({
     host: zListenHost,
@@ -209,6 +218,12 @@ export const zConnector = z
         "for `client_tls`: the connector's certificate and its chain; by default one from the dataservice's CA",
       ),
     tls_key_file: zText.optional().describe("the private key of that certificate"),
+    tls_names: zText
+      .refine(isNameList, `must be up to ${MAX_TLS_NAMES} names with commas between, each ${CERTIFICATE_NAME_RULE}`)
+      .optional()
+      .describe(
+        "more names and addresses for a certificate from the dataservice's CA, such as a load balancer's, with commas between",
+      ),
     carrier_threads: typed("count", z.int().min(0).max(16))
       .default(2)
       .describe(
@@ -267,6 +282,14 @@ export const zConnector = z
   .refine(({ tls_cert_file, tls_key_file }) => tls_key_file === undefined || tls_cert_file !== undefined, {
     path: ["tls_key_file"],
     error: "needs its certificate: add tls_cert_file",
+  })
+  .refine(({ tls_names, client_tls }) => tls_names === undefined || client_tls !== "passthrough", {
+    path: ["tls_names"],
+    error: 'is not used while TLS ends in the server: add client_tls = "terminate"',
+  })
+  .refine(({ tls_names, tls_cert_file }) => tls_names === undefined || tls_cert_file === undefined, {
+    path: ["tls_names"],
+    error: "is for a certificate from the dataservice's CA, and tls_cert_file names another: remove one of them",
   });
 
 const zPeer = z.strictObject({

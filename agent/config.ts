@@ -33,6 +33,9 @@ export const SERVER_PATHS = [
   "backup_config_file",
 ] as const;
 
+/** The paths in `[connector]`. */
+export const CONNECTOR_PATHS = ["password_file", "server_ca_file", "tls_cert_file", "tls_key_file"] as const;
+
 /** The keys of `[server]` that only PostgreSQL has. */
 const POSTGRES_ONLY = ["database", "member_slots", "foreign_slots"] as const;
 export type AgentConfig = Omit<z.infer<typeof zConfig>, "token" | "token_file" | "server"> & {
@@ -94,14 +97,11 @@ function speaking(connector: ConnectorConfig, engine: EngineName = "postgres"): 
 
 /** The connector's section with absolute paths. */
 function placeConnector(connector: ConnectorConfig, base: string): ConnectorConfig {
-  const { password_file, server_ca_file, tls_cert_file, tls_key_file } = connector;
-  return {
-    ...connector,
-    ...(password_file !== undefined && { password_file: within(base, password_file) }),
-    ...(server_ca_file !== undefined && { server_ca_file: within(base, server_ca_file) }),
-    ...(tls_cert_file !== undefined && { tls_cert_file: within(base, tls_cert_file) }),
-    ...(tls_key_file !== undefined && { tls_key_file: within(base, tls_key_file) }),
-  };
+  const named = CONNECTOR_PATHS.flatMap((key) => {
+    const value = connector[key];
+    return value === undefined ? [] : [[key, within(base, value)] as const];
+  });
+  return { ...connector, ...Object.fromEntries(named) };
 }
 
 function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof zServer>): void {
@@ -161,10 +161,7 @@ function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zCo
     token_file: config.token_file,
     ca_file: config.ca_file,
     ...Object.fromEntries(SERVER_PATHS.map((key) => [`server.${key}`, server?.[key]])),
-    "connector.password_file": connector?.password_file,
-    "connector.server_ca_file": connector?.server_ca_file,
-    "connector.tls_cert_file": connector?.tls_cert_file,
-    "connector.tls_key_file": connector?.tls_key_file,
+    ...Object.fromEntries(CONNECTOR_PATHS.map((key) => [`connector.${key}`, connector?.[key]])),
     "hooks.on_role_change": hooks?.on_role_change,
   };
   const lines = Object.entries(paths).flatMap(([key, value = ""]) => {

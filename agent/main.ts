@@ -25,12 +25,16 @@ import { CheckRunner } from "./check/on-request.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
 import { ConfigError, readConfig, type AgentConfig } from "./config.ts";
 import { Carrier } from "./connector/carrier/carrier.ts";
+import { endsTls } from "./connector/certificate/identity.ts";
+import { ConnectorCertificate } from "./connector/certificate/renewal.ts";
+import { requestCertificate } from "./connector/certificate/request.ts";
 import { chunkClock } from "./connector/chunk-clock.ts";
 import { keepingOf } from "./connector/keep/configure.ts";
 import { Connector } from "./connector/connector.ts";
 import { takePassedSockets } from "./connector/passed-sockets.ts";
 import { MYSQL_PROTOCOL } from "./connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "./connector/protocol/postgres.ts";
+import { configuredFor } from "./coordinator/addresses.ts";
 import { CoordinatorClients } from "./coordinator/coordinators.ts";
 import type { CopySource, Engine } from "./engine/engine.ts";
 import { makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
@@ -218,7 +222,10 @@ async function serve(parts: {
   const ending = new AbortController();
   // Before the bootstrap nobody depends on this agent, and its operator should see the error at once.
   const waiting = { mayWait: config.server !== undefined && first.state.durable.founded, ending: ending.signal, log };
-  const connector = await startConnector(config, waiting, { pollSoon, lookup });
+  const certify = (wanted: string[]) =>
+    requestCertificate(configuredFor(config, client.addresses.current), wanted, lookup);
+  const certificate = endsTls(config) ? new ConnectorCertificate({ config, certify, ...waiting }) : undefined;
+  const connector = await startConnector(config, waiting, { pollSoon, lookup, certificate });
   const backups = await BackupRunner.open(config, log, pollSoon);
   const peers = await openPeerChannel(config, waiting, {
     copySource: await copySourceOf(config, backups, log),
@@ -347,7 +354,11 @@ function nameService(log: Logger): NameService {
 async function startConnector(
   config: AgentConfig,
   waiting: Waiting,
-  { pollSoon, lookup }: { pollSoon: () => void; lookup: LookupFunction },
+  {
+    pollSoon,
+    lookup,
+    certificate,
+  }: { pollSoon: () => void; lookup: LookupFunction; certificate: ConnectorCertificate | undefined },
 ) {
   const options = config.connector;
   if (!options) return null;
@@ -363,7 +374,7 @@ async function startConnector(
     acceptProxy: options.accept_proxy,
     sendProxy: options.send_proxy,
     carriers: Array.from({ length: options.carrier_threads }, () => new Carrier(waiting.log)),
-    keeping: keepingOf(options, waiting.log),
+    keeping: keepingOf(options, waiting.log, certificate && (() => certificate.identity)),
     dialTimeoutMs: DIAL_TIMEOUT_MS,
     protocol: options.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
     lookup,

@@ -52,6 +52,7 @@ import {
   type zMemberToAdd,
   type zSiteChange,
 } from "#shared/protocol/hosts.ts";
+import { zAuthorityCertificate, type AuthorityCertificate } from "#shared/protocol/certificates.ts";
 import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import { zReadiness, type Readiness } from "#shared/protocol/readiness.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
@@ -104,6 +105,8 @@ export interface Client {
   addRouter(service: string, host: string, site?: string): Promise<HostAdded>;
   removeRouter(service: string, host: string): Promise<void>;
   orderConnector(service: string, host: string, order: ConnectorOrder): Promise<void>;
+  /** The CA that signs the connectors' certificates. */
+  authority(service: string): Promise<AuthorityCertificate>;
   tokens(service: string): Promise<TokenLine[]>;
   /** The text of the token is only in this answer. */
   createToken(service: string, token: TokenSpec): Promise<TokenCreated>;
@@ -171,6 +174,7 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
         zConnectorOrder,
         await ask({ method: "PATCH", path: `${service(name)}/routers/${host}`, body: { order } }),
       ),
+    authority: async (name) => checked(zAuthorityCertificate, await get(`${service(name)}/ca`)),
     tokens: async (name) => checked(zTokens, await get(`${service(name)}/tokens`)).tokens,
     createToken: async (name, token) => checked(zTokenCreated, await post(`${service(name)}/tokens`, token)),
     revokeToken: (name, id) => remove(`${service(name)}/tokens/${encodeURIComponent(id)}`),

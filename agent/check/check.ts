@@ -1,6 +1,7 @@
 /** `rex agent --check`: checks everything that the agent will need, also on the other hosts. Changes nothing. */
 import { pino } from "pino";
 import type { HostView } from "#shared/protocol/hosts.ts";
+import { checkConnectorCertificate } from "./connector-certificate.ts";
 import { askCoordinator } from "./coordinator.ts";
 import { checkHook } from "./hooks.ts";
 import { hostChecks } from "./host.ts";
@@ -8,6 +9,7 @@ import { checkPasswordFiles } from "./password-files.ts";
 import { checkPeers } from "./peers.ts";
 import { Backups } from "../backup/backups.ts";
 import type { AgentConfig } from "../config.ts";
+import { endsTls } from "../connector/certificate/identity.ts";
 import { checkFirewall } from "../firewall/find.ts";
 import type { EngineCheck, Surroundings } from "../engine/engine.ts";
 import { failing, levelOf, foundBy, warning } from "../engine/check-result.ts";
@@ -67,6 +69,7 @@ export async function agentChecks(
       const opened = Backups.open(server, host, log);
       parts.push(["the backups", opened.then((backups) => backups.check())]);
     }
+    if (endsTls(config)) parts.push(["the connector's certificate", checkConnectorCertificate(config)]);
     if (config.hooks) parts.push(["the hook", checkHook(config.hooks.on_role_change).then((check) => [check])]);
     const found = await Promise.all(parts.map((each) => part(each)));
     return [...checkFile(config), ...checkPasswordFiles(config), ...hostChecks(config), ...found.flat()];

@@ -5,6 +5,7 @@
 import { readFileSync } from "node:fs";
 import { type Misprint, misprintIn } from "#shared/domain/misprints.ts";
 import type { AgentConfig } from "../config.ts";
+import { passwordFileFault } from "../connector/keep/configure.ts";
 import { warning } from "../engine/check-result.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 
@@ -12,6 +13,16 @@ export function checkPasswordFiles({ server, connector }: Pick<AgentConfig, "ser
   return [
     ...checkFile(server?.password_file, server?.engine === "postgres" ? inLibpqLine : inOptionLine),
     ...checkFile(connector?.password_file, inLibpqLine),
+    ...checkUsable(connector?.keep_sessions === true ? connector.password_file : undefined),
+  ];
+}
+
+function checkUsable(path: string | undefined): EngineCheck[] {
+  const fault = path === undefined ? null : passwordFileFault(path);
+  if (fault === null) return [];
+  const [found, ...remedy] = fault.split(": ");
+  return [
+    warning("applications' passwords", `connector.password_file ${path} is ignored: ${found}`, remedy.join(": ")),
   ];
 }
 

@@ -67,10 +67,10 @@ const SOON_DAYS = 30;
 export function checkEnd(
   name: string,
   validTo: string,
-  { consequence, remedy }: { consequence: string; remedy: string },
+  { consequence, remedy, soonDays = SOON_DAYS }: { consequence: string; remedy: string; soonDays?: number },
 ): EngineCheck {
   const days = Math.floor((Date.parse(validTo) - Date.now()) / DAY_MS);
-  if (days >= SOON_DAYS) return well(name, `until ${validTo}`);
+  if (days >= soonDays) return well(name, `until ${validTo}`);
   const found = days < 0 ? `has ended (${validTo})` : `ends in ${days} days (${validTo})`;
   return warning(name, `${found}: ${consequence}`, remedy);
 }

@@ -7,7 +7,7 @@ import { TomlError } from "smol-toml";
 import { whyNotToml } from "#shared/domain/misprints.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { proxyFor } from "#shared/net/proxy.ts";
-import { SERVER_PATHS } from "../config.ts";
+import { CONNECTOR_PATHS, SERVER_PATHS } from "../config.ts";
 import { beforeFile } from "./before.ts";
 import { SetupError, textOf, unitIs, writeFile, type Change } from "./changes.ts";
 import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
@@ -22,10 +22,14 @@ export function readConfigured(host: Host): ConfigValues | null {
   if (text === null) return null;
   try {
     const { top, tables } = valuesOf(normalized(parseToml(text), zConfig));
-    const { server } = tables;
+    const { server, connector } = tables;
     return {
       top: { ...top, ...placed(host, top, ["state_directory"]) },
-      tables: { ...tables, ...(server && { server: { ...server, ...placed(host, server, SERVER_PATHS) } }) },
+      tables: {
+        ...tables,
+        ...(server && { server: { ...server, ...placed(host, server, SERVER_PATHS) } }),
+        ...(connector && { connector: { ...connector, ...placed(host, connector, CONNECTOR_PATHS) } }),
+      },
     };
   } catch (error) {
     const misprint = error instanceof TomlError ? whyNotToml(text, error.line) : undefined;

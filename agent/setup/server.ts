@@ -173,8 +173,14 @@ export interface SetupOptions {
   rebuild?: string | undefined;
   connectorPort?: number | undefined;
   readOnlyPort?: number | undefined;
-  /** The file with the applications' passwords. */
-  keepSessions?: string | undefined;
+  /** The file with the applications' passwords; true without one. */
+  keepSessions?: string | true | undefined;
+  clientTls?: string | undefined;
+  /** With `tlsKey`; or `none`, for the dataservice's CA. */
+  tlsCert?: string | undefined;
+  tlsKey?: string | undefined;
+  /** With commas between, or `none`. */
+  tlsNames?: string | undefined;
   /** The software of the dataservice's servers, where the host does not show it. */
   engine?: EngineName | undefined;
   monitoringPort?: number | undefined;

@@ -7,6 +7,7 @@ import type { Change, Task } from "./changes.ts";
 import { chooseServer, findServers, softwareOf } from "./software.ts";
 import { configFiles, engineIn, keepBefore, readConfigured, readToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
+import { clientTlsAdvice, clientTlsNotes } from "./connector-tls.ts";
 import type { Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { services } from "./services.ts";
@@ -65,9 +66,19 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
   const needs = (found && software?.tasks(found, values.tables["server"] ?? {}, checks)) ?? [];
   const preparations = (found && software?.prepare(found, checks)) ?? [];
   return {
-    found: found === null ? [NO_SERVER] : sentences(found, values, addresses),
+    found: [
+      ...(found === null ? [NO_SERVER] : sentences(found, values, addresses)),
+      ...clientTlsNotes(configured, values),
+    ],
     changes: [...files, ...preparations, ...service.changes, ...start.changes],
-    tasks: [...service.tasks, ...needs, ...tasksOf(checks), ...start.tasks, ...trustTasks([host.node, host.rex])],
+    tasks: [
+      ...service.tasks,
+      ...needs,
+      ...tasksOf(checks),
+      ...start.tasks,
+      ...trustTasks([host.node, host.rex]),
+      ...clientTlsAdvice(words, values),
+    ],
     mayBegin: () => {
       if (found && !isFounded) software?.mustBeAlone?.(found, checks);
     },

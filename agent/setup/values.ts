@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { SetupError, unitOf } from "./changes.ts";
 import type { FoundAddress } from "./address.ts";
 import type { ConfigValues, Table, Value } from "./config-text.ts";
+import { keepingFlagIn, withKeeping } from "./connector-tls.ts";
 import { tokenFile, type Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { softwareOf } from "./software.ts";
@@ -121,27 +122,24 @@ function typed({ address, rebuild, replicationUser, passwordFile }: SetupOptions
   );
 }
 
-function connectorTable(
-  { connectorPort, readOnlyPort, keepSessions, engine }: SetupOptions,
-  before: Table | undefined,
-): Table | null {
-  if (connectorPort === undefined && readOnlyPort === undefined && keepSessions === undefined) return before ?? null;
+function connectorTable(words: SetupOptions, before: Table | undefined): Table | null {
+  const { connectorPort, readOnlyPort, engine } = words;
+  const flag = keepingFlagIn(words);
+  if (connectorPort === undefined && readOnlyPort === undefined && flag === undefined) return before ?? null;
   const port = connectorPort ?? before?.["port"];
   if (port === undefined) {
     const what =
-      readOnlyPort === undefined
-        ? "--keep-sessions is for a connector"
-        : "--read-only-port is the second port of a connector";
+      readOnlyPort === undefined ? `${flag} is for a connector` : "--read-only-port is the second port of a connector";
     throw new SetupError([`${what}: give --connector-port, too`]);
   }
-  return {
+  const table = {
     host: "127.0.0.1",
     ...before,
     port,
     ...(readOnlyPort !== undefined && { read_only_port: readOnlyPort }),
-    ...(keepSessions !== undefined && { keep_sessions: true, password_file: keepSessions }),
     ...(engine !== undefined && engine !== "postgres" && { protocol: "mysql" }),
   };
+  return withKeeping(table, words);
 }
 
 /** Load balancers and Prometheus run on other hosts: they reach this one as its clients do. */

@@ -1,6 +1,7 @@
 /** Parses `rex agent setup` and `rex agent remove`. */
 import { isIP } from "node:net";
 import { resolve } from "node:path";
+import { CERTIFICATE_NAME_RULE, isCertificateName } from "#shared/protocol/certificates.ts";
 import { failure, usageFailure } from "../failure.ts";
 import type { Call, OptionSpec } from "./command.ts";
 import { optionText, parseValue, parseName } from "./operands.ts";
@@ -15,6 +16,9 @@ export const SETUP_DETAILS = [
   "The first setup on a host needs --join, which reads this host's line of `rex create --join`. It also arranges the",
   "replication login, rebuilds and the lease firewall, and replaces an unused server by a copy of the primary.",
   "With --dataservice, --host, --coordinator and --token-file instead, all that is left to you. Later setups need none of them.",
+  "",
+  "--keep-sessions without a file is the usual way to keep sessions: TLS then ends in the connector, with a certificate",
+  "from the dataservice's CA. Clients that verify it need what `rex router ca` prints.",
 ];
 
 export const SETUP_OPTIONS: OptionSpec[] = [
@@ -37,9 +41,16 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--connector-port <port>", summary: "setup: where applications of this host find the primary" },
   { flags: "--read-only-port <port>", summary: "setup: where they find replicas" },
   {
-    flags: "--keep-sessions <file>",
-    summary: "setup: move idle sessions in a switch, with the passwords in this file",
+    flags: "--keep-sessions [file]",
+    summary: "setup: move idle sessions in a switch, and end TLS in the connector; or with the passwords in this file",
   },
+  { flags: "--client-tls <word>", summary: "setup: terminate or require (TLS ends in the connector), or passthrough" },
+  {
+    flags: "--tls-cert <file>",
+    summary: "setup: your certificate for that, as PEM; `none` returns to the dataservice's CA",
+  },
+  { flags: "--tls-key <file>", summary: "setup: its private key" },
+  { flags: "--tls-name <names>", summary: "setup: more names for a certificate of that CA, between commas; or `none`" },
   { flags: "--engine <word>", summary: "setup: postgres, mariadb or mysql, where this host does not show it" },
   { flags: "--monitoring-port <port>", summary: "setup: where load balancers and Prometheus ask this host" },
   { flags: "--without-server", summary: "setup: only the connector, though a database server is there" },
@@ -95,16 +106,38 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
   }
   if (call.options["withoutServer"] === true) words["isWithoutServer"] = true;
   if (call.options["firewall"] === true) words["hasFirewall"] = true;
-  const { join, caFile, allow, keepSessions } = call.options;
+  const { join, caFile, allow } = call.options;
   if (join !== undefined) words["join"] = join === true ? "-" : join;
   if (typeof caFile === "string") words["caFile"] = resolve(caFile);
-  if (typeof keepSessions === "string") words["keepSessions"] = resolve(keepSessions);
   if (typeof allow === "string")
     words["allow"] = allow
       .split(/[\s,]+/)
       .filter(Boolean)
       .map(parseNetwork);
-  return words;
+  return { ...words, ...parseKeeping(call) };
+}
+
+function parseKeeping(call: Call): Record<string, string | boolean> {
+  const { keepSessions } = call.options;
+  const [clientTls, cert, key, names] = ["clientTls", "tlsCert", "tlsKey", "tlsName"].map((name) =>
+    optionText(call, name),
+  );
+  if (clientTls !== undefined && !["terminate", "require", "passthrough"].includes(clientTls))
+    throw failure("usage", `--client-tls is '${clientTls}'`, "give terminate, require or passthrough");
+  if ((cert === undefined || cert === "none") !== (key === undefined))
+    throw failure("usage", "--tls-cert and --tls-key belong together", "give both files, or --tls-cert none alone");
+  if (clientTls === "passthrough" && keepSessions === true)
+    throw failure("usage", "--client-tls passthrough needs the applications' passwords", "give --keep-sessions FILE");
+  const list = names?.match(/[^\s,]+/g) ?? [names ?? "none"];
+  const odd = list.find((name) => !isCertificateName(name));
+  if (odd !== undefined) throw failure("usage", `--tls-name has '${odd}'`, `give ${CERTIFICATE_NAME_RULE}`);
+  return {
+    ...(keepSessions !== undefined && { keepSessions: keepSessions === true || resolve(keepSessions) }),
+    ...(clientTls !== undefined && { clientTls }),
+    ...(cert !== undefined && { tlsCert: cert === "none" ? cert : resolve(cert) }),
+    ...(key !== undefined && { tlsKey: resolve(key) }),
+    ...(names !== undefined && { tlsNames: list.join(", ") }),
+  };
 }
 
 /** As `pg_hba.conf` writes it. */

@@ -18,7 +18,7 @@ const OBEYED_WITHIN_MS = 10_000;
 export const ROUTER: CommandSpec = {
   ...ORDINARY,
   name: "router",
-  operands: `{ls | add NAME | remove NAME | HOST {${ORDERS.join("|")}}}`,
+  operands: `{ls | ca | add NAME | remove NAME | HOST {${ORDERS.join("|")}}}`,
   summary: "take connectors offline and online; add and remove hosts that carry only one",
   details: [
     "offline  the host's connector refuses clients, and ends open sessions",
@@ -27,15 +27,19 @@ export const ROUTER: CommandSpec = {
     "online   it lets clients in again",
     "HOST is a name, connector@NAME as `ls` shows it, or * for all.",
     "`add` writes the token of the new host's agent to standard output, this once.",
+    "`ca` writes the certificate of the dataservice's CA there. Clients verify a connector that ends TLS with it:",
+    "         rex router ca > ca.pem, then sslmode=verify-full sslrootcert=ca.pem, or --ssl-ca=ca.pem",
+    "         It is no secret, and is not the CA of the coordinator's https.",
   ],
   example: "router app1 drain",
   options: [SITE_OPTION, { ...JOIN, summary: `with \`add\`: ${JOIN.summary}` }],
-  next: (before) => (before.length === 0 ? ["ls", "add", "remove"] : before.length === 1 ? ORDERS : []),
+  next: (before) => (before.length === 0 ? ["ls", "ca", "add", "remove"] : before.length === 1 ? ORDERS : []),
   run: (call, session) => {
     const [deed, name, ...more] = call.operands;
     if (deed !== "add" && call.options["join"]) throw usageFailure("--join belongs to `router add`", usageOf(ROUTER));
     if (deed !== "add" && call.options["site"]) throw usageFailure("--site belongs to `router add`", usageOf(ROUTER));
     if (deed === "ls" && name === undefined) return list(session);
+    if (deed === "ca" && name === undefined) return showAuthority(session);
     if (deed === "add" && name !== undefined && more.length === 0)
       return add(session, call, parseName(name, "the host"));
     if (deed === "remove" && name !== undefined && more.length === 0)
@@ -54,6 +58,13 @@ async function list(session: Session): Promise<void> {
   );
   if (session.json) return writeJson(session, { routers });
   session.screen.write(routers.map((name) => `${name}\n`).join(""));
+}
+
+async function showAuthority(session: Session): Promise<void> {
+  const asked = clientOf(session).authority(serviceOf(session));
+  const authority = await withProgress(session, "asking the coordinator", asked);
+  if (session.json) return writeJson(session, authority);
+  session.screen.write(authority.certificate);
 }
 
 async function add(session: Session, call: Call, name: string): Promise<void> {

@@ -1,6 +1,6 @@
 /** The certificate that the coordinator shows, and its renewal. Open connections are not affected by one. */
 import { createSecureContext, type SecureContext } from "node:tls";
-import { readIdentity, type Identity, type TlsOptions } from "#shared/net/served.ts";
+import { isValidNow, readIdentity, type Identity, type TlsOptions } from "#shared/net/served.ts";
 import { authorityOf, issueIdentity } from "./authority.ts";
 import { CannotStart } from "./config.ts";
 import type { Log } from "./log.ts";
@@ -57,5 +57,5 @@ export class ServedCertificate {
 }
 
 function isValid({ chain: [own] }: Identity): boolean {
-  return own !== undefined && Date.parse(own.validFrom) <= Date.now() && Date.now() < Date.parse(own.validTo);
+  return own !== undefined && isValidNow(own);
 }

@@ -1,4 +1,4 @@
-/** What `rex coordinator` and its setup both know about serving TLS. */
+/** What `rex coordinator`, its setup and the connector know about serving TLS. */
 import { createPrivateKey, type X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
@@ -30,25 +30,32 @@ export interface Identity {
   chain: X509Certificate[];
 }
 
-/** Throws an Error whose message names the flag, the file and the remedy. */
-export function readIdentity(files: CertificateFiles): Identity {
-  const [cert, key] = [read("--tls-cert", files.cert), read("--tls-key", files.key)];
+const FLAGS = { cert: "--tls-cert", key: "--tls-key" };
+
+/** Throws an Error whose message names the setting, the file and the remedy. `settings`: where the operator has named the files. */
+export function readIdentity(files: CertificateFiles, settings: CertificateFiles = FLAGS): Identity {
+  const [cert, key] = [read(settings.cert, files.cert), read(settings.key, files.key)];
   const chain = certificatesIn(cert);
   const [own] = chain;
-  if (!own) throw new Error(`--tls-cert ${files.cert} holds no certificate: give PEM, the server's certificate first`);
+  if (!own)
+    throw new Error(`${settings.cert} ${files.cert} holds no certificate: give PEM, the server's certificate first`);
   if (!isKeyOf(own, key)) {
     throw new Error(
-      `--tls-key ${files.key} is not the key of ${files.cert}: give that one as PEM, without a passphrase`,
+      `${settings.key} ${files.key} is not the key of ${files.cert}: give that one as PEM, without a passphrase`,
     );
   }
   try {
     createSecureContext({ cert, key });
   } catch (error) {
-    throw new Error(`--tls-cert ${files.cert} cannot be used (${(error as Error).message}): get another`, {
+    throw new Error(`${settings.cert} ${files.cert} cannot be used (${(error as Error).message}): get another`, {
       cause: error,
     });
   }
   return { cert, key, chain };
+}
+
+export function isValidNow({ validFrom, validTo }: X509Certificate): boolean {
+  return Date.parse(validFrom) <= Date.now() && Date.now() < Date.parse(validTo);
 }
 
 function isKeyOf(certificate: X509Certificate, key: string): boolean {
@@ -59,12 +66,12 @@ function isKeyOf(certificate: X509Certificate, key: string): boolean {
   }
 }
 
-function read(flag: string, path: string): string {
+function read(setting: string, path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
-    throw new Error(`${flag} ${path} cannot be read (${code}): name a file that this account may read`, {
+    throw new Error(`${setting} ${path} cannot be read (${code}): name a file that this account may read`, {
       cause: error,
     });
   }

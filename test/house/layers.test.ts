@@ -20,7 +20,7 @@ const LAYERS: [folder: string, layers: string][] = [
   // Planted faults are hunted in a copy that has only shared/ and sim/ beside these tests.
   ["", "test/core|test/domain|agent|worker|cli"],
   ["", "test/core|test/domain|harness"],
-  ["shared/", "domain  core|protocol|net"],
+  ["shared/", "domain  core|protocol|net|x509"],
   ["shared/core/", "cluster|member"],
   ["shared/core/", "member  shell|cluster"],
   [

@@ -9,7 +9,15 @@ import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher
 const MAC_DIGITS = 64;
 
 /** Each purpose has a key of its own, so that a MAC that was made for one is not accepted for another. */
-type Purpose = "token" | "version" | "lease-ended" | "peer-channel" | "installation" | "replication" | "copy";
+type Purpose =
+  | "token"
+  | "version"
+  | "lease-ended"
+  | "peer-channel"
+  | "installation"
+  | "replication"
+  | "copy"
+  | "connector-ca";
 
 export interface Macs {
   /** The MAC of a token's public part: the last 24 digits of its text. */
@@ -28,6 +36,8 @@ export interface Macs {
   peerKey(dataservice: string): string;
   /** The password of the login that `rex agent setup --join` makes for replicas, 32 hexadecimal digits. */
   replicationPassword(dataservice: string): string;
+  /** What the key of the CA that signs the connectors' certificates is made of, 64 hexadecimal digits. */
+  authoritySeed(dataservice: string): string;
 }
 
 export function macsOf(secret: string): Macs {
@@ -39,6 +49,7 @@ export function macsOf(secret: string): Macs {
     installation: keyOf(secret, "installation"),
     copy: keyOf(secret, "copy"),
     replication: keyOf(secret, "replication"),
+    "connector-ca": keyOf(secret, "connector-ca"),
   };
   const mac = (purpose: Purpose, parts: (string | number)[]): string =>
     createHmac("sha256", keys[purpose]).update(parts.join("\n")).digest("hex");
@@ -55,6 +66,7 @@ export function macsOf(secret: string): Macs {
     },
     // MySQL takes no longer one for a replica.
     replicationPassword: (dataservice) => mac("replication", [dataservice]).slice(0, 32),
+    authoritySeed: (dataservice) => mac("connector-ca", [dataservice]),
     leaseEnded: (dataservice, epoch) => mac("lease-ended", [dataservice, epoch]),
     installation: (dataservice, number) => mac("installation", [dataservice, number]),
     copy: (dataservice) => mac("copy", [dataservice]),

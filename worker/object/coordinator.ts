@@ -38,11 +38,13 @@ import type {
   WebhookLine,
   WebhookSpec,
 } from "#shared/protocol/api.ts";
+import type { AuthorityCertificate, CertificateRequest } from "#shared/protocol/certificates.ts";
 import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
 import type { HostView, Hosts } from "#shared/protocol/hosts.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { Clock } from "#shared/core/cluster/shell.ts";
 import { pageOf, refuse, type Answer, type PageRequest, type Change } from "../answer.ts";
+import { authorityCertificate, connectorCertificate } from "../auth/authority.ts";
 import { macsOf, type Macs, sealOf } from "../auth/mac.ts";
 import { createToken, revokeToken, tokenLine } from "../auth/manage-tokens.ts";
 import { mayManage, Rights, type Right } from "../auth/rights.ts";
@@ -251,6 +253,24 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return (
       refused ?? found.value.referral ?? hostViewOf(found.value.state, host, this.#clock.read().wallMs, this.#macs)
     );
+  }
+
+  /** The certificate of the CA that signs the connectors' certificates. */
+  authority(caller: Caller): Answer<AuthorityCertificate> {
+    const found = this.#find(caller, "read");
+    return found.ok ? { ok: true, value: authorityCertificate(this.#macs, found.value.name) } : found;
+  }
+
+  /** Issues a certificate for a host's connector, to whoever may speak for that host. */
+  certify(caller: Caller, host: string, request: CertificateRequest): Answer<string> {
+    const known = this.host(caller, host);
+    if (!known.ok) return known;
+    const found = this.#find(caller, "poll");
+    if (!found.ok) return found;
+    const about = { dataservice: found.value.name, host, wallMs: known.value.wallMs };
+    // An instance that was replaced may not know that the token is revoked.
+    const done = found.value.write(() => connectorCertificate(this.#macs, about, request));
+    return done.ok ? done.value : done;
   }
 
   /** Notes that a host is about to restart its agent. */

@@ -72,7 +72,7 @@ function passwordsIn(path: string, port: number, log: ConnectorLog): KeepingOpti
 }
 
 /** Why the file is not used, with the remedy; null if it is. */
-function passwordFileFault(path: string): string | null {
+export function passwordFileFault(path: string): string | null {
   try {
     const { mode, size } = statSync(path);
     if ((mode & 0o077) !== 0) return `others can read or write it: chmod 600 ${path}`;

@@ -1,0 +1,62 @@
+/** Checks the certificate of a connector that ends TLS, and whether it can be renewed. */
+import { statSync } from "node:fs";
+import type { CertificateFiles } from "#shared/net/served.ts";
+import type { AgentConfig } from "../config.ts";
+import { identityIn, operatorFiles, operatorIdentity, storedFile } from "../connector/certificate/identity.ts";
+import { namesOf, requestCertificate } from "../connector/certificate/request.ts";
+import { Addresses, configuredFor } from "../coordinator/addresses.ts";
+import { checkEnd, failing, warning, well } from "../engine/check-result.ts";
+import type { EngineCheck } from "../engine/engine.ts";
+import { readIfThere } from "../os/files.ts";
+
+const NAME = "connector's certificate";
+const ENDING = { consequence: "clients that verify it cannot connect after its end", soonDays: 14 };
+
+/** Never rejects. */
+export async function checkConnectorCertificate(config: AgentConfig): Promise<EngineCheck[]> {
+  const files = operatorFiles(config);
+  return files ? checkFiles(files) : [await checkIssued(config)];
+}
+
+function checkFiles(files: CertificateFiles): EngineCheck[] {
+  try {
+    const { validFrom, validTo } = operatorIdentity(files).certificate;
+    const remedy = `renew ${files.cert}; the agent reads it by itself`;
+    const validity =
+      Date.parse(validFrom) > Date.now()
+        ? warning(NAME, `${files.cert} is valid only from ${validFrom}`, "set this host's clock, or get another")
+        : checkEnd(NAME, validTo, { ...ENDING, remedy });
+    if ((statSync(files.key).mode & 0o007) === 0) return [validity];
+    return [validity, warning("connector's key", `others can read or write ${files.key}`, `chmod 600 ${files.key}`)];
+  } catch (error) {
+    const [found = "", remedy] = (error as Error).message.split(/: (?!.*: )/);
+    return [failing(NAME, found, remedy)];
+  }
+}
+
+/** The coordinator stores nothing of a certificate, so one is asked for and thrown away. */
+async function checkIssued(config: AgentConfig): Promise<EngineCheck> {
+  const asked = requestCertificate(configuredFor(config, new Addresses(config).current), namesOf(config));
+  const failure = await asked.then(
+    () => null,
+    (error: unknown) => (error as Error).message,
+  );
+  const validTo = storedEnd(config);
+  if (failure !== null) {
+    const found =
+      validTo === null
+        ? "none is stored, so clients that verify cannot connect"
+        : `it ends ${validTo}, and is not renewed`;
+    return warning(NAME, found, failure);
+  }
+  if (validTo === null) return well(NAME, "the agent gets one from the dataservice's CA");
+  return checkEnd(NAME, validTo, { ...ENDING, remedy: "start the agent; if it runs, its log says why it renews none" });
+}
+
+function storedEnd(config: AgentConfig): string | null {
+  try {
+    return identityIn(readIfThere(storedFile(config)) ?? "", "dataservice").certificate.validTo;
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,84 @@
+/** The keys of `[connector]` for kept sessions and for TLS that ends in the connector, and what setup says about them. */
+import { SetupError, type Task } from "./changes.ts";
+import type { ConfigValues, Table } from "./config-text.ts";
+import type { SetupOptions } from "./server.ts";
+
+const FLAGS = {
+  keepSessions: "--keep-sessions",
+  clientTls: "--client-tls",
+  tlsCert: "--tls-cert",
+  tlsKey: "--tls-key",
+  tlsNames: "--tls-name",
+} as const;
+
+/** The first of these flags that was typed. */
+export function keepingFlagIn(words: SetupOptions): string | undefined {
+  return Object.entries(FLAGS).find(([name]) => words[name as keyof typeof FLAGS] !== undefined)?.[1];
+}
+
+/** The connector's table after these flags. Throws a SetupError if they do not fit it, or each other. */
+export function withKeeping(before: Table, words: SetupOptions): Table {
+  const { keepSessions, clientTls, tlsCert, tlsKey, tlsNames } = words;
+  const table = { ...before };
+  if (keepSessions !== undefined) table["keep_sessions"] = true;
+  if (typeof keepSessions === "string") table["password_file"] = keepSessions;
+  if (keepSessions === true && !endsTlsIn(table)) table["client_tls"] = "terminate";
+  if (clientTls !== undefined) table["client_tls"] = clientTls;
+  if (clientTls === "passthrough" || tlsCert === "none") {
+    delete table["tls_cert_file"];
+    delete table["tls_key_file"];
+  }
+  if (clientTls === "passthrough" || tlsNames === "none" || tlsKey !== undefined) delete table["tls_names"];
+  if (tlsCert !== undefined && tlsKey !== undefined)
+    Object.assign(table, { tls_cert_file: tlsCert, tls_key_file: tlsKey });
+  if (tlsNames !== undefined && tlsNames !== "none") table["tls_names"] = tlsNames;
+  const misfit = misfitOf(table, words);
+  if (misfit !== null) throw new SetupError([misfit]);
+  return table;
+}
+
+function misfitOf(table: Table, { keepSessions, clientTls, tlsKey, tlsNames }: SetupOptions): string | null {
+  const isKeeping = table["keep_sessions"] === true;
+  if (clientTls !== undefined && endsTlsIn(table) && !isKeeping) {
+    return "--client-tls is for a connector that keeps sessions: give --keep-sessions, too";
+  }
+  if (clientTls === "passthrough" && isKeeping && table["password_file"] === undefined) {
+    return "with --client-tls passthrough the connector needs the applications' passwords: give --keep-sessions FILE";
+  }
+  const hasNames = tlsNames !== undefined && tlsNames !== "none";
+  if ((tlsKey !== undefined || hasNames) && !endsTlsIn(table)) {
+    const remedy = isKeeping || keepSessions !== undefined ? "--client-tls terminate" : "--keep-sessions";
+    return `${hasNames ? "--tls-name" : "--tls-cert"} is for a connector that ends TLS: give ${remedy}, too`;
+  }
+  if (hasNames && table["tls_cert_file"] !== undefined) {
+    return "--tls-name is for a certificate from the dataservice's CA, and this connector has yours: leave it out, or give --tls-cert none";
+  }
+  return null;
+}
+
+function endsTlsIn(table: Table | undefined): boolean {
+  return table?.["client_tls"] !== undefined && table["client_tls"] !== "passthrough";
+}
+
+/** What changes for clients, if the connector is to show another's certificate than before. */
+export function clientTlsNotes(configured: ConfigValues | null, { tables }: ConfigValues): string[] {
+  const [before, after] = [configured?.tables["connector"], tables["connector"]];
+  if (endsTlsIn(before) && !endsTlsIn(after)) {
+    return ["TLS will end in the server: clients that verify need its CA again, and a switch cuts encrypted sessions."];
+  }
+  const file = after?.["tls_cert_file"];
+  if (!endsTlsIn(after) || (endsTlsIn(before) && before?.["tls_cert_file"] === file)) return [];
+  const authority = file === undefined ? "the dataservice's CA: `rex router ca` prints it" : `the CA of ${file}`;
+  return [
+    "TLS will end in the connector: clients see its certificate, not the server's.",
+    `Clients that verify it (verify-ca, verify-full, VERIFY_IDENTITY) fail until they trust ${authority}.`,
+    "Client certificates do not reach the server, and clients that require channel binding need password_file.",
+  ];
+}
+
+/** For `--keep-sessions FILE`, which leaves TLS as it is. */
+export function clientTlsAdvice({ keepSessions, clientTls }: SetupOptions, { tables }: ConfigValues): Task[] {
+  if (typeof keepSessions !== "string" || clientTls !== undefined || endsTlsIn(tables["connector"])) return [];
+  const why = "a switch cuts sessions that their clients encrypt, as most drivers do: let TLS end in the connector";
+  return [{ why, lines: ["rex agent setup --client-tls terminate"], isAdvice: true }];
+}

@@ -1,0 +1,53 @@
+/** The CA of a dataservice, which signs the certificates of its connectors. Nothing of it is stored (decision 0082). */
+import { createHash, createPublicKey } from "node:crypto";
+import type { AuthorityCertificate, CertificateRequest } from "#shared/protocol/certificates.ts";
+import { derivedCertificate, derivedIssuer } from "#shared/x509/derived.ts";
+import { issueServer } from "#shared/x509/issue.ts";
+import { refuse, type Answer } from "../answer.ts";
+import type { Macs } from "./mac.ts";
+
+const TITLE = "Interrex dataservice CA";
+const DAY_MS = 86_400_000;
+/** For so long a stolen host's certificate stays good, and a coordinator may be away. */
+const VALID_MS = 45 * DAY_MS;
+/** Clients whose clocks are behind must accept it too. */
+const BACKDATED_MS = 7 * DAY_MS;
+/** The SubjectPublicKeyInfo of a P-256 key: the algorithm, and an uncompressed point. */
+const P256_KEY = /^3059301306072a8648ce3d020106082a8648ce3d03010703420004[0-9a-f]{128}$/;
+
+export function authorityCertificate(macs: Macs, dataservice: string): AuthorityCertificate {
+  const certificate = derivedCertificate(macs.authoritySeed(dataservice), TITLE);
+  const encoded = Buffer.from(certificate.replaceAll(/-----[A-Z ]+-----|\n/g, ""), "base64");
+  return { certificate, fingerprint: createHash("sha256").update(encoded).digest("hex") };
+}
+
+/** As PEM. */
+export function connectorCertificate(
+  macs: Macs,
+  { dataservice, host, wallMs }: { dataservice: string; host: string; wallMs: number },
+  request: CertificateRequest,
+): Answer<string> {
+  const publicKey = Buffer.from(request.publicKey, "base64");
+  if (!isP256Key(publicKey)) {
+    return refuse(
+      "invalid-request",
+      "publicKey: this is no P-256 key: send its SubjectPublicKeyInfo as DER, in base64",
+    );
+  }
+  const issuer = derivedIssuer(macs.authoritySeed(dataservice), TITLE);
+  // With its space the common name is no host's name, for clients that compare it.
+  const connector = { name: `connector ${host}`, publicKey };
+  const validity = { fromMs: wallMs - BACKDATED_MS, untilMs: wallMs + VALID_MS };
+  return { ok: true, value: issueServer(issuer, connector, request.names, validity) };
+}
+
+/** The bytes go into the certificate as they are, so they must be a key and nothing more. */
+function isP256Key(key: Buffer): boolean {
+  if (!P256_KEY.test(key.toString("hex"))) return false;
+  try {
+    createPublicKey({ key, format: "der", type: "spki" });
+    return true;
+  } catch {
+    return false;
+  }
+}
