@@ -11,6 +11,7 @@
  * the client is `held` again, and restored on the next server.
  */
 import type { LookupFunction, Socket } from "node:net";
+import { NOT_KEPT } from "#shared/domain/cut-forecast.ts";
 import { CUT_REASONS, type CutReason } from "#shared/domain/kept-sessions.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { NOTHING } from "./bytes.ts";
@@ -21,6 +22,7 @@ import { isFromThisHost } from "./keep/client-tls.ts";
 import { CannotMove, LoginRefused, ServerUnavailable } from "./keep/keeper.ts";
 import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
+import { LastWords } from "./last-words.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
 import { closeWith, type Refusal } from "./refusal.ts";
@@ -180,6 +182,14 @@ export class Connection {
     return this.#context.isVacated(phase.destination) && (phase.kind === "talking" || this.#kept?.mayLeave === true);
   }
 
+  /** Why a switch would cut its session, as far as that is known without asking; null also while it has none. Spec: KEEP-6 */
+  get obstacle(): CutReason | typeof NOT_KEPT | null {
+    if (this.#phase.kind !== "session" || !this.#phase.session.isClientThere) return null;
+    const reason = this.#kept ? this.#kept.obstacle : NOT_KEPT;
+    // A switch gives a session time to become idle.
+    return reason === "busy" ? null : reason;
+  }
+
   /** The server that is being opened or in use; null without one. */
   get destination(): Destination | null {
     const phase = this.#phase;
@@ -223,7 +233,14 @@ export class Connection {
   /** A switch has begun. Spec: KEEP-2 */
   vacate(): void {
     if (this.#kept) this.#kept.staysFor = null;
+    this.#watchLastWords();
     this.#leaveIfIdle();
+  }
+
+  #watchLastWords(): void {
+    const phase = this.#phase;
+    if (phase.kind !== "session" || !this.#context.isVacated(phase.destination)) return;
+    phase.session.watch(new LastWords(this.#kept?.passesFor === "client-tls", this.#context.now));
   }
 
   /** Refuses the connection if it is waiting for a server. */
@@ -236,7 +253,7 @@ export class Connection {
     const phase = this.#phase;
     if (phase.kind === "talking") resetLink(phase.talk.server.link);
     if (phase.kind === "session") {
-      if (phase.session.isClientThere) this.#countCut(phase.destination);
+      if (phase.session.isClientThere || phase.session.isDismissed) this.#countCut(phase.destination);
       phase.session.resetServer();
     }
     this.#client.destroy();
@@ -382,7 +399,7 @@ export class Connection {
     passed: { server: Link; fromServer: Buffer; own?: Buffer; edits: ReadOnlyFilter | null },
   ): void {
     const { server, fromServer, own = NOTHING, edits } = passed;
-    const { nextCarrier, covers, coveredForMs, now } = this.#context;
+    const { nextCarrier, covers, coveredForMs, isVacated, now } = this.#context;
     const { toServer, toClient, isHolding } = edits ?? {};
     this.#stopReadingEarly();
     const greeting = Buffer.concat([own, toClient?.(fromServer) ?? fromServer]);
@@ -397,12 +414,17 @@ export class Connection {
       toClient: { first: greeting, edit: toClient },
       hasLoggedIn: this.#kept?.passesFor === null,
       mayForward: () => covers(destination),
-      lending: carrier && { carrier, provedForMs: () => coveredForMs(destination) },
+      // In a switch the connector must see a session's last words itself.
+      lending: carrier && { carrier, provedForMs: () => (isVacated(destination) ? 0 : coveredForMs(destination)) },
       onPassed: this.#kept?.passesFor === null ? this.#leaveIfIdle : undefined,
       onServerLeft: (how) => this.#serverLeft(destination, { how, ageMs: now() - sinceMs }),
-      onServerClosed: () => this.#closeIfDone(),
+      onServerClosed: () => {
+        if (session.isDismissed) this.#countCut(destination);
+        this.#closeIfDone();
+      },
     });
     this.#phase = { kind: "session", destination, session };
+    this.#watchLastWords();
     session.advance();
   }
 

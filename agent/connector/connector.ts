@@ -11,6 +11,7 @@ import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/mes
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection.ts";
+import { type Fate, Forecast } from "./forecast.ts";
 import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
 import { Listener, type Served } from "./listener.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
@@ -69,6 +70,7 @@ export class Connector {
   readonly #readWrite: Listener<RouteState, ReadWriteRoute>;
   readonly #readOnly: Listener<FallbackState, Route> | null;
   readonly #moves: Moves | null;
+  readonly #forecast = new Forecast(() => this.#fates());
   /** The latest switch that has moved sessions; `isHolding` until writers are let in again. */
   #switch: { epoch: number; isHolding: boolean } | null = null;
   /** What the coordinator waits for, as it was at the last change. */
@@ -213,7 +215,13 @@ export class Connector {
       return { member, created: served.created, active: served.active };
     });
     const sessions = this.#sessionMoves();
-    return { pid: process.pid, state: this.#readWrite.state, created, active, targets, ...(sessions && { sessions }) };
+    const forecast = { keepsSessions: this.#moves !== null, wouldCut: this.#forecast.read() };
+    const { state } = this.#readWrite;
+    return { pid: process.pid, state, created, active, targets, ...(sessions && { sessions }), forecast };
+  }
+
+  *#fates(): Generator<Fate> {
+    for (const listener of this.#listeners()) yield* listener.fates();
   }
 
   #sessionMoves(): SessionMoves | null {
@@ -225,6 +233,7 @@ export class Connector {
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */
   async close(): Promise<void> {
     this.#trouble.close();
+    this.#forecast.close();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
     this.#moves?.close();
     await Promise.all((this.#options.carriers ?? []).map((carrier) => carrier.close()));

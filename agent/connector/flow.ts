@@ -54,6 +54,7 @@ export class Flow {
   #sourceEnded: boolean;
   #smallChunks = 0;
   #loan: Loan | null = null;
+  #watcher: ((chunk: Buffer) => void) | null = null;
 
   /** Takes over reading a paused `source`; nothing moves before the first `advance`. */
   constructor({ source, destination, first, edit, isHolding, mayForward, lending, onPassed }: FlowOptions) {
@@ -84,6 +85,12 @@ export class Flow {
     this.#isStopped = true;
     this.#stopReading();
     this.#source.off("end", this.#ended).pause();
+  }
+
+  /** Shows `watcher` each chunk that is forwarded here: all of them while the lending's proof is 0. */
+  watch(watcher: (chunk: Buffer) => void): void {
+    this.#watcher = watcher;
+    this.#loan?.renew();
   }
 
   /** Whether any byte has been forwarded. */
@@ -120,6 +127,7 @@ export class Flow {
     if (!this.#mayForward()) return false;
     this.#waiting = null;
     this.#hasForwarded = true;
+    this.#watcher?.(chunk);
     const taken = writeAtOnce(this.#destination, chunk);
     if (taken === chunk.length) return true;
     this.#destination.write(chunk.subarray(taken));

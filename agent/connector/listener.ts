@@ -9,6 +9,7 @@ import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { KEEP_ALIVE_MS } from "./attempt.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
+import type { Fate } from "./forecast.ts";
 import { withKeptBuffer } from "./socket-io.ts";
 import { LetInPace, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
@@ -233,6 +234,16 @@ export class Listener<State, AnyRoute extends Route> {
     return moving;
   }
 
+  /** What a switch would do to each connection. It ends readers on a replica only by promoting that. Spec: KEEP-6 */
+  *fates(): Generator<Fate> {
+    const isForReaders = this.#options.service === "read-only";
+    // A copy: the count would never end while clients connect faster than they are counted.
+    for (const { obstacle: reason, destination } of Array.from(this.#connections)) {
+      if (reason === null || destination === null) yield null;
+      else yield isForReaders && !destination.isFallback ? { reason, target: destination.target.member } : { reason };
+    }
+  }
+
   endSessions(): void {
     for (const connection of this.#connections)
       if (connection.phase === "session" || connection.phase === "talking" || connection.isParked) connection.destroy();
@@ -348,7 +359,8 @@ export class Listener<State, AnyRoute extends Route> {
       lookup,
       moves: this.#options.moves,
       nextDestination: this.#choosing(this.#leastLoaded),
-      isVacated: ({ target }) => target.member === this.#vacated,
+      // Every switch ends the readers on the primary.
+      isVacated: ({ target, isFallback }) => (isFallback ? this.#vacated !== null : target.member === this.#vacated),
       mayMove: (from, to) => rules.mayMove?.(from, to) ?? true,
       hurry: (connection) => {
         if (this.#waiting.has(connection)) this.#urgent.add(connection);

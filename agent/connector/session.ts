@@ -3,6 +3,7 @@ import type { Socket } from "node:net";
 import { KEEP_ALIVE_SOON_MS, resetServer } from "./attempt.ts";
 import { Flow, type FlowOptions } from "./flow.ts";
 import type { Link } from "./keep/channel.ts";
+import type { LastWords } from "./last-words.ts";
 
 type Direction = Pick<FlowOptions, "first" | "edit" | "isHolding">;
 
@@ -23,6 +24,7 @@ export class Session {
   readonly #options: SessionOptions;
   readonly #up: Flow;
   readonly #down: Flow;
+  #lastWords: LastWords | null = null;
 
   /** Takes over reading both paused sockets; nothing moves before the first `advance`. */
   constructor(options: SessionOptions) {
@@ -49,6 +51,17 @@ export class Session {
   /** Whether both sides are open, and nothing is under way between them. */
   get isQuiet(): boolean {
     return this.isClientThere && this.server.stream.readable && this.#up.isEmpty && this.#down.isEmpty;
+  }
+
+  /** Whether the server has said that it ends the session, since `watch` was called. */
+  get isDismissed(): boolean {
+    return this.#lastWords?.areServers === true;
+  }
+
+  watch(lastWords: LastWords): void {
+    this.#lastWords = lastWords;
+    this.#up.watch(lastWords.fromClient);
+    this.#down.watch(lastWords.fromServer);
   }
 
   advance(): void {

@@ -38,6 +38,11 @@ export class KeptSession {
     return this.passesFor === null && this.staysFor === null;
   }
 
+  /** Why it cannot move, as far as its login and its traffic have shown. */
+  get obstacle(): CutReason | null {
+    return this.passesFor ?? this.keeper.obstacle;
+  }
+
   /** Has the keeper do what `talk` is for. A save must have taken its turn. Rejects as the keeper does. */
   async run({ purpose, client, server }: Talk): Promise<"saved" | "continues"> {
     if (client) this.passesFor = await this.keeper.login(client, server);
@@ -59,7 +64,7 @@ export class KeptSession {
     return Buffer.concat(this.#owed.splice(0));
   }
 
-  countCut(reason: CutReason = this.passesFor ?? this.staysFor ?? "busy"): void {
+  countCut(reason: CutReason = this.staysFor ?? this.obstacle ?? "busy"): void {
     if (!this.#isCut) this.moves.count(reason);
     this.#isCut = true;
     this.from = null;
