@@ -11,6 +11,9 @@ export const CUT_REASONS = {
   locks: "they hold, or may hold, locks of the session",
   cursors: "they have open cursors",
   listen: "they listen for notifications",
+  "unknown-settings": "they may have a custom setting whose name is not known; keep_settings can declare it",
+  "hidden-state": "they have, or may have, state that their server does not show",
+  "stale-statements": "a prepared statement might mean something else if it were prepared again",
   "too-large": "their state is beyond the connector's limits",
   "no-handover": "the switch did not hand over to its target",
   failed: "they could not be saved or restored; the log of the connector's agent says why",
@@ -30,6 +33,10 @@ const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
   locks: "Use locks that end with the transaction.",
   cursors: "Close cursors after use.",
   listen: "Have listeners connect again, and read what they have missed.",
+  "unknown-settings":
+    "List the custom settings whose names are computed in keep_settings, in the connector's agent.toml.",
+  "hidden-state": "docs/operate/keeping-sessions.md lists these cases under 'What is cut'.",
+  "stale-statements": "Pass dates and times as parameters, and have the pool renew its connections after a migration.",
   "too-large": "Prepare fewer or shorter statements, or have the pool renew its connections sooner.",
 };
 

@@ -10,7 +10,7 @@ export type Answer = { value: string } | { error: string } | { lost: string };
 /** One course of a history, in a session of its own. */
 export interface Run<Step> {
   /** A step may be one of another session, which is connected directly. */
-  take: (step: Step) => Promise<Answer>;
+  take(step: Step): Promise<Answer>;
   /** As the server has last told the client. No move is tried then. */
   readonly isInTransaction: boolean;
   /** Ends the session, and undoes what the history has changed in the server. */

@@ -38,13 +38,14 @@ const TEXTS: Record<string, string[]> = {
   temp_tablespaces: ["pg_default"],
 };
 
-function valueOf(random: Random, { name, vartype, setting, min_val, max_val, enumvals }: Variable): string {
+function valueOf(random: Random, variable: Variable): string {
+  const { name, vartype, setting: now, min_val, max_val, enumvals } = variable;
   if (TEXTS[name]) return random.pick(TEXTS[name]);
   if (enumvals) return random.pick(enumvals);
-  if (vartype === "bool") return setting === "on" ? "off" : "on";
-  if (vartype === "string") return name.startsWith("lc_") ? "POSIX" : setting;
+  if (vartype === "bool") return now === "on" ? "off" : "on";
+  if (vartype === "string") return name.startsWith("lc_") ? "POSIX" : now;
   // No timeout may expire.
-  const wanted = Number(setting) > 0 ? Number(setting) * 2 + (vartype === "real" ? 0.125 : 1) : 600_000;
+  const wanted = Number(now) > 0 ? Number(now) * 2 + (vartype === "real" ? 0.125 : 1) : 600_000;
   return `${Math.max(Number(min_val), Math.min(Number(max_val), wanted))}`;
 }
 
@@ -176,13 +177,9 @@ export function defaults(draw: Draw): Step[] {
   const set = () => `alter ${scope} set ${name} = ${quoted(random.pick(values))}`;
   const undo = `alter ${scope} reset ${name}`;
   const own = random.chance(0.3) ? setting(draw, name, isCustom ? "own" : random.pick(values)) : { send: ["select 1"] };
-  // The change follows the session's first step without a move between them.
   const change = random.pick<Step>([{}, { other: set() }, { other: undo }]);
-  const before = random.chance(0.6) ? [{ before: set(), undo, ...change }] : [{ other: set(), undo }];
-  return random.shuffled([isCustom ? withReader({ random, id: `${id}r` }, name, own) : own, ...before]).map((step) => ({
-    ...step,
-    ...(isCustom && { names: [name] }),
-  }));
+  const changed = random.chance(0.6) ? { before: set(), undo, ...change } : { other: set(), undo };
+  return random.shuffled([isCustom ? withReader(draw, name, own) : own, changed]);
 }
 
 export function roles(draw: Draw): Step[] {
