@@ -128,6 +128,12 @@ export class Flow {
     this.#waiting = null;
     this.#hasForwarded = true;
     this.#watcher?.(chunk);
+    if (chunk.length > 0 && "encrypted" in this.#destination) {
+      // TLS reports every write in a later turn. Asking for the report by an empty write would cost a system call.
+      this.#isFlushing = true;
+      this.#destination.write(chunk, this.#flushed);
+      return false;
+    }
     const taken = writeAtOnce(this.#destination, chunk);
     if (taken === chunk.length) return true;
     this.#destination.write(chunk.subarray(taken));

@@ -1,5 +1,9 @@
+import { once } from "node:events";
+import type { AddressInfo } from "node:net";
+import { connect, createServer, type TLSSocket } from "node:tls";
 import { expect, test } from "vitest";
 import { Flow } from "../../../agent/connector/flow.ts";
+import { GOOD } from "../certificates.ts";
 import { Stage } from "./peers.ts";
 
 test("no more than one chunk waits for the kernel", async () => {
@@ -36,6 +40,34 @@ test("no more than one chunk waits for the kernel", async () => {
   expect(queued).toBe(0);
   expect(held).toBeGreaterThan(0);
   expect(held).toBeLessThanOrEqual(longest);
+});
+
+test("no more than one chunk waits for TLS, and all arrive in order", async () => {
+  const stage = new Stage();
+  const { server, port } = await stage.server();
+  const sender = await stage.client(port);
+  const source = await server.next();
+  const listener = createServer(GOOD);
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  const at = { host: "127.0.0.1", port: (listener.address() as AddressInfo).port };
+  const destination = connect({ ...at, rejectUnauthorized: false });
+  const [receiver] = (await once(listener, "secureConnection")) as [TLSSocket];
+  source.socket.removeAllListeners("data").pause();
+  let queued = 0;
+  const mayForward = (): boolean => {
+    queued = Math.max(queued, destination.writableLength);
+    return true;
+  };
+  new Flow({ source: source.socket, destination, first: Buffer.alloc(0), mayForward }).advance();
+  const sent = Buffer.alloc(16 * 1_048_576, "a text of 23 characters");
+  sender.socket.end(sent);
+  for (let round = 0; round < 100; round += 1) await stage.settled();
+  const received = Buffer.concat((await receiver.toArray()) as Buffer[]);
+  destination.destroy();
+  listener.close();
+  await stage.close();
+  expect(queued).toBe(0);
+  expect(received.equals(sent)).toBe(true);
 });
 
 test("the end of an earlier chunk is not taken for the end of the one under way", async () => {
