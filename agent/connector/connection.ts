@@ -8,7 +8,7 @@
  * superseded.
  *
  * With `keep_sessions`, the client's keeper is `talking` before each session, and after one that is to leave its server. Once it is saved
- * the client is `held` again, and restored on the next server.
+ * the client is `held` again, and restored on the next server. A client whose TLS ends here may be `received` before it is `held`.
  */
 import type { LookupFunction, Socket } from "node:net";
 import { NOT_KEPT } from "#shared/domain/cut-forecast.ts";
@@ -17,11 +17,13 @@ import type { MemberName } from "#shared/domain/names.ts";
 import { NOTHING } from "./bytes.ts";
 import { Attempt, type AttemptOptions } from "./attempt.ts";
 import type { Carrier } from "./carrier/carrier.ts";
+import { sendCancel } from "./keep/cancel-request.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
 import { isFromThisHost } from "./keep/client-tls.ts";
-import { CannotMove, LoginRefused, ServerUnavailable } from "./keep/keeper.ts";
+import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/keeper.ts";
 import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
+import { Reception } from "./keep/reception.ts";
 import { LastWords } from "./last-words.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
@@ -86,6 +88,7 @@ export interface ConnectionContext {
 }
 
 type Phase =
+  | { kind: "received"; reception: Reception }
   /** `retry` is null while there is no server to dial: then only the next route starts an attempt. */
   | { kind: "held"; retry: NodeJS.Timeout | null }
   /** The first `sent` early bytes have gone to the server, changed by `filter`. */
@@ -139,8 +142,35 @@ export class Connection {
     client.on("error", ignoreError);
     client.once("close", this.#clientClosed);
     this.#kept = context.moves && new KeptSession(context.moves, this.#ends());
+    if (this.#receive()) return;
     client.on("data", this.#earlyBytes).once("end", this.#earlyEnd);
     this.#dial();
+  }
+
+  /** Returns false if TLS does not end here, or cannot begin without a server. Spec: TLS-2 */
+  #receive(): boolean {
+    const { moves } = this.#context;
+    if (!moves?.clientTls || !moves.protocol.receive) return false;
+    const reception = new Reception(this.#link, moves, this.#encrypted);
+    const phase = { kind: "received", reception } as const;
+    this.#phase = phase;
+    moves.protocol.receive(reception.client).then(
+      () => this.#phase === phase && this.#received(reception),
+      (error: unknown) => this.#phase === phase && this.#notReceived(error),
+    );
+    return true;
+  }
+
+  #received(reception: Reception): void {
+    this.#phase = { kind: "held", retry: null };
+    this.#readEarly(reception.end());
+    this.#dial();
+  }
+
+  #notReceived(error: unknown): void {
+    if (!(error instanceof LoginRefused)) return void this.#client.destroy();
+    this.#context.moves?.failed({ step: "login", member: "", why: error.message });
+    this.#closeWith(error.last);
   }
 
   /** All of the client's bytes pass through it. */
@@ -185,7 +215,7 @@ export class Connection {
   /** Why a switch would cut its session, as far as that is known without asking; null also while it has none. Spec: KEEP-6 */
   get obstacle(): CutReason | typeof NOT_KEPT | null {
     if (this.#phase.kind !== "session" || !this.#phase.session.isClientThere) return null;
-    const reason = this.#kept ? this.#kept.obstacle : NOT_KEPT;
+    const reason = this.#kept?.moves.keepsSessions ? this.#kept.obstacle : NOT_KEPT;
     // A switch gives a session time to become idle.
     return reason === "busy" ? null : reason;
   }
@@ -218,6 +248,7 @@ export class Connection {
       case "cancelling":
         for (const [destination, end] of phase.waits) if (this.#context.isSuperseded(destination)) end();
         return;
+      case "received":
       case "refusing":
       case "closed":
     }
@@ -245,6 +276,7 @@ export class Connection {
 
   /** Refuses the connection if it is waiting for a server. */
   stopWaiting(): void {
+    if (this.#phase.kind === "received") this.#isHoldOver = true;
     if (!this.isParked && (this.#phase.kind === "held" || this.#phase.kind === "opening")) this.#refuse();
   }
 
@@ -328,12 +360,19 @@ export class Connection {
     this.#phase = { kind: "cancelling", waits };
     for (const destination of destinations) {
       // A server closes the connection when it has cancelled. Drivers wait for that, so that the request cannot hit their next statement.
+      let abandon = (): void => attempt.abandon();
       const end = (): void => {
-        attempt.abandon();
+        abandon();
         waits.delete(destination);
         if (waits.size === 0) this.#client.destroySoon();
       };
-      const ask = (): void => (this.#context.covers(destination) ? attempt.write(request) : end());
+      const ask = (): void => {
+        const { moves, covers } = this.#context;
+        const mayPass = (): boolean => covers(destination);
+        if (moves) abandon = sendCancel(attempt, { request, target: destination.target, moves, mayPass, onEnd: end });
+        else if (mayPass()) attempt.write(request);
+        else end();
+      };
       const attempt = this.#attempt(destination, { onConnected: ask, onAnswer: end, onFailed: end });
       waits.set(destination, end);
     }
@@ -365,7 +404,7 @@ export class Connection {
     const asked = { isFallback: phase.destination.isFallback === true, endsTls: kept?.moves.clientTls !== undefined };
     const isTaken = kept === null ? false : this.isParked || kept.moves.protocol.takes(this.#early, asked);
     if (isTaken === null && !phase.attempt.hasAnswered) return;
-    if (kept && isTaken) return this.#beginKept(phase, kept);
+    if (kept && isTaken !== false) return this.#beginKept(phase, kept);
     const resendable = this.#context.protocol.resendable(this.#early);
     if (phase.attempt.hasAnswered || resendable === "never") {
       this.#beginSession(phase);
@@ -529,6 +568,12 @@ export class Connection {
     const why = error instanceof Error ? error.message : String(error);
     const isClosed = error instanceof ChannelClosed;
     if (this.#client.destroyed) return;
+    if (error instanceof BeginAgain) {
+      const { fromClient } = talk.end();
+      talk.server.link.raw.destroy();
+      this.#readEarly(fromClient ?? NOTHING);
+      return this.#dial();
+    }
     if (talk.purpose !== "save" && (error instanceof ServerUnavailable || (isClosed && talk.purpose === "restore"))) {
       const { fromClient } = talk.end();
       resetLink(talk.server.link);
@@ -640,6 +685,7 @@ export class Connection {
   }
 
   #leavePhase(): void {
+    if (this.#phase.kind === "received") this.#phase.reception.end();
     if (this.#phase.kind === "held" && this.#phase.retry) clearTimeout(this.#phase.retry);
     if (this.#phase.kind === "cancelling") for (const end of this.#phase.waits.values()) end();
     if (this.#phase.kind === "talking") this.#abandonTalk(this.#phase);

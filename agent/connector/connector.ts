@@ -69,6 +69,9 @@ export class Connector {
   readonly #trouble: SpacedSignal;
   readonly #readWrite: Listener<RouteState, ReadWriteRoute>;
   readonly #readOnly: Listener<FallbackState, Route> | null;
+  /** Null unless the connector takes part in logins. */
+  readonly #logins: Moves | null;
+  /** The same, if it also keeps sessions. */
   readonly #moves: Moves | null;
   readonly #forecast = new Forecast(() => this.#fates());
   /** The latest switch that has moved sessions; `isHolding` until writers are let in again. */
@@ -86,8 +89,9 @@ export class Connector {
     const onTrouble = (): void => this.#trouble.raise();
     let sessions = 0;
     const nextCarrier = (): Carrier | null => carriers[sessions++ % carriers.length] ?? null;
-    this.#moves = options.keeping ? new Moves(options.keeping, log, () => this.#tellMoved()) : null;
-    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#moves, passedSockets: options.passedSockets };
+    this.#logins = options.keeping ? new Moves(options.keeping, log, () => this.#tellMoved()) : null;
+    this.#moves = this.#logins?.keepsSessions ? this.#logins : null;
+    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins, passedSockets: options.passedSockets };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onTrouble, log };
     this.#readWrite = new Listener({
       ...common,
@@ -235,7 +239,7 @@ export class Connector {
     this.#trouble.close();
     this.#forecast.close();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
-    this.#moves?.close();
+    this.#logins?.close();
     await Promise.all((this.#options.carriers ?? []).map((carrier) => carrier.close()));
   }
 

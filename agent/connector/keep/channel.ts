@@ -6,6 +6,7 @@ import type { Upstream } from "#shared/domain/messages.ts";
 import { ByteQueue } from "../bytes.ts";
 import { answerHandshake, type ClientTls } from "./client-tls.ts";
 import { CannotMove } from "./keeper.ts";
+import { queueHandshake } from "./strangers.ts";
 
 /** A shorter message counts as so long: it takes memory too. */
 const MIN_READ_BYTES = 64;
@@ -116,6 +117,11 @@ export class Channel {
     return this.#options.tls.mode !== "disable";
   }
 
+  /** Whether `server_tls` leaves it to the server if the connection is encrypted. */
+  get prefersTls(): boolean {
+    return this.#options.tls.mode === "prefer";
+  }
+
   /** Throws if a server that offers no TLS must not be used. */
   assertPlainIsAllowed(): void {
     const { mode } = this.#options.tls;
@@ -201,8 +207,25 @@ export class Channel {
    * that names protocols must name `alpn`. A handshake that fails closes the socket. Throws `ChannelClosed`.
    */
   async acceptTls(alpn?: string): Promise<void> {
-    const { clientTls, onLink } = this.#options;
+    const { clientTls } = this.#options;
     if (!clientTls || this.isEncrypted) throw new Error("TLS cannot begin here");
+    // A client that says nothing takes no turn.
+    await this.peek(1);
+    const turn = { hasCome: false };
+    const begin = (): void => {
+      turn.hasCome = true;
+      this.wake();
+    };
+    const endTurn = queueHandshake({ begin, close: () => this.#link.stream.destroy() });
+    try {
+      while (!turn.hasCome) await this.#news();
+      await this.#shakeHands(clientTls, alpn);
+    } finally {
+      endTurn();
+    }
+  }
+
+  async #shakeHands(clientTls: ClientTls, alpn: string | undefined): Promise<void> {
     const { raw } = this.#link;
     if (this.#ended !== null || raw.destroyed) throw new ChannelClosed(this.#ended ?? "closed");
     this.#stopListening();
@@ -214,7 +237,7 @@ export class Channel {
       this.wake();
     });
     this.#link = { raw, stream, certificate };
-    onLink?.(this.#link);
+    this.#options.onLink?.(this.#link);
     this.#listen();
     while (!handshake.isDone) await this.#news();
   }

@@ -13,6 +13,7 @@ import { postgresKeeping } from "./postgres/keeper.ts";
 
 /** It is read for each login. */
 const MAX_FILE_BYTES = 262_144;
+const OUTDATED_SPACING_MS = 1_000;
 
 export interface KeepingKeys {
   port: number;
@@ -27,18 +28,21 @@ export interface KeepingKeys {
   tls_key_file?: string | undefined;
 }
 
-/** Undefined without `keep_sessions`. `identity` is for `client_tls`. */
+/** Undefined if neither `keep_sessions` nor `server_tls` needs it. `identity` is for `client_tls`. */
 export function keepingOf(keys: KeepingKeys, log: ConnectorLog, identity?: ClientTls["identity"]): Keeping | undefined {
   const { password_file: path, server_ca_file: caFile, client_tls: clientMode = "passthrough" } = keys;
-  if (!keys.keep_sessions) return undefined;
+  const demandsTls = keys.server_tls !== "disable" && keys.server_tls !== "prefer";
+  if (!keys.keep_sessions && !demandsTls) return undefined;
   const options = {
-    passwordFor: path === undefined ? () => undefined : passwordsIn(path, keys.port, log),
+    passwordFor: path === undefined || !keys.keep_sessions ? () => undefined : passwordsIn(path, keys.port, log),
+    onOutdated: outdatedLines(log),
     settings: keys.keep_settings?.match(/[^\s,]+/g) ?? [],
   };
   let context: SecureContext | undefined;
   const makeContext = () => createSecureContext(caFile === undefined ? {} : { ca: readFileSync(caFile) });
   return {
     protocol: keys.protocol === "mysql" ? mysqlKeeping(options) : postgresKeeping(options),
+    keepsSessions: keys.keep_sessions,
     tls: { mode: keys.server_tls, context: () => (context ??= makeContext()) },
     ...(clientMode !== "passthrough" && {
       clientTls: { isRequired: clientMode === "require", identity: identity ?? identityIn(keys) },
@@ -54,12 +58,23 @@ function identityIn({ tls_cert_file: certFile, tls_key_file: keyFile }: KeepingK
   return () => identity;
 }
 
+/** Strangers can cause it, so it is logged at intervals. Spec: LOG-1 */
+function outdatedLines(log: ConnectorLog): NonNullable<KeepingOptions["onOutdated"]> {
+  let loggedMs = Number.NEGATIVE_INFINITY;
+  return ({ user }) => {
+    if (performance.now() - loggedMs < OUTDATED_SPACING_MS) return;
+    loggedMs = performance.now();
+    log.warn({ user: user.slice(0, 63) }, "the server refuses a password of password_file: correct or remove its line");
+  };
+}
+
 /** A line counts if it names the server, or the connector as applications name it. */
 function passwordsIn(path: string, port: number, log: ConnectorLog): KeepingOptions["passwordFor"] {
   let logged: string | null = null;
   const isUsable = (): boolean => {
     const fault = passwordFileFault(path);
-    if (fault !== null && fault !== logged) log.warn({ path, fault }, "password_file is ignored: no session is kept");
+    if (fault !== null && fault !== logged)
+      log.warn({ path, fault }, "password_file is ignored: sessions that need it are not kept");
     logged = fault;
     return fault === null;
   };

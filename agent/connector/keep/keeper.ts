@@ -10,6 +10,13 @@ export interface KeepingProtocol {
    * reader on the primary, whose session the keeper must then make read-only. `endsTls`: see `Channel`.
    */
   takes: (early: Buffer, about: { isFallback: boolean; endsTls: boolean }) => boolean | null;
+  /**
+   * Where TLS ends in the connector and the client speaks first: begins TLS before a server is dialled. What is left unread counts as the
+   * client's first bytes. May throw `LoginRefused`.
+   */
+  receive?: (client: Channel) => Promise<void>;
+  /** Where requests to cancel have connections of their own: makes one as `server_tls` says. */
+  encrypt?: (server: Channel) => Promise<void>;
   /** For one client. */
   keeper: (ends: SessionEnds) => Keeper;
   /** A client's request to cancel a statement, with the key that its session has now. */
@@ -19,6 +26,8 @@ export interface KeepingProtocol {
 export interface KeepingOptions {
   /** The password of an account on this server, from the file; undefined if that has none. */
   passwordFor: (account: { user: string; database: string }, server: Channel) => string | undefined;
+  /** The server has refused the password that the file has for this account. */
+  onOutdated?: (account: { user: string; database: string }) => void;
   /** Names of settings that no catalog lists, and that sessions may have set unseen. */
   settings: readonly string[];
 }
@@ -74,6 +83,9 @@ export class ServerUnavailable extends Error {
     this.isDown = isDown;
   }
 }
+
+/** A login needs another connection to a server. The client's channel is as the next login must find it. */
+export class BeginAgain extends Error {}
 
 /** The connector itself ends a login. The message is logged, and the client is sent `last`. */
 export class LoginRefused extends Error {

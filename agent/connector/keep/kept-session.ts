@@ -5,6 +5,7 @@ import type { Destination } from "../route-rules.ts";
 import { Channel, type Link } from "./channel.ts";
 import type { Keeper } from "./keeper.ts";
 import type { Moves } from "./moves.ts";
+import { beginLogin } from "./strangers.ts";
 
 /** For the connector's own questions to a server. A client's login has the server's own timeout. */
 const TALK_TIMEOUT_MS = 10_000;
@@ -96,6 +97,7 @@ export class Talk {
   readonly server: Channel;
   readonly client: Channel | null;
   readonly #timer: NodeJS.Timeout | undefined;
+  readonly #endLogin: (() => void) | undefined;
 
   constructor({ purpose, destination, server, client, wasEncrypted, moves, mayPass, onAnswer }: TalkOptions) {
     const common = { target: destination.target, tls: moves.tls, mayPass, maxBytes: MAX_BYTES[purpose] };
@@ -117,6 +119,7 @@ export class Talk {
         // A client that closes before it has logged in has given up.
         onEnd: () => this.client?.link.stream.destroy(),
       });
+    if (this.client?.endsTls) this.#endLogin = beginLogin(() => this.client?.link.stream.destroy());
     if (!client) this.#timer = setTimeout(() => this.interrupt(`no answer in ${TALK_TIMEOUT_MS} ms`), TALK_TIMEOUT_MS);
   }
 
@@ -133,6 +136,7 @@ export class Talk {
   /** Gives the sockets back, with the bytes that were not read; of the client's only if it took part. */
   end(): { fromServer: Buffer; fromClient: Buffer | null } {
     clearTimeout(this.#timer);
+    this.#endLogin?.();
     return { fromServer: this.server.release(), fromClient: this.client?.release() ?? null };
   }
 }

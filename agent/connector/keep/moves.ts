@@ -17,6 +17,8 @@ export interface Keeping {
   tls: ServerTls;
   /** Without it, a client's TLS ends in the server. */
   clientTls?: ClientTls;
+  /** False if the connector takes part in logins only to encrypt the way to the server. */
+  keepsSessions?: boolean;
 }
 
 export class MoveCounts {
@@ -37,6 +39,7 @@ export class Moves {
   readonly protocol: KeepingProtocol;
   readonly tls: ServerTls;
   readonly clientTls: ClientTls | undefined;
+  readonly keepsSessions: boolean;
   readonly saves = new Turns(SAVES_AT_A_TIME);
   /** Since the connector's start. */
   readonly totals = new MoveCounts();
@@ -47,10 +50,11 @@ export class Moves {
   #failure = {};
 
   /** `onChange`: sessions have left their server, arrived at another, or were cut. */
-  constructor({ protocol, tls, clientTls }: Keeping, log: ConnectorLog, onChange: () => void) {
+  constructor({ protocol, tls, clientTls, keepsSessions = true }: Keeping, log: ConnectorLog, onChange: () => void) {
     this.protocol = protocol;
     this.tls = tls;
     this.clientTls = clientTls;
+    this.keepsSessions = keepsSessions;
     this.#changes = new SpacedSignal(CHANGES_SPACING_MS, onChange);
     this.#failures = new SpacedSignal(FAILURES_SPACING_MS, () => log.warn(this.#failure, "a session was not kept"));
   }

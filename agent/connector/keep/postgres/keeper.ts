@@ -4,17 +4,10 @@ import { NOTHING } from "../../bytes.ts";
 import { readFirstPacket } from "../../first-packet.ts";
 import { encodeRefusal } from "../../refusal.ts";
 import type { Channel } from "../channel.ts";
-import {
-  CannotMove,
-  FAREWELL_HINT,
-  type Keeper,
-  type KeepingOptions,
-  type KeepingProtocol,
-  type Saved,
-} from "../keeper.ts";
+import { FAREWELL_HINT, type Keeper, type KeepingOptions, type KeepingProtocol, type Saved } from "../keeper.ts";
 import { SharedAnswers } from "../shared-answers.ts";
 import { Activity, settingsIn } from "./activity.ts";
-import { logIn, readStartup, relayLogin, sendStartup, type Startup } from "./login.ts";
+import { Admissions, type Admitted } from "./admission.ts";
 import { int32, message, textAt } from "./messages.ts";
 import { askState, functionTexts, Questions, restoreState, type SessionState } from "./state.ts";
 
@@ -25,6 +18,7 @@ const CANCEL_HEAD_BYTES = 8;
 const FUNCTIONS_FOR_MS = 1_000;
 
 interface Shared extends KeepingOptions {
+  admissions: Admissions;
   /** A client knows only its first key, here as text. For each of them, the key that its session has now. */
   keys: Map<string, Buffer>;
   /** By database: the custom settings that its functions name. */
@@ -32,13 +26,15 @@ interface Shared extends KeepingOptions {
 }
 
 export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
-  const shared: Shared = { ...options, keys: new Map(), functions: new SharedAnswers(FUNCTIONS_FOR_MS) };
+  const admissions = new Admissions(options);
+  const shared: Shared = { ...options, admissions, keys: new Map(), functions: new SharedAnswers(FUNCTIONS_FOR_MS) };
   return {
-    takes: (early, { isFallback }) => {
-      if (isFallback) return false;
-      const packet = readFirstPacket(early);
-      return packet.kind === "incomplete" ? null : "length" in packet;
+    takes: (early) => {
+      const { kind } = readFirstPacket(early);
+      return kind === "incomplete" ? null : kind !== "tls-hello" && kind !== "cancel";
     },
+    receive: (client) => admissions.startups.receive(client, null),
+    encrypt: (server) => admissions.startups.negotiateTls(server),
     keeper: () => new PostgresKeeper(shared),
     cancelFor: (request) => {
       const key = shared.keys.get(request.toString("hex", CANCEL_HEAD_BYTES));
@@ -51,7 +47,8 @@ export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
 class PostgresKeeper implements Keeper {
   readonly #shared: Shared;
   readonly #activity = new Activity();
-  #startup: Startup | null = null;
+  #admitted: Admitted | null = null;
+  #isClosed = false;
   #firstKey: string | null = null;
   #state: SessionState | null = null;
 
@@ -60,14 +57,11 @@ class PostgresKeeper implements Keeper {
   }
 
   async login(client: Channel, server: Channel): Promise<CutReason | null> {
-    const startup = await readStartup(client, server);
-    if (typeof startup === "string") return startup;
-    const hasPassword = this.#passwordFor(startup, server) !== undefined;
-    const reason = startup.isReplication ? "not-supported" : hasPassword ? null : "no-password";
-    await sendStartup({ client, server }, { packet: startup.packet, isKept: reason === null });
-    const welcome = reason ?? (await relayLogin(client, server));
-    if (typeof welcome === "string") return welcome;
-    this.#startup = startup;
+    const admitted = await this.#shared.admissions.admit(client, server);
+    if (typeof admitted === "string") return admitted;
+    if (this.#isClosed) admitted.release();
+    const { welcome } = admitted;
+    this.#admitted = admitted;
     this.#firstKey = welcome.key?.toString("hex") ?? null;
     for (const body of welcome.parameters) this.#activity.report(body);
     return null;
@@ -106,17 +100,15 @@ class PostgresKeeper implements Keeper {
   }
 
   #namesInFunctions(questions: Questions): Promise<string[]> {
-    return this.#shared.functions.get(this.#startup?.database ?? "", async () =>
+    return this.#shared.functions.get(this.#admitted?.startup.database ?? "", async () =>
       (await functionTexts(questions)).flatMap((text) => settingsIn(text).names),
     );
   }
 
   async restore(server: Channel): Promise<Buffer> {
-    const [startup, state, activity] = [this.#startup, this.#state, this.#activity];
-    if (!startup || !state) throw new Error("no session was saved");
-    const password = this.#passwordFor(startup, server);
-    if (password === undefined) throw new CannotMove("no-password");
-    const { key, parameters } = await logIn(server, startup, password);
+    const [admitted, state, activity] = [this.#admitted, this.#state, this.#activity];
+    if (!admitted || !state) throw new Error("no session was saved");
+    const { key, parameters } = await admitted.logInAgain(server);
     const questions = new Questions(server);
     await restoreState(questions, state, activity.unnamed);
     this.#state = null;
@@ -130,15 +122,13 @@ class PostgresKeeper implements Keeper {
     return Buffer.concat(changed.map(([, body]) => message("S", body)));
   }
 
-  #passwordFor({ user, database }: Startup, server: Channel): string | undefined {
-    return this.#shared.passwordFor({ user, database }, server);
-  }
-
   farewell(text: string): Buffer {
     return encodeRefusal({ message: `terminating connection: ${text}`, hint: FAREWELL_HINT }, ADMIN_SHUTDOWN);
   }
 
   close(): void {
+    this.#isClosed = true;
+    this.#admitted?.release();
     if (this.#firstKey !== null) this.#shared.keys.delete(this.#firstKey);
   }
 }

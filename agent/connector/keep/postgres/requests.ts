@@ -1,0 +1,48 @@
+/** The messages in which PostgreSQL asks who a client is, the answers, and the errors that end a login. */
+import { encodeRefusal } from "../../refusal.ts";
+import type { Channel } from "../channel.ts";
+import { LoginRefused } from "../keeper.ts";
+import { type Message, readMessage } from "./messages.ts";
+
+/** The server's own limit for a password or token. */
+export const MAX_LOGIN_BYTES = 65_536;
+export const ASK = { ok: 0, cleartext: 3, md5: 5, sasl: 10, saslContinue: 11, saslFinal: 12 } as const;
+
+/** The server has sent an ErrorResponse. */
+export class ServerRefused extends Error {
+  readonly body: Buffer;
+
+  constructor(body: Buffer) {
+    super("the server has refused the login");
+    this.body = body;
+  }
+}
+
+/** The connector's own refusal. The text is logged, so it must hold nothing that a client has sent. */
+export function refusal(text: string, sqlState = "28000", hint = "This error comes from the connector."): LoginRefused {
+  return new LoginRefused(text, encodeRefusal({ message: text, hint }, sqlState));
+}
+
+/** What a server asks for; null for a message of another kind. */
+export function askIn({ type, body }: Message): number | null {
+  return type === "R" && body.length >= 4 ? body.readUInt32BE(0) : null;
+}
+
+export function mechanismsIn(said: Message): string[] {
+  return askIn(said) === ASK.sasl ? said.body.toString("latin1", 4).split("\0") : [];
+}
+
+/** The data of the server's next message, which must be this request. Throws `ServerRefused`. */
+export async function readAsk(server: Channel, expected: number): Promise<string> {
+  const said = await readMessage(server, MAX_LOGIN_BYTES);
+  if (said.type === "E") throw new ServerRefused(said.body);
+  if (askIn(said) !== expected) throw new Error("the server has broken the authentication off");
+  return said.body.toString("latin1", 4);
+}
+
+/** The body of a client's answer to a request. */
+export async function readAnswer(client: Channel): Promise<Buffer> {
+  const { type, body } = await readMessage(client, MAX_LOGIN_BYTES);
+  if (type !== "p") throw refusal("expected a password response", "08P01");
+  return body;
+}

@@ -1,0 +1,152 @@
+/** SCRAM-SHA-256 (RFC 5802 and 7677) in PostgreSQL's messages: the connector as a server's client, and as a client's server. */
+import { createHash, createHmac, pbkdf2, randomBytes, timingSafeEqual, type X509Certificate } from "node:crypto";
+import { TLSSocket } from "node:tls";
+import { promisify } from "node:util";
+import signatures from "pg/lib/crypto/cert-signatures.js";
+import { NOTHING } from "../../bytes.ts";
+import { type Channel, ChannelClosed } from "../channel.ts";
+import { int32, message, textAt } from "./messages.ts";
+import { ASK, readAnswer, readAsk, refusal } from "./requests.ts";
+import { saslprep } from "./saslprep.ts";
+
+export const SCRAM = "SCRAM-SHA-256";
+const SCRAM_PLUS = "SCRAM-SHA-256-PLUS";
+const BOUND = "p=tls-server-end-point,,";
+const KEY_BYTES = 32;
+/** PostgreSQL's default is 4,096. */
+const MAX_ITERATIONS = 1_000_000;
+/** The identifiers of Ed25519 and Ed448, whose signatures have no hash to bind a channel with. */
+const EDWARDS = ["06032b6570", "06032b6571"].map((hex) => Buffer.from(hex, "hex"));
+
+export interface Salting {
+  /** In base64. */
+  salt: string;
+  iterations: number;
+}
+
+export interface ScramKeys {
+  client: Buffer;
+  server: Buffer;
+}
+
+/** One at a time, so that strangers leave Node's other threads to the agent's files and names. */
+let deriving: Promise<unknown> = Promise.resolve();
+
+/** All sessions of an account move with one password, and the same salt. */
+const derived = new WeakMap<Buffer, Salting & { keys: ScramKeys }>();
+
+/** `server` is the one that has named the salt: nothing is computed for a login that has ended meanwhile. Spec: TLS-4 */
+export async function deriveKeys(password: Buffer, { salt, iterations }: Salting, server: Channel): Promise<ScramKeys> {
+  const known = (): ScramKeys | null => {
+    const last = derived.get(password);
+    return last?.salt === salt && last.iterations === iterations ? last.keys : null;
+  };
+  const derive = async (): Promise<ScramKeys> => {
+    if (server.link.raw.destroyed) throw new ChannelClosed("closed");
+    const bytes = Buffer.from(salt, "base64");
+    const salted = await promisify(pbkdf2)(saslprep(password), bytes, iterations, KEY_BYTES, "sha256");
+    const keys = { client: hmac(salted, "Client Key"), server: hmac(salted, "Server Key") };
+    derived.set(password, { salt, iterations, keys });
+    return keys;
+  };
+  const keys = known();
+  if (keys) return keys;
+  const queued = deriving.then(() => known() ?? derive());
+  deriving = queued.catch(() => {});
+  return queued;
+}
+
+/** An exchange with a server, which has named its salt and waits for the proof. */
+export interface Challenge extends Salting {
+  /** Resolves when the server has accepted the proof, and proved that it knows the password. Null sends a wrong one. */
+  answer: (keys: ScramKeys | null) => Promise<void>;
+}
+
+/** Binds the exchange to the server's certificate where that is offered. Throws `ServerRefused`. */
+export async function beginScram(server: Channel, mechanisms: string[]): Promise<Challenge> {
+  const { stream } = server.link;
+  const mayBind = stream instanceof TLSSocket && mechanisms.includes(SCRAM_PLUS);
+  const binding = mayBind ? bindingOf(stream.getPeerX509Certificate()) : null;
+  const [header, own] = [binding ? BOUND : "n,,", newNonce()];
+  const first = `n=,r=${own}`;
+  await server.write(
+    message("p", `${binding ? SCRAM_PLUS : SCRAM}\0`, int32(header.length + first.length), header, first),
+  );
+  const challenge = await readAsk(server, ASK.saslContinue);
+  const [, nonce = "", salt = "", count] = /^r=([^,]+),s=([\w+/=]+),i=([1-9]\d*)$/.exec(challenge) ?? [];
+  if (!nonce.startsWith(own) || nonce === own) throw new Error("the server's SCRAM message is not valid");
+  const iterations = Number(count);
+  if (iterations > MAX_ITERATIONS) throw new Error(`the server asks for more than ${MAX_ITERATIONS} SCRAM iterations`);
+  const final = `c=${channelOf(header, binding)},r=${nonce}`;
+  const signed = `${first},${challenge},${final}`;
+  const answer = async (keys: ScramKeys | null): Promise<void> => {
+    const proof = keys ? proofOf(keys, signed) : randomBytes(KEY_BYTES);
+    await server.write(message("p", `${final},p=${proof.toString("base64")}`));
+    const signature = await readAsk(server, ASK.saslFinal);
+    if (!keys || signature !== signatureOf(keys, signed)) throw new Error("the server does not know the password");
+  };
+  return { salt, iterations, answer };
+}
+
+/**
+ * Has a client prove that it knows the password of `keys`. Resolves with the exchange's last message, which is for the client once the
+ * server has agreed; with null if the proof is wrong. Throws `LoginRefused`.
+ */
+export async function challengeClient(client: Channel, salting: Salting, keys: ScramKeys): Promise<Buffer | null> {
+  const offered = bindingOf(client.link.certificate);
+  await client.write(message("R", int32(ASK.sasl), offered ? `${SCRAM_PLUS}\0` : "", `${SCRAM}\0\0`));
+  const initial = await readAnswer(client);
+  const mechanism = textAt(initial, 0);
+  const text = initial.toString("latin1", mechanism.length + 5);
+  const [, header, first, own] = /^([^,]+,,)(n=[^,]*,r=([!-+\--~]+)(?:,.*)?)$/s.exec(text) ?? [];
+  const binding = mechanism === SCRAM_PLUS ? offered : null;
+  if (header === undefined || (mechanism !== SCRAM && !binding)) throw refusal("malformed SCRAM message", "08P01");
+  // With "y" a client says that it could bind, and was not offered that: somebody has removed the offer.
+  const headers = binding ? [BOUND] : offered ? ["n,,"] : ["n,,", "y,,"];
+  if (!headers.includes(header)) throw refusal("SCRAM channel binding negotiation error");
+  const nonce = `${own}${newNonce()}`;
+  const challenge = `r=${nonce},s=${salting.salt},i=${salting.iterations}`;
+  await client.write(message("R", int32(ASK.saslContinue), challenge));
+  const last = (await readAnswer(client)).toString("latin1");
+  const [, final, channel, repeated, proof = ""] =
+    /^(c=([^,]*),r=([^,]*)(?:,.*)?),p=([\d+/A-Za-z]{43}=)$/s.exec(last) ?? [];
+  if (repeated !== nonce) throw refusal("malformed SCRAM message", "08P01");
+  if (channel !== channelOf(header, binding)) throw refusal("SCRAM channel binding check failed");
+  const signed = `${first},${challenge},${final}`;
+  if (!timingSafeEqual(Buffer.from(proof, "base64"), proofOf(keys, signed))) return null;
+  return message("R", int32(ASK.saslFinal), signatureOf(keys, signed));
+}
+
+/** The data of `tls-server-end-point` (RFC 5929); null if there are none. */
+function bindingOf(certificate: X509Certificate | undefined): Buffer | null {
+  if (!certificate || EDWARDS.some((identifier) => certificate.raw.includes(identifier))) return null;
+  try {
+    const hash = signatures.signatureAlgorithmHashFromCertificate(certificate.raw);
+    return createHash(hash === "MD5" || hash === "SHA-1" ? "sha256" : hash.replace("SHA-", "sha"))
+      .update(certificate.raw)
+      .digest();
+  } catch {
+    return null;
+  }
+}
+
+function channelOf(header: string, binding: Buffer | null): string {
+  return Buffer.concat([Buffer.from(header), binding ?? NOTHING]).toString("base64");
+}
+
+function proofOf({ client }: ScramKeys, signed: string): Buffer {
+  const signature = hmac(createHash("sha256").update(client).digest(), signed);
+  return Buffer.from(client.map((byte, index) => byte ^ signature.readUInt8(index)));
+}
+
+function signatureOf({ server }: ScramKeys, signed: string): string {
+  return `v=${hmac(server, signed).toString("base64")}`;
+}
+
+function hmac(key: Buffer, text: string): Buffer {
+  return createHmac("sha256", key).update(text, "latin1").digest();
+}
+
+function newNonce(): string {
+  return randomBytes(18).toString("base64");
+}
