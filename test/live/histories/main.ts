@@ -60,6 +60,7 @@ async function runOn(engine: string, subject: Subject): Promise<boolean> {
   } finally {
     clearInterval(progress);
     say([`${engine}: ${tally.text}`, ...tally.reasons].join("\n  "));
+    await subject.close();
   }
   return tally.counts.different === 0;
 }
@@ -71,7 +72,7 @@ for (const [engine, start] of Object.entries(SUBJECTS)) {
   process.once("SIGINT", interrupt).once("SIGTERM", interrupt);
   try {
     const subject = await start(stage);
-    if (!(await runOn(engine, subject).finally(() => subject.close()))) process.exitCode = 1;
+    if (!(await runOn(engine, subject))) process.exitCode = 1;
   } finally {
     await stage.end();
     process.off("SIGINT", interrupt).off("SIGTERM", interrupt);
