@@ -11,6 +11,7 @@ import { DATASERVICE, ROUTER } from "../../../harness/cluster.ts";
 import { until } from "../../../harness/until.ts";
 import { test } from "../support/fixtures.ts";
 import { server } from "../support/servers.ts";
+import { untilForecast } from "./forecast.ts";
 import { DEADLINE_MS, PASSWORD, startKeeping } from "./keeping.ts";
 
 const SWITCHES = Number(process.env["INTERREX_SWITCHES"] ?? 3);
@@ -106,9 +107,10 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
   await expect(connect({ login: { password: "wrong" } })).rejects.toMatchObject({ code: "28P01" });
   const plain = await connect();
   await plain.query("create table orders (n int)");
+  const [stranger, encrypted] = [{ login: { user: "stranger" } }, { login: { ssl: { rejectUnauthorized: false } } }];
   const cut: Client[] = [
-    await connect({ login: { user: "stranger" } }),
-    await connect({ login: { ssl: { rejectUnauthorized: false } } }),
+    await connect(stranger),
+    await connect(encrypted),
     await connect({ login: { user: "legacy" } }),
   ];
   for (const sql of [
@@ -129,17 +131,27 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
   cut.push(tenant);
   writeFileSync(passwordFile, readFileSync(passwordFile, "utf8").replace(":legacy:", ":legacy:outdated"));
 
-  // A client that answers the end of TLS by closing first cannot be told from one that leaves, and is not counted.
-  const { stream } = (cut[1] as Client).connection;
-  stream.pause();
+  // As a pool does, these close at the server's first word, before its process has ended.
+  for (const client of [await connect(encrypted), await connect(encrypted), await connect(stranger)]) {
+    client.once("error", () => void client.end());
+    cut.push(client);
+  }
+
+  const known = { "client-tls": 3, "no-password": 2 };
+  await untilForecast(cluster, known);
+  const { stderr } = await cluster.rex(["ls"]);
+  expect(stderr).toContain(`* A switch would cut 3 sessions through ${ROUTER}: their clients use TLS`);
+  const router = cluster.host(ROUTER);
+  const readMetrics = async () => (await fetch(`http://127.0.0.1:${router.plan.monitoringPort}/metrics`)).text();
+  expect(await readMetrics()).toMatch(/^interrex_agent_connector_sessions_would_cut\{.*reason="client-tls"\} 3$/m);
+
   const transcript = await switchOver();
-  stream.resume();
+  expect(transcript).toContain('client_tls = "terminate"');
   const counts = Object.fromEntries(
     [...transcript.matchAll(/CUT: (\d+) \(([a-z-]+)/g)].map(([, n, why]) => [why, Number(n)]),
   );
   expect(counts).toEqual({
-    "no-password": 1,
-    "client-tls": 1,
+    ...known,
     "temporary-objects": 1,
     locks: 1,
     cursors: 1,
@@ -151,8 +163,8 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
   for (const client of cut)
     await expect(client.query("select 1")).rejects.toThrow(/not queryable|terminat|ECONNRESET|EPIPE/i);
   expect(await one(plain, "select array_agg(n) from orders")).toEqual([2]);
-  const router = cluster.host(ROUTER);
-  const metrics = await (await fetch(`http://127.0.0.1:${router.plan.monitoringPort}/metrics`)).text();
+  await untilForecast(cluster, {});
+  const metrics = await readMetrics();
   expect(metrics).toMatch(/^interrex_agent_connector_sessions_moved_total\{.*\} 1$/m);
   expect(metrics).toMatch(/^interrex_agent_connector_sessions_cut_total\{.*reason="listen"\} 1$/m);
   const log = readFileSync(join(router.plan.directory, "agent.log"), "utf8");
