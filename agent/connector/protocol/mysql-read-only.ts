@@ -14,7 +14,8 @@ const CLIENT_COMPRESS = 1 << 5;
 const CLIENT_SSL = 1 << 11;
 const CLIENT_ZSTD = 1 << 26;
 const CLIENT_QUERY_ATTRIBUTES = 1 << 27;
-const HIDE_PACKETS = CLIENT_COMPRESS | CLIENT_SSL | CLIENT_ZSTD;
+export const HIDE_PACKETS = CLIENT_COMPRESS | CLIENT_SSL | CLIENT_ZSTD;
+export const ASKS_TO_HIDE = "the client asks for TLS or compression";
 
 /** How much of a payload is read. */
 const HEAD_BYTES = 1_024;
@@ -58,8 +59,11 @@ export class MysqlReadOnly implements ReadOnlyFilter {
   /** The connector's own statement, which follows the client's packets that pass. */
   #own: Buffer = NOTHING;
 
-  constructor(ends: SessionEnds) {
+  /** `agreed`: the capabilities of a session whose login is over. */
+  constructor(ends: SessionEnds, agreed: number | null = null) {
     this.#ends = ends;
+    this.#agreed = agreed;
+    if (agreed !== null) this.#phase = "writable";
   }
 
   readonly isHolding = (): boolean => this.#fromClient.isHolding;
@@ -99,7 +103,7 @@ export class MysqlReadOnly implements ReadOnlyFilter {
 
   #judgeLogin({ sequence, payload }: Head): Verdict {
     const wanted = payload.length < 4 ? 0 : payload.readUInt32LE(0);
-    if ((wanted & HIDE_PACKETS) !== 0) return this.#refuse(sequence + 1, "the client asks for TLS or compression");
+    if ((wanted & HIDE_PACKETS) !== 0) return this.#refuse(sequence + 1, ASKS_TO_HIDE);
     this.#agreed = wanted & this.#offered;
     return "pass";
   }
@@ -140,10 +144,14 @@ export class MysqlReadOnly implements ReadOnlyFilter {
 
   #refuse(sequence: number, why: string): Verdict {
     this.#phase = "refused";
-    const text = `no replica serves readers, and read_only_fallback cannot make a session on the primary read-only: ${why}`;
-    this.#ends.refuse(errorPacket(sequence, { ...NOT_SUPPORTED, text }));
+    this.#ends.refuse(fallbackRefusal(sequence, why));
     return "drop";
   }
+}
+
+export function fallbackRefusal(sequence: number, why: string): Buffer {
+  const text = `no replica serves readers, and read_only_fallback cannot make a session on the primary read-only: ${why}`;
+  return errorPacket(sequence, { ...NOT_SUPPORTED, text });
 }
 
 /** Takes TLS and compression out of a greeting, and returns the capabilities that are left. */

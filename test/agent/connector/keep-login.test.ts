@@ -62,8 +62,8 @@ const EXCHANGES: Record<string, Exchange> = {
     server: [packets(0, GREETING), packets(2, "\x01\x03", SWITCH), packets(5, MYSQL_OK)],
     run: (server) => {
       const [greeting, hello] = [greetingIn(Buffer.from(GREETING, "latin1")), helloIn(Buffer.from(HELLO, "latin1"))];
-      if (!greeting || typeof hello === "string") throw new Error("the first login cannot be read");
-      return logInAtMysql(new Wire(server), { greeting, hello, password: PASSWORD });
+      if (!greeting) throw new Error("the first login cannot be read");
+      return logInAtMysql(new Wire(server), { greeting, hello, secret: { password: Buffer.from(PASSWORD) } });
     },
     result: { connectionId: 7 },
   },

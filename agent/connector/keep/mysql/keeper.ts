@@ -1,7 +1,9 @@
 /** Keeps sessions of MariaDB and MySQL. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
-import { errorPacket, packetOf } from "../../protocol/mysql-packets.ts";
+import { ERROR_PACKET, errorPacket, packetOf } from "../../protocol/mysql-packets.ts";
+import { MysqlReadOnly } from "../../protocol/mysql-read-only.ts";
+import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
 import type { Channel } from "../channel.ts";
 import {
   CannotMove,
@@ -12,9 +14,10 @@ import {
   type Saved,
 } from "../keeper.ts";
 import { Activity } from "./activity.ts";
+import { Admission, type Admitted } from "./admission.ts";
 import { ConnectionIds, type Seat } from "./connection-ids.ts";
-import { dialectOf, type Greeting, greetingIn, type Hello, helloIn, shownGreeting } from "./handshake.ts";
-import { logIn, MAX_LOGIN_BYTES, readFirst, relayLogin } from "./login.ts";
+import { dialectOf, type Greeting, greetingIn, type Hello } from "./handshake.ts";
+import { logIn, readFirst } from "./login.ts";
 import { COM, type Dialect, Wire } from "./packets.ts";
 import { Questions } from "./questions.ts";
 import { askState, prepareAgain, restoreState, type SessionState } from "./state.ts";
@@ -24,6 +27,7 @@ import { VariableReader } from "./variables.ts";
 const SERVER_SHUTDOWN = { code: 1_053, sqlState: "08S01" };
 
 interface Shared extends Pick<KeepingOptions, "passwordFor"> {
+  admission: Admission;
   ids: ConnectionIds;
   variables: VariableReader;
 }
@@ -32,62 +36,67 @@ interface Shared extends Pick<KeepingOptions, "passwordFor"> {
 interface Followed {
   greeting: Greeting;
   hello: Hello;
+  secretBy: Admitted["secretBy"];
   dialect: Dialect;
   seat: Seat;
   activity: Activity;
 }
 
 export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor">): KeepingProtocol {
-  const shared: Shared = { passwordFor, ids: new ConnectionIds(), variables: new VariableReader() };
+  const shared: Shared = {
+    passwordFor,
+    admission: new Admission(),
+    ids: new ConnectionIds(),
+    variables: new VariableReader(),
+  };
   return {
     // The server speaks first.
-    takes: (_early, { isFallback }) => !isFallback,
-    keeper: ({ wakeClient }) => new MysqlKeeper(shared, wakeClient),
+    takes: () => true,
+    keeper: (ends) => new MysqlKeeper(shared, ends),
     cancelFor: (request) => request,
   };
 }
 
 class MysqlKeeper implements Keeper {
+  filter: ReadOnlyFilter | null = null;
   readonly #shared: Shared;
-  readonly #wakeClient: () => void;
+  readonly #ends: SessionEnds;
   /** During the login. */
   #client: Wire | null = null;
   #session: Followed | null = null;
   #state: SessionState | null = null;
   #isClosed = false;
 
-  constructor(shared: Shared, wakeClient: () => void) {
+  constructor(shared: Shared, ends: SessionEnds) {
     this.#shared = shared;
-    this.#wakeClient = wakeClient;
+    this.#ends = ends;
   }
 
   async login(clientChannel: Channel, serverChannel: Channel): Promise<CutReason | null> {
     const [client, server] = [new Wire(clientChannel), new Wire(serverChannel)];
-    const { ids } = this.#shared;
+    const { ids, admission } = this.#shared;
     this.#client = client;
     const first = await readFirst(server);
     const greeting = greetingIn(first);
     if (!greeting) {
+      if (first[0] !== ERROR_PACKET) throw new Error("the server's greeting cannot be read");
       server.unread(first);
       return "not-supported";
     }
     const shownId = ids.toShow(greeting.connectionId);
-    await client.write(shownGreeting(greeting, shownId));
-    const answer = await client.read(MAX_LOGIN_BYTES);
-    const hello = helloIn(answer);
-    const password = typeof hello === "string" ? undefined : this.#passwordFor(hello, serverChannel);
-    if (typeof hello === "string" || password === undefined) {
-      client.unread(answer);
-      return typeof hello === "string" ? hello : "no-password";
-    }
-    if (!(await relayLogin(client, server, { greeting, hello, password }))) return "not-supported";
+    const filedFor = (hello: Hello) => this.#passwordFor(hello, serverChannel);
+    const admitted = await admission.admit({ client, server, greeting, shownId }, filedFor);
+    if (admitted === "client-tls") return admitted;
+    const { hello, passesFor, secretBy } = admitted;
+    if (serverChannel.isFallback) this.filter = new MysqlReadOnly(this.#ends, hello.flags & greeting.flags);
+    if (passesFor !== null) return passesFor;
     const { member } = serverChannel.target;
     const seat = { shownId, user: hello.user.toString("latin1"), member, id: greeting.connectionId, hasMoved: false };
     const dialect = dialectOf(greeting, hello);
     const connectionId = (shown: number): number => ids.resolve(shown, seat);
-    const activity = new Activity({ dialect, connectionId, wakeClient: this.#wakeClient });
+    const activity = new Activity({ dialect, connectionId, wakeClient: this.#ends.wakeClient });
     if (!this.#isClosed) ids.add(seat);
-    this.#session = { greeting, hello, dialect, seat, activity };
+    this.#session = { greeting, hello, secretBy, dialect, seat, activity };
     this.#client = null;
     return null;
   }
@@ -122,10 +131,10 @@ class MysqlKeeper implements Keeper {
     const [session, state] = [this.#session, this.#state];
     if (!session || !state) throw new Error("no session was saved");
     const { greeting, hello, dialect, seat, activity } = session;
-    const password = this.#passwordFor(hello, channel);
-    if (password === undefined) throw new CannotMove("no-password");
+    const secret = session.secretBy(this.#passwordFor(hello, channel));
+    if (secret === null) throw new CannotMove("no-password");
     const server = new Wire(channel);
-    const { connectionId } = await logIn(server, { greeting, hello, password });
+    const { connectionId } = await logIn(server, { greeting, hello, secret });
     const questions = new Questions(server, dialect);
     await restoreState(questions, this.#shared.variables, state);
     if (activity.option) await questions.ask("the option for multiple statements", [activity.option]);
@@ -137,7 +146,7 @@ class MysqlKeeper implements Keeper {
   }
 
   #passwordFor({ user, database }: Hello, server: Channel): string | undefined {
-    return this.#shared.passwordFor({ user: user.toString(), database }, server);
+    return this.#shared.passwordFor({ user: user.toString(), database: database.toString() }, server);
   }
 
   /** After the login a client reads it as the answer to its next command. */

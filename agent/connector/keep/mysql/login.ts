@@ -1,12 +1,5 @@
-/** Logins at MariaDB and MySQL: the client's own, which is relayed, and the connector's at the session's next server. */
-import {
-  generateKeyPair,
-  type KeyPairKeyObjectResult,
-  privateDecrypt,
-  publicEncrypt,
-  timingSafeEqual,
-} from "node:crypto";
-import { promisify } from "node:util";
+/** The connector's side of a login at a server of MariaDB or MySQL. */
+import { publicEncrypt } from "node:crypto";
 import { ERROR_PACKET } from "../../protocol/mysql-packets.ts";
 import { ChannelClosed } from "../channel.ts";
 import { ServerUnavailable } from "../keeper.ts";
@@ -21,6 +14,8 @@ import {
   NATIVE,
   NONCE_BYTES,
   proofOf,
+  type Secret,
+  SHA256,
   speakAlike,
   xor,
 } from "./handshake.ts";
@@ -28,11 +23,20 @@ import { endOfText, EOF, failureIn, OK, type Wire } from "./packets.ts";
 
 /** The server's own limit for the attributes of a connection, and room for the rest. Spec: KEEP-5 */
 export const MAX_LOGIN_BYTES = 131_072;
-const MORE_DATA = 0x01;
+export const MORE_DATA = 0x01;
 /** The words of caching_sha2_password. */
-const WANTS_KEY = Buffer.of(2);
-const PROOF_ACCEPTED = Buffer.of(MORE_DATA, 3);
-const WANTS_PASSWORD = Buffer.of(MORE_DATA, 4);
+export const PROOF_ACCEPTED = Buffer.of(MORE_DATA, 3);
+export const WANTS_PASSWORD = Buffer.of(MORE_DATA, 4);
+
+export interface Method {
+  plugin: string;
+  nonce: Buffer;
+}
+
+/** How a client asks for the server's RSA key. */
+export function keyRequestOf(plugin: string): Buffer {
+  return Buffer.of(plugin === SHA256 ? 1 : 2);
+}
 
 /** The server's first packet. Throws `ServerUnavailable` if another server should be tried. Spec: DOOR-4 */
 export async function readFirst(server: Wire): Promise<Buffer> {
@@ -44,90 +48,56 @@ export async function readFirst(server: Wire): Promise<Buffer> {
   return payload;
 }
 
-export interface Login {
-  greeting: Greeting;
-  hello: Hello;
-  /** From the file. */
-  password: string;
-}
-
-/** Relays a client's login from its hello on. Resolves with whether it has succeeded, and the connector could repeat it. */
-export async function relayLogin(client: Wire, server: Wire, { greeting, hello, password }: Login): Promise<boolean> {
-  await sendHello(server, greeting, hello.payload);
-  let { plugin, proof } = hello;
-  let { nonce } = greeting;
-  for (;;) {
-    const said = await server.read(MAX_LOGIN_BYTES);
-    // The server's cache is cold. It wants the password itself behind TLS, which a client without TLS does not send.
-    if (plugin === CACHING_SHA2 && said.equals(WANTS_PASSWORD) && server.channel.isEncrypted) {
-      const expected = proofOf(plugin, password, nonce);
-      const isOnFile = proof.length === expected.length && timingSafeEqual(proof, expected);
-      if (isOnFile) await client.write(PROOF_ACCEPTED);
-      await server.write(isOnFile ? Buffer.from(`${password}\0`) : await askPassword(client, nonce));
-      continue;
-    }
-    await client.write(said);
-    if (said[0] === OK) return plugin === NATIVE || plugin === CACHING_SHA2;
-    if (said[0] === ERROR_PACKET) return false;
-    if (plugin === CACHING_SHA2 && said.equals(PROOF_ACCEPTED)) continue;
-    if (said[0] === EOF) ({ plugin, nonce } = methodIn(said));
-    proof = await client.read(MAX_LOGIN_BYTES);
-    await server.write(proof);
-  }
-}
-
-let ownKeys: Promise<KeyPairKeyObjectResult> | undefined;
-
-/** The file has another password than the client. It is asked for its own as a server without TLS would, so that the server can judge. */
-async function askPassword(client: Wire, nonce: Buffer): Promise<Buffer> {
-  await client.write(WANTS_PASSWORD);
-  const reply = await client.read(MAX_LOGIN_BYTES);
-  if (!reply.equals(WANTS_KEY)) return reply;
-  const { publicKey, privateKey } = await (ownKeys ??= promisify(generateKeyPair)("rsa", { modulusLength: 2_048 }));
-  await client.write(
-    Buffer.concat([Buffer.of(MORE_DATA), Buffer.from(publicKey.export({ type: "spki", format: "pem" }))]),
-  );
-  return xor(privateDecrypt(privateKey, await client.read(MAX_LOGIN_BYTES)), nonce);
-}
-
 /** Logs in as the client did at the server that sent `greeting`. Resolves with this server's. */
-export async function logIn(server: Wire, { greeting: first, hello, password }: Login): Promise<Greeting> {
+export async function logIn(
+  server: Wire,
+  { greeting: first, hello, secret }: { greeting: Greeting; hello: Hello; secret: Secret },
+): Promise<Greeting> {
   const payload = await readFirst(server);
   const greeting = greetingIn(payload);
   if (!greeting) throw failureIn(payload, "the connection");
   if (!speakAlike(first, greeting, hello)) throw new Error("the server speaks another form of the protocol");
-  let [plugin, nonce] = [greeting.isMariadb ? NATIVE : CACHING_SHA2, greeting.nonce];
-  await sendHello(server, greeting, helloAgain(hello, plugin, proofOf(plugin, password, nonce)));
-  const text = Buffer.from(`${password}\0`);
+  let method = { plugin: greeting.isMariadb ? NATIVE : CACHING_SHA2, nonce: greeting.nonce };
+  await sendHello(server, greeting, helloAgain(hello, method.plugin, proofOf(method.plugin, secret, method.nonce)));
   for (;;) {
     const said = await server.read(MAX_LOGIN_BYTES);
     if (said[0] === OK) return greeting;
-    if (said[0] === ERROR_PACKET) throw failureIn(said, "the login with the password from password_file");
-    if (said[0] === EOF) {
-      ({ plugin, nonce } = methodIn(said));
-      await server.write(proofOf(plugin, password, nonce));
-    } else if (plugin !== CACHING_SHA2) throw new Error("the server asks for another authentication method");
-    else if (said.equals(WANTS_PASSWORD)) await server.write(server.channel.isEncrypted ? text : WANTS_KEY);
-    else if (!said.equals(PROOF_ACCEPTED)) await server.write(publicEncrypt(said.subarray(1), xor(text, nonce)));
+    if (said[0] === ERROR_PACKET) throw failureIn(said, "the login with the password that the connector has");
+    if (said[0] === EOF) method = methodIn(said);
+    const isCaching = method.plugin === CACHING_SHA2;
+    const wantsPassword = said[0] === EOF ? method.plugin === SHA256 : isCaching && said.equals(WANTS_PASSWORD);
+    if (wantsPassword && "password" in secret) await tellPassword(server, method, secret.password);
+    else if (said[0] === EOF) await server.write(proofOf(method.plugin, secret, method.nonce));
+    else if (!isCaching || !said.equals(PROOF_ACCEPTED))
+      throw new Error("the server asks for another authentication method");
   }
 }
 
-/** Encrypts the connection first, as `server_tls` says. */
-async function sendHello(server: Wire, greeting: Greeting, hello: Buffer): Promise<void> {
+/** Encrypts the connection first, as `server_tls` says, whatever the client's own is. Spec: KEEP-1 */
+export async function sendHello(server: Wire, greeting: Greeting, hello: Buffer): Promise<void> {
   const { channel } = server;
-  if (!channel.wantsTls || (greeting.flags & CLIENT_SSL) === 0) {
-    channel.assertPlainIsAllowed();
-    return server.write(hello);
-  }
-  const secure = Buffer.from(hello);
-  secure.writeInt32LE(secure.readInt32LE(0) | CLIENT_SSL, 0);
-  await server.write(secure.subarray(0, HELLO_HEAD_BYTES));
-  await channel.startTls();
-  return server.write(secure);
+  const encrypts = channel.wantsTls && (greeting.flags & CLIENT_SSL) !== 0;
+  const sent = Buffer.from(hello);
+  sent.writeInt32LE((sent.readInt32LE(0) & ~CLIENT_SSL) | (encrypts ? CLIENT_SSL : 0), 0);
+  if (encrypts) {
+    await server.write(sent.subarray(0, HELLO_HEAD_BYTES));
+    await channel.startTls();
+  } else channel.assertPlainIsAllowed();
+  return server.write(sent);
+}
+
+/** For a server that wants the password itself: inside TLS, or else under its RSA key. */
+export async function tellPassword(server: Wire, { plugin, nonce }: Method, password: Buffer): Promise<void> {
+  const text = Buffer.concat([password, Buffer.of(0)]);
+  if (server.channel.isEncrypted || password.length === 0) return server.write(text);
+  await server.write(keyRequestOf(plugin));
+  const said = await server.read(MAX_LOGIN_BYTES);
+  if (said[0] !== MORE_DATA) return server.unread(said);
+  return server.write(publicEncrypt(said.subarray(1), xor(text, nonce)));
 }
 
 /** Reads a server's request to switch the method. */
-function methodIn(request: Buffer): { plugin: string; nonce: Buffer } {
+export function methodIn(request: Buffer): Method {
   const end = endOfText(request, 1);
   return { plugin: request.toString("latin1", 1, end - 1), nonce: request.subarray(end, end + NONCE_BYTES) };
 }

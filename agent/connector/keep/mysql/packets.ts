@@ -81,6 +81,12 @@ export class Wire {
     return packet.subarray(HEADER_BYTES);
   }
 
+  /** Waits for a packet or the end, and tells whether one has come with the number that is due. It stays to be read. */
+  async continues(): Promise<boolean> {
+    const header = await this.channel.peek(HEADER_BYTES).catch(() => null);
+    return header?.[3] === this.sequence % 256;
+  }
+
   /** Puts back the payload that was read last. */
   unread(payload: Buffer): void {
     this.channel.unread(packetOf(this.sequence - 1, payload));

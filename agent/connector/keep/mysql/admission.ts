@@ -1,0 +1,131 @@
+/** A client's login at MariaDB or MySQL, from the greeting to the verdict: who encrypts, and what the connector learns of the password. */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { ERROR_PACKET, errorPacket } from "../../protocol/mysql-packets.ts";
+import { ASKS_TO_HIDE, fallbackRefusal, HIDE_PACKETS } from "../../protocol/mysql-read-only.ts";
+import { LoginRefused } from "../keeper.ts";
+import { Asking } from "./asking.ts";
+import {
+  CLIENT_SSL,
+  dialectOf,
+  type Greeting,
+  hashOf,
+  type Hello,
+  helloIn,
+  NATIVE,
+  type Secret,
+  shownGreeting,
+} from "./handshake.ts";
+import { MAX_LOGIN_BYTES } from "./login.ts";
+import { intAt, type Wire } from "./packets.ts";
+import { Questions } from "./questions.ts";
+import { Relay } from "./relay.ts";
+import { publicKeyOf, StoredHashes, voucherOf, withVoucher } from "./stored-hashes.ts";
+
+/** ER_SECURE_TRANSPORT_REQUIRED */
+const TLS_REQUIRED = { code: 3_159, sqlState: "HY000" };
+const ACCESS_DENIED = 1_045;
+/** The server does not say whether it has missed a certificate or the right password. */
+const CERTIFICATE_HINT = Buffer.from(
+  ". If the account requires a client certificate: TLS ends in the connector, which cannot pass one on",
+);
+
+export interface Arrival {
+  client: Wire;
+  server: Wire;
+  greeting: Greeting;
+  /** For the client's greeting. */
+  shownId: number;
+}
+
+export interface Admitted {
+  hello: Hello;
+  /** Why its session can never move; null if it can. */
+  passesFor: CutReason | null;
+  /** For a later login, given what the file has then. */
+  secretBy: (filed: string | undefined) => Secret | null;
+}
+
+/** One for each connector. */
+export class Admission {
+  readonly #asking = new Asking();
+  readonly #hashes = new StoredHashes();
+
+  /** `filedFor` reads the file. Resolves with `client-tls`, and leaves the client's request unread, if its TLS ends in the server. */
+  async admit(arrival: Arrival, filedFor: (hello: Hello) => string | undefined): Promise<Admitted | "client-tls"> {
+    const { client, server, greeting } = arrival;
+    const hello = await greet(arrival);
+    if (hello === "client-tls") return hello;
+    const { endsTls, link } = client.channel;
+    const isFollowed = hello.isReadable && !server.channel.isFallback;
+    const line = filedFor(hello);
+    const filed = line === undefined ? null : Buffer.from(line);
+    const mayAsk = endsTls && isFollowed;
+    const relay = new Relay({ client, server, greeting, hello, filed, mayAsk, asking: this.#asking });
+    const verdict = await relay.untilVerdict();
+    if (verdict[0] === ERROR_PACKET) {
+      const needsHint = link.certificate && intAt(verdict, 1, 2) === ACCESS_DENIED;
+      await relay.tell(needsHint ? Buffer.concat([verdict, CERTIFICATE_HINT]) : verdict);
+      return { hello, passesFor: "not-supported", secretBy: () => null };
+    }
+    const questions = hello.isReadable ? new Questions(server, dialectOf(greeting, hello)) : null;
+    const isWanted = mayAsk || (greeting.isMariadb && link.certificate !== undefined);
+    const learned = isWanted && relay.isRepeatable ? await this.#learn(relay, { greeting, hello, questions }) : null;
+    const stored = greeting.isMariadb && link.certificate && (await storedOf(relay.proof.plugin, learned, questions));
+    const voucher = stored && link.certificate ? voucherOf(link.certificate, stored, greeting.nonce) : undefined;
+    await relay.tell(greeting.isMariadb ? withVoucher(verdict, voucher) : verdict);
+    const lacks = learned === null && line === undefined ? "no-password" : null;
+    return {
+      hello,
+      passesFor: isFollowed && relay.isRepeatable ? lacks : "not-supported",
+      // A line that was changed since the login has the account's new password.
+      secretBy: (now) => (now === undefined || (learned && now === line) ? learned : { password: Buffer.from(now) }),
+    };
+  }
+
+  /** For a client that the server has accepted. Spec: KEEP-1 */
+  async #learn(
+    relay: Relay,
+    { greeting, hello, questions }: { greeting: Greeting; hello: Hello; questions: Questions | null },
+  ): Promise<Secret | null> {
+    if (relay.password === null && greeting.isMariadb && relay.proof.plugin === NATIVE) {
+      const sha1 = await this.#hashes.sha1Of(hello.user, relay.proof, questions);
+      return sha1 && { sha1 };
+    }
+    const password = relay.password ?? (await relay.askAfterwards());
+    return password && { password };
+  }
+}
+
+/** Resolves with the client's hello, and has ended its TLS if it wants any. Spec: KEEP-1 */
+async function greet({ client, server, greeting, shownId }: Arrival): Promise<Hello | "client-tls"> {
+  const { endsTls, requiresTls } = client.channel;
+  const { isFallback, wantsTls } = server.channel;
+  const serverHasTls = (greeting.flags & CLIENT_SSL) !== 0;
+  // A client that only prefers TLS is not offered what would then be refused for the rest of the way.
+  const offersTls = endsTls ? serverHasTls || !wantsTls || requiresTls : serverHasTls && !isFallback;
+  const withheld = isFallback ? HIDE_PACKETS : CLIENT_SSL;
+  await client.write(shownGreeting(greeting, shownId, (greeting.flags & ~withheld) | (offersTls ? CLIENT_SSL : 0)));
+  let answer = await client.read(MAX_LOGIN_BYTES);
+  const asksForTls = (intAt(answer, 0, 2) & CLIENT_SSL) !== 0;
+  if (asksForTls && endsTls) {
+    await client.channel.acceptTls();
+    answer = await client.read(MAX_LOGIN_BYTES);
+  } else if (asksForTls && offersTls) {
+    client.unread(answer);
+    return "client-tls";
+  } else if (asksForTls && !isFallback) throw new Error("the client asks for TLS, which the server does not offer");
+  else if (requiresTls) {
+    const text = 'the connector accepts only connections with TLS (client_tls = "require")';
+    throw new LoginRefused(text, errorPacket(client.sequence, { ...TLS_REQUIRED, text }));
+  }
+  if (isFallback && (intAt(answer, 0, 4) & HIDE_PACKETS & ~(endsTls ? CLIENT_SSL : 0)) !== 0)
+    throw new LoginRefused(ASKS_TO_HIDE, fallbackRefusal(client.sequence, ASKS_TO_HIDE));
+  return helloIn(answer);
+}
+
+/** What MariaDB stores of the client's password; null if that is not known, or nothing. */
+async function storedOf(plugin: string, learned: Secret | null, questions: Questions | null): Promise<Buffer | null> {
+  if (plugin !== NATIVE) return questions && publicKeyOf(plugin, questions);
+  if (learned === null || ("password" in learned && learned.password.length === 0)) return null;
+  return hashOf("sha1", "sha1" in learned ? learned.sha1 : hashOf("sha1", learned.password));
+}
