@@ -253,6 +253,7 @@ async function serve(parts: {
         hasServer: engine !== null,
         connectorReport,
         moveTotals: () => connector?.moveTotals ?? null,
+        identity: () => certificate?.identity,
         log,
       })
     : null;

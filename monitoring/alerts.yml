@@ -185,3 +185,13 @@ groups:
         annotations:
           summary: "The agent of {{ $labels.host }} in {{ $labels.dataservice }} gets no answer from the coordinator"
           description: "`rex agent --config /etc/interrex/agent.toml --check` on that host says why."
+
+      - alert: InterrexConnectorCertificate
+        expr: |
+          interrex_agent_connector_certificate_end_timestamp_seconds - time() < 14 * 86400
+            or interrex_agent_connector_certificate_end_timestamp_seconds{source="self-signed"}
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients that verify the connector of {{ $labels.host }} in {{ $labels.dataservice }} fail, or soon will"
+          description: "Its certificate ends within 14 days, or is self-signed. `rex agent --check` on that host says why."

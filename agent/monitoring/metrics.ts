@@ -5,6 +5,7 @@ import { CUT_REASONS, type SessionMoves } from "#shared/domain/kept-sessions.ts"
 import { isStandby } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
+import type { ConnectorIdentity } from "../connector/certificate/identity.ts";
 import type { PollOutcome } from "../coordinator/client.ts";
 import type { HostView } from "./checks.ts";
 
@@ -13,6 +14,8 @@ export interface MeasuredHost extends HostView {
   polls: Record<PollOutcome["kind"], number>;
   /** With `keep_sessions`: what has become of sessions in all switches since the agent started. */
   moves?: Pick<SessionMoves, "moved" | "cut"> | null | undefined;
+  /** What a connector that ends TLS shows. */
+  identity?: ConnectorIdentity | undefined;
 }
 
 export const METRICS: readonly Metric<MeasuredHost>[] = [
@@ -76,6 +79,15 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
       labels: { reason },
       value: moves?.cut.find((each) => each.reason === reason)?.count ?? 0,
     })),
+  ),
+  own(
+    "gauge",
+    "connector_certificate_end_timestamp_seconds",
+    "When the certificate ends that the connector shows to clients.",
+    ({ identity }) =>
+      identity
+        ? [{ labels: { source: identity.source }, value: Date.parse(identity.certificate.validTo) / 1_000 }]
+        : [],
   ),
   {
     name: "process_start_time_seconds",

@@ -19,6 +19,7 @@ export interface MonitoringOptions {
   hasServer: boolean;
   connectorReport: () => ConnectorReport | null;
   moveTotals?: () => MeasuredHost["moves"];
+  identity?: () => MeasuredHost["identity"];
   log: Pick<Logger, "info" | "error">;
 }
 
@@ -121,6 +122,7 @@ export class Monitoring {
       polledMsAgo: clocks.bootMs - this.#polledBootMs,
       polls: this.#polls,
       moves: this.#options.moveTotals?.(),
+      identity: this.#options.identity?.(),
     };
   }
 }

@@ -228,3 +228,26 @@ tests:
               summary: The last backup of alpha has failed
               description: "`backups` says why."
       - { eval_time: 25m, alertname: InterrexBackupFailed, exp_alerts: [] }
+
+  - name: connectors' certificates
+    interval: 1m
+    input_series:
+      - series: 'interrex_agent_connector_certificate_end_timestamp_seconds{dataservice="alpha",host="app1",source="dataservice"}'
+        values: 3888000x30
+      - series: 'interrex_agent_connector_certificate_end_timestamp_seconds{dataservice="alpha",host="app2",source="operator"}'
+        values: 1123200x30
+      - series: 'interrex_agent_connector_certificate_end_timestamp_seconds{dataservice="alpha",host="app3",source="self-signed"}'
+        values: 315360000x30
+    alert_rule_test:
+      - { eval_time: 10m, alertname: InterrexConnectorCertificate, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: InterrexConnectorCertificate
+        exp_alerts:
+          - exp_labels: { severity: warning, dataservice: alpha, host: app2, source: operator }
+            exp_annotations:
+              summary: Clients that verify the connector of app2 in alpha fail, or soon will
+              description: "Its certificate ends within 14 days, or is self-signed. `rex agent --check` on that host says why."
+          - exp_labels: { severity: warning, dataservice: alpha, host: app3, source: self-signed }
+            exp_annotations:
+              summary: Clients that verify the connector of app3 in alpha fail, or soon will
+              description: "Its certificate ends within 14 days, or is self-signed. `rex agent --check` on that host says why."
