@@ -7,6 +7,7 @@ import { appendFileSync, chmodSync, mkdtempSync, rmSync, writeFileSync } from "n
 import { join } from "node:path";
 import { zConnector } from "../../../agent/config-keys.ts";
 import { Connector } from "../../../agent/connector/connector.ts";
+import type { ClientTls } from "../../../agent/connector/keep/client-tls.ts";
 import { keepingOf } from "../../../agent/connector/keep/configure.ts";
 import type { Keeper } from "../../../agent/connector/keep/keeper.ts";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
@@ -49,6 +50,8 @@ export interface RigOptions {
   passwords?: string[];
   /** More keys of `[connector]`. */
   keys?: Record<string, unknown>;
+  /** What the connector shows with `client_tls`. */
+  identity?: ClientTls["identity"];
 }
 
 /** `stayed`: a switch would cut the session; here it is rolled back, and the session continues. `ended`: the connector has cut it. */
@@ -64,14 +67,14 @@ export class Rig {
   #epoch = 1;
   #staysFor: string | null = null;
 
-  private constructor({ database, server, passwords, keys }: RigOptions) {
+  private constructor({ database, server, passwords, keys, identity }: RigOptions) {
     const protocol = database.engine === "postgres" ? "postgres" : "mysql";
     const file = join(mkdtempSync(`${server.socketDirectory}-connector-`), "passwords");
     if (passwords) writeFileSync(file, `${passwords.join("\n")}\n`, { mode: 0o600 });
     const given = { port: 0, protocol, keep_sessions: true, ...(passwords && { password_file: file }), ...keys };
     const warn = (fields: object, message: string) => void this.warnings.push(JSON.stringify({ message, ...fields }));
     const log = { info: () => {}, warn };
-    const keeping = keepingOf(zConnector.parse(given), log);
+    const keeping = keepingOf(zConnector.parse(given), log, identity);
     if (!keeping) throw new Error("the rig needs keep_sessions");
     const { keeper } = keeping.protocol;
     keeping.protocol.keeper = (...ends) => this.#watched(keeper(...ends));
