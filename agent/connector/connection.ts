@@ -18,8 +18,10 @@ import { NOTHING } from "./bytes.ts";
 import { Attempt, type AttemptOptions } from "./attempt.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import { sendCancel } from "./keep/cancel-request.ts";
+import { readFirstPacket } from "./first-packet.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
 import { isFromThisHost } from "./keep/client-tls.ts";
+import type { LacksPassword } from "./keep/filed-passwords.ts";
 import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/keeper.ts";
 import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
@@ -213,11 +215,15 @@ export class Connection {
   }
 
   /** Why a switch would cut its session, as far as that is known without asking; null also while it has none. Spec: KEEP-6 */
-  get obstacle(): CutReason | typeof NOT_KEPT | null {
-    if (this.#phase.kind !== "session" || !this.#phase.session.isClientThere) return null;
-    const reason = this.#kept?.moves.keepsSessions ? this.#kept.obstacle : NOT_KEPT;
+  obstacle(lacksPassword: LacksPassword): CutReason | typeof NOT_KEPT | null {
+    const [phase, kept] = [this.#phase, this.#kept];
+    if (phase.kind !== "session" || !phase.session.isClientThere) return null;
+    if (!kept?.moves.keepsSessions) return NOT_KEPT;
+    const { obstacle } = kept;
     // A switch gives a session time to become idle.
-    return reason === "busy" ? null : reason;
+    if (obstacle !== null && obstacle !== "busy") return obstacle;
+    const account = kept.keeper.filedAccount;
+    return account && lacksPassword(account, phase.destination.target) ? "no-password" : null;
   }
 
   /** The server that is being opened or in use; null without one. */
@@ -419,6 +425,7 @@ export class Connection {
   #beginSession({ destination, attempt, sent, filter, sinceMs }: PhaseOf<"opening">): void {
     const { server, answer } = attempt.handOver();
     server.on("error", ignoreError);
+    if (this.#kept && readFirstPacket(this.#early).kind === "tls-hello") this.#kept.passesFor = "client-tls";
     this.#early = this.#early.subarray(sent);
     this.#opened(destination, sinceMs);
     this.#pass(destination, { server: { raw: server, stream: server }, fromServer: answer, edits: filter });

@@ -10,6 +10,7 @@ import type { MemberName } from "#shared/domain/names.ts";
 import { KEEP_ALIVE_MS } from "./attempt.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
 import type { Fate } from "./forecast.ts";
+import { lacksPasswordIn } from "./keep/filed-passwords.ts";
 import { withKeptBuffer } from "./socket-io.ts";
 import { LetInPace, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
@@ -237,8 +238,10 @@ export class Listener<State, AnyRoute extends Route> {
   /** What a switch would do to each connection. It ends readers on a replica only by promoting that. Spec: KEEP-6 */
   *fates(): Generator<Fate> {
     const isForReaders = this.#options.service === "read-only";
+    const lacksPassword = lacksPasswordIn(this.#options.moves?.passwordFor);
     // A copy: the count would never end while clients connect faster than they are counted.
-    for (const { obstacle: reason, destination } of Array.from(this.#connections)) {
+    for (const connection of Array.from(this.#connections)) {
+      const [reason, { destination }] = [connection.obstacle(lacksPassword), connection];
       if (reason === null || destination === null) yield null;
       else yield isForReaders && !destination.isFallback ? { reason, target: destination.target.member } : { reason };
     }

@@ -43,6 +43,7 @@ export function keepingOf(keys: KeepingKeys, log: ConnectorLog, identity?: Clien
   return {
     protocol: keys.protocol === "mysql" ? mysqlKeeping(options) : postgresKeeping(options),
     keepsSessions: keys.keep_sessions,
+    passwordFor: options.passwordFor,
     tls: { mode: keys.server_tls, context: () => (context ??= makeContext()) },
     ...(clientMode !== "passthrough" && {
       clientTls: { isRequired: clientMode === "require", identity: identity ?? identityIn(keys) },

@@ -23,11 +23,16 @@ export interface KeepingProtocol {
   cancelFor: (request: Buffer) => Buffer;
 }
 
+export interface Account {
+  user: string;
+  database: string;
+}
+
 export interface KeepingOptions {
   /** The password of an account on this server, from the file; undefined if that has none. */
-  passwordFor: (account: { user: string; database: string }, server: Channel) => string | undefined;
+  passwordFor: (account: Account, server: Pick<Channel, "target">) => string | undefined;
   /** The server has refused the password that the file has for this account. */
-  onOutdated?: (account: { user: string; database: string }) => void;
+  onOutdated?: (account: Account) => void;
   /** Names of settings that no catalog lists, and that sessions may have set unseen. */
   settings: readonly string[];
 }
@@ -53,6 +58,8 @@ export interface Keeper {
   readonly isIdle: boolean;
   /** Why the session cannot move, as far as is known now without asking it. Read often, so it is cheap. `save` agrees with it. */
   readonly obstacle: CutReason | null;
+  /** The account whose line in `password_file` it needs at its next server; null if it needs none. */
+  readonly filedAccount?: Account | null;
   /** Asks the idle session for its state. Unless it stays, says goodbye to the server. */
   save: (server: Channel) => Promise<Saved>;
   /** Logs in at another server and restores the state. May be tried again. Resolves with what the client must be told. */

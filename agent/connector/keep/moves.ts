@@ -4,7 +4,7 @@ import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import { SpacedSignal } from "../spaced-signal.ts";
 import type { ServerTls } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
-import type { KeepingProtocol } from "./keeper.ts";
+import type { KeepingOptions, KeepingProtocol } from "./keeper.ts";
 import { Turns } from "./turns.ts";
 
 /** All sessions of a pool fail for the same reason at once. */
@@ -17,6 +17,8 @@ export interface Keeping {
   tls: ServerTls;
   /** Without it, a client's TLS ends in the server. */
   clientTls?: ClientTls;
+  /** The protocol's own, for the count of the sessions that a switch would cut. */
+  passwordFor?: KeepingOptions["passwordFor"];
   /** False if the connector takes part in logins only to encrypt the way to the server. */
   keepsSessions?: boolean;
 }
@@ -40,6 +42,7 @@ export class Moves {
   readonly tls: ServerTls;
   readonly clientTls: ClientTls | undefined;
   readonly keepsSessions: boolean;
+  readonly passwordFor: Keeping["passwordFor"];
   readonly saves = new Turns(SAVES_AT_A_TIME);
   /** Since the connector's start. */
   readonly totals = new MoveCounts();
@@ -50,10 +53,12 @@ export class Moves {
   #failure = {};
 
   /** `onChange`: sessions have left their server, arrived at another, or were cut. */
-  constructor({ protocol, tls, clientTls, keepsSessions = true }: Keeping, log: ConnectorLog, onChange: () => void) {
+  constructor(keeping: Keeping, log: ConnectorLog, onChange: () => void) {
+    const { protocol, tls, clientTls, passwordFor, keepsSessions = true } = keeping;
     this.protocol = protocol;
     this.tls = tls;
     this.clientTls = clientTls;
+    this.passwordFor = passwordFor;
     this.keepsSessions = keepsSessions;
     this.#changes = new SpacedSignal(CHANGES_SPACING_MS, onChange);
     this.#failures = new SpacedSignal(FAILURES_SPACING_MS, () => log.warn(this.#failure, "a session was not kept"));

@@ -55,6 +55,14 @@ test("readers on a replica count for a switch to it, and logins not at all", asy
   await expect.poll(wouldCut, POLL).toEqual([{ reason: "client-tls", count: 1 }, reader]);
 });
 
+test("a client that begins with TLS at once is known to use it", async () => {
+  const { stage, connector, writers, wouldCut } = await begin();
+  const { port } = await stage.server((peer) => peer.socket.once("data", () => peer.say("hello")));
+  connector.setRoute(route(2, port), stage.nowMs);
+  (await stage.client(writers)).say(Buffer.of(0x16, 3, 1, 0, 1, 1));
+  await expect.poll(wouldCut, POLL).toEqual([{ reason: "client-tls", count: 1 }]);
+});
+
 test("without keep_sessions every session would be cut", async () => {
   const { connector, writers, connect } = await begin({ keeping: undefined });
   await connect(writers);

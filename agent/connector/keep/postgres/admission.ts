@@ -16,6 +16,8 @@ const CERTIFICATE_HINT =
 export interface Admitted {
   startup: Startup;
   welcome: Welcome;
+  /** Whether only `password_file` has the password for its next login. */
+  needsLine: boolean;
   logInAgain: (server: Channel) => Promise<Welcome>;
   /** Forgets its password. */
   release: () => void;
@@ -80,7 +82,7 @@ export class Admissions {
     if (wantsPassword && line === undefined && !password) return "no-password";
     const typed = password && this.#typed.hold(startup, { password, line });
     const logInAgain = (next: Channel): Promise<Welcome> => this.#logInAgain(next, startup, typed);
-    return { startup, welcome, logInAgain, release: () => typed?.release() };
+    return { startup, welcome, needsLine: wantsPassword && !typed, logInAgain, release: () => typed?.release() };
   }
 
   /** Completes SCRAM on both sides. If the line is outdated, asks the client for its password instead, and resolves with that. */

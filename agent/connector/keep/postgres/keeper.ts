@@ -4,7 +4,14 @@ import { NOTHING } from "../../bytes.ts";
 import { readFirstPacket } from "../../first-packet.ts";
 import { encodeRefusal } from "../../refusal.ts";
 import type { Channel } from "../channel.ts";
-import { FAREWELL_HINT, type Keeper, type KeepingOptions, type KeepingProtocol, type Saved } from "../keeper.ts";
+import {
+  type Account,
+  FAREWELL_HINT,
+  type Keeper,
+  type KeepingOptions,
+  type KeepingProtocol,
+  type Saved,
+} from "../keeper.ts";
 import { SharedAnswers } from "../shared-answers.ts";
 import { Activity, settingsIn } from "./activity.ts";
 import { Admissions, type Admitted } from "./admission.ts";
@@ -83,6 +90,10 @@ class PostgresKeeper implements Keeper {
 
   get obstacle(): CutReason | null {
     return this.#activity.isTooLarge ? "too-large" : null;
+  }
+
+  get filedAccount(): Account | null {
+    return this.#admitted?.needsLine ? this.#admitted.startup : null;
   }
 
   async save(server: Channel): Promise<Saved> {
