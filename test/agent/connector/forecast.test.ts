@@ -4,8 +4,9 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import type { ConnectorOptions } from "../../../agent/connector/connector.ts";
 import { Forecast } from "../../../agent/connector/forecast.ts";
 import { postgresKeeping } from "../../../agent/connector/keep/postgres/keeper.ts";
+import { int32, message } from "../../../agent/connector/keep/postgres/messages.ts";
 import { LastWords } from "../../../agent/connector/last-words.ts";
-import { errorResponse, holding, inTime, readers, request, route, SSL_REQUEST, Stage } from "./peers.ts";
+import { errorResponse, holding, inTime, readers, request, route, SSL_REQUEST, Stage, startup } from "./peers.ts";
 
 const POLL = { timeout: 20_000 };
 const record = (bytes: number): Buffer => Buffer.concat([Buffer.of(0x17, 3, 3, 0, bytes), Buffer.alloc(bytes)]);
@@ -95,8 +96,12 @@ test("a reader on the primary is expected to be cut by every switch, and is coun
   const { server, port } = await stage.server();
   connector.setRoutes([readers(2, {}), route(2, port)], stage.nowMs);
   const client = await stage.client(readersPort);
-  client.say("no protocol that is known");
-  (await server.next()).say("?");
+  client.say(startup());
+  const backend = await server.next();
+  await backend.heard(8);
+  backend.say("N");
+  await backend.heard(8 + startup().length);
+  backend.say(Buffer.concat([message("R", int32(0)), message("Z", "I")]));
   await client.heard(1);
   const cut = [{ reason: "not-supported", count: 1 }];
   await expect.poll(() => connector.report().forecast?.wouldCut, POLL).toEqual(cut);
