@@ -19,6 +19,7 @@ export const LS: CommandSpec = {
     "Roles appear as master and slave, times in UTC. With --json: the status as the coordinator tells it.",
     "What is wrong stands under the screen, the most pressing first, each with what to type; it goes to standard error,",
     "as do the operation under way, with what it waits for, and what is promised of commits where the durability is not async.",
+    "Where a connector has keep_sessions, it also says there how many sessions a switch would cut, why, and the remedy.",
     "A last line there has the versions of coordinator and agents: on a terminal, with --long, and whenever they differ.",
   ],
   example: "ls db1",
