@@ -204,7 +204,7 @@ export const zConnector = z
     server_tls: choice("disable", "prefer", "require", "verify-ca", "verify-full")
       .default("prefer")
       .describe(
-        "for `keep_sessions`: how sessions are encrypted on the way to the server: `disable`, `prefer`, `require`, `verify-ca` or `verify-full`",
+        "how the connector encrypts the way to the server: `disable`, `prefer` (only with `keep_sessions`), `require`, `verify-ca` or `verify-full`",
       ),
     server_ca_file: zText.optional().describe("the CA for `verify-ca` and `verify-full`; by default the public ones"),
     client_tls: choice("passthrough", "terminate", "require")
