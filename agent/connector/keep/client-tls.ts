@@ -31,7 +31,10 @@ export function answerHandshake(
 }
 
 /** Whether a connection has not left this host. */
-export function isFromThisHost({ remoteAddress, localAddress }: Socket): boolean {
+export function isFromThisHost({
+  remoteAddress,
+  localAddress,
+}: Pick<Socket, "remoteAddress" | "localAddress">): boolean {
   if (remoteAddress === undefined) return false;
   return remoteAddress === localAddress || /^(?:::1$|(?:::ffff:)?127\.)/.test(remoteAddress);
 }

@@ -40,7 +40,10 @@ const test = base.extend("server", { scope: "file" }, async ({ stage }) => {
     appendFileSync(join(dataDirectory, "postgresql.conf"), "ssl = on\nssl_ca_file = 'ca.crt'\n");
   });
   const roles = ["app", "listed", "plain", "rotated", "trusted", "certified"];
-  await administer(server, roles.map((role) => `create role ${role} login replication password '${PASSWORD}'`).join(";"));
+  await administer(
+    server,
+    roles.map((role) => `create role ${role} login replication password '${PASSWORD}'`).join(";"),
+  );
   await administer(server, `set password_encryption = md5; create role legacy login password '${PASSWORD}'`);
   return server;
 });
@@ -138,8 +141,13 @@ test("sessions move without a file, whatever the server asks for", async ({ serv
 });
 
 // Spec: TLS-3
-test("with a line in the file a client binds the channel, and an outdated line locks nobody out", async ({ server }) => {
-  const rig = await start(server, { client_tls: "terminate" }, [`*:*:*:listed:${PASSWORD}`, `*:*:*:rotated:${PASSWORD}`]);
+test("with a line in the file a client binds the channel, and an outdated line locks nobody out", async ({
+  server,
+}) => {
+  const rig = await start(server, { client_tls: "terminate" }, [
+    `*:*:*:listed:${PASSWORD}`,
+    `*:*:*:rotated:${PASSWORD}`,
+  ]);
   for (const words of ["channel_binding=require", "channel_binding=disable", "sslmode=disable"])
     expect(await moving(rig, `user=listed ${words}`)).toBe("t moved t");
   expect(await moving(rig, "user=listed sslmode=require", "wrong")).toContain("password authentication failed");
