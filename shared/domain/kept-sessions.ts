@@ -26,7 +26,7 @@ const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
   "client-tls":
     'Set `client_tls = "terminate"`: run `rex agent setup --keep-sessions --apply` on the connector\'s host.',
   "no-password":
-    "Give password_file a line for their account, and mode 600. Sessions that logged in without a line must connect again.",
+    'Give password_file a line for their account and mode 600, or set `client_tls = "terminate"`. Open sessions may have to connect again.',
   "not-supported": "docs/operate/keeping-sessions.md lists these cases under 'What is cut'.",
   busy: "Keep transactions short, or raise drain_ms.",
   "temporary-objects": "Drop temporary objects after use, or have the pool reset its connections.",
