@@ -72,6 +72,28 @@ describe("settings", () => {
     expect(answer?.headers.get("Interrex-Unconfirmed")).toBe("db3");
   });
 
+  it("wait for the same hosts when the request is repeated, also at another instance", async () => {
+    const service = await foundedService();
+    const withoutOne = { silent: ["db3"], apartMs: 500 };
+    for (let count = 0; count < 15; count += 1) await round(service, withoutOne);
+    const unconfirmed = async (polls: Parameters<typeof roundsUntil>[2]) => {
+      let answer: Response | undefined;
+      const request = { method: "PATCH", body: { stallMs: 20_000 }, headers: { "Idempotency-Key": "once" } };
+      void ask(SETTINGS, request).then((given) => (answer = given));
+      await roundsUntil(service, () => answer !== undefined, polls);
+      expect(await answer?.json()).toMatchObject({ stallMs: 20_000 });
+      return answer?.headers.get("Interrex-Unconfirmed");
+    };
+    expect(await unconfirmed(withoutOne)).toBe("db3");
+    expect(await unconfirmed(withoutOne)).toBe("db3");
+    await evictDurableObject(stub());
+    expect(await unconfirmed(withoutOne)).toContain("db3");
+    await round(service);
+    await round(service);
+    expect(await unconfirmed({})).toBeNull();
+    expect(await eventsOf("setting-changed")).toHaveLength(1);
+  });
+
   it("are refused with field, value and remedy, and nothing has changed", async () => {
     await createService();
     const before = await stored();

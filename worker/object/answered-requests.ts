@@ -3,10 +3,12 @@
  * the stored answer, and nothing is changed a second time.
  *
  * The answer is written in the same event as the change, so the platform keeps both or neither. It is encrypted, because it
- * can contain a new token.
+ * can contain a new token. A second line of JSON says what the hosts must confirm; the rows of earlier versions have none.
  */
+import type { Wait } from "#shared/core/cluster/confirmations.ts";
 import { refuse, type Answer, type Refused } from "../answer.ts";
 import type { Seal } from "../auth/mac.ts";
+import type { Made } from "./dataservice.ts";
 
 const KEPT_MS = 86_400_000;
 const MAX_KEPT = 1_000;
@@ -16,6 +18,12 @@ export interface KeyedRequest {
   key: string;
   /** A hash of all that the request asks for. */
   fingerprint: string;
+}
+
+interface Kept {
+  value: unknown;
+  wait: Wait | null;
+  wallMs: number;
 }
 
 export class AnsweredRequests {
@@ -28,7 +36,7 @@ export class AnsweredRequests {
   }
 
   /** The answer that the same request of this caller has got; null for a new request. */
-  find(caller: string, { key, fingerprint }: KeyedRequest, wallMs: number): Answer<unknown> | null {
+  find(caller: string, { key, fingerprint }: KeyedRequest, wallMs: number): Made<Answer<unknown>> | null {
     const [row] = this.#sql
       .exec<{ fingerprint: string; answer: string }>(
         "SELECT fingerprint, answer FROM answered_requests WHERE caller = ? AND key = ? AND wall_ms > ?",
@@ -38,18 +46,19 @@ export class AnsweredRequests {
       )
       .toArray();
     if (!row) return null;
-    if (row.fingerprint !== fingerprint) return otherRequest(key);
-    return { ok: true, value: JSON.parse(this.#seal.open(row.answer)) as unknown };
+    if (row.fingerprint !== fingerprint) return { answer: otherRequest(key), wait: null };
+    const [value = "", wait = "null"] = this.#seal.open(row.answer).split("\n");
+    return { answer: { ok: true, value: JSON.parse(value) as unknown }, wait: JSON.parse(wait) as Wait | null };
   }
 
-  add(caller: string, { key, fingerprint }: KeyedRequest, { value, wallMs }: { value: unknown; wallMs: number }): void {
+  add(caller: string, { key, fingerprint }: KeyedRequest, { value, wait, wallMs }: Kept): void {
     const { n } = this.#sql
       .exec<{ n: number }>(
         "INSERT OR REPLACE INTO answered_requests (caller, key, fingerprint, answer, wall_ms) VALUES (?, ?, ?, ?, ?) RETURNING n",
         caller,
         key,
         fingerprint,
-        this.#seal.close(JSON.stringify(value)),
+        this.#seal.close(`${JSON.stringify(value)}\n${JSON.stringify(wait)}`),
         wallMs,
       )
       .one();

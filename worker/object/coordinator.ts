@@ -65,7 +65,7 @@ import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
 import { Copies, type CopyPurpose } from "./copies.ts";
 import { firstState, warningsOf, refuseSettingsChange } from "./creation.ts";
-import { type Confirmed, Dataservice } from "./dataservice.ts";
+import { type Confirmed, Dataservice, type Made } from "./dataservice.ts";
 import { EventPrinter } from "./event-printer.ts";
 import { EventStreams } from "./event-stream.ts";
 import {
@@ -191,26 +191,27 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   /** Makes a change as the method of this name does, and waits at most `waitMs` for the hosts to confirm it. */
   async change(caller: Caller, { name, args, keyed, waitMs }: AskedChange): Promise<Confirmed<Answer<unknown>>> {
-    const make = (): Answer<unknown> => (this[name] as (...given: unknown[]) => Answer<unknown>).apply(this, args);
-    const makeOnce = keyed ? () => this.#once(caller, keyed, make) : make;
-    return this.#dataservice?.confirm(makeOnce, waitMs) ?? { answer: makeOnce(), unconfirmed: [] };
+    const change = (): Answer<unknown> => (this[name] as (...given: unknown[]) => Answer<unknown>).apply(this, args);
+    const make = () => this.#dataservice?.make(change) ?? { answer: change(), wait: null };
+    const made = keyed ? this.#once(caller, keyed, make) : make();
+    return this.#dataservice?.confirm(made, waitMs) ?? { answer: made.answer, unconfirmed: [] };
   }
 
-  /** The same request is answered the same again, and changes nothing. */
-  #once(caller: Caller, request: KeyedRequest, make: () => Answer<unknown>): Answer<unknown> {
+  /** The same request is answered the same again, after the same confirmation, and changes nothing. */
+  #once(caller: Caller, request: KeyedRequest, make: () => Made<Answer<unknown>>): Made<Answer<unknown>> {
     const by = caller.kind === "admin" ? "admin" : caller.token.id;
     const earlier = this.#dataservice && this.#answered.find(by, request, this.#clock.read().wallMs);
     if (earlier) {
       // The token may have been revoked since.
       const found = this.#find(caller, "read");
-      return found.ok ? earlier : found;
+      return found.ok ? earlier : { answer: found, wait: null };
     }
-    const answer = make();
-    if (!answer.ok) return answer;
-    const kept = { value: answer.value, wallMs: this.#clock.last.wallMs };
+    const made = make();
+    if (!made.answer.ok) return made;
+    const kept = { value: made.answer.value, wait: made.wait, wallMs: this.#clock.last.wallMs };
     // The change is made, also if its answer cannot be stored. The log then says why.
     this.#dataservice?.write(() => this.#answered.add(by, request, kept));
-    return answer;
+    return made;
   }
 
   /** Answers an agent's poll. */

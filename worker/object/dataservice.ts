@@ -33,6 +33,12 @@ export interface DataserviceOptions {
   allowInsecureWebhooks: boolean;
 }
 
+export interface Made<T> {
+  answer: T;
+  /** Null if the hosts have no part in the change. */
+  wait: Wait | null;
+}
+
 export interface Confirmed<T> {
   answer: T;
   unconfirmed: string[];
@@ -146,12 +152,16 @@ export class Dataservice {
     return answer.kind === "refused" ? (this.referral ?? { ok: false, ...answer.refusal }) : done;
   }
 
-  /** Makes a change, and waits at most `ms` for the hosts that have a part in it. Spec: COMMAND-2 */
-  async confirm<T>(change: () => T, ms: number): Promise<Confirmed<T>> {
+  /** Makes a change, and says what the hosts must confirm of it. */
+  make<T>(change: () => T): Made<T> {
     const before = this.#wait;
     const answer = change();
-    const wait = this.#wait;
-    if (wait === null || wait === before) return { answer, unconfirmed: [] };
+    return { answer, wait: this.#wait === before ? null : this.#wait };
+  }
+
+  /** Waits at most `ms` for the hosts that have a part in a change. Spec: COMMAND-2 */
+  async confirm<T>({ answer, wait }: Made<T>, ms: number): Promise<Confirmed<T>> {
+    if (wait === null) return { answer, unconfirmed: [] };
     await this.until(() => isAnswered(this.state, wait), Math.min(ms, longestWaitMs(this.state)));
     return { answer, unconfirmed: unconfirmedHosts(this.state, wait) };
   }
