@@ -1,7 +1,7 @@
 /** `keep_sessions` on real dataservices, with node-postgres and pgbench as they are. */
 import { execFile } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { chmodSync, readFileSync, writeFileSync } from "node:fs";
 import { connect as connectTo } from "node:net";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -137,8 +137,12 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
     cut.push(client);
   }
 
+  // A file that has become unusable shows before any session needs it.
+  chmodSync(passwordFile, 0o640);
+  await untilForecast(cluster, (told) => (told["no-password"] ?? 0) > 2);
+  chmodSync(passwordFile, 0o600);
   const known = { "client-tls": 3, "no-password": 2 };
-  await untilForecast(cluster, known);
+  const forecast = await untilForecast(cluster, (told) => told["no-password"] === 2 && told["client-tls"] === 3);
   const { stderr } = await cluster.rex(["ls"]);
   expect(stderr).toContain(`* A switch would cut 3 sessions through ${ROUTER}: their clients use TLS`);
   const router = cluster.host(ROUTER);
@@ -160,10 +164,11 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
     failed: 2,
     "not-supported": 1,
   });
+  for (const [reason, count] of Object.entries(forecast)) expect(counts[reason]).toBeGreaterThanOrEqual(count);
   for (const client of cut)
     await expect(client.query("select 1")).rejects.toThrow(/not queryable|terminat|ECONNRESET|EPIPE/i);
   expect(await one(plain, "select array_agg(n) from orders")).toEqual([2]);
-  await untilForecast(cluster, {});
+  await untilForecast(cluster, (told) => Object.keys(told).length === 0);
   const metrics = await readMetrics();
   expect(metrics).toMatch(/^interrex_agent_connector_sessions_moved_total\{.*\} 1$/m);
   expect(metrics).toMatch(/^interrex_agent_connector_sessions_cut_total\{.*reason="listen"\} 1$/m);
