@@ -15,7 +15,7 @@ import { logIn } from "../../../agent/connector/keep/postgres/login.ts";
 import { int16, int32, message } from "../../../agent/connector/keep/postgres/messages.ts";
 import { Questions } from "../../../agent/connector/keep/postgres/state.ts";
 import { fc } from "../../fuzz/property.ts";
-import { request, SSL_REQUEST, startup, upstream } from "./peers.ts";
+import { GSS_REQUEST, request, SSL_REQUEST, startup, upstream } from "./peers.ts";
 import { damage, damaged, feed, GREETING, HELLO, MYSQL_OK, packets, RUNS, sizes, WHOLE } from "./streams.ts";
 
 /** From the file, and from the client. */
@@ -42,9 +42,24 @@ const EXCHANGES: Record<string, Exchange> = {
     run: (server, client) => postgresKeeping(OPTIONS).keeper(ENDS).login(client, server),
     result: null,
   },
+  "a login at PostgreSQL in which the client is asked for its password": {
+    client: [request(GSS_REQUEST), startup(), message("p", `${TYPED}\0`)],
+    server: [message("v", int32(0), int32(0)), ask(5, "salt"), ...WELCOME],
+    run: (server, client) => {
+      Object.defineProperties(client, { endsTls: { value: true }, isLocal: { value: true } });
+      const keeping = postgresKeeping({ ...OPTIONS, passwordFor: () => undefined });
+      return keeping.keeper(ENDS).login(client, server);
+    },
+    result: null,
+  },
   "the connector's login at PostgreSQL": {
     server: [ask(5, "salt"), ask(3), ...WELCOME],
-    run: (server) => logIn(server, { packet: startup(), user: "app", database: "app", isReplication: false }, PASSWORD),
+    run: (server) =>
+      logIn(
+        server,
+        { packet: startup(), user: "app", database: "app", isReplication: false },
+        { password: Buffer.from(PASSWORD) },
+      ),
     result: { key: Buffer.from("pid-key!") },
   },
   "a question to PostgreSQL": {

@@ -23,6 +23,7 @@ const RULES = [
   "host all legacy all md5",
   "host all plain all password",
   "hostssl all certified all cert",
+  "hostssl all clear all reject",
   "host all all all scram-sha-256",
   "host replication all all scram-sha-256",
   "local all all trust",
@@ -39,7 +40,7 @@ const test = base.extend("server", { scope: "file" }, async ({ stage }) => {
     }
     appendFileSync(join(dataDirectory, "postgresql.conf"), "ssl = on\nssl_ca_file = 'ca.crt'\n");
   });
-  const roles = ["app", "listed", "plain", "rotated", "trusted", "certified"];
+  const roles = ["app", "listed", "plain", "rotated", "trusted", "certified", "clear"];
   await administer(
     server,
     roles.map((role) => `create role ${role} login replication password '${PASSWORD}'`).join(";"),
@@ -118,6 +119,16 @@ test("server_tls holds for sessions that are not kept", async ({ server }) => {
   expect(await moving(doubting, "sslmode=disable user=app")).toContain("TLS with the server failed");
 });
 
+test("with prefer, a client without TLS gets the server's rules for such connections if the others reject it", async ({
+  server,
+}) => {
+  const rig = await start(server, { client_tls: "terminate" });
+  expect(await moving(rig, "user=clear sslmode=disable")).toBe("f moved f");
+  expect(await moving(rig, "user=clear sslmode=require")).toContain("pg_hba.conf rejects");
+  const strict = await start(server, { client_tls: "terminate", server_tls: "require" });
+  expect(await moving(strict, "user=clear sslmode=disable")).toContain("pg_hba.conf rejects");
+});
+
 // Spec: TLS-2, TLS-3
 test("sessions move without a file, whatever the server asks for", async ({ server }) => {
   const rig = await start(server, { client_tls: "terminate" });
@@ -148,10 +159,13 @@ test("with a line in the file a client binds the channel, and an outdated line l
     `*:*:*:listed:${PASSWORD}`,
     `*:*:*:rotated:${PASSWORD}`,
   ]);
+  // The line is tried at this first login, without the client's settings.
+  const marked = "user=listed sslmode=require options=-cmarked_by_a_stranger=1";
+  expect(await moving(rig, marked, "wrong")).toContain("password authentication failed");
+  expect(refusalsOf(server, "listed")).toBe(1);
+  expect(readFileSync(server.logFile, "utf8")).not.toContain("marked_by_a_stranger");
   for (const words of ["channel_binding=require", "channel_binding=disable", "sslmode=disable"])
     expect(await moving(rig, `user=listed ${words}`)).toBe("t moved t");
-  expect(await moving(rig, "user=listed sslmode=require", "wrong")).toContain("password authentication failed");
-  expect(refusalsOf(server, "listed")).toBe(1);
 
   await administer(server, "alter role rotated password 'second'");
   expect(await moving(rig, "user=rotated sslmode=require")).toContain("password authentication failed");

@@ -1,4 +1,5 @@
 /** A client's login at PostgreSQL. The server judges it, by its own rules. Spec: TLS-3 */
+import type { Socket } from "node:net";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
 import { BeginAgain, type KeepingOptions } from "../keeper.ts";
@@ -7,8 +8,11 @@ import { errorIn, int32, message, type Message, readMessage } from "./messages.t
 import { LineVerdicts, type Typed, TypedPasswords } from "./passwords.ts";
 import { ASK, askIn, MAX_LOGIN_BYTES, mechanismsIn, readAnswer, refusal, ServerRefused } from "./requests.ts";
 import { beginScram, challengeClient, deriveKeys, SCRAM } from "./scram.ts";
-import { type Startup, Startups } from "./startup.ts";
+import { type Manner, type Startup, Startups } from "./startup.ts";
 
+const INVALID_AUTHORIZATION = "28000";
+/** A client whose line is still in doubt after so many is asked for its password. */
+const MAX_TRIALS = 3;
 const CERTIFICATE_HINT =
   'TLS ends in the connector, which cannot pass a client certificate on. Use a connector with client_tls = "passthrough".';
 
@@ -23,11 +27,17 @@ export interface Admitted {
   release: () => void;
 }
 
+/** What a client's earlier connections to a server have shown. */
+interface Progress extends Manner {
+  trials: number;
+}
+
 /** A login in which the server has said how the client must prove itself. */
 interface Asked {
   client: Channel;
   server: Channel;
   startup: Startup;
+  progress: Progress;
   request: Message;
   /** What the server has said before that, and the client has not been told yet. */
   before: Buffer[];
@@ -37,6 +47,7 @@ interface Asked {
 export class Admissions {
   readonly startups = new Startups();
   readonly #options: Pick<KeepingOptions, "passwordFor" | "onOutdated">;
+  readonly #progress = new WeakMap<Socket, Progress>();
   readonly #typed = new TypedPasswords();
   readonly #verdicts = new LineVerdicts();
   /** The file's passwords with which sessions have moved. The keys of SCRAM are kept with these bytes. */
@@ -48,15 +59,37 @@ export class Admissions {
 
   /** With a reason the session cannot be kept, and all further bytes pass unread. */
   async admit(client: Channel, server: Channel): Promise<Admitted | CutReason> {
-    const startup = await this.startups.pass({ client, server });
+    const progress = this.#progress.get(client.link.raw) ?? { isPlain: false, isTrial: false, trials: 0 };
+    const startup = await this.startups.pass({ client, server }, progress);
     if (!startup) return "client-tls";
     try {
-      return await this.#authenticate({ client, server, startup, ...(await readRequest(server)) });
+      const asked = { client, server, startup, progress, ...(await readRequest(server)) };
+      if (mayTryPlain(asked)) this.#beginAgain(asked, { isPlain: true });
+      if (progress.isTrial) await this.#tryLine(asked);
+      return await this.#authenticate(asked);
     } catch (error) {
       if (!(error instanceof ServerRefused)) throw error;
       await client.write(explained(error.body, client));
       return "not-supported";
     }
+  }
+
+  #beginAgain({ client, startup, progress }: Asked, changes: Partial<Progress>): never {
+    this.#progress.set(client.link.raw, { ...progress, ...changes });
+    client.unread(startup.packet);
+    throw new BeginAgain();
+  }
+
+  /** No client gets this connection. */
+  async #tryLine(asked: Asked): Promise<never> {
+    const { server, startup, request } = asked;
+    if (request.type === "E") throw new ServerRefused(request.body);
+    const [line, mechanisms] = [this.#lineFor(startup, server), mechanismsIn(request)];
+    if (line !== undefined && mechanisms.includes(SCRAM)) {
+      const isOutdated = await this.#verdicts.try(server, await beginScram(server, mechanisms), line);
+      if (isOutdated) this.#options.onOutdated?.(startup);
+    }
+    return this.#beginAgain(asked, { isTrial: false });
   }
 
   async #authenticate(asked: Asked): Promise<Admitted | CutReason> {
@@ -81,20 +114,19 @@ export class Admissions {
     if (!welcome || !canMove) return "not-supported";
     if (wantsPassword && line === undefined && !password) return "no-password";
     const typed = password && this.#typed.hold(startup, { password, line });
-    const logInAgain = (next: Channel): Promise<Welcome> => this.#logInAgain(next, startup, typed);
+    // Its client may have insisted on SCRAM, so that no false server learns the password.
+    const session = { startup, typed, isPlain: asked.progress.isPlain, isScramOnly: isScram && !typed };
+    const logInAgain = (next: Channel): Promise<Welcome> => this.#logInAgain(next, session);
     return { startup, welcome, needsLine: wantsPassword && !typed, logInAgain, release: () => typed?.release() };
   }
 
   /** Completes SCRAM on both sides. If the line is outdated, asks the client for its password instead, and resolves with that. */
   async #useLine(asked: Asked, line: string): Promise<Buffer | null> {
-    const { client, server, startup, request } = asked;
+    const { client, server, request, progress } = asked;
     const challenge = await beginScram(server, mechanismsIn(request));
-    const { keys, isSpent } = await this.#verdicts.judge(server, { challenge, line });
-    if (isSpent) {
-      if (!keys) this.#options.onOutdated?.(startup);
-      client.unread(startup.packet);
-      throw new BeginAgain();
-    }
+    const keys = await this.#verdicts.of(challenge, line);
+    if (keys === undefined && progress.trials < MAX_TRIALS)
+      this.#beginAgain(asked, { isTrial: true, trials: progress.trials + 1 });
     if (!keys) {
       const password = await askPassword(asked);
       await challenge.answer(await deriveKeys(password, challenge, server));
@@ -108,17 +140,27 @@ export class Admissions {
     return null;
   }
 
-  async #logInAgain(server: Channel, startup: Startup, typed: Typed | null): Promise<Welcome> {
+  async #logInAgain(
+    server: Channel,
+    session: { startup: Startup; typed: Typed | null; isPlain: boolean; isScramOnly: boolean },
+  ): Promise<Welcome> {
+    const { startup, typed, isPlain, isScramOnly } = session;
     const line = this.#lineFor(startup, server);
     const isLineNewer = line !== undefined && line !== typed?.line;
     if (isLineNewer && !this.#lines.has(line)) this.#lines.set(line, Buffer.from(line));
-    await this.startups.negotiateTls(server);
-    return logIn(server, startup, isLineNewer ? this.#lines.get(line) : typed?.password);
+    if (!isPlain) await this.startups.negotiateTls(server);
+    return logIn(server, startup, { password: isLineNewer ? this.#lines.get(line) : typed?.password, isScramOnly });
   }
 
   #lineFor({ user, database }: Startup, server: Channel): string | undefined {
     return this.#options.passwordFor({ user, database }, server);
   }
+}
+
+/** As libpq's `prefer` does: `pg_hba.conf` may have other rules for connections without TLS. */
+function mayTryPlain({ client, server, request }: Asked): boolean {
+  const isRejected = request.type === "E" && errorIn(request.body).sqlState === INVALID_AUTHORIZATION;
+  return isRejected && server.prefersTls && server.isEncrypted && !client.isEncrypted;
 }
 
 /** Before its request a server may name the version of the protocol that it speaks. */
@@ -162,7 +204,7 @@ async function relay(client: Channel, server: Channel): Promise<Welcome | null> 
 /** The server's error, with a hint if it misses a certificate that the client may well have. */
 function explained(body: Buffer, client: Channel): Buffer {
   const { sqlState, text } = errorIn(body);
-  const needsHint = client.isEncrypted && sqlState === "28000" && /[cz]ertifi/i.test(text);
+  const needsHint = client.isEncrypted && sqlState === INVALID_AUTHORIZATION && /[cz]ertifi/i.test(text);
   return needsHint ? message("E", body.subarray(0, -1), `H${CERTIFICATE_HINT}\0\0`) : message("E", body);
 }
 

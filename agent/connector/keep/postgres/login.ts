@@ -24,7 +24,7 @@ export function note(welcome: Welcome, { type, body }: Message): void {
 export async function logIn(
   server: Channel,
   { packet, user }: Startup,
-  password: Buffer | string | undefined,
+  { password, isScramOnly = false }: { password: Buffer | undefined; isScramOnly?: boolean },
 ): Promise<Welcome> {
   await server.write(packet);
   const welcome: Welcome = { key: null, parameters: [] };
@@ -35,8 +35,8 @@ export async function logIn(
     note(welcome, said);
     if (said.type !== "R" || askIn(said) === ASK.ok) continue;
     if (password === undefined) throw new CannotMove("no-password");
-    const bytes = typeof password === "string" ? Buffer.from(password) : password;
-    await prove(server, said, { user, password: bytes }).catch((error: unknown) => {
+    if (isScramOnly && askIn(said) !== ASK.sasl) throw new Error("the server asks for a weaker method than SCRAM");
+    await prove(server, said, { user, password }).catch((error: unknown) => {
       throw error instanceof ServerRefused ? failureIn(error.body) : error;
     });
   }

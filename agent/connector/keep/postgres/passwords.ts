@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import type { Channel } from "../channel.ts";
 import { errorIn, message, readMessage } from "./messages.ts";
 import { MAX_LOGIN_BYTES, ServerRefused } from "./requests.ts";
-import { type Challenge, deriveKeys, type ScramKeys } from "./scram.ts";
+import { type Challenge, deriveKeys, type Salting, type ScramKeys } from "./scram.ts";
 import type { Startup } from "./startup.ts";
 
 const INVALID_PASSWORD = "28P01";
@@ -41,27 +41,30 @@ export class TypedPasswords {
  * one would lock the account out. A new password has a new salt: the line is tried once for each.
  */
 export class LineVerdicts {
-  readonly #verdicts = new Map<string, Promise<ScramKeys | null>>();
+  readonly #verdicts = new Map<string, Promise<ScramKeys | null | undefined>>();
 
-  /** `keys` is null for an outdated line. `isSpent`: the line was tried on this connection, which is over. Throws `ServerRefused`. */
-  async judge(
-    server: Channel,
-    { challenge, line }: { challenge: Challenge; line: string },
-  ): Promise<{ keys: ScramKeys | null; isSpent: boolean }> {
-    const key = createHash("sha256").update(`${challenge.iterations},${challenge.salt},${line}`).digest("base64");
-    for (let known = this.#verdicts.get(key); known; known = this.#verdicts.get(key)) {
-      const keys = await known.catch(() => "not known" as const);
-      if (keys !== "not known") return { keys, isSpent: false };
-    }
+  /** The line's keys; null if it is outdated, and undefined if it has not been tried. Waits for a trial that has begun. */
+  async of(salting: Salting, line: string): Promise<ScramKeys | null | undefined> {
+    return this.#verdicts.get(keyOf(salting, line));
+  }
+
+  /** Answers `challenge` with the line, unless that has been tried. Resolves with whether it was refused. Throws `ServerRefused`. */
+  async try(server: Channel, challenge: Challenge, line: string): Promise<boolean> {
+    const key = keyOf(challenge, line);
+    if (this.#verdicts.has(key)) return false;
     const [oldest = ""] = this.#verdicts.keys();
     if (this.#verdicts.size >= MAX_VERDICTS) this.#verdicts.delete(oldest);
-    const verdict = tryLine(server, challenge, line).catch((error: unknown) => {
-      this.#verdicts.delete(key);
-      throw error;
-    });
-    this.#verdicts.set(key, verdict);
-    return { keys: await verdict, isSpent: true };
+    const trial = tryLine(server, challenge, line);
+    this.#verdicts.set(
+      key,
+      trial.catch(() => void this.#verdicts.delete(key)),
+    );
+    return (await trial) === null;
   }
+}
+
+function keyOf({ iterations, salt }: Salting, line: string): string {
+  return createHash("sha256").update(`${iterations},${salt},${line}`).digest("base64");
 }
 
 async function tryLine(server: Channel, challenge: Challenge, line: string): Promise<ScramKeys | null> {

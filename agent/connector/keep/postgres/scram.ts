@@ -100,7 +100,8 @@ export async function challengeClient(client: Channel, salting: Salting, keys: S
   const text = initial.toString("latin1", mechanism.length + 5);
   const [, header, first, own] = /^([^,]+,,)(n=[^,]*,r=([!-+\--~]+)(?:,.*)?)$/s.exec(text) ?? [];
   const binding = mechanism === SCRAM_PLUS ? offered : null;
-  if (header === undefined || (mechanism !== SCRAM && !binding)) throw refusal("malformed SCRAM message", "08P01");
+  const isWhole = header !== undefined && initial.readUInt32BE(mechanism.length + 1) === text.length;
+  if (!isWhole || (mechanism !== SCRAM && !binding)) throw refusal("malformed SCRAM message", "08P01");
   // With "y" a client says that it could bind, and was not offered that: somebody has removed the offer.
   const headers = binding ? [BOUND] : offered ? ["n,,"] : ["n,,", "y,,"];
   if (!headers.includes(header)) throw refusal("SCRAM channel binding negotiation error");

@@ -12,6 +12,7 @@ const SSL_REQUEST = Buffer.concat([int32(8), int32(80_877_103)]);
 const [AGREED, DECLINED] = [Buffer.from("S"), Buffer.from("N")];
 const ALPN = "postgresql";
 const HEAD_BYTES = 8;
+const PROTOCOL_3_0 = 196_608;
 
 export interface Startup {
   packet: Buffer;
@@ -23,6 +24,13 @@ export interface Startup {
 interface Ends {
   client: Channel;
   server: Channel;
+}
+
+export interface Manner {
+  /** `server_tls` is `prefer`, and the server's rules have rejected this client with TLS. */
+  isPlain: boolean;
+  /** The connection is for trying a line of the file. */
+  isTrial: boolean;
 }
 
 /** Servers that have said that they have no TLS. Each takes the request once. */
@@ -70,7 +78,7 @@ export class Startups {
    * Reads a client's startup packet, sends it as `server_tls` says, and waits for the server's answer. Resolves with null if the client
    * itself encrypts to the server. Spec: DOOR-4, TLS-1
    */
-  async pass({ client, server }: Ends): Promise<Startup | null> {
+  async pass({ client, server }: Ends, { isPlain, isTrial }: Manner): Promise<Startup | null> {
     if (client.endsTls) await this.receive(client, server);
     else if (await relayRequests({ client, server })) return null;
     const { kind, length } = await peekPacket(client);
@@ -78,8 +86,8 @@ export class Startups {
     if (kind !== "startup") throw unsupported();
     const packet = await client.read(length);
     await untilAnswered({ client, server }, packet, async () => {
-      await this.negotiateTls(server);
-      await server.write(server.isFallback ? readOnlyStartup()(packet) : packet);
+      if (!isPlain) await this.negotiateTls(server);
+      await server.write(isTrial ? forTrial(packet) : server.isFallback ? readOnlyStartup()(packet) : packet);
     });
     return startupIn(packet);
   }
@@ -136,6 +144,14 @@ async function relayRequests({ client, server }: Ends): Promise<boolean> {
     await client.write(await server.read(1));
     if (kind === "ssl-request") declined.add(server);
   }
+}
+
+/** Only what the server's rules look at. The client has not proved itself, and its settings could load a library, for example. */
+function forTrial(packet: Buffer): Buffer {
+  const pairs = packet.toString("latin1", HEAD_BYTES).match(/[^\0]*\0[^\0]*\0/g) ?? [];
+  const kept = pairs.filter((pair) => /^(?:user|database|replication)\0/.test(pair));
+  const body = Buffer.from(`${kept.join("")}application_name\0interrex password_file\0\0`, "latin1");
+  return Buffer.concat([int32(HEAD_BYTES + body.length), int32(PROTOCOL_3_0), body]);
 }
 
 function startupIn(packet: Buffer): Startup {
