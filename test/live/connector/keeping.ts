@@ -24,7 +24,11 @@ export interface Keeping {
 }
 
 /** The subject is the drain of a switch: open transactions reach it at once, and a test has `drainMs` to end one in it. */
-export async function startKeeping(stage: Stage, drainMs = 12_000): Promise<Keeping> {
+export async function startKeeping(
+  stage: Stage,
+  drainMs = 12_000,
+  keys: Record<string, string> = {},
+): Promise<Keeping> {
   const passwordFile = join(stage.tempdir, "passwords");
   const authority = join(stage.tempdir, "ca.pem");
   writeFileSync(authority, AUTHORITY);
@@ -39,10 +43,16 @@ export async function startKeeping(stage: Stage, drainMs = 12_000): Promise<Keep
       keep_settings: '"app.other, app.computed"',
       server_tls: '"verify-full"',
       server_ca_file: JSON.stringify(authority),
+      ...keys,
     },
   });
+  const portOfPrimary = async (): Promise<number> => {
+    const { primary } = await cluster.status();
+    return cluster.servers.find(({ member }) => member === primary)?.port ?? 0;
+  };
   await cluster.untilOnline();
-  await withSession({ port: cluster.connectorPort, deadlineMs: DEADLINE_MS }, async (client) => {
+  // The connector lets nobody in while the servers have no TLS.
+  await withSession({ port: await portOfPrimary(), deadlineMs: DEADLINE_MS }, async (client) => {
     const password = client.escapeLiteral(PASSWORD);
     await client.query(`create role clerk; create role app login password ${password} in role clerk`);
     await client.query(`create role stranger login password ${password}`);
@@ -73,10 +83,7 @@ export async function startKeeping(stage: Stage, drainMs = 12_000): Promise<Keep
       await cluster.untilOnline();
       return ended.stdout;
     },
-    portOfPrimary: async () => {
-      const { primary } = await cluster.status();
-      return cluster.servers.find(({ member }) => member === primary)?.port ?? 0;
-    },
+    portOfPrimary,
   };
 }
 
