@@ -19,6 +19,7 @@ import { Attempt, type AttemptOptions } from "./attempt.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import { sendCancel } from "./keep/cancel-request.ts";
 import { readFirstPacket } from "./first-packet.ts";
+import { landLater } from "./keep/cancels.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
 import { isFromThisHost } from "./keep/client-tls.ts";
 import type { LacksPassword } from "./keep/filed-passwords.ts";
@@ -29,7 +30,7 @@ import { Reception } from "./keep/reception.ts";
 import { LastWords } from "./last-words.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
-import { closeWith, type Refusal } from "./refusal.ts";
+import { closeWith, partWith, type Refusal } from "./refusal.ts";
 import type { Destination, RouteChange } from "./route-rules.ts";
 import { resetLink, Session } from "./session.ts";
 
@@ -48,6 +49,7 @@ export interface ConnectionContext {
   lookup: LookupFunction | undefined;
   sendProxy: SendProxy;
   acceptProxy: boolean;
+  isForReaders: boolean;
   /** The carrier to which a new session may be lent; null without one. */
   nextCarrier: () => Carrier | null;
   /** Null without `keep_sessions`. */
@@ -115,6 +117,7 @@ type PhaseOf<K extends Phase["kind"]> = Extract<Phase, { kind: K }>;
 const RETRY_MS = 100;
 /** How long a login may take from the server's first answer on. */
 const LOGIN_MS = 1_000;
+const STOPPING = "the connector is stopping, or was set offline";
 /** More than any startup packet. A client that sends more before it is answered is not read until then. */
 const EARLY_BYTES = 65_536;
 
@@ -293,8 +296,17 @@ export class Connection {
     if (phase.kind === "session") {
       if (phase.session.isClientThere || phase.session.isDismissed) this.#countCut(phase.destination);
       phase.session.resetServer();
+      return phase.session.closeClient(this.#whyEnded(phase.destination));
     }
-    this.#client.destroy();
+    const isMoving = this.isParked || (phase.kind === "talking" && phase.talk.purpose === "save");
+    const last = isMoving && phase.kind !== "refusing" && this.#kept?.keeper.parting?.(STOPPING);
+    if (last && this.#client.writable) this.#closeWith(last, partWith);
+    else this.#client.destroy();
+  }
+
+  #whyEnded(destination: Destination): string {
+    if (this.#context.isSuperseded(destination)) return "its server is no longer the one for this port";
+    return this.#context.covers(destination) ? STOPPING : "its server is not known to be in service any more";
   }
 
   #dial(): void {
@@ -328,6 +340,7 @@ export class Connection {
 
   #ends(): SessionEnds {
     return {
+      isReader: this.#context.isForReaders,
       wakeClient: () => {
         if (this.#phase.kind === "session") this.#phase.session.wakeClient();
       },
@@ -360,6 +373,7 @@ export class Connection {
     const request = this.#context.moves?.protocol.cancelFor(this.#early) ?? this.#early;
     const destinations = this.#context.reachable();
     if (destinations.length === 0) return false;
+    const land = this.#context.moves?.protocol.noteCancel?.(this.#early) ?? (() => {});
     this.#leavePhase();
     this.#stopReadingEarly();
     const waits = new Map<Destination, () => void>();
@@ -370,7 +384,10 @@ export class Connection {
       const end = (): void => {
         abandon();
         waits.delete(destination);
-        if (waits.size === 0) this.#client.destroySoon();
+        if (waits.size > 0) return;
+        if (this.#isHoldOver || this.#client.destroyed) landLater(land);
+        else land();
+        this.#client.destroySoon();
       };
       const ask = (): void => {
         const { moves, covers } = this.#context;
@@ -463,6 +480,7 @@ export class Connection {
       // In a switch the connector must see a session's last words itself.
       lending: carrier && { carrier, provedForMs: () => (isVacated(destination) ? 0 : coveredForMs(destination)) },
       onPassed: this.#kept?.passesFor === null ? this.#leaveIfIdle : undefined,
+      parting: (why) => (this.#kept?.passesFor === null ? (this.#kept.keeper.parting?.(why) ?? null) : null),
       onServerLeft: (how) => this.#serverLeft(destination, { how, ageMs: now() - sinceMs }),
       onServerClosed: () => {
         if (session.isDismissed) this.#countCut(destination);
@@ -605,12 +623,12 @@ export class Connection {
     this.#closeWith(kept.keeper.farewell(text));
   }
 
-  #closeWith(last: Buffer): void {
+  #closeWith(last: Buffer, close = closeWith): void {
     this.#leavePhase();
     clearTimeout(this.#holdTimer);
     this.#stopReadingEarly();
     this.#phase = { kind: "refusing" };
-    closeWith(this.#client, last);
+    close(this.#client, last);
   }
 
   readonly #clientClosed = (hadError: boolean): void => {

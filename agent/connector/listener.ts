@@ -361,6 +361,7 @@ export class Listener<State, AnyRoute extends Route> {
       dialTimeoutMs,
       lookup,
       moves: this.#options.moves,
+      isForReaders: this.#options.service === "read-only",
       nextDestination: this.#choosing(this.#leastLoaded),
       // Every switch ends the readers on the primary.
       isVacated: ({ target, isFallback }) => (isFallback ? this.#vacated !== null : target.member === this.#vacated),

@@ -87,6 +87,17 @@ export function refuse(client: Socket, early: Buffer, refusal: Refusal): void {
   client.resume();
 }
 
+/** How long a client whose session has ended may take to make room for its last bytes. */
+const PARTING_MS = 1_000;
+
+/** Sends a client the end of its session, and closes at once, as a server does: an idle client may not look for hours. */
+export function partWith(client: Socket, last: Buffer): void {
+  const deadline = setTimeout(() => client.destroy(), PARTING_MS);
+  client.once("close", () => clearTimeout(deadline));
+  client.write(last);
+  client.destroySoon();
+}
+
 /** Sends a client its last bytes, in any protocol. Owns the socket from now on. */
 export function closeWith(client: Socket, last: Buffer): void {
   const deadline = setTimeout(() => client.destroy(), CONVERSATION_MS);

@@ -3,6 +3,7 @@ import type { Socket } from "node:net";
 import { KEEP_ALIVE_SOON_MS, resetServer } from "./attempt.ts";
 import { Flow, type FlowOptions } from "./flow.ts";
 import type { Link } from "./keep/channel.ts";
+import { partWith } from "./refusal.ts";
 import type { LastWords } from "./last-words.ts";
 
 type Direction = Pick<FlowOptions, "first" | "edit" | "isHolding">;
@@ -17,7 +18,11 @@ export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lendin
   /** The server has ended the session after it had sent data, and the client had not: the server may have failed. */
   onServerLeft: (how: "closed" | "reset") => void;
   onServerClosed: () => void;
+  /** The error that tells the client why its session ends, if one can follow the bytes that it has got. */
+  parting?: ((why: string) => Buffer | null) | undefined;
 }
+
+const SERVER_LEFT = "the server has closed the connection";
 
 export class Session {
   readonly server: Link;
@@ -25,6 +30,7 @@ export class Session {
   readonly #up: Flow;
   readonly #down: Flow;
   #lastWords: LastWords | null = null;
+  #isParting = false;
 
   /** Takes over reading both paused sockets; nothing moves before the first `advance`. */
   constructor(options: SessionOptions) {
@@ -35,7 +41,8 @@ export class Session {
     this.#up = new Flow({ source: client, destination: server.stream, ...toServer, ...rules });
     this.#down = new Flow({ source: server.stream, destination: client, ...toClient, ...rules });
     client.once("end", this.#clientEnded);
-    server.stream.once("end", this.#serverEnded).once("close", this.#serverClosed);
+    // Before the flow passes the end on.
+    server.stream.prependOnceListener("end", this.#serverEnded).once("close", this.#serverClosed);
   }
 
   get isServerClosed(): boolean {
@@ -45,7 +52,7 @@ export class Session {
   /** Whether the client has neither closed nor ended its side. */
   get isClientThere(): boolean {
     const { client } = this.#options;
-    return !client.readableEnded && !client.destroyed;
+    return !client.readableEnded && !client.destroyed && !this.#isParting;
   }
 
   /** Whether both sides are open, and nothing is under way between them. */
@@ -79,6 +86,22 @@ export class Session {
     resetLink(this.server, this.#up.hasForwarded);
   }
 
+  /** Closes the client's side, and tells it `why` if that can be done. Spec: DOOR-8 */
+  closeClient(why: string): void {
+    if (this.#isParting) return;
+    const last = this.#parting(why);
+    if (!last) return void this.#options.client.destroy();
+    this.#isParting = true;
+    this.#up.stop();
+    this.#down.stop();
+    partWith(this.#options.client, last);
+  }
+
+  #parting(why: string): Buffer | null {
+    const { client, parting } = this.#options;
+    return parting && this.isClientThere && client.writable && this.#down.isEmpty ? parting(why) : null;
+  }
+
   /** Leaves both sockets open and paused. For a quiet session that was never lent. */
   detach(): void {
     this.#up.stop();
@@ -89,13 +112,17 @@ export class Session {
 
   readonly #clientEnded = (): void => void this.server.raw.setKeepAlive(true, KEEP_ALIVE_SOON_MS);
 
-  readonly #serverEnded = (): void => this.#serverLeft("closed");
+  readonly #serverEnded = (): void => {
+    const last = this.#parting(SERVER_LEFT);
+    if (last) this.#options.client.write(last);
+    this.#serverLeft("closed");
+  };
 
   readonly #serverClosed = (hadError: boolean): void => {
     const { readableEnded } = this.server.stream;
     // What a client still sends to a server that has closed is answered with a reset, which says nothing new.
     if (hadError && !readableEnded) this.#serverLeft("reset");
-    if (hadError || !readableEnded) this.#options.client.destroy();
+    if (hadError || !readableEnded) this.closeClient(SERVER_LEFT);
     this.#options.onServerClosed();
   };
 

@@ -1,6 +1,7 @@
 /** What a database's protocol supplies so that sessions can move to another server. Spec: KEEP-1 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Edit, ReadOnlyFilter, SessionEnds } from "../protocol/wire-protocol.ts";
+import type { Landing } from "./cancels.ts";
 import type { Channel } from "./channel.ts";
 
 /** One for each connector. */
@@ -21,6 +22,8 @@ export interface KeepingProtocol {
   keeper: (ends: SessionEnds) => Keeper;
   /** A client's request to cancel a statement, with the key that its session has now. */
   cancelFor: (request: Buffer) => Buffer;
+  /** That request is about to be sent. The result is called when the servers have dealt with it. Spec: COMMIT-1 */
+  noteCancel?: (request: Buffer) => Landing | undefined;
 }
 
 export interface Account {
@@ -66,6 +69,8 @@ export interface Keeper {
   restore: (server: Channel) => Promise<Buffer>;
   /** The last bytes for a client that is cut: the error of a server that ends a session. */
   farewell: (text: string) => Buffer;
+  /** The same while bytes pass. Null if no error can follow those that the client has got, or if it would mislead. Spec: DOOR-8 */
+  parting?: (text: string) => Buffer | null;
   /** The client is gone. */
   close: () => void;
 }

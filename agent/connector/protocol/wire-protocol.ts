@@ -31,6 +31,8 @@ export interface ReadOnlyFilter {
 }
 
 export interface SessionEnds {
+  /** Whether the client has come through the readers' port. */
+  isReader?: boolean;
   /** Has `toServer` called again, without new bytes. */
   wakeClient: () => void;
   /** Sends these last bytes to the client, and closes the session. */
