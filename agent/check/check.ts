@@ -1,7 +1,7 @@
 /** `rex agent --check`: checks everything that the agent will need, also on the other hosts. Changes nothing. */
 import { pino } from "pino";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { checkConnectorCertificate } from "./connector-certificate.ts";
+import { checkConnectorCertificate, checkServersCa } from "./connector-certificate.ts";
 import { askCoordinator } from "./coordinator.ts";
 import { checkHook } from "./hooks.ts";
 import { hostChecks } from "./host.ts";
@@ -72,7 +72,13 @@ export async function agentChecks(
     if (endsTls(config)) parts.push(["the connector's certificate", checkConnectorCertificate(config)]);
     if (config.hooks) parts.push(["the hook", checkHook(config.hooks.on_role_change).then((check) => [check])]);
     const found = await Promise.all(parts.map((each) => part(each)));
-    return [...checkFile(config), ...checkPasswordFiles(config), ...hostChecks(config), ...found.flat()];
+    return [
+      ...checkFile(config),
+      ...checkPasswordFiles(config),
+      ...checkServersCa(config),
+      ...hostChecks(config),
+      ...found.flat(),
+    ];
   } finally {
     clearInterval(timer);
     await engine?.close();

@@ -1,5 +1,6 @@
-/** Checks the certificate of a connector that ends TLS, and whether it can be renewed. */
-import { statSync } from "node:fs";
+/** Checks the certificate of a connector that ends TLS, whether it can be renewed, and the CA by which it verifies servers. */
+import { readFileSync, statSync } from "node:fs";
+import { certificatesIn } from "#shared/net/certificates.ts";
 import type { CertificateFiles } from "#shared/net/served.ts";
 import type { AgentConfig } from "../config.ts";
 import { identityIn, operatorFiles, operatorIdentity, storedFile } from "../connector/certificate/identity.ts";
@@ -16,6 +17,22 @@ const ENDING = { consequence: "clients that verify it cannot connect after its e
 export async function checkConnectorCertificate(config: AgentConfig): Promise<EngineCheck[]> {
   const files = operatorFiles(config);
   return files ? checkFiles(files) : [await checkIssued(config)];
+}
+
+export function checkServersCa({ connector }: Pick<AgentConfig, "connector">): EngineCheck[] {
+  const path = connector?.server_tls.startsWith("verify-") === true ? connector.server_ca_file : undefined;
+  if (path === undefined) return [];
+  const unusable = (why: string) =>
+    failing(
+      "servers' CA",
+      `connector.server_ca_file ${path} ${why}, so the connector refuses the logins that it must encrypt`,
+      "put the certificate of the servers' CA there, as PEM",
+    );
+  try {
+    return certificatesIn(readFileSync(path, "utf8")).length > 0 ? [] : [unusable("holds no certificate")];
+  } catch (error) {
+    return [unusable(`cannot be read (${(error as NodeJS.ErrnoException).code})`)];
+  }
 }
 
 function checkFiles(files: CertificateFiles): EngineCheck[] {

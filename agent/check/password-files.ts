@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import { type Misprint, misprintIn } from "#shared/domain/misprints.ts";
 import type { AgentConfig } from "../config.ts";
-import { passwordFileFault } from "../connector/keep/configure.ts";
+import { passwordFileFault } from "../connector/keep/password-file.ts";
 import { warning } from "../engine/check-result.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 

@@ -1,4 +1,5 @@
 /** The keys of `[connector]` for kept sessions and for TLS that ends in the connector, and what setup says about them. */
+import { readIdentity } from "#shared/net/served.ts";
 import { SetupError, type Task } from "./changes.ts";
 import type { ConfigValues, Table } from "./config-text.ts";
 import type { SetupOptions } from "./server.ts";
@@ -32,7 +33,7 @@ export function withKeeping(before: Table, words: SetupOptions): Table {
   if (tlsCert !== undefined && tlsKey !== undefined)
     Object.assign(table, { tls_cert_file: tlsCert, tls_key_file: tlsKey });
   if (tlsNames !== undefined && tlsNames !== "none") table["tls_names"] = tlsNames;
-  const misfit = misfitOf(table, words);
+  const misfit = misfitOf(table, words) ?? faultOfFiles(words);
   if (misfit !== null) throw new SetupError([misfit]);
   return table;
 }
@@ -54,6 +55,16 @@ function misfitOf(table: Table, { keepSessions, clientTls, tlsKey, tlsNames }: S
     return "--tls-name is for a certificate from the dataservice's CA, and this connector has yours: leave it out, or give --tls-cert none";
   }
   return null;
+}
+
+/** With such files the agent would not start. */
+function faultOfFiles({ tlsCert: cert, tlsKey: key }: SetupOptions): string | null {
+  try {
+    if (cert !== undefined && key !== undefined) readIdentity({ cert, key });
+    return null;
+  } catch (error) {
+    return (error as Error).message;
+  }
 }
 
 function endsTlsIn(table: Table | undefined): boolean {

@@ -92,7 +92,12 @@ export class ConnectorCertificate {
   #reload(files: CertificateFiles): void {
     const stamp = stampOf(files.cert) + stampOf(files.key);
     if (stamp === this.#stamp) return;
-    this.#take(operatorIdentity(files), "renew it, or set this host's clock");
+    const next = operatorIdentity(files);
+    if (!isValidNow(next.certificate)) {
+      const { validFrom, validTo } = next.certificate;
+      throw new Error(`connector.tls_cert_file ${files.cert} is valid only from ${validFrom} to ${validTo}: renew it`);
+    }
+    this.#take(next);
     this.#stamp = stamp;
   }
 
@@ -106,7 +111,11 @@ export class ConnectorCertificate {
     if (isFresh && names.every((name) => last.names.includes(name))) return;
     const pem = await certify(names);
     if (ending.aborted) return;
-    this.#take(identityIn(pem, "dataservice"), "set the clocks of this host and of the coordinator");
+    const next = identityIn(pem, "dataservice");
+    if (!isValidNow(next.certificate)) {
+      throw new Error("the new one is not valid now: set the clocks of this host and of the coordinator");
+    }
+    this.#take(next);
     this.#issued = { names, wallMs: Date.now() };
     try {
       writeDurably(storedFile(config), pem);
@@ -116,13 +125,8 @@ export class ConnectorCertificate {
     }
   }
 
-  /** Throws if `next` is not valid now. */
-  #take(next: ConnectorIdentity, remedy: string): void {
-    const { validFrom, validTo, subjectAltName: names } = next.certificate;
-    if (!isValidNow(next.certificate)) {
-      const which = this.#files ? `connector.tls_cert_file ${this.#files.cert}` : "the new one";
-      throw new Error(`${which} is valid only from ${validFrom} to ${validTo}: ${remedy}`);
-    }
+  #take(next: ConnectorIdentity): void {
+    const { validTo, subjectAltName: names } = next.certificate;
     this.#identity = next;
     this.#options.log.info({ source: next.source, names }, `the connector's certificate is valid until ${validTo}`);
   }

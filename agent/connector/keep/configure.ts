@@ -1,18 +1,17 @@
 /** Makes what `keep_sessions` needs from the connector's section of `agent.toml`. */
-import { X509Certificate } from "node:crypto";
-import { readFileSync, statSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { createSecureContext, type SecureContext } from "node:tls";
 import { findPassword } from "../../engine/postgres/files/password-file.ts";
+import { operatorIdentity } from "../certificate/identity.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import type { TlsMode } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
 import type { KeepingOptions } from "./keeper.ts";
 import type { Keeping } from "./moves.ts";
 import { mysqlKeeping } from "./mysql/keeper.ts";
+import { passwordFileFault } from "./password-file.ts";
 import { postgresKeeping } from "./postgres/keeper.ts";
 
-/** It is read for each login. */
-const MAX_FILE_BYTES = 262_144;
 const OUTDATED_SPACING_MS = 1_000;
 
 export interface KeepingKeys {
@@ -51,11 +50,9 @@ export function keepingOf(keys: KeepingKeys, log: ConnectorLog, identity?: Clien
   };
 }
 
-function identityIn({ tls_cert_file: certFile, tls_key_file: keyFile }: KeepingKeys): ClientTls["identity"] {
-  if (certFile === undefined || keyFile === undefined) throw new Error("client_tls needs a certificate");
-  const [cert, key] = [readFileSync(certFile), readFileSync(keyFile)];
-  const context = createSecureContext({ cert, key, minVersion: "TLSv1.2" });
-  const identity = { context, certificate: new X509Certificate(cert) };
+function identityIn({ tls_cert_file: cert, tls_key_file: key }: KeepingKeys): ClientTls["identity"] {
+  if (cert === undefined || key === undefined) throw new Error("client_tls needs a certificate");
+  const identity = operatorIdentity({ cert, key });
   return () => identity;
 }
 
@@ -85,19 +82,4 @@ function passwordsIn(path: string, port: number, log: ConnectorLog): KeepingOpti
     const find = (at: { host: string; port: number }) => findPassword(path, { ...at, ...account });
     return find(target) ?? find({ host: "localhost", port }) ?? find({ host: "127.0.0.1", port });
   };
-}
-
-/** Why the file is not used, with the remedy; null if it is. */
-export function passwordFileFault(path: string): string | null {
-  try {
-    const { mode, size } = statSync(path);
-    if ((mode & 0o077) !== 0) return `others can read or write it: chmod 600 ${path}`;
-    if (size > MAX_FILE_BYTES)
-      return `it is larger than ${MAX_FILE_BYTES / 1_024} KiB: keep only the applications' lines`;
-    readFileSync(path);
-    return null;
-  } catch (error) {
-    const { code = "unreadable" } = error as NodeJS.ErrnoException;
-    return `it cannot be read (${code}): make it, with mode 600, for the agent's account`;
-  }
 }

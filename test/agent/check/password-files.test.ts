@@ -1,9 +1,9 @@
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { checkPasswordFiles } from "../../../agent/check/password-files.ts";
-import type { ServerConfig } from "../../../agent/config.ts";
+import type { AgentConfig, ServerConfig } from "../../../agent/config.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-passwords-"));
 afterAll(() => rmSync(directory, { recursive: true }));
@@ -34,4 +34,14 @@ test.each([
   ["mysql", "\uFEFF[a]\rPASSWORD\u00a0= s3cret \r# “note”\r"],
 ])("%s: %j is read as it is meant", (engine, text) => {
   expect(saidOf(engine, text)).toBe("[]");
+});
+
+test("a file that the connector ignores is named, with the remedy", () => {
+  const password_file = join(directory, "applications");
+  const connector = { keep_sessions: true, password_file } as NonNullable<AgentConfig["connector"]>;
+  expect(checkPasswordFiles({ connector })).toMatchObject([{ detail: expect.stringContaining("(ENOENT)") }]);
+  writeFileSync(password_file, "*:*:*:app:s3cret\n", { mode: 0o600 });
+  expect(checkPasswordFiles({ connector })).toEqual([]);
+  chmodSync(password_file, 0o640);
+  expect(checkPasswordFiles({ connector })).toMatchObject([{ level: "warning", remedy: `chmod 600 ${password_file}` }]);
 });

@@ -233,6 +233,17 @@ describe("once the dataservice is bootstrapped", () => {
     const text = said();
     expect(text).toContain("connector.keep_sessions: not there becomes true");
     expect(text).toContain(`connector.password_file: not there becomes "${keepSessions}"`);
+    expect(text).not.toContain("connector.client_tls");
+    expect(text).toContain("rex agent setup --client-tls terminate");
+  });
+
+  test("without a file TLS ends in the connector, and the plan says what that means for clients", async () => {
+    expect(await setupMain({ keepSessions: true, connectorPort: 6432 }, { ...APPLY, apply: false }, host)).toBe(0);
+    const text = said();
+    expect(text).toContain("connector.keep_sessions: not there becomes true");
+    expect(text).toContain('connector.client_tls: not there becomes "terminate"');
+    expect(text).not.toContain("connector.password_file");
+    expect(text).toContain("fail until they trust the dataservice's CA: `rex router ca` prints it");
   });
 
   test("load balancers reach this host where its clients do", async () => {
