@@ -29,7 +29,8 @@ export async function compare<Step>(subject: Subject<Step>, history: Step[]): Pr
       const isProbe = index >= history.length;
       if (!expected || ("lost" in expected && "lost" in got)) break;
       if (!isDeepStrictEqual(expected, got)) {
-        if ("lost" in got && moves > 0) return { kind: "cut", reason: "lost at a later statement", moves };
+        if ("lost" in got && (moves > 0 || verdict.kind === "cut"))
+          return { kind: "cut", reason: "lost at a later statement", moves };
         if (!("error" in got) || !subject.isListed(step, got.error))
           return { kind: "different", step, expected, got, moves };
         if (verdict.kind === "same") verdict = { kind: "error", reason: got.error, moves };

@@ -64,6 +64,7 @@ export class Rig {
   port = 0;
   readonly #server: RealMember;
   readonly #events = new EventEmitter();
+  readonly #keepers = new Set<Keeper>();
   #epoch = 1;
   #staysFor: string | null = null;
 
@@ -102,6 +103,8 @@ export class Rig {
 
   /** Moves the sessions, which must be idle. Of several, the result tells of one that has not moved. */
   async move(): Promise<Move> {
+    // A switch would wait for it in vain.
+    if ([...this.#keepers].some(({ isIdle }) => !isIdle)) return { kind: "stayed", reason: "busy" };
     this.#staysFor = null;
     this.#route({ hold: true, switchTo: this.#member(this.#epoch + 1) });
     const { parked } = await this.#untilNone("leaving");
@@ -155,6 +158,16 @@ export class Rig {
   /** The connector says why a session has stayed only when it is cut, and reports changes at intervals. */
   #watched(keeper: Keeper): Keeper {
     const [save, restore] = [keeper.save.bind(keeper), keeper.restore.bind(keeper)];
+    const [login, close] = [keeper.login.bind(keeper), keeper.close.bind(keeper)];
+    keeper.login = async (...given) => {
+      const passesFor = await login(...given);
+      if (passesFor === null) this.#keepers.add(keeper);
+      return passesFor;
+    };
+    keeper.close = () => {
+      this.#keepers.delete(keeper);
+      close();
+    };
     keeper.save = async (...given) => {
       const saved = await save(...given).finally(this.#changed);
       this.#staysFor ??= saved.staysFor;

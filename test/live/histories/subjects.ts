@@ -1,5 +1,12 @@
 import type { EngineName } from "#shared/domain/position.ts";
+import { MARIADB } from "../../../harness/mariadb.ts";
+import { MYSQL } from "../../../harness/mysql.ts";
 import type { StartSubject } from "./history.ts";
+import { startMysqlSubject } from "./mysql/subject.ts";
 import { startPostgres } from "./postgres/subject.ts";
 
-export const SUBJECTS: Partial<Record<EngineName, StartSubject>> = { postgres: startPostgres };
+export const SUBJECTS: Record<EngineName, StartSubject> = {
+  postgres: startPostgres,
+  mariadb: (stage) => startMysqlSubject(stage, MARIADB),
+  mysql: (stage) => startMysqlSubject(stage, MYSQL),
+};
