@@ -27,7 +27,7 @@ const TURNS = [
 
 function follow(): Activity {
   const dialect = { isMariadb: true, hasEof: true, hasAttributes: false };
-  return new Activity({ dialect, connectionId: (id) => id, wakeClient: () => {} });
+  return new Activity({ dialect, connectionId: (id) => id, wakeClient: () => {}, cut: () => {} });
 }
 
 /** Passes the turns in chunks whose memory is used again, and returns what has come out of each. */

@@ -8,11 +8,11 @@ import { Answer, ANSWER_HEAD_BYTES, STATUS } from "./answer.ts";
 import { withoutProof } from "./handshake.ts";
 import { COM, type Dialect, intAt } from "./packets.ts";
 import { type Preparation, Statements } from "./statements.ts";
-import { type Effects, effectsOf } from "./texts.ts";
+import { effectsOf } from "./texts.ts";
+import { type Request, Trail } from "./trail.ts";
 
 /** Of a longer request only so much is read. Spec: KEEP-5 */
 const REQUEST_HEAD_BYTES = 1_048_576;
-const MAX_REMEMBERED_TEXT = 1_024;
 const KILL = /^(\s{0,64}kill\s{1,64}(?:(?:query|connection)\s{1,64})?)(\d{1,10})[\s;]{0,64}$/i;
 
 export interface ActivityOptions {
@@ -20,6 +20,8 @@ export interface ActivityOptions {
   /** The server's present id of the connection that a client knows by this one. */
   connectionId: (shown: number) => number;
   wakeClient: () => void;
+  /** Ends the session, and tells the client why. */
+  cut: (why: string) => void;
 }
 
 /** Spec: KEEP-2 */
@@ -27,33 +29,31 @@ export class Activity {
   readonly statements: Statements;
   /** The latest COM_SET_OPTION. */
   option: Buffer | null = null;
-  /** How many tables that are not temporary it has made on this server. */
-  tablesCreated = 0;
+  readonly trail: Trail;
+  /** The latest statement has ended with an error, which does not tell whether a transaction is open. */
+  hasFailed = false;
   readonly #options: ActivityOptions;
   readonly #up = new PacketRelay(REQUEST_HEAD_BYTES, (head) => this.#fromClient(head));
   readonly #down = new PacketRelay(ANSWER_HEAD_BYTES, (head) => this.#fromServer(head));
   #open: { answer: Answer; ended: (answer: Answer) => void; preparation?: Preparation } | null = null;
   #staysFor: CutReason | null = null;
-  #hasFlushed = false;
+  #isCut = false;
   #hasMoved = false;
   #isReplica = false;
   #isSendingFile = false;
   #isInTransaction = false;
   #awaitsTransaction = false;
   #awaitsFoundRows = false;
-  /** Counts the changes of the database and of the settings under which a text is parsed. */
-  #context = 0;
-  /** The requests that made the latest changes. Pools repeat them, which changes nothing. */
-  #changes: { database?: string; parsing?: string } = {};
 
   constructor(options: ActivityOptions) {
     this.#options = options;
     this.statements = new Statements(options.dialect);
+    this.trail = new Trail(options.dialect.isMariadb);
   }
 
   get isIdle(): boolean {
     const isMidway = this.#isInTransaction || this.#awaitsTransaction || this.#awaitsFoundRows || this.#isSendingFile;
-    return !isMidway && !this.#open && !this.#isReplica && this.#up.isAtBorder && this.#down.isAtBorder;
+    return !isMidway && !this.#isCut && !this.#open && !this.#isReplica && this.#up.isAtBorder && this.#down.isAtBorder;
   }
 
   get isHolding(): boolean {
@@ -62,11 +62,13 @@ export class Activity {
 
   /** Why the session cannot move, as far as its traffic shows. Spec: KEEP-3 */
   get obstacle(): CutReason | null {
-    return this.#staysFor ?? (this.#hasFlushed ? "locks" : this.statements.obstacle(this.#context));
+    return this.#staysFor ?? this.trail.obstacle ?? this.statements.obstacle(this.trail.context);
   }
 
   toServer(chunk: Buffer): Buffer {
-    return this.#up.pass(chunk);
+    const passed = this.#up.pass(chunk);
+    this.trail.tally.bytes += passed.length;
+    return passed;
   }
 
   toClient(chunk: Buffer): Buffer {
@@ -77,8 +79,7 @@ export class Activity {
   }
 
   moved(): void {
-    this.#hasMoved = true;
-    this.tablesCreated = 0;
+    [this.#hasMoved, this.hasFailed] = [true, false];
   }
 
   #fromServer({ payload, length }: Head): Verdict {
@@ -94,12 +95,14 @@ export class Activity {
     if (!answer.isOver) return "pass";
     this.#open = null;
     if (answer.status !== null) this.#isInTransaction = (answer.status & STATUS.inTransaction) !== 0;
+    if (answer.status !== null || answer.error !== null) this.hasFailed = answer.error !== null;
     if (this.#isInTransaction) this.#awaitsTransaction = false;
     open.ended(answer);
     return "pass";
   }
 
   #fromClient(head: Head): Verdict {
+    if (this.#isCut) return "drop";
     if (this.#isSendingFile) {
       this.#isSendingFile = head.length > 0;
       return "pass";
@@ -127,8 +130,8 @@ export class Activity {
       case COM.fetch:
         return this.#aboutStatement(payload);
       case COM.initDb:
-        this.#change("database", payload.toString("latin1"));
-        return this.#expect(payload);
+        this.trail.change("database", payload.toString("latin1"));
+        return this.#expect(payload, ({ error }) => error !== null && this.trail.change("database", null));
       case COM.setOption: {
         const option = Buffer.from(payload.subarray(0, 3));
         return this.#expect(payload, ({ error }) => error === null && (this.option = option));
@@ -168,11 +171,13 @@ export class Activity {
     // The number of attributes, and of their sets.
     const start = dialect.hasAttributes ? 3 : 1;
     const text = payload.toString("latin1", start);
-    const effects = effectsOf(text, !dialect.hasAttributes || payload[1] === 0);
+    const isAligned = !dialect.hasAttributes || payload[1] === 0;
     const isWhole = length === payload.length;
-    this.#begin(effects, text);
+    const [effects, counted] = [effectsOf(text, isAligned), isAligned ? this.trail.tally.countedAs(text) : null];
+    const request = { effects, counted, text, isWhole: isWhole && isAligned, isPrepared: false };
+    if (!this.#begin(request)) return "drop";
     this.#expect(payload, (answer) => {
-      this.#end(effects, answer);
+      this.#end(request, answer);
       // The statements that were not read may have done anything.
       if (!isWhole && answer.results > 1) this.#staysFor ??= "too-large";
     });
@@ -183,7 +188,9 @@ export class Activity {
 
   #prepare({ payload, length }: Head): Verdict {
     const request = length === payload.length ? Buffer.from(payload) : null;
-    const preparation = { request, effects: effectsOf(payload.toString("latin1", 1), true), context: this.#context };
+    const text = payload.toString("latin1", 1);
+    const { tally, context } = this.trail;
+    const preparation = { request, effects: effectsOf(text, true), counted: tally.countedAs(text), context };
     this.statements.preparing();
     this.#open = { answer: new Answer(payload, this.#options.dialect), ended: () => {}, preparation };
     return "pass";
@@ -193,10 +200,13 @@ export class Activity {
     const statement = this.statements.address(head.payload);
     if (!statement) return this.#expect(head.payload);
     statement.hasLongData = false;
-    this.#begin(statement.effects, null);
+    const { effects, counted, request: prepared } = statement;
+    const text = this.trail.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
+    const request = { effects, counted, text, isWhole: prepared !== null, isPrepared: true };
+    if (!this.#begin(request)) return "drop";
     this.#expect(head.payload, (answer) => {
       statement.hasCursor = answer.hasOpenedCursor;
-      this.#end(statement.effects, answer);
+      this.#end(request, answer);
     });
     return this.statements.typed(statement, head);
   }
@@ -213,33 +223,30 @@ export class Activity {
     });
   }
 
-  #begin(effects: Effects, text: string | null): void {
-    if (effects.uses) this.#change("database", text);
-    if (effects.changesParsing) this.#change("parsing", text);
-    this.#hasFlushed ||= effects.flushes;
-    this.#awaitsFoundRows = effects.countsRows;
+  /** Returns false if the request would get a wrong answer. Spec: KEEP-3 */
+  #begin(request: Request): boolean {
+    const lost = this.trail.losses.readBy(request, this.trail.variables);
+    if (lost !== null) {
+      this.#isCut = true;
+      this.#options.cut(`the statement may read ${lost}, which the connector could not keep in a switch`);
+      return false;
+    }
+    this.trail.begin(request);
+    this.#awaitsFoundRows = request.effects.countsRows;
+    return true;
   }
 
-  #end(effects: Effects, { error, results }: Answer): void {
-    // A change that has failed may succeed when it is repeated.
-    if (error !== null && (effects.uses || effects.changesParsing)) this.#changes = {};
-    if (results === 0) return;
-    if (effects.createsTable) this.tablesCreated += 1;
-    if (effects.endsTransaction) this.#awaitsTransaction = false;
-    if (effects.setsNextTransaction && !this.#isInTransaction) this.#awaitsTransaction = true;
-  }
-
-  #change(what: "database" | "parsing", text: string | null): void {
-    if (text !== this.#changes[what]) this.#context += 1;
-    // A user variable may have another value next time.
-    if (text === null || text.length > MAX_REMEMBERED_TEXT || /(?<!@)@(?!@)/.test(text)) delete this.#changes[what];
-    else this.#changes[what] = text;
+  #end(request: Request, answer: Answer): void {
+    const { endsTransaction, setsNextTransaction } = request.effects;
+    this.trail.end(request, answer);
+    if (answer.results === 0) return;
+    if (endsTransaction) this.#awaitsTransaction = false;
+    if (setsNextTransaction && !this.#isInTransaction) this.#awaitsTransaction = true;
   }
 
   #reset(): void {
     this.statements.clear();
-    this.tablesCreated = 0;
-    this.#changes = {};
-    [this.#hasFlushed, this.#awaitsTransaction, this.#awaitsFoundRows] = [false, false, false];
+    this.trail.reset();
+    [this.#awaitsTransaction, this.#awaitsFoundRows] = [false, false];
   }
 }

@@ -19,9 +19,7 @@ import { ConnectionIds, type Seat } from "./connection-ids.ts";
 import { dialectOf, type Greeting, greetingIn, type Hello } from "./handshake.ts";
 import { logIn, readFirst } from "./login.ts";
 import { COM, type Dialect, Wire } from "./packets.ts";
-import { Questions } from "./questions.ts";
-import { askState, prepareAgain, restoreState, type SessionState } from "./state.ts";
-import { VariableReader } from "./variables.ts";
+import { type SessionState, States } from "./state.ts";
 
 /** ER_SERVER_SHUTDOWN: tells drivers that connecting again can help. */
 const SERVER_SHUTDOWN = { code: 1_053, sqlState: "08S01" };
@@ -29,7 +27,7 @@ const SERVER_SHUTDOWN = { code: 1_053, sqlState: "08S01" };
 interface Shared extends Pick<KeepingOptions, "passwordFor"> {
   admission: Admission;
   ids: ConnectionIds;
-  variables: VariableReader;
+  states: States;
 }
 
 /** A session that has logged in, and can be kept. */
@@ -47,7 +45,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
     passwordFor,
     admission: new Admission(),
     ids: new ConnectionIds(),
-    variables: new VariableReader(),
+    states: new States(),
   };
   return {
     // The server speaks first.
@@ -94,7 +92,8 @@ class MysqlKeeper implements Keeper {
     const seat = { shownId, user: hello.user.toString("latin1"), member, id: greeting.connectionId, hasMoved: false };
     const dialect = dialectOf(greeting, hello);
     const connectionId = (shown: number): number => ids.resolve(shown, seat);
-    const activity = new Activity({ dialect, connectionId, wakeClient: this.#ends.wakeClient });
+    const cut = (why: string): void => this.#ends.refuse(this.farewell(why));
+    const activity = new Activity({ dialect, connectionId, wakeClient: this.#ends.wakeClient, cut });
     if (!this.#isClosed) ids.add(seat);
     this.#session = { greeting, hello, secretBy, dialect, seat, activity };
     this.#client = null;
@@ -117,10 +116,7 @@ class MysqlKeeper implements Keeper {
 
   async save(server: Channel): Promise<Saved> {
     if (!this.#session) throw new Error("no session has logged in");
-    const { activity, dialect } = this.#session;
-    const state =
-      this.obstacle ??
-      (await askState(new Questions(new Wire(server), dialect), this.#shared.variables, activity.tablesCreated));
+    const state = this.obstacle ?? (await this.#shared.states.ask(new Wire(server), this.#session));
     if (typeof state === "string") return { staysFor: state, toClient: NOTHING };
     this.#state = state;
     await server.write(packetOf(0, Buffer.of(COM.quit)));
@@ -130,15 +126,12 @@ class MysqlKeeper implements Keeper {
   async restore(channel: Channel): Promise<Buffer> {
     const [session, state] = [this.#session, this.#state];
     if (!session || !state) throw new Error("no session was saved");
-    const { greeting, hello, dialect, seat, activity } = session;
+    const { greeting, hello, seat, activity } = session;
     const secret = session.secretBy(this.#passwordFor(hello, channel));
     if (secret === null) throw new CannotMove("no-password");
     const server = new Wire(channel);
     const { connectionId } = await logIn(server, { greeting, hello, secret });
-    const questions = new Questions(server, dialect);
-    await restoreState(questions, this.#shared.variables, state);
-    if (activity.option) await questions.ask("the option for multiple statements", [activity.option]);
-    await prepareAgain(questions, activity.statements.all);
+    await this.#shared.states.restore(server, session, state);
     this.#state = null;
     activity.moved();
     [seat.member, seat.id, seat.hasMoved] = [channel.target.member, connectionId, true];

@@ -3,7 +3,10 @@ import { packetOf } from "../../protocol/mysql-packets.ts";
 import { CannotMove } from "../keeper.ts";
 import { Answer } from "./answer.ts";
 import { COM, type Dialect, failureIn, intAt, lengthAt, type Wire } from "./packets.ts";
+import type { Tally } from "./tally.ts";
 
+/** The only user variable that the connector sets for itself. */
+export const OWN_VARIABLE = "interrex_keep_sessions";
 /** All answers of one save or restore together. Spec: KEEP-5 */
 const MAX_STATE_BYTES = 8_388_608;
 const NULL = 0xfb;
@@ -22,11 +25,18 @@ export interface Reply {
 export class Questions {
   readonly dialect: Dialect;
   readonly #server: Wire;
+  readonly #session: { readonly tally: Tally };
   #bytesLeft = MAX_STATE_BYTES;
 
-  constructor(server: Wire, dialect: Dialect) {
+  constructor(server: Wire, dialect: Dialect, session: { readonly tally: Tally }) {
     this.#server = server;
     this.dialect = dialect;
+    this.#session = session;
+  }
+
+  /** It counts these requests as it does the client's. */
+  get tally(): Tally {
+    return this.#session.tally;
   }
 
   /** Whose server answers. */
@@ -37,9 +47,31 @@ export class Questions {
   /** Sends all at once: commands, or texts in UTF-8. */
   async attempt(requests: (Buffer | string)[]): Promise<Reply[]> {
     const commands = requests.map((request) => (typeof request === "string" ? this.#query(request) : request));
-    await this.#server.channel.write(Buffer.concat(commands.map((command) => packetOf(0, command))));
+    await this.#send(commands);
     const replies: Reply[] = [];
-    for (const command of commands) replies.push(await this.#reply(command));
+    for (const [index, command] of commands.entries()) {
+      const [request, reply] = [requests[index], await this.#reply(command)];
+      if (typeof request === "string") this.#count(request, reply);
+      replies.push(reply);
+    }
+    return replies;
+  }
+
+  /** What the server says to the preparation of each text. No statement is left. */
+  async tryToPrepare(texts: string[]): Promise<Reply[]> {
+    const replies = await this.attempt(texts.map((text) => preparationOf(text)));
+    await this.#send(replies.filter(({ error }) => !error).map((reply) => aboutStatement(COM.close, reply)));
+    return replies;
+  }
+
+  /** Executes a text as a prepared statement, and then further commands. */
+  async attemptPrepared(text: string, further: Buffer[]): Promise<Reply[]> {
+    const [prepared] = await this.attempt([preparationOf(text)]);
+    if (!prepared || prepared.error) return prepared ? [prepared] : [];
+    // No cursor, and one iteration.
+    const replies = await this.attempt([aboutStatement(COM.execute, prepared, 0, 1, 0, 0, 0), ...further]);
+    if (replies[0]) this.#count(text, replies[0]);
+    await this.#send([aboutStatement(COM.close, prepared)]);
     return replies;
   }
 
@@ -52,6 +84,16 @@ export class Questions {
 
   async rows(about: string, sql: string): Promise<Row[]> {
     return (await this.ask(about, [sql]))[0]?.rows ?? [];
+  }
+
+  async #send(commands: Buffer[]): Promise<void> {
+    const bytes = Buffer.concat(commands.map((command) => packetOf(0, command)));
+    this.tally.bytes += bytes.length;
+    if (bytes.length > 0) await this.#server.channel.write(bytes);
+  }
+
+  #count(text: string, { error }: Reply): void {
+    this.tally.add(this.tally.countedAs(text), { error: error?.code ?? null, results: Number(!error) });
   }
 
   #query(sql: string): Buffer {
@@ -74,6 +116,21 @@ export class Questions {
     }
     return { ...reply, status: answer.status ?? 0 };
   }
+}
+
+function preparationOf(text: string): Buffer {
+  return Buffer.concat([Buffer.of(COM.prepare), Buffer.from(text)]);
+}
+
+function aboutStatement(command: number, { statementId }: Reply, ...more: number[]): Buffer {
+  const payload = Buffer.of(command, 0, 0, 0, 0, ...more);
+  payload.writeUInt32LE(statementId, 1);
+  return payload;
+}
+
+/** Of an answer with names and values. */
+export function valuesIn(reply: Reply | undefined): Map<string, string | null> {
+  return new Map(reply?.rows.map(([name, value]) => [name ?? "", value ?? null]));
 }
 
 function cellsIn(payload: Buffer): Row {

@@ -2,117 +2,202 @@
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { CannotMove } from "../keeper.ts";
+import { SharedAnswers } from "../shared-answers.ts";
+import type { Activity } from "./activity.ts";
 import { STATUS } from "./answer.ts";
-import { COM } from "./packets.ts";
-import { literal, type Questions, quoted } from "./questions.ts";
+import { askCounters, type Counters } from "./counters.ts";
+import { DIAGNOSTICS, type Diagnostics, diagnosticsOf, NOTE_DIAGNOSTICS, restoreDiagnostics } from "./diagnostics.ts";
+import type { Loss } from "./losses.ts";
+import { COM, type Dialect, intAt, type Wire } from "./packets.ts";
+import { areAlike, askPrivileges, type Privileges } from "./privileges.ts";
+import { literal, OWN_VARIABLE, Questions, quoted } from "./questions.ts";
+import { codeOf } from "./sql-text.ts";
 import type { Statement } from "./statements.ts";
-import {
-  askUserVariables,
-  PLAIN,
-  restoreSystemVariables,
-  type SystemVariables,
-  valuesIn,
-  type VariableReader,
-} from "./variables.ts";
+import { StoredCode } from "./stored-code.ts";
+import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./texts.ts";
+import { askUserVariables, listUserVariables, unlisted } from "./user-variables.ts";
+import { PLAIN, restoreSystemVariables, SHARED_FOR_MS, type SystemVariables, VariableReader } from "./variables.ts";
+
+type Setting = [name: string, value: string | null];
 
 const BENDING = Object.keys(PLAIN);
 const MAKE_PLAIN = setting(Object.entries(PLAIN));
-const NO_SUCH_TABLE = 1_146;
-
-/** Counters of statements that leave something behind which no server lists. They say "ever did", not "still has". */
-const TRACES: Record<string, CutReason> = {
-  Com_create_temporary_table: "temporary-objects",
-  Com_create_sequence: "temporary-objects",
-  Com_ha_open: "cursors",
-  Com_flush: "locks",
-  Com_backup: "locks",
-  Com_backup_lock: "locks",
-  Com_lock_instance: "locks",
+const IDENTITY = "DATABASE(), CURRENT_ROLE(), CURRENT_USER()";
+/** A privileged session can pass for another thread or server. */
+const IS_DISGUISED = "@@pseudo_thread_id <> CONNECTION_ID()";
+const ON_MARIADB = {
+  isDisguised: `${IS_DISGUISED} OR @@session.server_id <> @@global.server_id OR @@gtid_seq_no <> 0`,
+  more: ", @@last_gtid, @@rand_seed1, @@rand_seed2",
 };
-const COUNTERS = [...Object.keys(TRACES), "Com_create_table", "Com_lock_tables", "Com_prepare_sql", "Com_dealloc_sql"];
 
 export interface SessionState {
-  database: string | null;
-  /** As SET ROLE takes it. */
-  role: string;
+  /** The database, the role and the account. */
+  identity: (string | null)[];
+  privileges: Privileges;
   system: SystemVariables;
   userVariables: string[];
-  /** The statement that gives back what was made plain, the last insert id, and a clock that the session has stopped. */
-  last: string;
+  /** What was made plain, the last insert id, the seeds, and a clock that the session has stopped. */
+  last: Setting[];
+  diagnostics: Diagnostics;
+  losses: Loss[];
+  code: StoredCode;
 }
 
-function setting(values: [string, string | null][]): string {
+interface Followed {
+  dialect: Dialect;
+  activity: Activity;
+}
+
+/** What the session says while it is as its client has left it. */
+interface Untouched {
+  diagnostics: Diagnostics;
+  timestamp: string | null;
+  bent: Setting[];
+}
+
+/** One for each connector. */
+export class States {
+  readonly #variables = new VariableReader();
+  readonly #code = new SharedAnswers<StoredCode>(SHARED_FOR_MS);
+
+  /** The state of an idle session, or why it stays. Throws if it cannot move and has been changed. */
+  async ask(server: Wire, { dialect, activity }: Followed): Promise<SessionState | CutReason> {
+    const { trail } = activity;
+    const questions = new Questions(server, dialect, trail);
+    // An error has no flags, and its statement may have begun a transaction. This leaves all that the error has left.
+    const [shown] = await questions.ask("SHOW WARNINGS", activity.hasFailed ? ["SHOW WARNINGS LIMIT 0"] : []);
+    if (shown && (shown.status & STATUS.inTransaction) !== 0) return "busy";
+    const untouched = await askUntouched(questions);
+    const [, who] = await questions.ask("SET", [MAKE_PLAIN, `SELECT @@global.init_connect, ${IDENTITY}`]);
+    const [atLogin, ...identity] = who?.rows[0] ?? [];
+    const setsAtLogin = trail.wasReset ? 0 : (codeOf(atLogin ?? "").match(/(?:^|;) ?set\b/gi)?.length ?? 0);
+    const counters = await askCounters(questions, setsAtLogin);
+    const code = await this.#code.get(JSON.stringify([questions.member, identity]), () => StoredCode.ask(questions));
+    // The questions may have used up what such a statement has set for the next transaction, so the session cannot stay either.
+    if (counters.hasUnseenSet && mayHaveSetUnreadable(activity, code, dialect))
+      throw new CannotMove(counters.obstacle ?? "not-supported");
+    const staysFor = counters.obstacle;
+    if (staysFor === null) return this.#read(questions, activity, { untouched, identity, counters, code });
+    await questions.ask("SET", [`${setting(untouched.bent)}, @${OWN_VARIABLE} = NULL`]);
+    const losses = await restoreDiagnostics(questions, untouched.diagnostics);
+    if (trail.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
+    for (const loss of losses) trail.losses.add(loss, code);
+    return staysFor;
+  }
+
+  async #read(
+    questions: Questions,
+    { trail }: Activity,
+    known: { untouched: Untouched; counters: Counters } & Pick<SessionState, "identity" | "code">,
+  ): Promise<SessionState> {
+    const { untouched, identity, counters, code } = known;
+    const system = await this.#variables.read(questions);
+    const listed = await listUserVariables(questions);
+    const names = listed ?? (trail.variables && [...new Set([...trail.variables, ...code.assignedVariables])]);
+    // The bytes of other letters depend on the character set of the statement that had them.
+    if (!names || (!listed && (counters.hasUnseenStatement || names.some((name) => /[^ -~]/.test(name)))))
+      throw unlisted(questions);
+    if (!listed) trail.variables = new Set(names);
+    const userVariables = await askUserVariables(questions, names);
+    const privileges = await askPrivileges(questions, identity[0] ?? null);
+    const { last, losses } = await askLast(questions, untouched, code);
+    if (!listed) losses.push("a user variable");
+    if (trail.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
+    return { identity, privileges, system, userVariables, last, diagnostics: untouched.diagnostics, losses, code };
+  }
+
+  /** Gives a new session this state. Nothing of the client's is executed. */
+  async restore(server: Wire, { dialect, activity }: Followed, state: SessionState): Promise<void> {
+    const { trail } = activity;
+    const questions = new Questions(server, dialect, trail);
+    // That undoes init_connect.
+    if (trail.wasReset) await questions.ask("the reset", [Buffer.of(COM.resetConnection)]);
+    trail.restart();
+    await restoreIdentity(questions, state);
+    await questions.ask("a user variable", state.userVariables);
+    await restoreSystemVariables(questions, this.#variables, state.system);
+    await questions.ask("SET", [setting(state.last), ...(activity.option ? [activity.option] : [])]);
+    await prepareAgain(questions, activity.statements.all);
+    for (const loss of [...state.losses, ...(await restoreDiagnostics(questions, state.diagnostics))])
+      trail.losses.add(loss, state.code);
+  }
+}
+
+function setting(values: Setting[]): string {
   return `SET ${values.map(([name, value]) => `@@session.${name} = ${literal(value)}`).join(", ")}`;
 }
 
-/** The state of an idle session, or why it stays. Throws if it cannot move and has been changed. */
-export async function askState(
-  questions: Questions,
-  variables: VariableReader,
-  tablesCreated: number,
-): Promise<SessionState | CutReason> {
-  // An error has no flags, and its statement may have begun a transaction.
-  const [ping] = await questions.ask("a ping", [Buffer.of(COM.ping)]);
-  if (!ping || (ping.status & STATUS.inTransaction) !== 0) return "busy";
+async function askUntouched(questions: Questions): Promise<Untouched> {
   const mark = randomBytes(6).readUIntLE(0, 6).toString();
-  const asked = [mark, "@@timestamp", ...BENDING.map((name) => `@@session.${name}`)];
-  const sql = `SELECT ${asked.map((each) => `CAST(CONVERT(${each} USING ascii) AS BINARY)`).join(", ")} LIMIT 1`;
-  const [[echo, timestamp = null, ...values] = []] = await questions.rows("the reading of settings", sql);
-  if (echo !== mark) throw new Error("the session was not idle");
-  const bent = BENDING.map((name, index): [string, string | null] => [name, values[index] ?? null]);
-  const staysFor = await obstacle(questions, tablesCreated);
-  if (staysFor !== null) {
-    await questions.ask("SET", [setting(bent)]);
-    return staysFor;
-  }
-  const system = await variables.read(questions);
-  const userVariables = await askUserVariables(questions);
-  // Only releasing named locks tells whether there are any. A session that has one cannot move anyway.
-  const last =
-    "SELECT DATABASE(), CURRENT_ROLE(), CONVERT(@@timestamp USING ascii), @@last_insert_id, RELEASE_ALL_LOCKS()";
-  const [[database = null, role = null, later, insertId = null, locks] = []] = await questions.rows(
-    "RELEASE_ALL_LOCKS()",
-    last,
-  );
-  if (locks !== "0") throw new CannotMove("locks");
-  bent.push(["last_insert_id", insertId]);
-  if (later === timestamp) bent.push(["timestamp", timestamp]);
-  const roles = role !== null && questions.dialect.isMariadb ? quoted(role) : (role ?? "NONE");
-  return { database, role: roles, system, userVariables, last: setting(bent) };
+  const asked = [mark, "@@timestamp", ...BENDING.map((name) => `@@session.${name}`), ...DIAGNOSTICS];
+  const sql = `SELECT ${asked.map((each) => `CAST(CONVERT(${each} USING ascii) AS BINARY)`).join(", ")}, 'a' LIMIT 1`;
+  const [, reply] = await questions.ask("the reading of settings", [NOTE_DIAGNOSTICS, sql]);
+  const [echo, timestamp = null, ...values] = reply?.rows[0] ?? [];
+  const text = reply?.columns.at(-1);
+  if (echo !== mark || !text || ((reply?.status ?? 0) & STATUS.inTransaction) !== 0)
+    throw new Error("the session was not idle");
+  // Results have a collation too, which only the definitions of their columns show.
+  const collation = String(intAt(text, text.length - 12, 2));
+  const bent = BENDING.map((name, index): Setting => {
+    const value = values[index] ?? null;
+    return [name, name === "character_set_results" && value !== null && value !== "binary" ? collation : value];
+  });
+  return { diagnostics: diagnosticsOf(values.slice(BENDING.length)), timestamp, bent };
 }
 
-/** Makes the session plain, and looks for what cannot move. */
-async function obstacle(questions: Questions, tablesCreated: number): Promise<CutReason | null> {
-  const sql = `SHOW SESSION STATUS WHERE variable_name IN ('${COUNTERS.join("', '")}')`;
-  const counters = valuesIn((await questions.ask("SHOW STATUS", [MAKE_PLAIN, sql]))[1]);
-  if (!counters.has("Com_lock_tables")) throw new Error("the server does not show the session's counters");
-  const count = (name: string): number => Number(counters.get(name) ?? 0);
-  const trace = Object.entries(TRACES).find(([name]) => count(name) > 0);
-  if (trace) return trace[1];
-  // MySQL has one counter for both kinds of table.
-  if (!questions.dialect.isMariadb && count("Com_create_table") > tablesCreated) return "temporary-objects";
-  if (count("Com_prepare_sql") > count("Com_dealloc_sql")) return "not-supported";
-  if (count("Com_lock_tables") === 0) return null;
-  // Under LOCK TABLES the server says that a table is not locked, before it looks for it.
-  const [probe] = await questions.attempt(["SELECT 1 FROM interrex_no_such_table"]);
-  return probe?.error?.code === NO_SUCH_TABLE ? null : "locks";
+/** Whether a SET that the connector has not seen may have set what no question shows. */
+function mayHaveSetUnreadable({ trail, statements }: Activity, code: StoredCode, { isMariadb }: Dialect): boolean {
+  const unreadable = [
+    NEXT_TRANSACTION,
+    /\bexecute\b/i,
+    ...(isMariadb ? [] : [SEED]),
+    ...(statements.all.length > 0 ? [FIXED_AT_PREPARATION] : []),
+  ];
+  return trail.hasRunDynamic || unreadable.some((words) => code.mayHold(words));
 }
 
-/** Gives a new session this state. Nothing of the client's is executed. */
-export async function restoreState(
+/** Only releasing named locks tells whether there are any. A session that has one cannot move anyway. */
+async function askLast(
   questions: Questions,
-  variables: VariableReader,
-  state: SessionState,
-): Promise<void> {
-  // The role may be what allows the rest.
-  await questions.ask("SET ROLE", [MAKE_PLAIN, `SET ROLE ${state.role}`]);
-  const use = state.database === null ? [] : [Buffer.concat([Buffer.of(COM.initDb), Buffer.from(state.database)])];
-  await questions.ask("the choice of the database, or a user variable", [...use, ...state.userVariables]);
-  await restoreSystemVariables(questions, state.system, await variables.read(questions));
-  await questions.ask("SET", [state.last]);
+  { bent, timestamp }: Untouched,
+  code: StoredCode,
+): Promise<Pick<SessionState, "last" | "losses">> {
+  const { isDisguised, more } = questions.dialect.isMariadb ? ON_MARIADB : { isDisguised: IS_DISGUISED, more: "" };
+  // Then `WHERE id IS NULL` finds the row that was inserted last.
+  const isOdd = `${isDisguised} OR @@sql_auto_is_null AND @@last_insert_id <> 0`;
+  const sql = `SELECT RELEASE_ALL_LOCKS(), ${isOdd}, CONVERT(@@timestamp USING ascii), @@last_insert_id${more}`;
+  const [[locks, odd, later, insertId = null, gtid, ...seeds] = []] = await questions.rows("RELEASE_ALL_LOCKS()", sql);
+  if (locks !== "0") throw new CannotMove("locks");
+  if (odd !== "0") throw new CannotMove("not-supported");
+  const last: Setting[] = [...bent, ["last_insert_id", insertId]];
+  last.push(...seeds.map((seed, index): Setting => [`rand_seed${index + 1}`, seed]));
+  if (later === timestamp) last.push(["timestamp", timestamp]);
+  const losses: Loss[] = gtid ? ["@@last_gtid"] : [];
+  if (await hasLastValue(questions, code)) losses.push("LASTVAL()");
+  if (code.packages) losses.push("a package's variables");
+  return { last, losses };
 }
 
-export async function prepareAgain(questions: Questions, statements: Statement[]): Promise<void> {
+async function hasLastValue(questions: Questions, { sequences }: StoredCode): Promise<boolean> {
+  if (sequences.length === 0) return false;
+  const [reply] = await questions.attempt([`SELECT COALESCE(${sequences.map((name) => `LASTVAL(${name})`).join()})`]);
+  return reply?.rows[0]?.[0] !== null;
+}
+
+async function restoreIdentity(questions: Questions, { identity, privileges }: SessionState): Promise<void> {
+  const [database = null, role = null] = identity;
+  const roles = role !== null && questions.dialect.isMariadb ? quoted(role) : (role ?? "NONE");
+  const use = database === null ? [] : [Buffer.concat([Buffer.of(COM.initDb), Buffer.from(database)])];
+  // The role may be what allows the rest.
+  const requests = [MAKE_PLAIN, `SET ROLE ${roles}`, ...use, `SELECT ${IDENTITY}`];
+  const now = (await questions.ask("the choice of the role or the database", requests)).at(-1)?.rows[0];
+  if (identity.some((value, index) => value !== now?.[index]))
+    throw new Error("a new login is of another account, or has other roles");
+  if (!areAlike(privileges, await askPrivileges(questions, database)))
+    throw new Error("a new login has other privileges: they were granted or revoked while the session was open");
+}
+
+async function prepareAgain(questions: Questions, statements: Statement[]): Promise<void> {
   const requests = statements.map(({ request }) => {
     if (!request) throw new CannotMove("too-large");
     return request;

@@ -2,6 +2,7 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { FULL_PAYLOAD, type Head } from "../../protocol/mysql-packets.ts";
 import { COM, type Dialect, intAt, lengthAt } from "./packets.ts";
+import type { Counted } from "./tally.ts";
 import type { Effects } from "./texts.ts";
 
 /** The texts and parameter types of all statements of a session together. */
@@ -17,6 +18,7 @@ export interface Statement {
   /** The COM_STMT_PREPARE; null if it is too long to keep. */
   request: Buffer | null;
   effects: Effects;
+  counted: Counted;
   /** Stands for the database and the settings under which it was parsed. */
   context: number;
   serverId: number;
@@ -28,7 +30,7 @@ export interface Statement {
   hasCursor: boolean;
 }
 
-export type Preparation = Pick<Statement, "request" | "effects" | "context">;
+export type Preparation = Pick<Statement, "request" | "effects" | "counted" | "context">;
 
 /** There are as many as the server allows with max_prepared_stmt_count. */
 export class Statements {
@@ -54,7 +56,9 @@ export class Statements {
     if (all.some(({ hasCursor }) => hasCursor)) return "cursors";
     if (all.some(({ hasLongData }) => hasLongData)) return "busy";
     if (all.some(({ request }) => request === null)) return "too-large";
-    return all.some((statement) => statement.context !== context) ? "not-supported" : null;
+    // MySQL keeps the type that a user variable had at the preparation.
+    const hasTypes = !this.#dialect.isMariadb && all.some(({ effects }) => effects.variables.length > 0);
+    return hasTypes || all.some((statement) => statement.context !== context) ? "not-supported" : null;
   }
 
   preparing(): void {

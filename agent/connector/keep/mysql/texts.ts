@@ -1,37 +1,73 @@
 /** What the text of a request may do to a session, and the server cannot be asked about afterwards. Spec: KEEP-5 */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { codeOf, type Mention, variablesIn } from "./sql-text.ts";
 
 export interface Effects {
   /** It may choose another database. */
   uses: boolean;
-  /** It may change how later texts are parsed. */
-  changesParsing: boolean;
+  /** Those of `FIXED_AT_PREPARATION` that it may change. */
+  settings: string[];
   /** It may set characteristics of the next transaction only. */
   setsNextTransaction: boolean;
+  /** It may seed RAND(). */
+  seeds: boolean;
+  /** It may turn profiles or traces of the optimizer on or off. */
+  traces: boolean;
   /** It leaves a number for FOUND_ROWS(). */
   countsRows: boolean;
   /** It may take a global lock, or clear the session's counters. */
   flushes: boolean;
+  /** It may run statements that stand elsewhere or depend on conditions: by EXECUTE, or in a compound statement. */
+  isDynamic: boolean;
+  /** It certainly begins with a statement after which the session cannot move. */
+  leaves: CutReason | null;
   /** It certainly begins with the creation of a table that is not temporary. */
   createsTable: boolean;
   /** It certainly begins with COMMIT or ROLLBACK of the whole transaction. */
   endsTransaction: boolean;
+  /** The user variables that it names. */
+  variables: Mention[];
 }
 
-/** Every repetition is bounded, so the time is linear. */
-const GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/){1,64}`;
-const WORDS = /\b(?:use|set|flush|sql_calc_found_rows)\b/gi;
+const WORDS = /(?<![a-z_])(?:use|set|flush|sql_calc_found_rows|execute|end)\b/gi;
 /** What can stand before a statement: nothing, another statement, a comment, or the opening of a versioned one. */
 const BEFORE_STATEMENT = /(?:^|;|\*\/|\/\*M?!\d{0,6})$/;
+const ANYWHERE = new Set(["sql_calc_found_rows", "execute", "end"]);
 const LOOK_BEHIND = 64;
-const NEXT_TRANSACTION = new RegExp(
-  String.raw`\bset${GAP}transaction\b|@@(?:tx|transaction)_(?:isolation|read_only)\s{0,64}:?=`,
-  "i",
+
+/** For a text whose blanks and comments are one space each. */
+export const NEXT_TRANSACTION = /set transaction\b|@@`?(?:tx|transaction)_(?:isolation|read_only)`? ?:?=/i;
+export const SEED = /rand_seed/i;
+const CHARACTER_SET = "names|charset|character|character_set_client|character_set_connection|collation_connection";
+/** A server reads these settings when it prepares a statement, and not again when it executes it. */
+export const FIXED_AT_PREPARATION = new RegExp(
+  String.raw`\b(?:(${CHARACTER_SET})|sql_mode|old_mode|old|time_zone|lc_time_names|div_precision_increment|group_concat_max_len|default_week_format|default_regex_flags|block_encryption_mode|sql_auto_is_null|default_collation_for_utf8mb4|character_set_collations)\b(?!\.)`,
+  "gi",
 );
-const PARSING =
-  /\b(?:names|charset|character|character_set_client|character_set_connection|collation_connection|sql_mode)\b/i;
 
 /** In doubt a text has an effect. `isAligned`: false if other bytes stand before the statement. */
 export function effectsOf(text: string, isAligned: boolean): Effects {
+  const found = wordsIn(text);
+  const has = (word: string): boolean => found.has(word) || (!isAligned && text.toLowerCase().includes(word));
+  const sets = has("set") ? (isAligned ? codeOf(text) : text) : "";
+  const settings = [...sets.matchAll(FIXED_AT_PREPARATION)].map(([name, charset]) => (charset ? "names" : name));
+  return {
+    uses: has("use"),
+    settings: [...new Set(settings.map((name) => name.toLowerCase()))],
+    setsNextTransaction: NEXT_TRANSACTION.test(sets),
+    seeds: SEED.test(sets),
+    traces: /profiling|optimizer_trace/i.test(sets),
+    countsRows: has("sql_calc_found_rows"),
+    flushes: has("flush"),
+    isDynamic: has("execute") || (has("end") && text.includes(";")),
+    leaves: leftBy(text),
+    createsTable: /^\s{0,64}create\s{1,64}table\s/i.test(text),
+    endsTransaction: /^\s{0,64}(?:commit|rollback)[\s;]{0,64}$/i.test(text),
+    variables: variablesIn(text),
+  };
+}
+
+function wordsIn(text: string): Set<string> {
   const found = new Set<string>();
   const hasLineComment = text.includes("--") || text.includes("#");
   WORDS.lastIndex = 0;
@@ -40,16 +76,12 @@ export function effectsOf(text: string, isAligned: boolean): Effects {
     const before = text.slice(Math.max(0, match.index - LOOK_BEHIND), match.index);
     const trimmed = before.trimEnd();
     const isAfterComment = hasLineComment && before.includes("\n", trimmed.length);
-    if (word === "sql_calc_found_rows" || isAfterComment || BEFORE_STATEMENT.test(trimmed)) found.add(word);
+    if (ANYWHERE.has(word) || isAfterComment || BEFORE_STATEMENT.test(trimmed)) found.add(word);
   }
-  const has = (word: string): boolean => found.has(word) || (!isAligned && text.toLowerCase().includes(word));
-  return {
-    uses: has("use"),
-    changesParsing: has("set") && PARSING.test(text),
-    setsNextTransaction: has("set") && NEXT_TRANSACTION.test(text),
-    countsRows: has("sql_calc_found_rows"),
-    flushes: has("flush"),
-    createsTable: /^\s{0,64}create\s{1,64}table\s/i.test(text),
-    endsTransaction: /^\s{0,64}(?:commit|rollback)[\s;]{0,64}$/i.test(text),
-  };
+  return found;
+}
+
+function leftBy(text: string): CutReason | null {
+  if (/^\s{0,64}create\s{1,64}temporary\s/i.test(text)) return "temporary-objects";
+  return /^\s{0,64}handler\s/i.test(text) ? "cursors" : null;
 }

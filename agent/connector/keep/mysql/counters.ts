@@ -1,0 +1,72 @@
+/** What a session's status counters tell of state that no server lists. Spec: KEEP-3 */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { type Questions, valuesIn } from "./questions.ts";
+
+const NO_SUCH_TABLE = 1_146;
+
+/** Counters of statements that leave something behind. They say "ever did", not "still has". */
+const TRACES: Record<string, CutReason> = {
+  Com_create_temporary_table: "temporary-objects",
+  Com_create_sequence: "temporary-objects",
+  Com_ha_open: "cursors",
+  Com_flush: "locks",
+  Com_backup: "locks",
+  Com_backup_lock: "locks",
+  Com_lock_instance: "locks",
+  Com_set_resource_group: "not-supported",
+};
+/** They may set user variables that their texts do not name. */
+const INDIRECT = ["Com_call_procedure", "Com_execute_sql", "Com_execute_immediate", "Com_get_diagnostics"];
+const COUNTERS = [
+  ...Object.keys(TRACES),
+  ...INDIRECT,
+  ..."create_table lock_tables prepare_sql dealloc_sql set_option select do stmt_reprepare"
+    .split(" ")
+    .map((name) => `Com_${name}`),
+  "Bytes_received",
+];
+const SHOW = `SHOW SESSION STATUS WHERE variable_name IN ('${COUNTERS.join("', '")}')`;
+
+export interface Counters {
+  obstacle: CutReason | null;
+  /** A SET may have run that the connector has not seen: in a stored program, or by EXECUTE. */
+  hasUnseenSet: boolean;
+  /** The same of any statement that can set a user variable. */
+  hasUnseenStatement: boolean;
+  hasPreparedAgain: boolean;
+}
+
+/** `setsAtLogin`: those of `init_connect`. */
+export async function askCounters(questions: Questions, setsAtLogin: number): Promise<Counters> {
+  const { tally } = questions;
+  const sentBytes = tally.bytes;
+  const counters = valuesIn((await questions.ask("SHOW STATUS", [SHOW]))[0]);
+  if (!counters.has("Com_lock_tables")) throw new Error("the server does not show the session's counters");
+  const count = (name: string): number => Number(counters.get(name) ?? 0);
+  // Any session can reset all counters, and this one with them. It would then lack the bytes of the statements that they have forgotten.
+  if (count("Bytes_received") < sentBytes)
+    return { obstacle: "temporary-objects", hasUnseenSet: true, hasUnseenStatement: true, hasPreparedAgain: true };
+  const hasUnseenSet = count("Com_set_option") > tally.sets + setsAtLogin;
+  // A statement that is prepared again after DDL is counted twice.
+  const hasUnseenSelect = count("Com_select") + count("Com_do") > tally.selects + count("Com_stmt_reprepare");
+  return {
+    obstacle: await obstacleIn(questions, count),
+    hasUnseenSet,
+    hasUnseenStatement: hasUnseenSet || hasUnseenSelect || INDIRECT.some((name) => count(name) > 0),
+    hasPreparedAgain: count("Com_stmt_reprepare") > 0,
+  };
+}
+
+async function obstacleIn(questions: Questions, count: (name: string) => number): Promise<CutReason | null> {
+  const { tally, dialect } = questions;
+  const trace = Object.entries(TRACES).find(([name]) => count(name) > 0);
+  if (trace) return trace[1];
+  // MySQL has one counter for both kinds of table.
+  if (!dialect.isMariadb && count("Com_create_table") > tally.tables) return "temporary-objects";
+  if (count("Com_prepare_sql") > Math.max(0, count("Com_dealloc_sql") - tally.unknownStatements))
+    return "not-supported";
+  if (count("Com_lock_tables") === 0) return null;
+  // Under LOCK TABLES the server says that a table is not locked, before it looks for it.
+  const [probe] = await questions.attempt(["SELECT 1 FROM interrex_no_such_table"]);
+  return probe?.error?.code === NO_SUCH_TABLE ? null : "locks";
+}

@@ -1,0 +1,55 @@
+/** What a statement leaves for the next one: FOUND_ROWS(), ROW_COUNT() and warnings. Spec: KEEP-1, KEEP-3 */
+import type { Loss } from "./losses.ts";
+import { COM } from "./packets.ts";
+import { OWN_VARIABLE, type Questions } from "./questions.ts";
+
+/** The server has to make so many rows. */
+const MAX_FOUND_ROWS = 10_000;
+const TEN_ROWS = `(SELECT 0${" UNION ALL SELECT 0".repeat(9)})`;
+
+/** It must be the first question. A SELECT would change FOUND_ROWS(), and on MySQL reading that is a warning. */
+export const NOTE_DIAGNOSTICS = `SET @${OWN_VARIABLE} = 2 * (ROW_COUNT() + 1) + (@@warning_count > 0)`;
+/** For the second question. */
+export const DIAGNOSTICS = ["FOUND_ROWS()", `@${OWN_VARIABLE}`];
+
+export interface Diagnostics {
+  foundRows: number;
+  rowCount: number;
+  hasWarnings: boolean;
+}
+
+export function diagnosticsOf([foundRows, noted]: (string | null)[]): Diagnostics {
+  return {
+    foundRows: Number(foundRows),
+    rowCount: Math.floor(Number(noted) / 2) - 1,
+    hasWarnings: Number(noted) % 2 > 0,
+  };
+}
+
+/** It must be the last question. Resolves with what it could not give back. */
+export async function restoreDiagnostics(questions: Questions, was: Diagnostics): Promise<Loss[]> {
+  // SELECT INTO is the only statement without effects that affects a row, and it must find one.
+  const isInto = was.rowCount === 1;
+  const rows = was.foundRows > MAX_FOUND_ROWS ? 1 : Math.max(was.foundRows, Number(isInto));
+  const what = isInto ? `NULL INTO @${OWN_VARIABLE}` : "1";
+  const sql =
+    rows > 1
+      ? `SELECT SQL_CALC_FOUND_ROWS ${what} FROM ${tableOf(rows)} LIMIT ${Number(isInto)}`
+      : `SELECT ${what} FROM (SELECT 0) t LIMIT ${rows}`;
+  const ping = was.rowCount === 0 ? [Buffer.of(COM.ping)] : [];
+  // MySQL warns of SQL_CALC_FOUND_ROWS when it parses it, and forgets that at the execution.
+  const [reply] = await (rows > 1 && !questions.dialect.isMariadb
+    ? questions.attemptPrepared(sql, ping)
+    : questions.attempt([sql, ...ping]));
+  const lost: [Loss, boolean][] = [
+    ["FOUND_ROWS()", rows !== was.foundRows],
+    ["ROW_COUNT()", was.rowCount > 1],
+    ["the warnings", was.hasWarnings],
+  ];
+  return lost.filter(([, isLost]) => isLost || reply?.error !== null).map(([loss]) => loss);
+}
+
+function tableOf(rows: number): string {
+  const factors = Array.from(String(rows - 1), (_, digit) => `${TEN_ROWS} t${digit}`);
+  return `(SELECT 0 FROM ${factors.join(", ")} LIMIT ${rows}) t`;
+}

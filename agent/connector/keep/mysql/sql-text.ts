@@ -1,0 +1,75 @@
+/** Reads SQL without parsing it, in linear time. Spec: KEEP-5 */
+
+const OPENING = /['"`#]|--(?=\s)|\/\*(?:M?!\d{0,6})?|\*\//g;
+const VARIABLE = /(?<!@)@(?!@)(?:[`'"]((?:[^`'"]|``|''|""){1,256})[`'"]|([\w$.\x80-\uffff]{1,256}))/g;
+const ASSIGNED_AFTER = /\binto ?(?:@[^ ,]+ ?, ?)*$/i;
+const BEFORE_ASSIGNMENT = /(?:\bset|,|\bdiagnostics|\bcondition \d+) ?$/i;
+const LOOK_BEHIND = 256;
+
+export interface Mention {
+  /** In lower case. */
+  name: string;
+  /** The text begins by giving it a value, as far as can be told. */
+  isAssigned: boolean;
+}
+
+/**
+ * The text without its comments and the contents of its strings, with one space for all blanks. `sql_mode` decides what a backslash
+ * means, so a text with one is given in both readings. `quotes`: those that enclose strings.
+ */
+export function codeOf(text: string, quotes = "'"): string {
+  const readings = text.includes("\\") ? [true, false] : [false];
+  return readings.map((hasEscapes) => read(text, quotes, hasEscapes)).join("\n");
+}
+
+function read(text: string, quotes: string, hasEscapes: boolean): string {
+  let code = "";
+  let at = 0;
+  for (;;) {
+    OPENING.lastIndex = at;
+    const match = OPENING.exec(text);
+    code += text.slice(at, match?.index);
+    if (!match) return code.replaceAll(/\s+/g, " ");
+    const [mark] = match;
+    at = OPENING.lastIndex;
+    if ("'\"`".includes(mark)) {
+      at = endOfQuoted(text, at, mark, hasEscapes && mark !== "`");
+      const isString = quotes.includes(mark) && text[match.index - 1] !== "@";
+      code += isString ? "''" : text.slice(match.index, at);
+      continue;
+    }
+    code += " ";
+    // What a versioned comment holds is executed.
+    const closing = mark === "/*" ? "*/" : "\n";
+    if (mark === "/*" || mark === "#" || mark === "--") {
+      const end = text.indexOf(closing, at);
+      at = end < 0 ? text.length : end + closing.length;
+    }
+  }
+}
+
+function endOfQuoted(text: string, from: number, quote: string, hasEscapes: boolean): number {
+  for (let at = from; at < text.length; at += 1) {
+    if (hasEscapes && text[at] === "\\") at += 1;
+    else if (text[at] === quote && text[(at += 1)] !== quote) return at;
+  }
+  return text.length;
+}
+
+/** The user variables that a text names, each once. */
+export function variablesIn(text: string): Mention[] {
+  if (!text.includes("@")) return [];
+  const code = codeOf(text, "'\"");
+  // Arguments and fields may be given values.
+  const assignsAll = /^ ?(?:call|load)\b/i.test(code);
+  const mentions = new Map<string, Mention>();
+  for (const { 0: whole, 1: quoted, 2: bare = "", index } of code.matchAll(VARIABLE)) {
+    const name = (quoted?.replaceAll(whole.slice(-1).repeat(2), whole.slice(-1)) ?? bare).toLowerCase();
+    if (mentions.has(name)) continue;
+    const before = code.slice(Math.max(0, index - LOOK_BEHIND), index);
+    const after = code.slice(index + whole.length, index + whole.length + 3).trimStart();
+    const isSet = after.startsWith(":=") || (after.startsWith("=") && BEFORE_ASSIGNMENT.test(before));
+    mentions.set(name, { name, isAssigned: assignsAll || isSet || ASSIGNED_AFTER.test(before) });
+  }
+  return [...mentions.values()];
+}

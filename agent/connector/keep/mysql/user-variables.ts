@@ -1,0 +1,54 @@
+/** Reads a session's user variables. Spec: KEEP-1 */
+import { CannotMove } from "../keeper.ts";
+import { intAt } from "./packets.ts";
+import { OWN_VARIABLE, type Questions, quoted, type Reply } from "./questions.ts";
+import { MAX_USER_VARIABLES } from "./trail.ts";
+
+/** MariaDB lists no more of a name. */
+const MAX_NAME_LENGTH = 64;
+
+/** Their names; null if the server does not list them to this account. */
+export async function listUserVariables(questions: Questions): Promise<string[] | null> {
+  const list = questions.dialect.isMariadb
+    ? "information_schema.user_variables"
+    : "performance_schema.user_variables_by_thread WHERE thread_id = PS_CURRENT_THREAD_ID()";
+  const [reply] = await questions.attempt([`SELECT variable_name FROM ${list}`]);
+  const names = reply?.rows.map(([name]) => name ?? "") ?? [];
+  // The connector's own variable shows that the list works.
+  return names.includes(OWN_VARIABLE) ? names.filter((name) => name !== OWN_VARIABLE) : null;
+}
+
+/** For a session that may have variables whose names the connector has not seen. */
+export function unlisted({ dialect }: Questions): Error {
+  const remedy = dialect.isMariadb
+    ? "install the plugin user_variables"
+    : "turn performance_schema on, and GRANT SELECT ON performance_schema.user_variables_by_thread to the account";
+  return new Error(`it may have user variables that cannot be listed: ${remedy}`);
+}
+
+/** The statements that set these variables. */
+export async function askUserVariables(questions: Questions, names: string[]): Promise<string[]> {
+  if (names.length > MAX_USER_VARIABLES || names.some((name) => name.length >= MAX_NAME_LENGTH))
+    throw new CannotMove("too-large");
+  const variables = names.map((name) => `@${quoted(name)}`);
+  const texts = variables.map((it) => `SELECT ${it}, HEX(${it}), CHARSET(${it}), COLLATION(${it})`);
+  const replies = await questions.ask("the reading of user variables", texts);
+  return replies.map((reply, index) => `SET ${variables[index]} = ${expressionFor(reply)}`);
+}
+
+const [LONG, DOUBLE, LONGLONG, DECIMAL, GEOMETRY] = [3, 5, 8, 246, 255];
+const UNSIGNED = 0x20;
+
+/** With the same type, character set and collation. */
+function expressionFor({ columns: [column], rows: [row = []] }: Reply): string {
+  const [value = null, hex, charset, collation] = row;
+  if (!column) return "NULL";
+  // A definition ends with the type, the flags, the decimals and a filler.
+  const [type, flags] = [intAt(column, column.length - 6, 1), intAt(column, column.length - 5, 2)];
+  if (type === GEOMETRY) throw new CannotMove("not-supported");
+  if (type === DOUBLE) return value === null ? "NULL + 0e0" : value.replace(/^[^e]*$/, "$&e0");
+  if (type === LONG || type === LONGLONG) return `CAST(${value} AS ${flags & UNSIGNED ? "UNSIGNED" : "SIGNED"})`;
+  if (type === DECIMAL) return value?.includes(".") ? value : `CAST(${value} AS DECIMAL(65))`;
+  const text = value === null ? `CONVERT(NULL USING ${charset})` : `_${charset} x'${hex}'`;
+  return `${text} COLLATE ${quoted(collation ?? "")}`;
+}
