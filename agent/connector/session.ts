@@ -30,6 +30,8 @@ export class Session {
   readonly #up: Flow;
   readonly #down: Flow;
   #lastWords: LastWords | null = null;
+  /** Before its client. */
+  #hasServerLeft = false;
   #isParting = false;
 
   /** Takes over reading both paused sockets; nothing moves before the first `advance`. */
@@ -60,9 +62,9 @@ export class Session {
     return this.isClientThere && this.server.stream.readable && this.#up.isEmpty && this.#down.isEmpty;
   }
 
-  /** Whether the server has said that it ends the session, since `watch` was called. */
+  /** Whether the server has ended the session, or has said so since `watch` was called. */
   get isDismissed(): boolean {
-    return this.#lastWords?.areServers === true;
+    return this.#hasServerLeft || this.#lastWords?.areServers === true;
   }
 
   watch(lastWords: LastWords): void {
@@ -128,6 +130,7 @@ export class Session {
 
   #serverLeft(how: "closed" | "reset"): void {
     const { hasLoggedIn, onServerLeft } = this.#options;
+    this.#hasServerLeft ||= this.isClientThere;
     if (this.isClientThere && (hasLoggedIn || this.#down.hasForwarded)) onServerLeft(how);
   }
 }

@@ -6,6 +6,7 @@ import { MysqlReadOnly } from "../../protocol/mysql-read-only.ts";
 import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
 import type { Channel } from "../channel.ts";
 import {
+  type Account,
   CannotMove,
   FAREWELL_HINT,
   type Keeper,
@@ -110,6 +111,11 @@ class MysqlKeeper implements Keeper {
     return this.#session?.activity.isIdle ?? false;
   }
 
+  get filedAccount(): Account | null {
+    const session = this.#session;
+    return session?.secretBy(undefined) === null ? accountIn(session.hello) : null;
+  }
+
   get obstacle(): CutReason | null {
     return this.#session?.activity.obstacle ?? null;
   }
@@ -138,8 +144,8 @@ class MysqlKeeper implements Keeper {
     return NOTHING;
   }
 
-  #passwordFor({ user, database }: Hello, server: Channel): string | undefined {
-    return this.#shared.passwordFor({ user: user.toString(), database: database.toString() }, server);
+  #passwordFor(hello: Hello, server: Channel): string | undefined {
+    return this.#shared.passwordFor(accountIn(hello), server);
   }
 
   /** After the login a client reads it as the answer to its next command. */
@@ -151,4 +157,8 @@ class MysqlKeeper implements Keeper {
     this.#isClosed = true;
     if (this.#session) this.#shared.ids.delete(this.#session.seat);
   }
+}
+
+function accountIn({ user, database }: Hello): Account {
+  return { user: user.toString(), database: database.toString() };
 }
