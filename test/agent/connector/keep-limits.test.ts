@@ -115,7 +115,7 @@ test.each([
   const [activity, before] = [new Activity(), usedBytes()];
   for (let number = 0; number < 100; number += 1) activity[side](message(type, text.replace("#", String(number))));
   expect(usedBytes() - before).toBeLessThan(8 * MIB);
-  expect(activity.isTooLarge).toBe(false);
+  expect(activity.traces.isTooLarge).toBe(false);
 });
 
 test("a packet that comes byte by byte takes little more memory than it has bytes", () => {

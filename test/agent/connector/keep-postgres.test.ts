@@ -1,8 +1,16 @@
 /** How a session of PostgreSQL is followed, however its streams are split or damaged. FUZZ_RUNS runs longer. */
 import { expect, test } from "vitest";
 import { NOTHING } from "../../../agent/connector/bytes.ts";
-import { Activity, MAX_NAMES, settingsIn } from "../../../agent/connector/keep/postgres/activity.ts";
+import { Activity } from "../../../agent/connector/keep/postgres/activity.ts";
 import { int16, int32, MAX_PART_BYTES, message } from "../../../agent/connector/keep/postgres/messages.ts";
+import {
+  codeIn,
+  dependsOnParsing,
+  hasUnstableLiteral,
+  hidesState,
+  mentionsIn,
+} from "../../../agent/connector/keep/postgres/texts.ts";
+import { MAX_NAMES } from "../../../agent/connector/keep/postgres/traces.ts";
 import { READ_WRITE } from "../../../agent/connector/route-proof.ts";
 import { fc } from "../../fuzz/property.ts";
 import { damage, damaged, feed, RUNS, sizes, WHOLE } from "./streams.ts";
@@ -49,7 +57,7 @@ test("a session is idle after the last byte of its last answer, and never before
           expect(activity.isIdle).toBe(isLast);
         });
       }
-      expect(activity.names).toEqual(new Set(all.flatMap(({ name }) => name ?? [])));
+      expect(activity.traces.names).toEqual(new Set(all.flatMap(({ name }) => name ?? [])));
     }),
     RUNS,
   );
@@ -67,8 +75,8 @@ test("damaged streams throw nothing, and mean the same however they are split", 
         const activity = new Activity();
         feed(up, each, (chunk) => activity.fromClient(chunk));
         feed(down, each, (chunk) => activity.fromServer(chunk));
-        const { isIdle, names, unnamed, reported, isTooLarge } = activity;
-        return { isIdle, names, unnamed, reported, isTooLarge };
+        const { isIdle, unnamed, reported, traces } = activity;
+        return { isIdle, unnamed, reported, traces };
       });
       expect(split).toEqual(whole);
     }),
@@ -79,20 +87,46 @@ test("damaged streams throw nothing, and mean the same however they are split", 
 test("a name is found where a long statement is split, and too many names keep a session where it is", () => {
   const activity = new Activity();
   feed(query(`${" ".repeat(MAX_PART_BYTES - 8)}set app.far = 1`), [65_536], (chunk) => activity.fromClient(chunk));
-  expect(activity.names).toContain("app.far");
-  expect(activity.isTooLarge).toBe(false);
+  expect(activity.traces.names).toContain("app.far");
+  expect(activity.traces.isTooLarge).toBe(false);
   for (let number = 0; number < MAX_NAMES; number += 1) activity.fromClient(query(`set app.n${number} = 1`));
-  expect([activity.names.size, activity.isTooLarge]).toEqual([MAX_NAMES, true]);
+  expect([activity.traces.names.size, activity.traces.isTooLarge]).toEqual([MAX_NAMES, true]);
 });
 
 test.each([
-  ['set "App"."Tenant" = 1', ["App.Tenant"]],
-  ["SELECT pg_catalog.SET_CONFIG( E'app.a', '', false)", ["app.a"]],
-  ["select set_config($$app.b$$, '', false)", ["app.b"]],
-  ["set -- why\r\n app.c to 1", ["app.c"]],
-  ["set local app.d = 1; reset app.e; update t set a = b.c", []],
-])("the settings in %j", (text, names) => {
-  expect(settingsIn(text).names).toEqual(names);
+  ['set "App"."Tenant" = 1', ["set app.tenant"]],
+  ["SELECT pg_catalog.SET_CONFIG( E'app.a', '', false)", ["set app.a"]],
+  ["select set_config($$app.b$$, f(1, ')'), true)", ["set-local app.b"]],
+  ["set -- why\r\n app.c to 1", ["set app.c"]],
+  ["set local app.d = 1; reset app.e; show app.f", ["set-local app.d", "set app.e", "read app.f"]],
+  ["select current_setting(('app.g'::text)), current_setting($2::text, true)", ["read app.g", "peek 2"]],
+  ["select set_config(('app.h') || k, v, false), set_config('app.' || k, v, true)", ["set null", "set-local null"]],
+  ["execute format('set app.%I = 1', k); execute 'set local ' || k", ["set null", "set-local null"]],
+  ["SET TIME ZONE 'UTC'; set seed = 1", ["set timezone", "set seed"]],
+  ["update t set seed = b.c; execute 'update t ' || 'set ' || k; q := q || ' set ' || k", []],
+  ["execute format('set search_path to %I', s); insert into t values ('set', 'reset', 'show 5%')", []],
+])("the settings in %j", (text, mentions) => {
+  expect(mentionsIn(text).map(({ use, name }) => `${use} ${name}`)).toEqual(mentions);
+});
+
+test.each([
+  "update t set a = NULL, b = now(), \"c\" = null where d = 'x' and e is null and f = $1 and g = 'y'",
+  "insert into t (load, a) values ('load', null, 'heavy load', '{\"a\": null}', now(), 'x') on conflict do nothing",
+  "select load, language from t where state = 'new' and at > now() - $1::interval and kind = 'a'",
+])("an ordinary statement is no obstacle: %s", (text) => {
+  expect([hasUnstableLiteral(text), dependsOnParsing(text), hidesState(text)]).toEqual([false, false, false]);
+});
+
+test.each([
+  ["select 'data', e'it\\'s data', \"it's\", code -- data'\n/* data' */ from code", "select code from code"],
+  ["select 'data'; do 'begin code; end'", "select do begin code end"],
+  ["select $$it's$$, code, 'x'", "select code"],
+])("only what cannot be run is taken for data in %j", (text, words) => {
+  expect(
+    codeIn(text)
+      .match(/\w{2,}/g)
+      ?.filter((word) => word !== "it"),
+  ).toEqual(words.split(" "));
 });
 
 // Spec: KEEP-4

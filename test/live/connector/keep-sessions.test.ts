@@ -161,7 +161,8 @@ test("what cannot move is cut and named, and a failover moves nothing", async ({
     cursors: 1,
     listen: 1,
     busy: 1,
-    failed: 2,
+    failed: 1,
+    "stale-statements": 1,
     "not-supported": 1,
   });
   for (const [reason, count] of Object.entries(forecast)) expect(counts[reason]).toBeGreaterThanOrEqual(count);

@@ -2,6 +2,7 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
 import { readFirstPacket } from "../../first-packet.ts";
+import type { SessionEnds } from "../../protocol/wire-protocol.ts";
 import { encodeRefusal } from "../../refusal.ts";
 import type { Channel } from "../channel.ts";
 import {
@@ -12,29 +13,30 @@ import {
   type KeepingProtocol,
   type Saved,
 } from "../keeper.ts";
-import { SharedAnswers } from "../shared-answers.ts";
-import { Activity, settingsIn } from "./activity.ts";
+import { Activity } from "./activity.ts";
 import { Admissions, type Admitted } from "./admission.ts";
 import { int32, message, textAt } from "./messages.ts";
-import { askState, functionTexts, Questions, restoreState, type SessionState } from "./state.ts";
+import { type SessionState, States } from "./state.ts";
 
 const ADMIN_SHUTDOWN = "57P01";
 /** The length and the code of a request to cancel. The key follows. */
 const CANCEL_HEAD_BYTES = 8;
-/** One session reads a database's functions for all that leave with it. */
-const FUNCTIONS_FOR_MS = 1_000;
+const MAY_BE_LOST = {
+  message:
+    "terminating connection: the session has moved in a switch, and reads a custom setting that it may have lost",
+  hint: "This statement was not executed. Connect again, and list the setting in keep_settings of the connector.",
+};
 
 interface Shared extends KeepingOptions {
   admissions: Admissions;
   /** A client knows only its first key, here as text. For each of them, the key that its session has now. */
   keys: Map<string, Buffer>;
-  /** By database: the custom settings that its functions name. */
-  functions: SharedAnswers<string[]>;
+  states: States;
 }
 
 export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
   const admissions = new Admissions(options);
-  const shared: Shared = { ...options, admissions, keys: new Map(), functions: new SharedAnswers(FUNCTIONS_FOR_MS) };
+  const shared: Shared = { ...options, admissions, keys: new Map(), states: new States(options.settings) };
   return {
     takes: (early) => {
       const { kind } = readFirstPacket(early);
@@ -42,7 +44,7 @@ export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
     },
     receive: (client) => admissions.startups.receive(client, null),
     encrypt: (server) => admissions.startups.negotiateTls(server),
-    keeper: () => new PostgresKeeper(shared),
+    keeper: (ends) => new PostgresKeeper(shared, ends),
     cancelFor: (request) => {
       const key = shared.keys.get(request.toString("hex", CANCEL_HEAD_BYTES));
       if (!key) return request;
@@ -53,14 +55,17 @@ export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
 
 class PostgresKeeper implements Keeper {
   readonly #shared: Shared;
-  readonly #activity = new Activity();
+  readonly #ends: SessionEnds;
+  readonly #activity: Activity;
   #admitted: Admitted | null = null;
   #isClosed = false;
   #firstKey: string | null = null;
   #state: SessionState | null = null;
 
-  constructor(shared: Shared) {
+  constructor(shared: Shared, ends: SessionEnds) {
     this.#shared = shared;
+    this.#ends = ends;
+    this.#activity = new Activity(shared.states.commonNames);
   }
 
   async login(client: Channel, server: Channel): Promise<CutReason | null> {
@@ -71,12 +76,17 @@ class PostgresKeeper implements Keeper {
     this.#admitted = admitted;
     this.#firstKey = welcome.key?.toString("hex") ?? null;
     for (const body of welcome.parameters) this.#activity.report(body);
+    this.#activity.traces.startedWith(admitted.startup.packet);
     return null;
   }
 
   readonly toServer = (chunk: Buffer): Buffer => {
-    this.#activity.fromClient(chunk);
-    return chunk;
+    const activity = this.#activity;
+    if (activity.traces.isInDoubt) return NOTHING;
+    activity.fromClient(chunk);
+    if (!activity.traces.isInDoubt) return chunk;
+    this.#ends.refuse(activity.isBetweenAnswers ? encodeRefusal(MAY_BE_LOST, ADMIN_SHUTDOWN) : NOTHING);
+    return NOTHING;
   };
 
   readonly toClient = (chunk: Buffer): Buffer => {
@@ -89,7 +99,7 @@ class PostgresKeeper implements Keeper {
   }
 
   get obstacle(): CutReason | null {
-    return this.#activity.isTooLarge ? "too-large" : null;
+    return this.#shared.states.obstacleOf(this.#activity.traces);
   }
 
   get filedAccount(): Account | null {
@@ -99,34 +109,22 @@ class PostgresKeeper implements Keeper {
   async save(server: Channel): Promise<Saved> {
     const [activity, staysFor] = [this.#activity, this.obstacle];
     if (staysFor !== null) return { staysFor, toClient: NOTHING };
-    const questions = new Questions(server);
-    const names = new Set([...this.#shared.settings, ...activity.names, ...(await this.#namesInFunctions(questions))]);
-    const state = await askState(questions, names);
-    const toClient = Buffer.concat(questions.unasked.map(({ type, body }) => message(type, body)));
-    for (const { type, body } of questions.unasked) if (type === "S") activity.report(body);
+    const database = this.#admitted?.startup.database ?? "";
+    const { state, unasked } = await this.#shared.states.take(server, { database, activity });
+    const toClient = Buffer.concat(unasked.map(({ type, body }) => message(type, body)));
     if (typeof state === "string") return { staysFor: state, toClient };
     this.#state = state;
     await server.write(message("X"));
     return { staysFor: null, toClient };
   }
 
-  #namesInFunctions(questions: Questions): Promise<string[]> {
-    return this.#shared.functions.get(this.#admitted?.startup.database ?? "", async () =>
-      (await functionTexts(questions)).flatMap((text) => settingsIn(text).names),
-    );
-  }
-
   async restore(server: Channel): Promise<Buffer> {
     const [admitted, state, activity] = [this.#admitted, this.#state, this.#activity];
     if (!admitted || !state) throw new Error("no session was saved");
     const { key, parameters } = await admitted.logInAgain(server);
-    const questions = new Questions(server);
-    await restoreState(questions, state, activity.unnamed);
+    const bodies = [...parameters, ...(await this.#shared.states.give(server, state, activity))];
     this.#state = null;
-    // A function that has set one may be gone by the next switch.
-    for (const { name } of state.settings) if (name.includes(".")) activity.names.add(name);
     if (this.#firstKey !== null && key) this.#shared.keys.set(this.#firstKey, key);
-    const bodies = [...parameters, ...questions.unasked.filter(({ type }) => type === "S").map(({ body }) => body)];
     const latest = new Map(bodies.map((body) => [textAt(body, 0), body]));
     const changed = [...latest].filter(([name, body]) => activity.reported.get(name) !== body.toString("latin1"));
     for (const [, body] of changed) activity.report(body);

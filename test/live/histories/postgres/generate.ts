@@ -108,8 +108,9 @@ export function generate(random: Random, variables: Variable[]): Step[] {
   return turns.flatMap((steps) => steps.splice(0, 1));
 }
 
-/** A library's settings are listed only while it is loaded. */
-const SETTINGS = `select string_agg(concat_ws('=', name, setting, reset_val, source), ' ') from pg_settings where name !~ '[.]'`;
+/** A library's settings are listed only while it is loaded. Those of a transaction keep the source of an earlier one. */
+const SETTINGS = `select string_agg(concat_ws('=', name, setting, reset_val,
+  case when name !~ '^transaction_' then source end), ' ') from pg_settings where name !~ '[.]'`;
 const IDENTITY = "select current_user, session_user, current_setting('is_superuser'), current_schemas(false)";
 const HELD = `select
   array(select (name, statement, parameter_types, from_sql)::text from pg_prepared_statements order by 1),

@@ -109,6 +109,7 @@ export async function startPostgres(stage: Stage, keys: Record<string, unknown> 
 
 function isListed({ send: [first] = [] }: Step, error: string): boolean {
   if (typeof first === "object") return "execute" in first && first.execute === "" && error === "26000";
+  if (first?.includes("pg_temp.")) return error === "3F000";
   if (first?.startsWith("show app.")) return error === "42704";
   return /^select (?:currval|lastval)/.test(first ?? "") && error === "55000";
 }

@@ -1,0 +1,184 @@
+/** What a database's functions, views, policies and other objects may do to a session that uses them. Spec: KEEP-3 */
+import { CannotMove } from "../keeper.ts";
+import { asBytes, type Questions, statement } from "./questions.ts";
+import {
+  HAS_DATE,
+  HAS_MOMENT,
+  hidesState,
+  HIDING_FUNCTIONS,
+  mentionsIn,
+  quotedNamesIn,
+  type Sign,
+  signOf,
+} from "./texts.ts";
+import type { Words } from "./words.ts";
+
+const MAX_CATALOG_BYTES = 33_554_432;
+const MAX_CATALOG_NAMES = 10_000;
+/** Of functions that call each other. Beyond it, every session counts as a caller. */
+const MAX_DEPTH = 16;
+const FRESH_FOR_MS = 1_000;
+/** A name that every session has sent. */
+const EVERYONE = "";
+
+/** `dates`: the server keeps statements of it prepared that have a date in a literal. */
+type Effect = Sign | "dates";
+/** For the others it is enough to know that some object has them. */
+const TRACED: Effect[] = ["set-unknown", "set-local-unknown", "hidden", "set-parsing", "dates"];
+
+export class Catalog {
+  /** Of custom settings that are set or read anywhere. */
+  readonly names = new Set<string>();
+  /** The names of the objects through which a statement can have an effect. */
+  readonly ways = new Map<Effect, string[]>();
+
+  /** Whether a session that has sent these words may have run something with this effect. */
+  reaches(words: Words, effect: Effect): boolean {
+    return this.ways.get(effect)?.some((name) => words.mayHave(name)) ?? false;
+  }
+}
+
+/** Whatever the session has set. These end with the transaction. */
+const PLAIN = statement(`SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true),
+  pg_catalog.set_config('statement_timeout', '0', true), pg_catalog.set_config('jit', 'off', true)`);
+
+const versionsIn = (table: string): string => `(SELECT (count(*), sum(xmin::text::int8))::text FROM ${table})`;
+const OWN_OBJECTS = ["proc", "rewrite", "policy", "attrdef", "constraint", "trigger"];
+/** It changes with each change of what is read below, and costs far less. */
+const STAMP_SQL = `SELECT concat(${[
+  ...OWN_OBJECTS.map((kind) => `pg_${kind} WHERE oid >= 16384`),
+  "pg_class WHERE oid >= 16384 AND relpersistence <> 't'",
+  "pg_type WHERE oid >= 16384 AND typtype = 'd'",
+  "pg_event_trigger",
+  "pg_db_role_setting",
+]
+  .map(versionsIn)
+  .join()}, (SELECT oid FROM pg_database WHERE datname = current_database()))`;
+
+/** In a stored expression: a call of `setseed`, `current_setting` or `set_config`. */
+const CALLS = "':funcid (1599|2077|2078|3294) '";
+const asSets = (list: string): string =>
+  `(SELECT string_agg(format('; set local "%s"', split_part(one, '=', 1)), '') FROM unnest(${list}) one)`;
+/** Rows of an object, its language and its text. `$1` matches all texts that may matter. */
+const TEXTS_SQL = `
+  SELECT tableoid || ':' || oid, language, ${asBytes("source")} FROM (
+    SELECT p.tableoid, p.oid, lanname::text, CASE WHEN prosrc = '' THEN pg_get_functiondef(p.oid)
+        ELSE concat(proname, '(); ', pg_get_expr(proargdefaults, 0), '; ', prosrc, ${asSets("proconfig")}) END
+      FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE p.oid >= 16384
+    UNION ALL SELECT tableoid, oid, '', pg_get_ruledef(oid) FROM pg_rewrite
+      WHERE oid >= 16384 AND concat(ev_qual, ev_action) ~ ${CALLS}
+    UNION ALL SELECT tableoid, oid, '', concat(pg_get_expr(polqual, polrelid), '; ', pg_get_expr(polwithcheck, polrelid))
+      FROM pg_policy WHERE concat(polqual, polwithcheck) ~ ${CALLS}
+    UNION ALL SELECT tableoid, oid, '', pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adbin::text ~ ${CALLS}
+    UNION ALL SELECT tableoid, oid, '', pg_get_constraintdef(oid) FROM pg_constraint WHERE conbin::text ~ ${CALLS}
+    UNION ALL SELECT tableoid, oid, '', typdefault FROM pg_type WHERE oid >= 16384 AND typdefault IS NOT NULL
+    UNION ALL SELECT tableoid, oid, 'trigger', pg_get_triggerdef(oid) FROM pg_trigger
+      WHERE position('.' IN tgargs) > 0 OR tgqual::text ~ ${CALLS}
+    UNION ALL SELECT tableoid, 0, 'defaults', ${asSets("setconfig")} FROM pg_db_role_setting
+    OFFSET 0
+  ) AS objects (tableoid, oid, language, source)
+  WHERE language NOT IN ('', 'sql', 'plpgsql', 'c', 'internal') OR source ~* $1`;
+const MAY_MATTER = [
+  String.raw`set_config|current_setting|${HIDING_FUNCTIONS}|\mload\M|\m(re)?set\M|\mshow\M`,
+  String.raw`'(now|today|tomorrow|yesterday)'|\d\d[-/.]\d\d?[-/.]\d`,
+].join("|");
+
+/** The names of all that leads to the objects `$1`, or to functions whose source matches `$2`. */
+const WAYS_SQL = `
+  WITH RECURSIVE reached (class, id) AS (
+    SELECT split_part(one, ':', 1)::oid, split_part(one, ':', 2)::oid FROM unnest(string_to_array($1, ' ')) one
+    UNION SELECT tableoid, oid FROM pg_proc WHERE oid >= 16384 AND $2 <> '' AND prosrc ~* $2
+    UNION SELECT next.* FROM reached, LATERAL (
+      SELECT classid, objid FROM pg_depend WHERE refclassid = class AND refobjid = id AND deptype = 'n'
+        AND (classid <> 'pg_constraint'::regclass OR class <> 'pg_class'::regclass)
+      UNION ALL SELECT refclassid, refobjid FROM pg_depend WHERE classid = class AND objid = id AND deptype IN ('a', 'i')
+      UNION ALL SELECT class, inhparent FROM pg_inherits WHERE class = 'pg_class'::regclass AND inhrelid = id
+      UNION ALL SELECT class, confrelid FROM pg_constraint WHERE class = 'pg_class'::regclass AND conrelid = id
+        AND (confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd'))
+    ) next)
+  SELECT DISTINCT ${asBytes("name")} FROM reached, LATERAL (
+    SELECT proname FROM pg_proc WHERE class = tableoid AND oid = id
+    UNION ALL SELECT relname FROM pg_class WHERE class = tableoid AND oid = id
+    UNION ALL SELECT typname FROM pg_type WHERE class = tableoid AND oid = id
+    UNION ALL SELECT '${EVERYONE}' WHERE class IN ('pg_operator'::regclass, 'pg_cast'::regclass, 'pg_event_trigger'::regclass)
+  ) AS names (name)`;
+
+async function readCatalog(questions: Questions): Promise<Catalog> {
+  const catalog = new Catalog();
+  const [, rows = []] = await questions.results(PLAIN, statement(TEXTS_SQL, MAY_MATTER));
+  const objects = new Map<Effect, string[]>();
+  for (const [object = "", language = "", text = ""] of rows) {
+    const { names, effects } = findingsIn(text, language);
+    for (const name of names) catalog.names.add(name);
+    for (const effect of effects) objects.set(effect, [...(objects.get(effect) ?? []), object]);
+  }
+  if (catalog.names.size > MAX_CATALOG_NAMES) throw new CannotMove("too-large");
+  for (const [effect, found] of objects)
+    catalog.ways.set(effect, TRACED.includes(effect) ? await waysTo(questions, found) : [EVERYONE]);
+  return catalog;
+}
+
+function findingsIn(text: string, language: string): { names: string[]; effects: Set<Effect> } {
+  const mentions = mentionsIn(text);
+  const names = mentions.flatMap(({ name }) => (typeof name === "string" && name.includes(".") ? name : []));
+  if (language === "defaults") return { names, effects: new Set() };
+  if (language === "trigger" || mentions.some(({ name }) => typeof name !== "string"))
+    names.push(...quotedNamesIn(text));
+  const effects = new Set<Effect>(mentions.flatMap((mention) => signOf(mention) ?? []));
+  const hasGlobals = language.startsWith("plpython")
+    ? /\b(?:[GS]D|global)\b/.test(text)
+    : /^pl(?!pgsql$)/.test(language);
+  if (hasGlobals || hidesState(text) || (language === "plpgsql" && HAS_MOMENT.test(text))) effects.add("hidden");
+  if (language === "plpgsql" && HAS_DATE.test(text)) effects.add("dates");
+  return { names, effects };
+}
+
+/** The server knows what depends on an object, except for the source of functions: that is searched for the names, level by level. */
+async function waysTo(questions: Questions, objects: string[]): Promise<string[]> {
+  const names = new Set<string>();
+  for (let depth = 0, pattern = ""; depth < MAX_DEPTH; depth += 1) {
+    const [, rows = []] = await questions.results(PLAIN, statement(WAYS_SQL, objects.join(" "), pattern));
+    const added = rows.map(([name = ""]) => name).filter((name) => !names.has(name));
+    if (added.length === 0) return [...names];
+    for (const name of added) names.add(name);
+    const longestWords = added.map((name) => name.split(/\W/).reduce((a, b) => (b.length > a.length ? b : a)));
+    if (longestWords.includes(EVERYONE)) break;
+    pattern = `(^|[^a-z0-9_])(${longestWords.join("|")})($|[^a-z0-9_])`;
+  }
+  return [EVERYONE];
+}
+
+interface Reading {
+  beganMs: number;
+  /** Null while it is under way. */
+  endedMs: number | null;
+  result: Promise<{ stamp: string; catalog: Catalog }>;
+}
+
+/** One session reads a database's catalog for all that leave with it. */
+export class Catalogs {
+  readonly #latest = new Map<string, Reading>();
+
+  /** The catalog as it was at some time after `sinceMs`, by `performance.now()`: it has all that a session idle since then has used. */
+  async get(database: string, questions: Questions, sinceMs: number): Promise<Catalog> {
+    for (;;) {
+      const latest = this.#latest.get(database);
+      const isFresh = latest && performance.now() - (latest.endedMs ?? Infinity) < FRESH_FOR_MS;
+      // The session that was asked may have ended: then the next one asks.
+      const known = await latest?.result.catch(() => undefined);
+      if (known && isFresh && latest.beganMs > sinceMs) return known.catalog;
+      if (this.#latest.get(database) !== latest) continue;
+      const beganMs = performance.now();
+      const reading: Reading = { beganMs, endedMs: null, result: refreshed(questions, known) };
+      this.#latest.set(database, reading);
+      return (await reading.result.finally(() => (reading.endedMs = performance.now()))).catalog;
+    }
+  }
+}
+
+async function refreshed(session: Questions, known?: Awaited<Reading["result"]>): Reading["result"] {
+  const questions = session.beside(MAX_CATALOG_BYTES);
+  const [, rows] = await questions.results(PLAIN, statement(STAMP_SQL));
+  const stamp = rows?.[0]?.[0] ?? "";
+  return stamp === known?.stamp ? known : { stamp, catalog: await readCatalog(questions) };
+}

@@ -1,0 +1,124 @@
+/** Takes a session's settings and roles, gives them to another, and reads them back there. Spec: KEEP-1 */
+import { asBytes, asText, type Questions, statement } from "./questions.ts";
+import { nameOf } from "./texts.ts";
+
+/** Settings that decide what a statement does or answers. They must be the same even where they come from the server's configuration. */
+const MEANINGS =
+  `array_nulls backslash_quote bytea_output check_function_bodies client_encoding DateStyle default_table_access_method
+  default_tablespace default_text_search_config default_transaction_deferrable default_transaction_isolation
+  default_transaction_read_only extra_float_digits gin_fuzzy_search_limit IntervalStyle lc_monetary lc_numeric lc_time
+  lo_compat_privileges quote_all_identifiers row_security search_path session_replication_role standard_conforming_strings TimeZone
+  timezone_abbreviations transform_null_equals xmlbinary xmloption`.split(/\s+/);
+const OF_SESSION = ["session", "client", "user", "database", "database user", "global"];
+
+const listOf = (words: string[]): string => words.map((word) => `'${word}'`).join();
+/** Rows of a name, a value, a source and a context. `$1` has the names of custom settings, with spaces between them. */
+const SETTINGS_SQL = `
+  SELECT ${asBytes("name")}, ${asBytes("pg_catalog.current_setting(name)")}, source, context FROM pg_catalog.pg_show_all_settings()
+    WHERE (source IN (${listOf(OF_SESSION)}) OR name IN (${listOf(MEANINGS)}) OR pg_catalog.strpos(name, '.') > 0)
+      AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
+  UNION ALL SELECT ${asBytes("name")}, ${asBytes("value")}, 'custom', ''
+    FROM pg_catalog.unnest(pg_catalog.string_to_array(${asText("$1")}, ' ')) name, pg_catalog.current_setting(name, true) value
+    WHERE value IS NOT NULL`;
+
+const ROLES = ["session_authorization", "role", "current_user", "is_superuser"];
+const ASK_ROLES = statement(
+  `SELECT ${["session_user", "pg_catalog.current_setting('role')", "current_user", "pg_catalog.current_setting('is_superuser')"].map(asBytes).join()}`,
+);
+const [NO_ROLE, RESET_ALL] = [statement("SET ROLE NONE"), statement("RESET ALL")];
+const SET_SQL = `SELECT pg_catalog.set_config(${asText("$1")}, ${asText("$2")}, false) IS NULL`;
+/** It makes a custom setting exist. */
+const RESET_SQL = `SELECT pg_catalog.set_config(${asText("$1")}, NULL, false) IS NULL`;
+const SET_IF_ABSENT_SQL = `${SET_SQL} WHERE pg_catalog.current_setting(${asText("$1")}, true) IS NULL`;
+
+/** What a session has at one moment, by names in lower case. */
+interface View {
+  values: Map<string, string>;
+  /** The names of those that it has set itself. Of a custom one that cannot be told. */
+  own: Set<string>;
+  /** Settings of loaded libraries that are as the server has them. Another process may not have loaded these yet. */
+  ofLibraries: Map<string, string>;
+  /** Those of them that the session may read, and could set. */
+  named: Set<string>;
+}
+
+export interface Settings {
+  names: string[];
+  present: View;
+  /** What `DISCARD ALL` would leave: the defaults as they were at the login. */
+  initial: View;
+}
+
+/** The session is of no use afterwards: it is reset. The user of the login sees settings that a role may not. */
+export async function takeSettings(questions: Questions, names: Iterable<string>): Promise<Settings> {
+  const ask = statement(SETTINGS_SQL, [...names].join(" "));
+  const [roles, , , present, , initial, , initialRoles] = await questions.results(
+    ASK_ROLES,
+    statement("RESET SESSION AUTHORIZATION"),
+    NO_ROLE,
+    ask,
+    RESET_ALL,
+    ask,
+    statement("RESET ROLE"),
+    ASK_ROLES,
+  );
+  const views = { present: viewOf(present, roles), initial: viewOf(initial, initialRoles) };
+  const dotted = [...views.present.values.keys()].filter((name) => name.includes("."));
+  return { ...views, names: [...new Set([...names, ...dotted])] };
+}
+
+function viewOf(rows: string[][] = [], [roles = []]: string[][] = []): View {
+  const values = new Map(ROLES.map((name, index) => [name, roles[index] ?? ""]));
+  const view: View = { values, own: new Set(), ofLibraries: new Map(), named: new Set() };
+  const contexts = new Map<string, string>();
+  for (const [given = "", value = "", source = "", context = ""] of rows) {
+    const name = nameOf(given) ?? given;
+    if (source === "custom" && contexts.has(name)) {
+      if (view.ofLibraries.has(name) && contexts.get(name) === "user") view.named.add(name);
+      continue;
+    }
+    contexts.set(name, context);
+    const isOfLibrary = name.includes(".") && source !== "custom" && !OF_SESSION.includes(source);
+    (isOfLibrary ? view.ofLibraries : values).set(name, value);
+    if (source === "session" || source === "custom") view.own.add(name);
+  }
+  return view;
+}
+
+/** Rejects unless the new session then has the same, and would have the same after a `RESET`. */
+export async function giveSettings(questions: Questions, { names, present, initial }: Settings): Promise<void> {
+  const ask = statement(SETTINGS_SQL, names.join(" "));
+  const set = (name: string): Buffer => statement(SET_SQL, name, present.values.get(name) ?? "");
+  const isDefault = (name: string): boolean =>
+    name.includes(".") && present.values.get(name) === initial.values.get(name);
+  const results = await questions.results(
+    ASK_ROLES,
+    NO_ROLE,
+    RESET_ALL,
+    ask,
+    ...[...present.own].map((name) => (isDefault(name) ? statement(RESET_SQL, name) : set(name))),
+    ...[...present.named].map((name) => statement(SET_IF_ABSENT_SQL, name, present.ofLibraries.get(name) ?? "")),
+    ask,
+    // A role may lack the right to set what the session's user has set.
+    set("session_authorization"),
+    set("role"),
+    ASK_ROLES,
+  );
+  // A custom setting that was set once is empty after a reset.
+  const changed = differenceOf(initial, viewOf(results[3], results[0]), "");
+  if (changed !== undefined)
+    throw new Error(
+      `the default of ${changed} is not the session's: it has changed since the login, or the servers differ in it`,
+    );
+  const wrong = differenceOf(present, viewOf(results.at(-4), results.at(-1)), undefined);
+  if (wrong !== undefined) throw new Error(`${wrong} has another value after it was restored`);
+}
+
+/** The name of a setting in which they differ. */
+function differenceOf(saved: View, now: View, absent: string | undefined): string | undefined {
+  return [...saved.values.keys(), ...now.values.keys()].find(
+    (name) =>
+      !saved.ofLibraries.has(name) &&
+      (saved.values.get(name) ?? absent) !== (now.values.get(name) ?? now.ofLibraries.get(name) ?? absent),
+  );
+}

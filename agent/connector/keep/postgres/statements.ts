@@ -1,0 +1,157 @@
+/** Prepares a session's statements again on another server, if they mean the same there. Spec: KEEP-1, KEEP-3 */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import { CannotMove } from "../keeper.ts";
+import type { Unnamed } from "./activity.ts";
+import { failureIn } from "./login.ts";
+import { errorIn, int16, int32, message, textAt } from "./messages.ts";
+import { type Answer, CLOSE, OWN, type Questions, statement } from "./questions.ts";
+import { codeIn, dependsOnParsing, hasUnstableLiteral } from "./texts.ts";
+import type { Parsing, Traces } from "./traces.ts";
+
+export const ASK_STATEMENTS = statement(`
+  SELECT name, statement, pg_catalog.array_to_string(parameter_types::pg_catalog.oid[], ' '), from_sql::pg_catalog.text
+  FROM pg_catalog.pg_prepared_statement() WHERE name <> '${OWN}' ORDER BY from_sql DESC`);
+
+interface Statement {
+  name: string;
+  text: string;
+  /** Of its parameters. */
+  types: number[];
+  /** By SQL's PREPARE, not by a Parse. */
+  isFromSql: boolean;
+  /** Of its parameters and its result, as the server gives it. */
+  description: string;
+  /** Only of a statement with a name that several objects have. */
+  plan: string | null;
+}
+
+export interface Statements {
+  named: Statement[];
+  unnamed: { parse: Buffer; description: string } | null;
+}
+
+export interface Past {
+  traces: Traces;
+  unnamed: Unnamed | null;
+  /** Whether the session may have changed a setting by which literals are read, for a part of a request. */
+  setsParsing: boolean;
+}
+
+/** The server keeps the whole text in which PREPARE stood. */
+const IS_ONE_PREPARE = /^\s*prepare\s(?!\s*transaction\s)[^;]*[;\s]*$/i;
+/** What the server answers if a statement cannot be parsed again, or would give other columns. */
+const IS_INVALID = /^(?:0A|22|26|3[4F]|42)/;
+
+/** `rows` are those of `ASK_STATEMENTS`. */
+export async function checkStatements(
+  questions: Questions,
+  rows: string[][],
+  past: Past,
+): Promise<Statements | CutReason> {
+  const named = rows.map(([name = "", text = "", types = "", fromSql]): Statement => {
+    const oids = types.split(" ").filter(Boolean).map(Number);
+    return { name, text, types: oids, isFromSql: fromSql === "true", description: "", plan: null };
+  });
+  if (named.some(({ text, isFromSql }) => isFromSql && !IS_ONE_PREPARE.test(codeIn(text)))) return "not-supported";
+  if (named.some(({ text }) => readsOtherwise(text, past.traces.parsingOf(text), past))) return "stale-statements";
+  if (named.length === 0 && !past.unnamed) return { named, unnamed: null };
+
+  const lastText = past.unnamed ? textAt(past.unnamed.parse, 1) : "";
+  const words = new Set([lastText, ...named.map(({ text }) => text)].flatMap((text) => identifiersIn(text, past)));
+  const [last, found, ...described] = await questions.ask(
+    past.unnamed ? [describe("")] : [],
+    [statement(AMBIGUOUS_SQL, [...words].join("\n"))],
+    ...named.map(({ name }) => [describe(name)]),
+  );
+  if (found?.error) throw failureIn(found.error);
+  if (described.some(isInvalid)) return "stale-statements";
+  const ambiguous = new Set(found?.rows.flat());
+  const isAmbiguous = (text: string): boolean =>
+    ambiguous.size > 0 && identifiersIn(text, past).some((word) => ambiguous.has(word));
+  for (const [index, each] of named.entries()) each.description = described[index]?.description ?? "";
+  const doubtful = named.filter(({ text }) => isAmbiguous(text));
+  const plans = doubtful.length === 0 ? [] : await questions.ask(...doubtful.map(explain), [CLOSE]);
+  if (plans.some(isInvalid)) return "stale-statements";
+  for (const [index, each] of doubtful.entries()) each.plan = planIn(plans[index]);
+
+  if (!past.unnamed || !last || isInvalid(last)) return { named, unnamed: null };
+  const isRecoded = past.unnamed.changes !== past.traces.changes && /[\u0080-\u00ff]/.test(lastText);
+  if (!isRecoded && !isAmbiguous(lastText) && !readsOtherwise(lastText, past.unnamed, past))
+    return { named, unnamed: { parse: past.unnamed.parse, description: last.description } };
+  // Most sessions have one left over that they will never use again. If one does, it gets an error.
+  return past.unnamed.hasRun ? { named, unnamed: null } : "stale-statements";
+}
+
+/** Whether a literal might get another value if the text were parsed now. */
+function readsOtherwise(text: string, { changes, isMidway }: Parsing, { traces, setsParsing }: Past): boolean {
+  const mayHaveChanged = changes !== traces.changes || (isMidway && setsParsing);
+  return hasUnstableLiteral(text) || (mayHaveChanged && dependsOnParsing(text));
+}
+
+function isInvalid({ error }: Answer): boolean {
+  if (error && !IS_INVALID.test(errorIn(error).sqlState)) throw failureIn(error);
+  return error !== null;
+}
+
+function describe(name: string): Buffer {
+  return message("D", `S${name}\0`);
+}
+
+/**
+ * Those of the names `$1` that several visible objects have. A statement keeps the one that it found at first, also if another has been
+ * made since that would be found now. Each table and view has a type of its name.
+ */
+const AMBIGUOUS_SQL = `
+  SELECT name::pg_catalog.text FROM pg_catalog.unnest(pg_catalog.string_to_array($1, pg_catalog.chr(10))::pg_catalog.name[]) name, LATERAL (
+    SELECT tableoid, oid, typnamespace FROM pg_catalog.pg_type WHERE typname = name
+    UNION ALL SELECT tableoid, oid, relnamespace FROM pg_catalog.pg_class WHERE relname = name AND relkind = 'S'
+    UNION ALL SELECT tableoid, oid, pronamespace FROM pg_catalog.pg_proc WHERE proname = name
+    OFFSET 0
+  ) AS objects (class, id, schema)
+  WHERE schema = ANY (ARRAY(SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = ANY (pg_catalog.current_schemas(true))))
+  GROUP BY name, class HAVING pg_catalog.count(*) > 1 AND pg_catalog.bool_or(id >= 16384 AND NOT EXISTS (
+    SELECT FROM pg_catalog.pg_depend WHERE classid = class AND objid = id AND deptype = 'e'))`;
+
+function identifiersIn(text: string, { traces }: Past): string[] {
+  const plain = text.match(/[a-z_\u0080-\u00ff][\w$\u0080-\u00ff]*/gi) ?? [];
+  const folded = plain.map((word) => word.replaceAll(/[A-Z]+/g, (letters) => letters.toLowerCase()));
+  const quoted = [...text.matchAll(/"([^"\n]{1,63})"/g)].map(([, name = ""]) => name);
+  // In some encodings a part of a character looks like ASCII.
+  return [...folded, ...quoted].filter((word) => traces.isUnicode || !/[\u0080-\u00ff]/.test(word));
+}
+
+/** The plan names the objects with their schemas. Nothing is executed. */
+function explain({ name, types }: Statement): Buffer[] {
+  const values = types.length === 0 ? "" : `(${types.map(() => "NULL").join()})`;
+  return [
+    statement(`SELECT pg_catalog.set_config('plan_cache_mode', 'force_generic_plan', true),
+      pg_catalog.set_config('jit', 'off', true)`),
+    statement(`EXPLAIN (VERBOSE, COSTS OFF) EXECUTE "${name.replaceAll('"', '""')}"${values}`),
+  ];
+}
+
+function planIn(answer: Answer | undefined): string {
+  return answer?.rows.join("\n") ?? "";
+}
+
+/** Nothing of the client's is executed. Returns whether the unnamed statement is there again. */
+export async function prepareAgain(questions: Questions, { named, unnamed }: Statements): Promise<boolean> {
+  if (named.length === 0 && !unnamed) return false;
+  const doubtful = named.filter(({ plan }) => plan !== null);
+  const [last, ...answers] = await questions.ask(
+    unnamed ? [message("P", unnamed.parse), describe("")] : [],
+    ...named.map(({ name, text, types, isFromSql }) => [
+      isFromSql ? statement(text) : message("P", `${name}\0${text}\0`, int16(types.length), ...types.map(int32)),
+      describe(name),
+    ]),
+    ...doubtful.map(explain),
+  );
+  const isSame =
+    !answers.some(isInvalid) &&
+    named.every(({ description }, index) => answers[index]?.description === description) &&
+    doubtful.every(({ plan }, index) => planIn(answers[named.length + index]) === plan);
+  if (!isSame) throw new CannotMove("stale-statements");
+  if (!unnamed || last?.description === unnamed.description) return unnamed !== null;
+  await questions.ask([message("C", "S\0")]);
+  return false;
+}

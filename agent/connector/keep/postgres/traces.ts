@@ -1,0 +1,126 @@
+/** What a session's own statements have told about state that the server cannot be asked for. Spec: KEEP-3 */
+import { isAscii, isUtf8 } from "node:buffer";
+import { createHash } from "node:crypto";
+import {
+  codeIn,
+  dependsOnParsing,
+  hidesState,
+  type Mention,
+  mentionsIn,
+  quotedNamesIn,
+  type Sign,
+  signOf,
+} from "./texts.ts";
+import { Words } from "./words.ts";
+
+/** More names of custom settings, or statements that bind one, and the session does not move. */
+export const MAX_NAMES = 1_000;
+const MAX_COMMON_NAMES = 256;
+const MAX_PARSINGS = 4_096;
+const [SET_CONFIG_OID, SETSEED_OID, FIRST_USER_OID] = [2_078, 1_599, 16_384];
+
+/** When a statement was parsed. */
+export interface Parsing {
+  /** How often the settings by which literals are read had changed. */
+  changes: number;
+  /** Something has run since the last ReadyForQuery, so the server may not have reported a change. */
+  isMidway: boolean;
+}
+
+export class Traces {
+  /** Of custom settings, which are in no catalog. */
+  readonly names = new Set<string>();
+  readonly signs = new Set<Sign>();
+  readonly words = new Words();
+  /** The words up to the last change of a setting by which literals are read; null before the first. */
+  wordsAtChange: Words | null = null;
+  changes = 0;
+  isTooLarge = false;
+  /** Whether the client's encoding and the database's are UTF8. */
+  isUnicode = true;
+  hasStandardStrings = true;
+  /** The names for which the session was asked at its last move; null before the first. */
+  asked: ReadonlySet<string> | null = null;
+  /** It is about to read a setting that a move may have lost, in the way that would not fail. */
+  isInDoubt = false;
+  readonly #common: Set<string>;
+  /** By digest of the text: the earliest parsing, since a later one may have failed. */
+  readonly #parsings = new Map<number, Parsing>();
+
+  /** `common` has the latest names of all sessions. Those of one application read the same settings, sooner or later. */
+  constructor(common = new Set<string>()) {
+    this.#common = common;
+  }
+
+  /** Takes a text that the client sends, or a later part of one. Returns its mentions of parameters, if it `hasParameters`. */
+  read(text: string, { hasParameters, isLater }: { hasParameters: boolean; isLater: boolean }): Mention[] {
+    this.words.add(isLater || !this.hasStandardStrings ? text : codeIn(text));
+    if (hidesState(text)) this.signs.add("hidden");
+    const mentions = mentionsIn(text);
+    if (mentions.length === 0) return mentions;
+    const isBound = ({ name }: Mention): boolean => hasParameters && typeof name === "number";
+    const written = mentions.filter((mention) => !isBound(mention));
+    for (const mention of written) this.note(mention);
+    if (written.some(({ name }) => typeof name !== "string"))
+      for (const name of quotedNamesIn(text)) this.note({ use: "read", name });
+    return mentions.filter(isBound);
+  }
+
+  note({ use, name }: Mention): void {
+    const bytes = Buffer.from(typeof name === "string" ? name : "", "latin1");
+    const isLegible = isAscii(bytes) || (this.isUnicode && isUtf8(bytes));
+    const sign = signOf({ use, name: isLegible ? name : null });
+    if (sign !== null) this.signs.add(sign);
+    if (name === "lc_monetary" && sign !== null) this.parsingChanged();
+    if (typeof name !== "string" || !isLegible || !name.includes(".") || this.names.has(name)) return;
+    // A copy: a part of a string keeps the whole of it in memory.
+    const copy = bytes.toString("latin1");
+    if (isAscii(bytes)) this.#share(copy);
+    const mayBeLost = this.asked !== null && !this.asked.has(name);
+    if (mayBeLost && use === "peek") this.isInDoubt = true;
+    if (mayBeLost && use === "read") return;
+    if (this.names.size < MAX_NAMES) this.names.add(copy);
+    else this.isTooLarge = true;
+  }
+
+  /** Settings can stand in the startup packet as parameters, and in `options`. */
+  startedWith(packet: Buffer): void {
+    const names = packet.toString("latin1").match(/[a-z_][\w$]{0,63}(?:\.[\w$]{1,63}){1,8}/gi) ?? [];
+    for (const name of names.slice(0, MAX_NAMES / 2)) this.names.add(name.toLowerCase());
+  }
+
+  /** A call by the fast-path interface. */
+  called(oid: number): void {
+    if (oid === SET_CONFIG_OID) this.signs.add("set-unknown").add("set-parsing");
+    if (oid === SETSEED_OID) this.signs.add("hidden");
+    if (oid >= FIRST_USER_OID) this.words.addAll();
+  }
+
+  parsingChanged(): void {
+    this.changes += 1;
+    this.wordsAtChange = new Words(this.words);
+  }
+
+  prepares(text: string, isMidway: boolean): void {
+    if (this.#parsings.size >= MAX_PARSINGS || !dependsOnParsing(text)) return;
+    const key = digestOf(text);
+    const earliest = this.#parsings.get(key) ?? { changes: this.changes, isMidway };
+    this.#parsings.set(key, { changes: earliest.changes, isMidway: isMidway || earliest.isMidway });
+  }
+
+  /** Of a statement that was not seen, such as one that a function has prepared, the worst is assumed. */
+  parsingOf(text: string): Parsing {
+    return (this.#parsings.size < MAX_PARSINGS && this.#parsings.get(digestOf(text))) || { changes: 0, isMidway: true };
+  }
+
+  #share(name: string): void {
+    this.#common.delete(name);
+    this.#common.add(name);
+    const [oldest = ""] = this.#common;
+    if (this.#common.size > MAX_COMMON_NAMES) this.#common.delete(oldest);
+  }
+}
+
+function digestOf(text: string): number {
+  return createHash("sha256").update(text, "latin1").digest().readUIntBE(0, 6);
+}

@@ -1,0 +1,45 @@
+/** The words that a session has sent, in fixed memory: a Bloom filter. A word is a run of ASCII letters, digits and `_`, in any case. */
+
+const BITS = 32_768;
+const [FNV_BASIS, FNV_PRIME] = [0x81_1c_9d_c5 | 0, 0x01_00_01_93];
+/** By code: the character in lower case, or 0 for one that ends a word. */
+const FOLDED = Uint8Array.from({ length: 256 }, (_, code) => {
+  const character = String.fromCodePoint(code);
+  return /\w/.test(character) ? character.toLowerCase().charCodeAt(0) : 0;
+});
+
+export class Words {
+  readonly #bits: Uint8Array;
+
+  constructor(from?: Words) {
+    this.#bits = from ? from.#bits.slice() : new Uint8Array(BITS / 8);
+  }
+
+  add(text: string): void {
+    eachBit(text, (byte, mask) => (this.#bits[byte] = (this.#bits[byte] ?? 0) | mask));
+  }
+
+  /** The session has run something without naming it. */
+  addAll(): void {
+    this.#bits.fill(0xff);
+  }
+
+  /** Whether each word of `name` may have been sent. So it is true of a name without words. */
+  mayHave(name: string): boolean {
+    let isMissing = false;
+    eachBit(name, (byte, mask) => (isMissing ||= ((this.#bits[byte] ?? 0) & mask) === 0));
+    return !isMissing;
+  }
+}
+
+function eachBit(text: string, take: (byte: number, mask: number) => unknown): void {
+  for (let at = 0, hash = FNV_BASIS; at <= text.length; at += 1) {
+    const code = at < text.length ? (FOLDED[text.charCodeAt(at)] ?? 0) : 0;
+    if (code !== 0) hash = Math.imul(hash ^ code, FNV_PRIME);
+    else if (hash !== FNV_BASIS) {
+      take((hash >>> 3) & 0xfff, 1 << (hash & 7));
+      take((hash >>> 20) & 0xfff, 1 << ((hash >>> 17) & 7));
+      hash = FNV_BASIS;
+    }
+  }
+}
