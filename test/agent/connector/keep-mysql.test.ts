@@ -94,7 +94,7 @@ test("a command waits for the answer to the one before", () => {
 test.each([
   ["cursors", [execute("\x01", TYPES, "\x01"), packets(1, "\x01", COLUMN, eof("\x42"))]],
   ["busy", [packets(0, "\x18\x01\0\0\0\0\0data")]],
-  ["not-supported", [packets(0, "\x03use other"), packets(1, ok("\x02"))]],
+  ["stale-statements", [packets(0, "\x03use other"), packets(1, ok("\x02"))]],
   ["not-supported", [packets(0, "\x63"), packets(1, "\xff\x17\x04")]],
 ])("an idle session stays for %s", (reason, turns) => {
   const activity = follow();

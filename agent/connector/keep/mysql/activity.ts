@@ -203,12 +203,13 @@ export class Activity {
     const { effects, counted, request: prepared } = statement;
     const text = this.trail.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
     const request = { effects, counted, text, isWhole: prepared !== null, isPrepared: true };
-    if (!this.#begin(request)) return "drop";
+    const verdict = this.statements.typed(statement, head);
+    if (!this.#begin(request, statement.history?.mayDiffer ? "the types of earlier parameters" : null)) return "drop";
     this.#expect(head.payload, (answer) => {
       statement.hasCursor = answer.hasOpenedCursor;
       this.#end(request, answer);
     });
-    return this.statements.typed(statement, head);
+    return verdict;
   }
 
   #aboutStatement(payload: Buffer): Verdict {
@@ -224,11 +225,11 @@ export class Activity {
   }
 
   /** Returns false if the request would get a wrong answer. Spec: KEEP-3 */
-  #begin(request: Request): boolean {
-    const lost = this.trail.losses.readBy(request, this.trail.variables);
+  #begin(request: Request, missed: string | null = null): boolean {
+    const lost = missed ?? this.trail.losses.readBy(request, this.trail.variables);
     if (lost !== null) {
       this.#isCut = true;
-      this.#options.cut(`the statement may read ${lost}, which the connector could not keep in a switch`);
+      this.#options.cut(`the statement may depend on ${lost}, which the connector could not keep in a switch`);
       return false;
     }
     this.trail.begin(request);

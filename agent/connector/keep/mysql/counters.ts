@@ -13,7 +13,7 @@ const TRACES: Record<string, CutReason> = {
   Com_backup: "locks",
   Com_backup_lock: "locks",
   Com_lock_instance: "locks",
-  Com_set_resource_group: "not-supported",
+  Com_set_resource_group: "hidden-state",
 };
 /** They may set user variables that their texts do not name. */
 const INDIRECT = ["Com_call_procedure", "Com_execute_sql", "Com_execute_immediate", "Com_get_diagnostics"];
@@ -39,13 +39,12 @@ export interface Counters {
 /** `setsAtLogin`: those of `init_connect`. */
 export async function askCounters(questions: Questions, setsAtLogin: number): Promise<Counters> {
   const { tally } = questions;
-  const sentBytes = tally.bytes;
   const counters = valuesIn((await questions.ask("SHOW STATUS", [SHOW]))[0]);
   if (!counters.has("Com_lock_tables")) throw new Error("the server does not show the session's counters");
   const count = (name: string): number => Number(counters.get(name) ?? 0);
   // Any session can reset all counters, and this one with them. It would then lack the bytes of the statements that they have forgotten.
-  if (count("Bytes_received") < sentBytes)
-    return { obstacle: "temporary-objects", hasUnseenSet: true, hasUnseenStatement: true, hasPreparedAgain: true };
+  if (count("Bytes_received") < tally.bytes)
+    return { obstacle: "hidden-state", hasUnseenSet: true, hasUnseenStatement: true, hasPreparedAgain: true };
   const hasUnseenSet = count("Com_set_option") > tally.sets + setsAtLogin;
   // A statement that is prepared again after DDL is counted twice.
   const hasUnseenSelect = count("Com_select") + count("Com_do") > tally.selects + count("Com_stmt_reprepare");

@@ -16,10 +16,12 @@ import type { Statement } from "./statements.ts";
 import { StoredCode } from "./stored-code.ts";
 import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./texts.ts";
 import { askUserVariables, listUserVariables, unlisted } from "./user-variables.ts";
-import { PLAIN, restoreSystemVariables, SHARED_FOR_MS, type SystemVariables, VariableReader } from "./variables.ts";
+import { PLAIN, restoreSystemVariables, type SystemVariables, VariableReader } from "./variables.ts";
 
 type Setting = [name: string, value: string | null];
 
+/** About as long as the sessions of a switch take to leave. */
+const SHARED_FOR_MS = 5_000;
 const BENDING = Object.keys(PLAIN);
 const MAKE_PLAIN = setting(Object.entries(PLAIN));
 const IDENTITY = "DATABASE(), CURRENT_ROLE(), CURRENT_USER()";
@@ -75,7 +77,7 @@ export class States {
     const code = await this.#code.get(JSON.stringify([questions.member, identity]), () => StoredCode.ask(questions));
     // The questions may have used up what such a statement has set for the next transaction, so the session cannot stay either.
     if (counters.hasUnseenSet && mayHaveSetUnreadable(activity, code, dialect))
-      throw new CannotMove(counters.obstacle ?? "not-supported");
+      throw new CannotMove(counters.obstacle ?? "hidden-state");
     const staysFor = counters.obstacle;
     if (staysFor === null) return this.#read(questions, activity, { untouched, identity, counters, code });
     await questions.ask("SET", [`${setting(untouched.bent)}, @${OWN_VARIABLE} = NULL`]);
@@ -87,7 +89,7 @@ export class States {
 
   async #read(
     questions: Questions,
-    { trail }: Activity,
+    { trail, statements }: Activity,
     known: { untouched: Untouched; counters: Counters } & Pick<SessionState, "identity" | "code">,
   ): Promise<SessionState> {
     const { untouched, identity, counters, code } = known;
@@ -101,6 +103,7 @@ export class States {
     const userVariables = await askUserVariables(questions, names);
     const privileges = await askPrivileges(questions, identity[0] ?? null);
     const { last, losses } = await askLast(questions, untouched, code);
+    if (counters.hasPreparedAgain) for (const { history } of statements.all) history?.lose();
     if (!listed) losses.push("a user variable");
     if (trail.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
     return { identity, privileges, system, userVariables, last, diagnostics: untouched.diagnostics, losses, code };
@@ -168,7 +171,7 @@ async function askLast(
   const sql = `SELECT RELEASE_ALL_LOCKS(), ${isOdd}, CONVERT(@@timestamp USING ascii), @@last_insert_id${more}`;
   const [[locks, odd, later, insertId = null, gtid, ...seeds] = []] = await questions.rows("RELEASE_ALL_LOCKS()", sql);
   if (locks !== "0") throw new CannotMove("locks");
-  if (odd !== "0") throw new CannotMove("not-supported");
+  if (odd !== "0") throw new CannotMove("hidden-state");
   const last: Setting[] = [...bent, ["last_insert_id", insertId]];
   last.push(...seeds.map((seed, index): Setting => [`rand_seed${index + 1}`, seed]));
   if (later === timestamp) last.push(["timestamp", timestamp]);

@@ -2,6 +2,7 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { FULL_PAYLOAD, type Head } from "../../protocol/mysql-packets.ts";
 import { COM, type Dialect, intAt, lengthAt } from "./packets.ts";
+import { ParameterTypes } from "./parameter-types.ts";
 import type { Counted } from "./tally.ts";
 import type { Effects } from "./texts.ts";
 
@@ -26,6 +27,8 @@ export interface Statement {
   /** Some clients send them only with the first execution. */
   types: { count: number; bytes: Buffer } | null;
   serverHasTypes: boolean;
+  /** Null on MariaDB, which derives none. */
+  history: ParameterTypes | null;
   hasLongData: boolean;
   hasCursor: boolean;
 }
@@ -58,7 +61,7 @@ export class Statements {
     if (all.some(({ request }) => request === null)) return "too-large";
     // MySQL keeps the type that a user variable had at the preparation.
     const hasTypes = !this.#dialect.isMariadb && all.some(({ effects }) => effects.variables.length > 0);
-    return hasTypes || all.some((statement) => statement.context !== context) ? "not-supported" : null;
+    return hasTypes || all.some((statement) => statement.context !== context) ? "stale-statements" : null;
   }
 
   preparing(): void {
@@ -70,7 +73,9 @@ export class Statements {
     if (prepared.length < 9) return;
     const parameters = intAt(prepared, 7, 2);
     const fresh = { types: null, serverHasTypes: false, hasLongData: false, hasCursor: false };
-    const statement: Statement = { ...preparation, ...fresh, serverId: intAt(prepared, 1, 4), parameters };
+    const hasHistory = !this.#dialect.isMariadb && parameters > 0;
+    const history = hasHistory ? new ParameterTypes(preparation.request?.toString("latin1", 1) ?? "") : null;
+    const statement: Statement = { ...preparation, ...fresh, history, serverId: intAt(prepared, 1, 4), parameters };
     if (this.#bytes + sizeOf(statement) > MAX_BYTES) statement.request = null;
     this.#bytes += sizeOf(statement);
     do this.#lastId = (this.#lastId % (LATEST - 1)) + 1;
@@ -100,8 +105,18 @@ export class Statements {
   }
 
   /** Notes the parameter types of an execution, or adds those that this server has not seen. */
-  typed(statement: Statement, { payload, length }: Head): Buffer | "pass" {
-    const { count, flagAt, flag, typesAt, hasNames } = this.#layoutOf(statement, payload);
+  typed(statement: Statement, head: Head): Buffer | "pass" {
+    const layout = this.#layoutOf(statement, head.payload);
+    const verdict = this.#withTypes(statement, head, layout);
+    const { count, flagAt, hasNames } = layout;
+    const { history, types, parameters } = statement;
+    if (history && types)
+      history.note(parameters, types.bytes, hasNames, head.payload.subarray(flagAt - Math.ceil(count / 8), flagAt));
+    return verdict;
+  }
+
+  #withTypes(statement: Statement, { payload, length }: Head, layout: Layout): Buffer | "pass" {
+    const { count, flagAt, flag, typesAt, hasNames } = layout;
     if (count === 0 || typesAt > payload.length) return "pass";
     if ((intAt(payload, flagAt, 1) & flag) !== 0) {
       const end = hasNames ? endOfNamedTypes(payload, typesAt, count) : typesAt + 2 * count;

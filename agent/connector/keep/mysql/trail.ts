@@ -44,7 +44,7 @@ export class Trail {
       this.change(what, isPrepared || !isWhole ? null : text);
     if (effects.flushes) this.obstacle ??= "locks";
     // MySQL does not tell the seed.
-    if (effects.seeds && !this.#isMariadb) this.obstacle ??= "not-supported";
+    if (effects.seeds && !this.#isMariadb) this.obstacle ??= "hidden-state";
     this.hasRunDynamic ||= effects.isDynamic;
     this.hasTraced ||= effects.traces;
     for (const { name } of effects.variables) this.variables?.add(name);

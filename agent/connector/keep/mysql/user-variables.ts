@@ -45,7 +45,7 @@ function expressionFor({ columns: [column], rows: [row = []] }: Reply): string {
   if (!column) return "NULL";
   // A definition ends with the type, the flags, the decimals and a filler.
   const [type, flags] = [intAt(column, column.length - 6, 1), intAt(column, column.length - 5, 2)];
-  if (type === GEOMETRY) throw new CannotMove("not-supported");
+  if (type === GEOMETRY) throw new CannotMove("hidden-state");
   if (type === DOUBLE) return value === null ? "NULL + 0e0" : value.replace(/^[^e]*$/, "$&e0");
   if (type === LONG || type === LONGLONG) return `CAST(${value} AS ${flags & UNSIGNED ? "UNSIGNED" : "SIGNED"})`;
   if (type === DECIMAL) return value?.includes(".") ? value : `CAST(${value} AS DECIMAL(65))`;

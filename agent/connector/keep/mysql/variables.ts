@@ -25,8 +25,8 @@ const OF_THE_SERVER = /^(?:gtid|binlog|wsrep|log|sql_log)_/;
 const OF_THE_DATABASE = /^(?:character_set|collation)_database$/;
 
 const IS_GLOBAL = 1_238;
-/** About as long as the sessions of a switch take to leave or arrive. */
-export const SHARED_FOR_MS = 5_000;
+/** Less than it takes to replace a server by one with other variables, and to switch to it and back. */
+const SHARED_FOR_MS = 20_000;
 /** Setting one variable may change another. */
 const ROUNDS = 2;
 

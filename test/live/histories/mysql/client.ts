@@ -5,7 +5,7 @@ import type { Answer } from "../history.ts";
 
 /** Long flags, a database, protocol 4.1, transactions, a proof, several statements and results, plugins. */
 const FLAGS = 0x4 | 0x8 | 0x200 | 0x2000 | 0x8000 | 0x1_0000 | 0x2_0000 | 0x4_0000 | 0x8_0000;
-const DEADLINE_MS = 9_000;
+const DEADLINE_MS = 60_000;
 const UTF8MB4 = 45;
 const [IN_TRANSACTION, MORE_RESULTS, HAS_CURSOR] = [0x1, 0x8, 0x40];
 /** A transaction, autocommit, a cursor, its last row, no backslash escapes, a read-only transaction. */
@@ -18,6 +18,8 @@ export interface Prepared {
   parameters: number;
   /** Those that the server was told last. */
   types: string;
+  /** MySQL does not answer an execution without a cursor after one with it. */
+  hasCursor?: boolean;
 }
 
 class Lost extends Error {}
@@ -92,7 +94,8 @@ export class Client {
   /** As the C library, it sends the types only if they have changed. */
   execute(statement: Prepared, given: Value[], wantsCursor = false): Promise<Answer> {
     const values = Array.from({ length: statement.parameters }, (_, index) => given[index] ?? null);
-    const parts: Buffer[] = [idOf(statement), Buffer.of(Number(wantsCursor), 1, 0, 0, 0)];
+    statement.hasCursor ||= wantsCursor;
+    const parts: Buffer[] = [idOf(statement), Buffer.of(Number(statement.hasCursor), 1, 0, 0, 0)];
     if (values.length > 0) {
       const types = values.map((value) => `${String.fromCharCode(typeOf(value))}\0`).join("");
       const nulls = values.reduce<number>((bits, value, index) => bits | (Number(value === null) << index), 0);

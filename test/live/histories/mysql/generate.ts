@@ -29,6 +29,11 @@ export interface Catalogue {
 
 const VALUES: Value[] = [1, 2, 8, 2.5, "b", "1.50", "ä", null];
 
+const RESETS: Step[] = [
+  { admin: "flush status" },
+  ...["status_by_thread", "global_status"].map((table) => ({ admin: `truncate performance_schema.${table}` })),
+];
+
 export function generate(catalogue: Catalogue, random: Random): Step[] {
   return new Generator(catalogue, random).history();
 }
@@ -59,7 +64,9 @@ class Generator {
     if (lot < 0.52) return this.#state(random.pick(this.#catalogue.kinds));
     if (lot < 0.62) return this.#sent(`set session ${this.#assignment()}`);
     if (lot < 0.76) return this.#prepared();
-    if (lot < 0.87) return [...(random.chance(0.5) ? this.#state(this.#kind) : []), this.#admin()];
+    if (lot < 0.83) return [...(random.chance(0.5) ? this.#state(this.#kind) : []), this.#admin()];
+    // No move comes between the state and the reset of the counters.
+    if (lot < 0.87) return ["set autocommit = 0", "begin", ...this.#state(this.#kind), random.pick(RESETS), "commit"];
     if (lot < 0.92)
       return [{ command: random.pick(["reset", "reset", "ping", "change user", "single statements", "use other"]) }];
     return [random.pick(["begin", "set autocommit = 0"]), ...this.#part(), random.pick(["commit", "rollback"])];
@@ -158,8 +165,8 @@ class Generator {
     const role = (which: string): string => `set default role ${which} ${isMariadb ? "for" : "to"} ${account}`;
     const twin = `${account}@'127.0.0.1'`;
     return this.#random.pick<Step>([
-      ...["status", "status", "tables", "privileges"].map((what) => ({ admin: `flush ${what}` })),
-      ...["status_by_thread", "global_status"].map((table) => ({ admin: `truncate performance_schema.${table}` })),
+      ...RESETS,
+      ...["tables", "privileges"].map((what) => ({ admin: `flush ${what}` })),
       ...Array.from({ length: 3 }, () => global(name, assignment.slice(name.length + 3))),
       global("time_zone", "'+04:00'"),
       global("max_allowed_packet", "1048576"),

@@ -135,11 +135,9 @@ export function kindsOf(isMariadb: boolean): Kind[] {
     {
       name: "diagnostics",
       anywhere: [
-        ...[
-          "insert into t values (7, 'x')",
-          "update t set s = concat(s, '.') where n < 3",
-          "delete from t where n = 9",
-        ],
+        "insert into t values (7, 'x')",
+        "update t set s = concat(s, '.') where n < 3",
+        "delete from t where n = 9",
         "insert into t values (1, 'again')",
         "insert ignore into t values (1, 'again')",
         "do 1/0",
