@@ -3,7 +3,7 @@ import { packetOf } from "../../protocol/mysql-packets.ts";
 import { CannotMove } from "../keeper.ts";
 import { Answer } from "./answer.ts";
 import { COM, type Dialect, failureIn, intAt, lengthAt, type Wire } from "./packets.ts";
-import type { Tally } from "./tally.ts";
+import { Tally } from "./tally.ts";
 
 /** The only user variable that the connector sets for itself. */
 export const OWN_VARIABLE = "interrex_keep_sessions";
@@ -28,7 +28,7 @@ export class Questions {
   readonly #session: { readonly tally: Tally };
   #bytesLeft = MAX_STATE_BYTES;
 
-  constructor(server: Wire, dialect: Dialect, session: { readonly tally: Tally }) {
+  constructor(server: Wire, dialect: Dialect, session = { tally: new Tally(dialect.isMariadb) }) {
     this.#server = server;
     this.dialect = dialect;
     this.#session = session;
