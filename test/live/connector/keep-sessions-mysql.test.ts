@@ -1,5 +1,5 @@
 /** `keep_sessions` on real dataservices of MariaDB and MySQL, with mysql2 as it is. */
-import { readFileSync } from "node:fs";
+import { chmodSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { type Connection, type RowDataPacket } from "mysql2/promise";
@@ -9,6 +9,7 @@ import { MARIADB } from "../../../harness/mariadb.ts";
 import { MYSQL } from "../../../harness/mysql.ts";
 import { Stage } from "../../../harness/stage.ts";
 import { until } from "../../../harness/until.ts";
+import { untilForecast } from "./forecast.ts";
 import { type Keeping, PASSWORD, startKeeping } from "./keeping-mysql.ts";
 
 const WAIT = { deadlineMs: 60_000, everyMs: 20 };
@@ -129,6 +130,12 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       await cut.at(-1)?.query(sql);
     }
 
+    const passwordFile = join(stage.tempdir, "passwords");
+    chmodSync(passwordFile, 0o640);
+    await untilForecast(keeping.cluster, (told) => (told["no-password"] ?? 0) > 1);
+    chmodSync(passwordFile, 0o600);
+    const forecast = await untilForecast(keeping.cluster, (told) => told["no-password"] === 1);
+
     const transcript = await switchOver();
     const counts = [...transcript.matchAll(/CUT: (\d+) \(([a-z-]+)/g)].map(([, n, why]) => [why, Number(n)]);
     expect(Object.fromEntries(counts)).toEqual({
@@ -141,6 +148,8 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       busy: 2,
       failed: 1,
     });
+    for (const [reason, count] of Object.entries(forecast))
+      expect(Object.fromEntries(counts)[reason]).toBeGreaterThanOrEqual(count);
     for (const client of cut)
       await expect(client.query("select 1")).rejects.toThrow(/closed|lost|cannot keep|ECONNRESET/i);
     expect(await row(plain, "select count(*) from things")).toEqual([0]);
