@@ -299,7 +299,7 @@ export class Connection {
       return phase.session.closeClient(this.#whyEnded(phase.destination));
     }
     const isMoving = this.isParked || (phase.kind === "talking" && phase.talk.purpose === "save");
-    const last = isMoving && phase.kind !== "refusing" && this.#kept?.keeper.parting?.(STOPPING);
+    const last = isMoving && phase.kind !== "refusing" && this.#kept?.keeper.parting(STOPPING);
     if (last && this.#client.writable) this.#closeWith(last, partWith);
     else this.#client.destroy();
   }
@@ -480,7 +480,7 @@ export class Connection {
       // In a switch the connector must see a session's last words itself.
       lending: carrier && { carrier, provedForMs: () => (isVacated(destination) ? 0 : coveredForMs(destination)) },
       onPassed: this.#kept?.passesFor === null ? this.#leaveIfIdle : undefined,
-      parting: (why) => (this.#kept?.passesFor === null ? (this.#kept.keeper.parting?.(why) ?? null) : null),
+      parting: (why) => (this.#kept?.passesFor === null ? this.#kept.keeper.parting(why) : null),
       onServerLeft: (how) => this.#serverLeft(destination, { how, ageMs: now() - sinceMs }),
       onServerClosed: () => {
         if (session.isDismissed) this.#countCut(destination);

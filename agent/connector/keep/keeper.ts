@@ -70,7 +70,7 @@ export interface Keeper {
   /** The last bytes for a client that is cut: the error of a server that ends a session. */
   farewell: (text: string) => Buffer;
   /** The same while bytes pass. Null if no error can follow those that the client has got, or if it would mislead. Spec: DOOR-8 */
-  parting?: (text: string) => Buffer | null;
+  parting: (text: string) => Buffer | null;
   /** The client is gone. */
   close: () => void;
 }

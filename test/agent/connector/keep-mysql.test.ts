@@ -1,6 +1,8 @@
 /** The follower of a session of MariaDB or MySQL, on streams that are split and damaged. Spec: KEEP-2, KEEP-5 */
 import { expect, test } from "vitest";
 import { Activity } from "../../../agent/connector/keep/mysql/activity.ts";
+import { Kills } from "../../../agent/connector/keep/mysql/kills.ts";
+import { SessionIds } from "../../../agent/connector/keep/session-ids.ts";
 import { FULL_PAYLOAD, PacketRelay } from "../../../agent/connector/protocol/mysql-packets.ts";
 import { fc } from "../../fuzz/property.ts";
 import { damage, damaged, feed, packets, RUNS, sizes, WHOLE } from "./streams.ts";
@@ -27,7 +29,10 @@ const TURNS = [
 
 function follow(): Activity {
   const dialect = { isMariadb: true, hasEof: true, hasAttributes: false };
-  return new Activity({ dialect, connectionId: (id) => id, wakeClient: () => {}, cut: () => {} });
+  const ids = new SessionIds();
+  const seat = ids.add({ shownId: 1, user: "app", isReader: false, at: { member: "db1", id: 1 } });
+  const kills = new Kills({ ids, seat, dialect, ends: { wakeClient: () => {}, refuse: () => {} } });
+  return new Activity({ dialect, kills, wakeClient: () => {}, cut: () => {} });
 }
 
 /** Passes the turns in chunks whose memory is used again, and returns what has come out of each. */

@@ -6,19 +6,18 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { type Head, PacketRelay, type Verdict } from "../../protocol/mysql-packets.ts";
 import { Answer, ANSWER_HEAD_BYTES, STATUS } from "./answer.ts";
 import { withoutProof } from "./handshake.ts";
-import { COM, type Dialect, intAt } from "./packets.ts";
+import type { Kills } from "./kills.ts";
+import { COM, type Dialect } from "./packets.ts";
 import { type Preparation, Statements } from "./statements.ts";
 import { effectsOf } from "./texts.ts";
 import { type Request, Trail } from "./trail.ts";
 
 /** Of a longer request only so much is read. Spec: KEEP-5 */
 const REQUEST_HEAD_BYTES = 1_048_576;
-const KILL = /^(\s{0,64}kill\s{1,64}(?:(?:query|connection)\s{1,64})?)(\d{1,10})[\s;]{0,64}$/i;
 
 export interface ActivityOptions {
   dialect: Dialect;
-  /** The server's present id of the connection that a client knows by this one. */
-  connectionId: (shown: number) => number;
+  kills: Kills;
   wakeClient: () => void;
   /** Ends the session, and tells the client why. */
   cut: (why: string) => void;
@@ -40,6 +39,7 @@ export class Activity {
   #isCut = false;
   #hasMoved = false;
   #isReplica = false;
+  #wasInterrupted = false;
   #isSendingFile = false;
   #isInTransaction = false;
   #awaitsTransaction = false;
@@ -53,7 +53,21 @@ export class Activity {
 
   get isIdle(): boolean {
     const isMidway = this.#isInTransaction || this.#awaitsTransaction || this.#awaitsFoundRows || this.#isSendingFile;
-    return !isMidway && !this.#isCut && !this.#open && !this.#isReplica && this.#up.isAtBorder && this.#down.isAtBorder;
+    return (
+      !isMidway &&
+      !this.#options.kills.hasEnded &&
+      !this.#isCut &&
+      !this.#open &&
+      !this.#isReplica &&
+      this.#up.isAtBorder &&
+      this.#down.isAtBorder
+    );
+  }
+
+  /** Whether no request is open, and the server has not ended the session with an error of its own. */
+  get mayInterrupt(): boolean {
+    const isOver = this.#wasInterrupted || this.#options.kills.hasEnded;
+    return !isOver && !this.#open && !this.#isReplica && this.#down.isAtBorder;
   }
 
   get isHolding(): boolean {
@@ -66,13 +80,13 @@ export class Activity {
   }
 
   toServer(chunk: Buffer): Buffer {
-    const passed = this.#up.pass(chunk);
+    const passed = this.#options.kills.toServer(this.#up.pass(chunk));
     this.trail.tally.bytes += passed.length;
     return passed;
   }
 
   toClient(chunk: Buffer): Buffer {
-    const passed = this.#down.pass(chunk);
+    const passed = this.#down.pass(this.#options.kills.fromServer(chunk));
     // Not before these bytes are on their way: the session could seem idle without them.
     if (this.#up.isHolding && (!this.#open || this.#isSendingFile)) queueMicrotask(this.#options.wakeClient);
     return passed;
@@ -82,9 +96,13 @@ export class Activity {
     [this.#hasMoved, this.hasFailed] = [true, false];
   }
 
-  #fromServer({ payload, length }: Head): Verdict {
+  #fromServer(head: Head): Verdict {
+    const { payload, length } = head;
+    const { kills } = this.#options;
+    if (kills.hasEnded) return "drop";
     const open = this.#open;
     if (!open) {
+      this.#wasInterrupted = true;
       this.#staysFor ??= "not-supported";
       return "pass";
     }
@@ -92,13 +110,14 @@ export class Activity {
     const part = answer.take(payload, length);
     if (part === "file") this.#isSendingFile = true;
     if (part === "prepared" && preparation) this.statements.add(preparation, payload);
-    if (!answer.isOver) return "pass";
+    const verdict = kills.packet(head, answer, part);
+    if (!answer.isOver) return verdict;
     this.#open = null;
     if (answer.status !== null) this.#isInTransaction = (answer.status & STATUS.inTransaction) !== 0;
     if (answer.status !== null || answer.error !== null) this.hasFailed = answer.error !== null;
     if (this.#isInTransaction) this.#awaitsTransaction = false;
     open.ended(answer);
-    return "pass";
+    return verdict;
   }
 
   #fromClient(head: Head): Verdict {
@@ -108,10 +127,20 @@ export class Activity {
       return "pass";
     }
     if (this.#isReplica) return "pass";
-    if (head.sequence === 0) return this.#open ? "hold" : this.#command(head);
+    if (head.sequence === 0) return this.#open ? "hold" : this.#led(head);
     // Only a change of user has further packets.
     this.#staysFor ??= "not-supported";
     return "pass";
+  }
+
+  /** Spec: SIGNAL-1 */
+  #led(head: Head): Verdict {
+    const payload = this.#options.kills.command(head);
+    if (payload === "hold") return payload;
+    this.trail.tally.selects += this.#options.kills.takeSelects();
+    if (payload === "pass") return this.#command(head);
+    const verdict = this.#command({ ...head, payload, length: payload.length });
+    return verdict === "pass" ? payload : verdict;
   }
 
   #command(head: Head): Verdict {
@@ -143,13 +172,11 @@ export class Activity {
         this.#reset();
         this.#expect(payload);
         return this.#hasMoved && head.length < REQUEST_HEAD_BYTES ? withoutProof(payload) : "pass";
-      case COM.kill:
-        if (payload.length >= 5) payload.writeUInt32LE(this.#options.connectionId(intAt(payload, 1, 4)), 1);
-        return this.#expect(payload);
       case COM.binlogDump:
       case COM.binlogDumpGtid:
         this.#isReplica = true;
         return "pass";
+      case COM.kill:
       case COM.quit:
       case COM.ping:
       case COM.statistics:
@@ -167,7 +194,7 @@ export class Activity {
   }
 
   #query({ payload, length }: Head): Verdict {
-    const { dialect, connectionId } = this.#options;
+    const { dialect } = this.#options;
     // The number of attributes, and of their sets.
     const start = dialect.hasAttributes ? 3 : 1;
     const text = payload.toString("latin1", start);
@@ -181,9 +208,7 @@ export class Activity {
       // The statements that were not read may have done anything.
       if (!isWhole && answer.results > 1) this.#staysFor ??= "too-large";
     });
-    const [, words, id] = KILL.exec(text) ?? [];
-    if (words === undefined) return "pass";
-    return Buffer.concat([payload.subarray(0, start), Buffer.from(words + connectionId(Number(id)), "latin1")]);
+    return "pass";
   }
 
   #prepare({ payload, length }: Head): Verdict {

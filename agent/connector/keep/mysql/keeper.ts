@@ -14,10 +14,11 @@ import {
   type KeepingProtocol,
   type Saved,
 } from "../keeper.ts";
+import { type Seat, SessionIds } from "../session-ids.ts";
 import { Activity } from "./activity.ts";
 import { Admission, type Admitted } from "./admission.ts";
-import { ConnectionIds, type Seat } from "./connection-ids.ts";
 import { dialectOf, type Greeting, greetingIn, type Hello } from "./handshake.ts";
+import { Kills } from "./kills.ts";
 import { logIn, readFirst } from "./login.ts";
 import { COM, type Dialect, Wire } from "./packets.ts";
 import { type SessionState, States } from "./state.ts";
@@ -27,7 +28,7 @@ const SERVER_SHUTDOWN = { code: 1_053, sqlState: "08S01" };
 
 interface Shared extends Pick<KeepingOptions, "passwordFor"> {
   admission: Admission;
-  ids: ConnectionIds;
+  ids: SessionIds;
   states: States;
 }
 
@@ -38,6 +39,7 @@ interface Followed {
   secretBy: Admitted["secretBy"];
   dialect: Dialect;
   seat: Seat;
+  kills: Kills;
   activity: Activity;
 }
 
@@ -45,7 +47,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
   const shared: Shared = {
     passwordFor,
     admission: new Admission(),
-    ids: new ConnectionIds(),
+    ids: new SessionIds(),
     states: new States(),
   };
   return {
@@ -64,6 +66,8 @@ class MysqlKeeper implements Keeper {
   #client: Wire | null = null;
   #session: Followed | null = null;
   #state: SessionState | null = null;
+  /** Also of a session that cannot be kept. */
+  #seat: Seat | null = null;
   #isClosed = false;
 
   constructor(shared: Shared, ends: SessionEnds) {
@@ -83,20 +87,23 @@ class MysqlKeeper implements Keeper {
       return "not-supported";
     }
     const shownId = ids.toShow(greeting.connectionId);
+    const at = { member: serverChannel.target.member, id: greeting.connectionId };
+    const seat = ids.add({ shownId, user: null, isReader: this.#ends.isReader === true, at });
+    if (this.#seat) ids.remove(this.#seat, false);
+    this.#seat = seat;
+    if (this.#isClosed) ids.remove(seat, false);
     const filedFor = (hello: Hello) => this.#passwordFor(hello, serverChannel);
     const admitted = await admission.admit({ client, server, greeting, shownId }, filedFor);
     if (admitted === "client-tls") return admitted;
     const { hello, passesFor, secretBy } = admitted;
     if (serverChannel.isFallback) this.filter = new MysqlReadOnly(this.#ends, hello.flags & greeting.flags);
+    seat.user = hello.user.toString("latin1");
     if (passesFor !== null) return passesFor;
-    const { member } = serverChannel.target;
-    const seat = { shownId, user: hello.user.toString("latin1"), member, id: greeting.connectionId, hasMoved: false };
     const dialect = dialectOf(greeting, hello);
-    const connectionId = (shown: number): number => ids.resolve(shown, seat);
+    const kills = new Kills({ ids, seat, dialect, ends: this.#ends });
     const cut = (why: string): void => this.#ends.refuse(this.farewell(why));
-    const activity = new Activity({ dialect, connectionId, wakeClient: this.#ends.wakeClient, cut });
-    if (!this.#isClosed) ids.add(seat);
-    this.#session = { greeting, hello, secretBy, dialect, seat, activity };
+    const activity = new Activity({ dialect, kills, wakeClient: this.#ends.wakeClient, cut });
+    this.#session = { greeting, hello, secretBy, dialect, seat, kills, activity };
     this.#client = null;
     return null;
   }
@@ -126,6 +133,7 @@ class MysqlKeeper implements Keeper {
     if (typeof state === "string") return { staysFor: state, toClient: NOTHING };
     this.#state = state;
     await server.write(packetOf(0, Buffer.of(COM.quit)));
+    this.#shared.ids.move(this.#session.seat, null);
     return { staysFor: null, toClient: NOTHING };
   }
 
@@ -140,7 +148,7 @@ class MysqlKeeper implements Keeper {
     await this.#shared.states.restore(server, session, state);
     this.#state = null;
     activity.moved();
-    [seat.member, seat.id, seat.hasMoved] = [channel.target.member, connectionId, true];
+    this.#shared.ids.move(seat, { member: channel.target.member, id: connectionId });
     return NOTHING;
   }
 
@@ -153,9 +161,19 @@ class MysqlKeeper implements Keeper {
     return errorPacket(this.#client?.sequence ?? 1, { ...SERVER_SHUTDOWN, text: `${text}. ${FAREWELL_HINT}` });
   }
 
+  /**
+   * An error in answer to a request would say that it has failed. The number 0 is that of a server which speaks unasked: drivers take
+   * it for a lost connection.
+   */
+  parting(text: string): Buffer | null {
+    if (!this.#session?.activity.mayInterrupt) return null;
+    return errorPacket(0, { ...SERVER_SHUTDOWN, text: `The session is closed: ${text}. ${FAREWELL_HINT}` });
+  }
+
   close(): void {
     this.#isClosed = true;
-    if (this.#session) this.#shared.ids.delete(this.#session.seat);
+    this.#session?.kills.close();
+    if (this.#seat) this.#shared.ids.remove(this.#seat, this.#session?.kills.isRunning === true);
   }
 }
 

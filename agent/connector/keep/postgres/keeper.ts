@@ -4,6 +4,7 @@ import { NOTHING } from "../../bytes.ts";
 import { readFirstPacket } from "../../first-packet.ts";
 import type { SessionEnds } from "../../protocol/wire-protocol.ts";
 import { encodeRefusal } from "../../refusal.ts";
+import { UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { Channel } from "../channel.ts";
 import {
   type Account,
@@ -13,8 +14,10 @@ import {
   type KeepingProtocol,
   type Saved,
 } from "../keeper.ts";
+import { type Place, type Seat, SessionIds } from "../session-ids.ts";
 import { Activity } from "./activity.ts";
 import { Admissions, type Admitted } from "./admission.ts";
+import { CommitGuard } from "./commit-guard.ts";
 import { int32, message, textAt } from "./messages.ts";
 import { type SessionState, States } from "./state.ts";
 
@@ -29,14 +32,21 @@ const MAY_BE_LOST = {
 
 interface Shared extends KeepingOptions {
   admissions: Admissions;
-  /** A client knows only its first key, here as text. For each of them, the key that its session has now. */
-  keys: Map<string, Buffer>;
+  /** A client knows only its first key, here as text. For each of them, its session, and the key that this has now. */
+  keys: Map<string, { key: Buffer; seat: Seat }>;
+  ids: SessionIds;
   states: States;
 }
 
 export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
   const admissions = new Admissions(options);
-  const shared: Shared = { ...options, admissions, keys: new Map(), states: new States(options.settings) };
+  const shared: Shared = {
+    ...options,
+    admissions,
+    keys: new Map(),
+    ids: new SessionIds(),
+    states: new States(options.settings),
+  };
   return {
     takes: (early) => {
       const { kind } = readFirstPacket(early);
@@ -45,12 +55,18 @@ export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
     receive: (client) => admissions.startups.receive(client, null),
     encrypt: (server) => admissions.startups.negotiateTls(server),
     keeper: (ends) => new PostgresKeeper(shared, ends),
+    noteCancel: (request) => shared.keys.get(request.toString("hex", CANCEL_HEAD_BYTES))?.seat.cancels.add(),
     cancelFor: (request) => {
-      const key = shared.keys.get(request.toString("hex", CANCEL_HEAD_BYTES));
+      const key = shared.keys.get(request.toString("hex", CANCEL_HEAD_BYTES))?.key;
       if (!key) return request;
       return Buffer.concat([int32(CANCEL_HEAD_BYTES + key.length), request.subarray(4, CANCEL_HEAD_BYTES), key]);
     },
   };
+}
+
+/** A key begins with the pid. */
+function placeOf(server: Channel, key: Buffer | null): Place {
+  return { member: server.target.member, id: key && key.length >= 4 ? key.readInt32BE(0) : 0 };
 }
 
 class PostgresKeeper implements Keeper {
@@ -60,6 +76,7 @@ class PostgresKeeper implements Keeper {
   #admitted: Admitted | null = null;
   #isClosed = false;
   #firstKey: string | null = null;
+  #guard: CommitGuard | null = null;
   #state: SessionState | null = null;
 
   constructor(shared: Shared, ends: SessionEnds) {
@@ -74,28 +91,38 @@ class PostgresKeeper implements Keeper {
     if (this.#isClosed) admitted.release();
     const { welcome } = admitted;
     this.#admitted = admitted;
-    this.#firstKey = welcome.key?.toString("hex") ?? null;
+    if (!this.#isClosed) this.#takeSeat(server, admitted.startup, welcome.key);
     for (const body of welcome.parameters) this.#activity.report(body);
     this.#activity.traces.startedWith(admitted.startup.packet);
     return null;
   }
 
+  #takeSeat(server: Channel, { user }: Account, key: Buffer | null): void {
+    const { ids, keys } = this.#shared;
+    const at = placeOf(server, key);
+    const seat = ids.add({ shownId: at.id, user, isReader: this.#ends.isReader === true, at });
+    this.#guard = new CommitGuard({ ids, seat, ends: this.#ends });
+    this.#firstKey = key?.toString("hex") ?? null;
+    if (this.#firstKey !== null && key) keys.set(this.#firstKey, { key, seat });
+  }
+
   readonly toServer = (chunk: Buffer): Buffer => {
     const activity = this.#activity;
     if (activity.traces.isInDoubt) return NOTHING;
-    activity.fromClient(chunk);
-    if (!activity.traces.isInDoubt) return chunk;
+    const passed = this.#guard?.toServer(chunk) ?? chunk;
+    activity.fromClient(passed);
+    if (!activity.traces.isInDoubt) return passed;
     this.#ends.refuse(activity.isBetweenAnswers ? encodeRefusal(MAY_BE_LOST, ADMIN_SHUTDOWN) : NOTHING);
     return NOTHING;
   };
 
   readonly toClient = (chunk: Buffer): Buffer => {
     this.#activity.fromServer(chunk);
-    return chunk;
+    return this.#guard?.toClient(chunk) ?? chunk;
   };
 
   get isIdle(): boolean {
-    return this.#activity.isIdle;
+    return this.#activity.isIdle && this.#guard?.isEmpty === true;
   }
 
   get obstacle(): CutReason | null {
@@ -115,6 +142,7 @@ class PostgresKeeper implements Keeper {
     if (typeof state === "string") return { staysFor: state, toClient };
     this.#state = state;
     await server.write(message("X"));
+    if (this.#guard) this.#shared.ids.move(this.#guard.seat, null);
     return { staysFor: null, toClient };
   }
 
@@ -124,18 +152,26 @@ class PostgresKeeper implements Keeper {
     const { key, parameters } = await admitted.logInAgain(server);
     const bodies = [...parameters, ...(await this.#shared.states.give(server, state, activity))];
     this.#state = null;
-    if (this.#firstKey !== null && key) this.#shared.keys.set(this.#firstKey, key);
+    const known = this.#shared.keys.get(this.#firstKey ?? "");
+    if (known && key) known.key = key;
+    if (this.#guard) this.#shared.ids.move(this.#guard.seat, placeOf(server, key));
     const latest = new Map(bodies.map((body) => [textAt(body, 0), body]));
     const changed = [...latest].filter(([name, body]) => activity.reported.get(name) !== body.toString("latin1"));
     for (const [, body] of changed) activity.report(body);
     return Buffer.concat(changed.map(([, body]) => message("S", body)));
   }
 
-  farewell(text: string): Buffer {
-    return encodeRefusal({ message: `terminating connection: ${text}`, hint: FAREWELL_HINT }, ADMIN_SHUTDOWN);
+  farewell(text: string, hint = FAREWELL_HINT): Buffer {
+    return encodeRefusal({ message: `terminating connection: ${text}`, hint }, ADMIN_SHUTDOWN);
+  }
+
+  parting(text: string): Buffer | null {
+    if (!this.#guard?.mayInterrupt) return null;
+    return this.farewell(text, this.#guard.isAwaited ? UNKNOWN_OUTCOME : FAREWELL_HINT);
   }
 
   close(): void {
+    this.#guard?.close();
     this.#isClosed = true;
     this.#admitted?.release();
     if (this.#firstKey !== null) this.#shared.keys.delete(this.#firstKey);

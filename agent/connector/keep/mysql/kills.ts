@@ -1,0 +1,314 @@
+/**
+ * `KILL` on MariaDB and MySQL: leads a session's own to the sessions that they mean, and lets none of another's make a success of a commit
+ * that no replica has.
+ *
+ * `KILL QUERY` ends a commit's wait on MariaDB, and the answer is that of any commit. So while commits wait for a replica, no success that
+ * may be one passes after a `KILL QUERY` for the session. On MySQL the commit goes on waiting. Spec: COMMIT-1, SIGNAL-1
+ */
+import { NOTHING } from "../../bytes.ts";
+import {
+  errorPacket,
+  type Head,
+  HEADER_BYTES,
+  packetOf,
+  PacketRelay,
+  type Verdict,
+} from "../../protocol/mysql-packets.ts";
+import type { SessionEnds } from "../../protocol/wire-protocol.ts";
+import { CANCELLED_COMMIT, type Landing, landLater, UNKNOWN_OUTCOME } from "../cancels.ts";
+import { ambiguous, type Seat, type SessionIds } from "../session-ids.ts";
+import { Answer, ANSWER_HEAD_BYTES, type Part, STATUS } from "./answer.ts";
+import { type Kill, killsIn, type Kind, kindOf } from "./kill-texts.ts";
+import { COM, type Dialect, intAt, lengthAt } from "./packets.ts";
+
+/** Of a longer text only so much is read, and no `KILL`. */
+const MAX_TEXT_BYTES = 4_096;
+const OF_INTEREST = /kill|connection_id/i;
+/** MariaDB's id for the statement that was prepared last. */
+const LATEST = 0xff_ff_ff_ff;
+const TEXT = `${CANCELLED_COMMIT}. ${UNKNOWN_OUTCOME}`;
+/** ER_CONNECTION_KILLED, with the state "transaction resolution unknown". */
+const ENDED = { code: 1_927, sqlState: "08007", text: `Connection was killed: ${TEXT}` };
+const INTERRUPTED = {
+  code: 1_317,
+  sqlState: "70100",
+  text: "Query execution was interrupted. The outcome of what its stored functions have written is unknown",
+};
+/** No such connection, and not its owner. */
+const REFUSALS = new Set([1_094, 1_095]);
+const [FLOAT, DOUBLE] = [4, 5];
+/** The sizes of the integer types. All others are read as text. */
+const INTEGER_BYTES: Record<number, number> = { 1: 1, 2: 2, 3: 4, 8: 6, 9: 4 };
+
+interface Statement {
+  kind: Kind;
+  /** The text, if it is a `KILL`. */
+  kill: string | null;
+  /** Of its parameter. Some clients send it only once. */
+  type: number | null;
+}
+
+/** A request with `KILL`, as it is to be sent. */
+interface Plan {
+  text: string;
+  /** Ids that were replaced, which holds only if the server has no such connection. */
+  replaced: number[];
+  /** The connections whose statements it ends, as far as they are named, and as conditions on the server's list. */
+  cancelled: number[];
+  conditions: string[];
+  isAlone: boolean;
+}
+
+export class Kills {
+  readonly #ids: SessionIds;
+  readonly #seat: Seat;
+  readonly #dialect: Dialect;
+  readonly #ends: SessionEnds;
+  readonly #statements = new Map<number, Statement>();
+  #latest: Statement | null = null;
+  /** The text of the open request, or its statement; null for one that commits nothing. */
+  #running: string | Statement | null = null;
+  #results = 0;
+  #landings: Landing[] = [];
+  /** For the request that is held meanwhile. `found` has the ids in the server's answer, and is null if that was an error. */
+  #question: { plan: Plan; due: Buffer | null; relay: PacketRelay; isOver: boolean; found: number[] | null } | null =
+    null;
+  #selects = 0;
+  #isWaiting = false;
+  #hasEnded = false;
+
+  constructor(options: { ids: SessionIds; seat: Seat; dialect: Dialect; ends: SessionEnds }) {
+    this.#ids = options.ids;
+    this.#seat = options.seat;
+    this.#dialect = options.dialect;
+    this.#ends = options.ends;
+    this.#seat.cancels.onLanded = () => {
+      if (this.#isWaiting) queueMicrotask(this.#ends.wakeClient);
+    };
+  }
+
+  /** Whether it has sent the client the error that ends the session. */
+  get hasEnded(): boolean {
+    return this.#hasEnded;
+  }
+
+  /** Whether the server is working on a statement. */
+  get isRunning(): boolean {
+    return this.#running !== null;
+  }
+
+  /** How many questions the server has answered since the last call: it counts them among the session's statements. */
+  takeSelects(): number {
+    const selects = this.#selects;
+    this.#selects = 0;
+    return selects;
+  }
+
+  /** Adds its own question to the bytes that go to the server. */
+  toServer(passed: Buffer): Buffer {
+    const due = this.#question?.due;
+    if (!this.#question || !due) return passed;
+    this.#question.due = null;
+    return Buffer.concat([passed, due]);
+  }
+
+  /** Takes the answer to that question out of the server's bytes. */
+  fromServer(chunk: Buffer): Buffer {
+    return this.#question ? this.#question.relay.pass(chunk) : chunk;
+  }
+
+  /** Judges a command while no other is open. A buffer is a COM_QUERY that takes its place. */
+  command({ payload, length }: Head): Buffer | "hold" | "pass" {
+    if (this.#hasEnded) return "hold";
+    const question = this.#question;
+    if (question) return question.isOver ? this.#send(question.plan, question.found) : "hold";
+    const { cancels } = this.#seat;
+    // A KILL that comes too late for one statement then finds none.
+    this.#isWaiting = cancels.isUnderWay;
+    if (this.#isWaiting) return "hold";
+    cancels.settle();
+    this.#running = null;
+    this.#results = 0;
+    const text = this.#killIn(payload, length);
+    const plan = text === null ? null : this.#plan(text);
+    if (!plan) return "pass";
+    if (typeof plan === "string") return this.#refusal(plan);
+    return plan.replaced.length + plan.conditions.length > 0 ? this.#ask(plan) : this.#send(plan, []);
+  }
+
+  /** Judges a packet that `answer` has taken. */
+  packet({ payload }: Head, answer: Answer, part: Part): Verdict {
+    if (this.#hasEnded) return "drop";
+    if (part === "prepared" && this.#latest) this.#statements.set(intAt(payload, 1, 4), this.#latest);
+    const hasSucceeded = answer.results > this.#results;
+    this.#results = answer.results;
+    const verdict = hasSucceeded && !this.#seat.cancels.isEmpty ? this.#afterKill(answer) : "pass";
+    if (answer.isOver) this.#running = null;
+    if (answer.isOver && this.#landings.length > 0) {
+      const hasFailed = answer.results === 0 && REFUSALS.has(answer.error ?? 0);
+      for (const land of this.#landings.splice(0)) land(hasFailed);
+    }
+    return verdict;
+  }
+
+  close(): void {
+    for (const land of this.#landings.splice(0)) landLater(land);
+  }
+
+  #afterKill({ results, status, isOver }: Answer): Verdict {
+    const running = this.#running;
+    if (running === null) return "pass";
+    const first = typeof running === "string" ? kindOf(running) : running.kind;
+    const kind = results === 1 || first === "call" ? first : "other";
+    const isInTransaction = ((status ?? 0) & STATUS.inTransaction) !== 0;
+    if (kind === "rollback" || (kind === "call" && !isOver)) return "pass";
+    if ((kind === "read" || kind === "write") && isInTransaction) return "pass";
+    this.#hasEnded = kind !== "read" || !isOver;
+    // When the error is on its way.
+    if (this.#hasEnded) queueMicrotask(() => this.#ends.refuse(NOTHING));
+    return errorPacket(0, this.#hasEnded ? ENDED : INTERRUPTED).subarray(HEADER_BYTES);
+  }
+
+  /** Notes what a command runs. Returns its text if that may have a `KILL`. */
+  #killIn(payload: Buffer, length: number): string | null {
+    switch (payload[0] ?? -1) {
+      case COM.query: {
+        const { hasAttributes } = this.#dialect;
+        const text = payload.toString("latin1", hasAttributes ? 3 : 1, MAX_TEXT_BYTES);
+        this.#running = text;
+        return this.#mayKill(text, length) && (!hasAttributes || payload[1] === 0) ? text : null;
+      }
+      case COM.prepare: {
+        const text = payload.toString("latin1", 1, MAX_TEXT_BYTES);
+        const isKill = this.#mayKill(text, length) && killsIn(text).isAlone && killsIn(text).kills.length > 0;
+        this.#latest = { kind: kindOf(text), kill: isKill ? text : null, type: null };
+        return null;
+      }
+      case COM.execute:
+      case COM.bulkExecute: {
+        const id = intAt(payload, 1, 4);
+        const statement = id === LATEST && this.#dialect.isMariadb ? this.#latest : this.#statements.get(id);
+        this.#running = statement ?? "";
+        const isKill = statement?.kill && payload[0] === COM.execute && length <= MAX_TEXT_BYTES;
+        return isKill ? this.#bound(statement, payload) : null;
+      }
+      case COM.kill:
+        return length === 5 ? `KILL ${intAt(payload, 1, 4)}` : null;
+      case COM.close:
+        this.#statements.delete(intAt(payload, 1, 4));
+        return null;
+      case COM.resetConnection:
+      case COM.changeUser:
+        this.#statements.clear();
+        return null;
+      default:
+        return null;
+    }
+  }
+
+  #mayKill(text: string, length: number): boolean {
+    if (!OF_INTEREST.test(text)) return false;
+    this.#seat.hasReadId ||= /connection_id/i.test(text);
+    return length <= MAX_TEXT_BYTES;
+  }
+
+  /** A prepared `KILL` with its parameter's value. It is sent as a text, whose answer is the same. */
+  #bound(statement: Statement, payload: Buffer): string | null {
+    const text = statement.kill ?? "";
+    const named = killsIn(text).kills[0]?.named;
+    if (named?.id !== "?") return text.includes("?") ? null : text;
+    // The number of parameters, their NULLs, and whether types follow.
+    const flagAt = this.#dialect.hasAttributes ? 12 : 11;
+    let at = flagAt + 1;
+    if (payload[flagAt] === 1) {
+      statement.type = intAt(payload, at, 1);
+      at += this.#dialect.hasAttributes ? 3 : 2;
+    }
+    const id = statement.type === null ? 0 : numberAt(payload, at, statement.type);
+    return text.slice(0, named.start) + (Number.isSafeInteger(id) && id > 0 ? id : 0) + text.slice(named.end);
+  }
+
+  /** Null without a `KILL`. A text says why it is refused. */
+  #plan(text: string): Plan | string | null {
+    const { kills, isAlone } = killsIn(text);
+    if (kills.length === 0) return null;
+    const plan: Plan = { text, replaced: [], cancelled: [], conditions: [], isAlone };
+    for (const kill of kills.toReversed()) {
+      const refusal = this.#lead(plan, kill);
+      if (refusal !== null) return refusal;
+    }
+    if (isAlone) this.#running = null;
+    return plan;
+  }
+
+  #lead(plan: Plan, { isQuery, named, condition }: Kill): string | null {
+    const endsWait = isQuery && this.#dialect.isMariadb;
+    if (!named || named.id === "?") {
+      if (endsWait && condition !== null) plan.conditions.push(condition);
+      return null;
+    }
+    const meaning = this.#ids.resolve(named.id, this.#seat);
+    if (meaning.kind === "refused") return meaning.text;
+    if (meaning.id !== named.id) plan.replaced.push(named.id);
+    plan.text = plan.text.slice(0, named.start) + meaning.id + plan.text.slice(named.end);
+    if (endsWait) plan.cancelled.push(meaning.id);
+    if (endsWait) plan.conditions.push(`id = ${meaning.id}`);
+    return null;
+  }
+
+  /** The server's list has the connections that the account can kill, also those that the connector does not know. */
+  #ask(plan: Plan): "hold" {
+    const wanted = [
+      ...plan.replaced.map((id) => `id = ${id}`),
+      ...plan.conditions.map((condition) => `@@global.rpl_semi_sync_master_enabled AND ${condition}`),
+    ];
+    const from = `information_schema.processlist WHERE id <> CONNECTION_ID() AND (${wanted.join(" OR ")})`;
+    const request = this.#query(`SELECT CAST(CONVERT(id USING ascii) AS BINARY) FROM ${from} LIMIT 100000`);
+    const answer = new Answer(request, this.#dialect);
+    const found: number[] = [];
+    const relay = new PacketRelay(ANSWER_HEAD_BYTES, ({ payload, length }) => {
+      if (question.isOver) return "pass";
+      if (answer.take(payload, length) === "row") found.push(Number(payload.toString("latin1", 1)));
+      if (answer.error !== null) question.found = null;
+      this.#selects += answer.results;
+      question.isOver = answer.isOver;
+      if (answer.isOver) queueMicrotask(this.#ends.wakeClient);
+      return "drop";
+    });
+    const question = { plan, due: packetOf(0, request), relay, isOver: false, found: found as number[] | null };
+    this.#question = question;
+    return "hold";
+  }
+
+  #send(plan: Plan, found: number[] | null): Buffer {
+    this.#question = null;
+    const taken = plan.replaced.find((id) => found?.includes(id) ?? true);
+    if (taken !== undefined) return this.#refusal(ambiguous(taken));
+    this.#landings = (found ?? plan.cancelled).map((id) => this.#ids.cancel(id, this.#seat));
+    // Other statements may take long, and the sessions wait for the landing.
+    if (!plan.isAlone) for (const land of this.#landings) landLater(land);
+    return this.#query(plan.text);
+  }
+
+  /** The server answers with the error. */
+  #refusal(text: string): Buffer {
+    this.#running = null;
+    return this.#query(`SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = '${text}'`);
+  }
+
+  #query(text: string): Buffer {
+    // No attributes, in one set.
+    const attributes = this.#dialect.hasAttributes ? Buffer.of(0, 1) : NOTHING;
+    return Buffer.concat([Buffer.of(COM.query), attributes, Buffer.from(text, "latin1")]);
+  }
+}
+
+/** A parameter's value in the binary protocol. */
+function numberAt(payload: Buffer, at: number, type: number): number {
+  if (type === DOUBLE) return at + 8 <= payload.length ? payload.readDoubleLE(at) : 0;
+  if (type === FLOAT) return at + 4 <= payload.length ? payload.readFloatLE(at) : 0;
+  const size = INTEGER_BYTES[type];
+  if (size !== undefined) return intAt(payload, at, size);
+  const { value, end } = lengthAt(payload, at);
+  return Number(payload.toString("latin1", end, end + value));
+}

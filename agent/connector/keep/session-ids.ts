@@ -1,0 +1,149 @@
+/**
+ * Which session a number means in `KILL` or `pg_cancel_backend`. A client knows its session by the id that it has got at the login, and
+ * after a move the server knows it by another. Spec: SIGNAL-1
+ */
+import { randomInt } from "node:crypto";
+import { Cancels, type Landing } from "./cancels.ts";
+
+/** No server gets so far. They are drawn at random, so that two connectors do not give the same. */
+const ALIASES = { min: 0x70_00_00_00, max: 0x7f_ff_ff_ff };
+/** Beside the first. */
+const MAX_FORMER_IDS = 16;
+/** A driver may close a connection first, and then cancel its statement. */
+const LINGER_MS = 60_000;
+
+/** One session's ids. Only `SessionIds` changes where it is. */
+export interface Seat {
+  /** What its client was told at the login. */
+  readonly shownId: number;
+  /** Whether it came through the readers' port. */
+  readonly isReader: boolean;
+  readonly cancels: Cancels;
+  /** Null while that is unknown. */
+  user: string | null;
+  /** Whether it has asked a server for its id. */
+  hasReadId: boolean;
+  /** Null between two servers. */
+  at: Place | null;
+  formerIds: number[];
+}
+
+export interface Place {
+  member: string;
+  id: number;
+}
+
+export type Meaning =
+  /** If `id` is not the number that was named, that holds only while the server has no other session with that number. */
+  | { kind: "session"; id: number }
+  /** The text has at most 128 characters, and no quote. */
+  | { kind: "refused"; text: string };
+
+export function ambiguous(named: number): string {
+  return `the connector refuses id ${named}: it may mean two sessions. For the one that has it on this server, write ${named} + 0`;
+}
+
+/** Of one connector, with both its ports. */
+export class SessionIds {
+  readonly #seats = new Set<Seat>();
+  /** By each id that they have had. */
+  readonly #byId = new Map<number, Set<Seat>>();
+
+  /** The id for a new client's greeting: the server's, unless a session that has moved is known by that. */
+  toShow(id: number): number {
+    const isTaken = this.#with(id).some((seat) => seat.shownId === id && seat.at?.id !== id);
+    if (!isTaken) return id;
+    for (;;) {
+      const alias = randomInt(ALIASES.min, ALIASES.max);
+      if (!this.#byId.has(alias)) return alias;
+    }
+  }
+
+  add(about: Pick<Seat, "shownId" | "isReader" | "user"> & { at: Place }): Seat {
+    const seat = { ...about, cancels: new Cancels(), hasReadId: false, formerIds: [] };
+    this.#seats.add(seat);
+    this.#index(seat);
+    return seat;
+  }
+
+  /** `to` is null when it has left its server. */
+  move(seat: Seat, to: Place | null): void {
+    if (!this.#seats.has(seat)) return;
+    this.#unindex(seat);
+    if (seat.at) seat.formerIds = [seat.at.id, ...seat.formerIds].slice(0, MAX_FORMER_IDS);
+    seat.at = to;
+    this.#index(seat);
+  }
+
+  /** `isRunning`: its server may still be working on a request. */
+  remove(seat: Seat, isRunning: boolean): void {
+    this.#seats.delete(seat);
+    seat.cancels.onLanded = () => {};
+    if (isRunning) setTimeout(() => this.#unindex(seat), LINGER_MS).unref();
+    else this.#unindex(seat);
+  }
+
+  resolve(named: number, asker: Seat): Meaning {
+    const holder = this.#holder(named, asker);
+    const [meant, rival] = this.#othersKnownAs(named, asker, holder);
+    if (!meant) return { kind: "session", id: named };
+    const isHeld = holder !== undefined && (holder !== asker || isKnownAs(asker, named));
+    if (rival || isHeld) return { kind: "refused", text: ambiguous(named) };
+    if (meant.at && meant.at.member === asker.at?.member) return { kind: "session", id: meant.at.id };
+    return {
+      kind: "refused",
+      text: `the connector cannot reach the session with id ${named}: it is not on this server`,
+    };
+  }
+
+  /** Notes a cancel for the session that has this id on the asker's server now. Null: for any session there. */
+  cancel(id: number | null, asker: Seat): Landing {
+    const isBeside = (seat: Seat): boolean => seat !== asker && seat.at?.member === asker.at?.member;
+    const seats = id === null ? [...this.#seats].filter(isBeside) : [this.#holder(id, asker)];
+    const landings = seats.map((seat) => seat?.cancels.add(id !== null));
+    return (hasFailed) => {
+      for (const landing of landings) landing?.(hasFailed);
+    };
+  }
+
+  #holder(id: number, asker: Seat): Seat | undefined {
+    const holders = this.#with(id).filter(({ at }) => at?.id === id && at.member === asker.at?.member);
+    return holders.find((seat) => this.#seats.has(seat)) ?? holders[0];
+  }
+
+  #othersKnownAs(named: number, asker: Seat, holder: Seat | undefined): Seat[] {
+    const others = this.#with(named).filter((seat) => {
+      if (seat.at?.id !== named) return true;
+      // Each server counts for itself, and a driver cancels with the account and the port of its session.
+      const isOfDriver = seat.user === asker.user && (seat.isReader === asker.isReader || !holder);
+      return isOfDriver && seat.at.member !== asker.at?.member;
+    });
+    const known = others.filter((seat) => isKnownAs(seat, named));
+    // An id that its client has not asked for can still have been read, in a function or in the server's list.
+    return known.length > 0 || (holder && isKnownAs(holder, named)) ? known : others;
+  }
+
+  #with(id: number): Seat[] {
+    return [...(this.#byId.get(id) ?? [])];
+  }
+
+  #index(seat: Seat): void {
+    for (const id of idsOf(seat)) this.#byId.set(id, (this.#byId.get(id) ?? new Set()).add(seat));
+  }
+
+  #unindex(seat: Seat): void {
+    for (const id of idsOf(seat)) {
+      const seats = this.#byId.get(id);
+      seats?.delete(seat);
+      if (seats?.size === 0) this.#byId.delete(id);
+    }
+  }
+}
+
+function idsOf({ shownId, formerIds, at }: Seat): number[] {
+  return [shownId, ...formerIds, ...(at ? [at.id] : [])];
+}
+
+function isKnownAs(seat: Seat, id: number): boolean {
+  return seat.shownId === id || seat.hasReadId;
+}
