@@ -3,7 +3,7 @@
  *
  * The login carries no settings. So the client's first command waits until the server has confirmed a statement of the connector's,
  * and so does the first one after each command that resets the session. The connector must see the packets for that: its
- * greeting offers neither TLS nor compression.
+ * greeting offers no compression, and no TLS that would end in the server.
  */
 import { randomBytes } from "node:crypto";
 import { NOTHING } from "../bytes.ts";

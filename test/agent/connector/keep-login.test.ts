@@ -5,7 +5,14 @@ import { createSecureContext } from "node:tls";
 import { describe, expect, test } from "vitest";
 import { NOTHING } from "../../../agent/connector/bytes.ts";
 import { Channel } from "../../../agent/connector/keep/channel.ts";
-import { greetingIn, helloIn } from "../../../agent/connector/keep/mysql/handshake.ts";
+import {
+  CACHING_SHA2,
+  greetingIn,
+  hashOf,
+  helloIn,
+  NATIVE,
+  proofOf,
+} from "../../../agent/connector/keep/mysql/handshake.ts";
 import { mysqlKeeping } from "../../../agent/connector/keep/mysql/keeper.ts";
 import { logIn as logInAtMysql } from "../../../agent/connector/keep/mysql/login.ts";
 import { Wire } from "../../../agent/connector/keep/mysql/packets.ts";
@@ -16,7 +23,7 @@ import { int16, int32, message } from "../../../agent/connector/keep/postgres/me
 import { Questions } from "../../../agent/connector/keep/postgres/state.ts";
 import { fc } from "../../fuzz/property.ts";
 import { GSS_REQUEST, request, SSL_REQUEST, startup, upstream } from "./peers.ts";
-import { damage, damaged, feed, GREETING, HELLO, MYSQL_OK, packets, RUNS, sizes, WHOLE } from "./streams.ts";
+import { damage, damaged, feed, GREETING, HELLO, helloOf, MYSQL_OK, packets, RUNS, sizes, WHOLE } from "./streams.ts";
 
 /** From the file, and from the client. */
 const [PASSWORD, TYPED] = ["filed-secret", "typed-secret"];
@@ -26,6 +33,17 @@ const ask = (method: number, data = ""): Buffer => message("R", int32(method), d
 const WELCOME = [ask(0), message("S", "a\0b\0"), message("K", "pid-key!"), message("Z", "I")];
 const SWITCH = `\xfemysql_native_password\0${"n".repeat(20)}\0`;
 const EOF = "\xfe\0\0\x02\0";
+const proofBy = (plugin: string): string =>
+  proofOf(plugin, { password: Buffer.from(TYPED) }, Buffer.from("abcdefghijklmnopqrst")).toString("latin1");
+const STORED = `'*${hashOf("sha1", hashOf("sha1", Buffer.from(TYPED))).toString("hex")}'`;
+
+/** Of a client on the connector's host, with `client_tls`. */
+function loginWithoutLine(server: Channel, client: Channel): Promise<unknown> {
+  Object.defineProperties(client, { endsTls: { value: true }, isLocal: { value: true } });
+  return mysqlKeeping({ passwordFor: () => undefined })
+    .keeper(ENDS)
+    .login(client, server);
+}
 
 interface Exchange {
   client?: Buffer[];
@@ -71,6 +89,23 @@ const EXCHANGES: Record<string, Exchange> = {
     client: [packets(1, HELLO), packets(3, TYPED)],
     server: [packets(0, GREETING), packets(2, SWITCH), packets(4, MYSQL_OK)],
     run: (server, client) => mysqlKeeping(OPTIONS).keeper(ENDS).login(client, server),
+    result: null,
+  },
+  "a login at MySQL in which the client is asked for its password": {
+    client: [packets(1, helloOf("pymysql", "1.1.0", proofBy(CACHING_SHA2))), packets(3, `${TYPED}\0`)],
+    server: [packets(0, GREETING), packets(2, SWITCH), packets(4, MYSQL_OK)],
+    run: loginWithoutLine,
+    result: null,
+  },
+  "a login at MariaDB in which the server is asked for the hash": {
+    client: [packets(1, helloOf("any", "1", proofBy(NATIVE), NATIVE))],
+    server: [
+      packets(0, GREETING.replace("8.4.0", "MariaDB")),
+      packets(2, MYSQL_OK),
+      packets(1, "\x01", "\x03def", EOF, `\x2b${STORED}`, EOF),
+      packets(1, MYSQL_OK),
+    ],
+    run: loginWithoutLine,
     result: null,
   },
   "the connector's login at MySQL": {

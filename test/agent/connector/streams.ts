@@ -51,3 +51,10 @@ export function packets(first: number, ...payloads: string[]): Buffer {
 export const MYSQL_OK = "\0\0\0\x02\0\0\0";
 export const GREETING = `\x0a8.4.0\0\x07\0\0\0abcdefgh\0\x01\x82\x2d\x02\0\x08\0\x15${"\0".repeat(10)}ijklmnopqrst\0`;
 export const HELLO = `\x01\x82\x08\0${"\0".repeat(28)}app\0\x05proofcaching_sha2_password\0`;
+
+/** Of a driver that names itself. */
+export function helloOf(name: string, version: string, proof = "proof", plugin = "caching_sha2_password"): string {
+  const counted = (text: string): string => String.fromCharCode(text.length) + text;
+  const attributes = ["_client_name", name, "_client_version", version].map(counted).join("");
+  return `\x01\x82\x18\0${"\0".repeat(28)}app\0${counted(proof)}${plugin}\0${counted(attributes)}`;
+}

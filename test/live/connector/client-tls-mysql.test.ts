@@ -1,4 +1,4 @@
-/** Logins through a connector that keeps sessions, at real servers of MariaDB and MySQL that have TLS, with real drivers. Spec: KEEP-1 */
+/** Logins through a connector that keeps sessions, at real servers of MariaDB and MySQL that have TLS, with real drivers. Spec: TLS-1, TLS-3 */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync, existsSync, writeFileSync } from "node:fs";
@@ -9,6 +9,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { keepingOf } from "../../../agent/connector/keep/configure.ts";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { isOnPath } from "../../../harness/binaries.ts";
 import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
 import { MYSQL } from "../../../harness/mysql.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
@@ -92,7 +93,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   /** Moves the only session, and ends it. */
   async function expectKept(rig: Rig, client: Connection): Promise<void> {
     await client.query("set @kept = 7");
-    expect([await rig.move(), rig.warnings]).toMatchObject([MOVED, expect.anything()]);
+    expect(await rig.move()).toEqual(MOVED);
     expect(await value(client, "select @kept")).toBe(7);
     await client.end();
     await rig.untilEmpty();
@@ -100,14 +101,11 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
 
   test("server_tls holds for sessions that are not kept", async () => {
     const rig = await start({ server_tls: "verify-full", server_ca_file: join(stage.tempdir, "ca.pem") }, []);
-    const [user, other] = [await account(), await account()];
+    const user = await account();
     for (const more of [{ allowPublicKeyRetrieval: true }, { compress: true }])
       expect(await isEncrypted(await connect(rig, user, more))).toBe(true);
     // This one verifies the server itself.
-    await connect(rig, other, { ssl: { ca: AUTHORITY } });
-    const changing = await connect(rig, user);
-    await changing.changeUser({ user: other, password: PASSWORD });
-    expect(await isEncrypted(changing)).toBe(true);
+    await connect(rig, user, { ssl: { ca: AUTHORITY } });
     const wary = await start({ server_tls: "verify-full", server_ca_file: terminate.tls_cert_file }, []);
     await expect(connect(wary, user)).rejects.toThrow("TLS with the server failed");
   });
@@ -164,6 +162,34 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     expect((await rig.move()).kind).toBe(isMysql ? "ended" : "moved");
   });
 
+  test.each([
+    ["the server", false, { allowPublicKeyRetrieval: true }],
+    ["the client", true, TLS],
+  ])("a change of user works where only %s has TLS", async (_side, endsTls, given) => {
+    const [user, other] = [await account(), await account()];
+    const rig = await start(endsTls ? { ...terminate, server_tls: "disable" } : {}, []);
+    const client = await connect(rig, user, given);
+    await client.changeUser({ user: other, password: PASSWORD });
+    expect([await value(client, "select current_user()"), await isEncrypted(client)]).toEqual([`${other}@%`, !endsTls]);
+    await expect(client.changeUser({ user, password: "wrong" })).rejects.toMatchObject(DENIED);
+  });
+
+  test("after a change of the password, one new login lets the older sessions move", async () => {
+    const [rig, user] = [await start(terminate), await account()];
+    const older = await connect(rig, user, TLS);
+    await admin.query(`alter user ${user} identified by 'new'`);
+    await (await connect(rig, user, { ...TLS, password: "new" })).end();
+    await expectKept(rig, older);
+  });
+
+  test("an expired password can be changed", async () => {
+    const [rig, user] = [await start(terminate), await account(`identified by '${PASSWORD}' password expire`)];
+    const client = await connect(rig, user, { ...TLS, flags: ["CAN_HANDLE_EXPIRED_PASSWORDS"] });
+    await expect(client.query("select 1")).rejects.toMatchObject({ errno: 1_820 });
+    await client.query(isMysql ? "set password = 'new'" : "set password = password('new')");
+    expect(await value(client, "select 1")).toBe(1);
+  });
+
   test("what is refused", async () => {
     const rig = await start({ ...terminate, client_tls: "require" });
     await expect(connect(rig, await account())).rejects.toMatchObject({ errno: 3_159 });
@@ -173,10 +199,15 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await expect(connect(rig, certified, { ssl })).rejects.toThrow("client certificate");
   });
 
-  test.skipIf(!existsSync(ORACLES_CLIENT))("Oracle's client is kept as it is", async () => {
-    const rig = await start(terminate);
-    const words = ["--no-defaults", "-nNB", "-h127.0.0.1", `-P${rig.port}`, `-u${await account()}`];
-    const child = spawn(ORACLES_CLIENT, words, { env: { MYSQL_PWD: PASSWORD }, stdio: ["pipe", "pipe", "inherit"] });
+  // From 11.4 on MariaDB's verifies the certificate, unless the host is 127.0.0.1.
+  const program = isMysql ? ORACLES_CLIENT : "mariadb";
+  test.skipIf(!isOnPath(program) && !existsSync(program))("the server's own client is kept as it is", async () => {
+    const rig = await start({ ...terminate, client_tls: "require" });
+    const options = file("client.cnf", `[client]\nuser = ${await account()}\npassword = ${PASSWORD}\n`, 0o600);
+    const where = ["--protocol=tcp", "--host=localhost", `--port=${rig.port}`];
+    const child = spawn(program, [`--defaults-file=${options}`, "-nNB", ...where], {
+      stdio: ["pipe", "pipe", "inherit"],
+    });
     onTestFinished(() => void child.kill());
     const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
     child.stdin.write("set @kept = 7; select 'ready';\n");

@@ -2,8 +2,10 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { ERROR_PACKET, errorPacket } from "../../protocol/mysql-packets.ts";
 import { ASKS_TO_HIDE, fallbackRefusal, HIDE_PACKETS } from "../../protocol/mysql-read-only.ts";
+import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
 import { LoginRefused } from "../keeper.ts";
 import { Asking } from "./asking.ts";
+import { ChangeOfUser, type ChangeOfUserOptions } from "./change-of-user.ts";
 import {
   CLIENT_SSL,
   dialectOf,
@@ -15,11 +17,12 @@ import {
   type Secret,
   shownGreeting,
 } from "./handshake.ts";
+import { type Credentials, FROM_FILE, LearnedSecrets } from "./learned.ts";
 import { MAX_LOGIN_BYTES } from "./login.ts";
 import { intAt, type Wire } from "./packets.ts";
 import { Questions } from "./questions.ts";
 import { Relay } from "./relay.ts";
-import { publicKeyOf, StoredHashes, voucherOf, withVoucher } from "./stored-hashes.ts";
+import { publicKeyOf, StoredHashes, vouchers, withVoucher } from "./stored-hashes.ts";
 
 /** ER_SECURE_TRANSPORT_REQUIRED */
 const TLS_REQUIRED = { code: 3_159, sqlState: "HY000" };
@@ -41,14 +44,16 @@ export interface Admitted {
   hello: Hello;
   /** Why its session can never move; null if it can. */
   passesFor: CutReason | null;
-  /** For a later login, given what the file has then. */
-  secretBy: (filed: string | undefined) => Secret | null;
+  credentials: Credentials;
+  /** Adds to the session's edits what a change of its user needs. */
+  around: (inner: ReadOnlyFilter | null, ends: SessionEnds) => ReadOnlyFilter | null;
 }
 
 /** One for each connector. */
 export class Admission {
   readonly #asking = new Asking();
   readonly #hashes = new StoredHashes();
+  readonly #learned = new LearnedSecrets();
 
   /** `filedFor` reads the file. Resolves with `client-tls`, and leaves the client's request unread, if its TLS ends in the server. */
   async admit(arrival: Arrival, filedFor: (hello: Hello) => string | undefined): Promise<Admitted | "client-tls"> {
@@ -65,24 +70,36 @@ export class Admission {
     if (verdict[0] === ERROR_PACKET) {
       const needsHint = link.certificate && intAt(verdict, 1, 2) === ACCESS_DENIED;
       await relay.tell(needsHint ? Buffer.concat([verdict, CERTIFICATE_HINT]) : verdict);
-      return { hello, passesFor: "not-supported", secretBy: () => null };
+      return { hello, passesFor: "not-supported", credentials: FROM_FILE, around: (inner) => inner };
     }
     const questions = hello.isReadable ? new Questions(server, dialectOf(greeting, hello)) : null;
-    const isWanted = mayAsk || (greeting.isMariadb && link.certificate !== undefined);
+    const vouches = greeting.isMariadb && client.channel.isEncrypted;
+    const isWanted = mayAsk || vouches;
     const learned = isWanted && relay.isRepeatable ? await this.#learn(relay, { greeting, hello, questions }) : null;
-    const stored = greeting.isMariadb && link.certificate && (await storedOf(relay.proof.plugin, learned, questions));
-    const voucher = stored && link.certificate ? voucherOf(link.certificate, stored, greeting.nonce) : undefined;
-    await relay.tell(greeting.isMariadb ? withVoucher(verdict, voucher) : verdict);
+    const stored = vouches ? await storedOf(relay.proof.plugin, learned, questions) : null;
+    const voucherFor = vouchers({ user: hello.user, nonce: greeting.nonce, stored, certificate: link.certificate });
+    await relay.tell(greeting.isMariadb ? withVoucher(verdict, voucherFor(hello.user, null)) : verdict);
     const lacks = learned === null && line === undefined ? "no-password" : null;
+    const passesFor = isFollowed && relay.isRepeatable ? lacks : "not-supported";
+    // With send_proxy the client's address is part of the account.
+    const account = `${link.raw.remoteAddress} ${hello.user.toString("latin1")}`;
     return {
       hello,
-      passesFor: isFollowed && relay.isRepeatable ? lacks : "not-supported",
-      // A line that was changed since the login has the account's new password.
-      secretBy: (now) => (now === undefined || (learned && now === line) ? learned : { password: Buffer.from(now) }),
+      passesFor,
+      credentials: learned && passesFor === null ? this.#learned.hold(account, { secret: learned, line }) : FROM_FILE,
+      around: this.#around(arrival, greeting.isMariadb ? voucherFor : null),
     };
   }
 
-  /** For a client that the server has accepted. Spec: KEEP-1 */
+  #around({ client, server }: Arrival, voucherFor: ChangeOfUserOptions["voucherFor"]): Admitted["around"] {
+    const isEncrypted = { client: client.channel.isEncrypted, server: server.channel.isEncrypted };
+    const isNeeded = isEncrypted.client !== isEncrypted.server || (isEncrypted.client && voucherFor !== null);
+    const { stream } = client.channel.link;
+    const given = { isEncrypted, voucherFor, asking: this.#asking, say: (bytes: Buffer) => void stream.write(bytes) };
+    return (inner, ends) => (isNeeded ? new ChangeOfUser({ ...given, inner, ends }) : inner);
+  }
+
+  /** For a client that the server has accepted. Spec: TLS-3 */
   async #learn(
     relay: Relay,
     { greeting, hello, questions }: { greeting: Greeting; hello: Hello; questions: Questions | null },
@@ -96,7 +113,7 @@ export class Admission {
   }
 }
 
-/** Resolves with the client's hello, and has ended its TLS if it wants any. Spec: KEEP-1 */
+/** Resolves with the client's hello, and has ended its TLS if it wants any. Spec: TLS-1, TLS-2 */
 async function greet({ client, server, greeting, shownId }: Arrival): Promise<Hello | "client-tls"> {
   const { endsTls, requiresTls } = client.channel;
   const { isFallback, wantsTls } = server.channel;

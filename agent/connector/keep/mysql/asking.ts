@@ -2,7 +2,7 @@
 import { KeyObject, webcrypto } from "node:crypto";
 import { CACHING_SHA2, driverIn, type Hello, type Proof, xor } from "./handshake.ts";
 import { keyRequestOf, MAX_LOGIN_BYTES, type Method, MORE_DATA } from "./login.ts";
-import { EOF, type Wire } from "./packets.ts";
+import { EOF, type Stream, type Wire } from "./packets.ts";
 
 /** Switches to the method `dialog`, with its last question, which is for a password. */
 const DIALOG = Buffer.concat([Buffer.of(EOF), Buffer.from("dialog\0\x05Password: ")]);
@@ -30,7 +30,7 @@ const DRIVERS: [RegExp, Way][] = [
 /** `sealed`: under a key that the client has by itself, which is the server's. */
 export type Told = { password: Buffer } | { sealed: Buffer };
 
-/** One for each connector. Spec: KEEP-1 */
+/** One for each connector. Spec: TLS-3 */
 export class Asking {
   /** Accounts and drivers whose client has hung up when it was asked: a setting of its own forbids what its driver allows. */
   readonly #refusals = new Set<string>();
@@ -66,7 +66,7 @@ export class Asking {
   }
 
   /** Reads the password from a client that was asked for it by a method of SHA-256: inside TLS, or else under the connector's RSA key. */
-  async readPassword(client: Wire, { plugin, nonce }: Method): Promise<Told> {
+  async readPassword(client: Wire<Stream>, { plugin, nonce }: Method): Promise<Told> {
     let reply = await client.read(MAX_LOGIN_BYTES);
     if (reply.equals(keyRequestOf(plugin))) {
       const key = KeyObject.from((await this.#ownKeys()).publicKey).export({ type: "spki", format: "pem" });

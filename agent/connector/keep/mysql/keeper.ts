@@ -16,9 +16,10 @@ import {
 } from "../keeper.ts";
 import { type Seat, SessionIds } from "../session-ids.ts";
 import { Activity } from "./activity.ts";
-import { Admission, type Admitted } from "./admission.ts";
+import { Admission } from "./admission.ts";
 import { dialectOf, type Greeting, greetingIn, type Hello } from "./handshake.ts";
 import { Kills } from "./kills.ts";
+import type { Credentials } from "./learned.ts";
 import { logIn, readFirst } from "./login.ts";
 import { COM, type Dialect, Wire } from "./packets.ts";
 import { type SessionState, States } from "./state.ts";
@@ -36,11 +37,13 @@ interface Shared extends Pick<KeepingOptions, "passwordFor"> {
 interface Followed {
   greeting: Greeting;
   hello: Hello;
-  secretBy: Admitted["secretBy"];
+  credentials: Credentials;
   dialect: Dialect;
   seat: Seat;
   kills: Kills;
   activity: Activity;
+  /** The activity's, and what a change of the user needs. */
+  edits: ReadOnlyFilter;
 }
 
 export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor">): KeepingProtocol {
@@ -95,24 +98,42 @@ class MysqlKeeper implements Keeper {
     const filedFor = (hello: Hello) => this.#passwordFor(hello, serverChannel);
     const admitted = await admission.admit({ client, server, greeting, shownId }, filedFor);
     if (admitted === "client-tls") return admitted;
-    const { hello, passesFor, secretBy } = admitted;
-    if (serverChannel.isFallback) this.filter = new MysqlReadOnly(this.#ends, hello.flags & greeting.flags);
+    const { hello, passesFor, credentials, around } = admitted;
     seat.user = hello.user.toString("latin1");
-    if (passesFor !== null) return passesFor;
+    if (passesFor !== null) {
+      const readOnly = serverChannel.isFallback ? new MysqlReadOnly(this.#ends, hello.flags & greeting.flags) : null;
+      this.filter = around(readOnly, this.#ends);
+      return passesFor;
+    }
     const dialect = dialectOf(greeting, hello);
     const kills = new Kills({ ids, seat, dialect, ends: this.#ends });
     const cut = (why: string): void => this.#ends.refuse(this.farewell(why));
     const activity = new Activity({ dialect, kills, wakeClient: this.#ends.wakeClient, cut });
-    this.#session = { greeting, hello, secretBy, dialect, seat, kills, activity };
+    const own: ReadOnlyFilter = {
+      toServer: (chunk) => activity.toServer(chunk),
+      toClient: (chunk) => activity.toClient(chunk),
+      isHolding: () => activity.isHolding,
+    };
+    if (this.#isClosed) credentials.release();
+    this.#session = {
+      greeting,
+      hello,
+      credentials,
+      edits: around(own, this.#ends) ?? own,
+      dialect,
+      seat,
+      kills,
+      activity,
+    };
     this.#client = null;
     return null;
   }
 
-  readonly toServer = (chunk: Buffer): Buffer => this.#session?.activity.toServer(chunk) ?? chunk;
+  readonly toServer = (chunk: Buffer): Buffer => this.#session?.edits.toServer(chunk) ?? chunk;
 
-  readonly toClient = (chunk: Buffer): Buffer => this.#session?.activity.toClient(chunk) ?? chunk;
+  readonly toClient = (chunk: Buffer): Buffer => this.#session?.edits.toClient?.(chunk) ?? chunk;
 
-  readonly isHolding = (): boolean => this.#session?.activity.isHolding ?? false;
+  readonly isHolding = (): boolean => this.#session?.edits.isHolding?.() ?? false;
 
   get isIdle(): boolean {
     return this.#session?.activity.isIdle ?? false;
@@ -120,7 +141,7 @@ class MysqlKeeper implements Keeper {
 
   get filedAccount(): Account | null {
     const session = this.#session;
-    return session?.secretBy(undefined) === null ? accountIn(session.hello) : null;
+    return session?.credentials.needsLine ? accountIn(session.hello) : null;
   }
 
   get obstacle(): CutReason | null {
@@ -141,7 +162,7 @@ class MysqlKeeper implements Keeper {
     const [session, state] = [this.#session, this.#state];
     if (!session || !state) throw new Error("no session was saved");
     const { greeting, hello, seat, activity } = session;
-    const secret = session.secretBy(this.#passwordFor(hello, channel));
+    const secret = session.credentials.secretBy(this.#passwordFor(hello, channel));
     if (secret === null) throw new CannotMove("no-password");
     const server = new Wire(channel);
     const { connectionId } = await logIn(server, { greeting, hello, secret });
@@ -172,6 +193,7 @@ class MysqlKeeper implements Keeper {
 
   close(): void {
     this.#isClosed = true;
+    this.#session?.credentials.release();
     this.#session?.kills.close();
     if (this.#seat) this.#shared.ids.remove(this.#seat, this.#session?.kills.isRunning === true);
   }

@@ -19,7 +19,7 @@ import {
   speakAlike,
   xor,
 } from "./handshake.ts";
-import { endOfText, EOF, failureIn, OK, type Wire } from "./packets.ts";
+import { endOfText, EOF, failureIn, OK, type Stream, type Wire } from "./packets.ts";
 
 /** The server's own limit for the attributes of a connection, and room for the rest. Spec: KEEP-5 */
 export const MAX_LOGIN_BYTES = 131_072;
@@ -73,7 +73,7 @@ export async function logIn(
   }
 }
 
-/** Encrypts the connection first, as `server_tls` says, whatever the client's own is. Spec: KEEP-1 */
+/** Encrypts the connection first, as `server_tls` says, whatever the client's own is. Spec: TLS-1 */
 export async function sendHello(server: Wire, greeting: Greeting, hello: Buffer): Promise<void> {
   const { channel } = server;
   const encrypts = channel.wantsTls && (greeting.flags & CLIENT_SSL) !== 0;
@@ -87,7 +87,7 @@ export async function sendHello(server: Wire, greeting: Greeting, hello: Buffer)
 }
 
 /** For a server that wants the password itself: inside TLS, or else under its RSA key. */
-export async function tellPassword(server: Wire, { plugin, nonce }: Method, password: Buffer): Promise<void> {
+export async function tellPassword(server: Wire<Stream>, { plugin, nonce }: Method, password: Buffer): Promise<void> {
   const text = Buffer.concat([password, Buffer.of(0)]);
   if (server.channel.isEncrypted || password.length === 0) return server.write(text);
   await server.write(keyRequestOf(plugin));

@@ -63,13 +63,16 @@ export function failureIn(payload: Buffer, doing: string): Error {
   return new Error(`the server answered error ${code} to ${doing}`);
 }
 
+/** What packets need of a channel. */
+export type Stream = Pick<Channel, "isEncrypted" | "peek" | "read" | "unread" | "write">;
+
 /** One side of an exchange in which the connector takes part. */
-export class Wire {
-  readonly channel: Channel;
+export class Wire<Beneath extends Stream = Channel> {
+  readonly channel: Beneath;
   /** Of the next packet. */
   sequence = 0;
 
-  constructor(channel: Channel) {
+  constructor(channel: Beneath) {
     this.channel = channel;
   }
 

@@ -43,7 +43,7 @@ export interface RelayOptions {
   asking: Asking;
 }
 
-/** Spec: KEEP-1 */
+/** Spec: TLS-3 */
 export class Relay {
   /** The client's latest. */
   proof: Proof;
@@ -130,8 +130,9 @@ export class Relay {
     const { client, server, greeting, asking } = this.#options;
     const method = methodIn(request);
     // Most drivers switch only once, so this is the last chance to ask. MariaDB's accounts need no asking.
-    if (method.plugin === NATIVE && !greeting.isMariadb && this.password === null && this.#way() === "exchange") {
-      const told = await this.#ask("exchange");
+    const way = method.plugin === NATIVE && !greeting.isMariadb && this.password === null ? this.#way() : null;
+    if (way === "exchange" || way === "dialog") {
+      const told = await this.#ask(way);
       if ("password" in told) {
         this.#judged = told.password;
         return server.write(proofOf(NATIVE, told, method.nonce));

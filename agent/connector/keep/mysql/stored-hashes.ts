@@ -12,7 +12,7 @@ const MAX_ACCOUNTS = 1_000;
 /** Begins the text of an OK packet that vouches for a certificate. */
 const VOUCHER = 0x01;
 
-/** One for each connector. Spec: KEEP-1 */
+/** One for each connector. Spec: TLS-3 */
 export class StoredHashes {
   /** By user, so that only an account's first login costs a statement. A hash counts only for a proof that fits it. */
   readonly #hashes = new Map<string, Buffer>();
@@ -52,9 +52,18 @@ async function ownAccount(questions: Questions): Promise<string> {
 }
 
 /** From 11.4 on, a client accepts a certificate that it cannot verify if the login ends with this proof that its sender knows `stored`. */
-export function voucherOf(certificate: X509Certificate, stored: Buffer, nonce: Buffer): Buffer {
-  const digest = hashOf("sha256", stored, nonce, hashOf("sha256", certificate.raw));
-  return Buffer.concat([Buffer.of(VOUCHER), Buffer.from(digest.toString("hex").toUpperCase())]);
+export function vouchers(login: {
+  user: Buffer;
+  nonce: Buffer;
+  stored: Buffer | null;
+  certificate: X509Certificate | undefined;
+}): (user: Buffer, newNonce: Buffer | null) => Buffer | undefined {
+  const { stored, certificate } = login;
+  return (user, newNonce) => {
+    if (!stored || !certificate || !user.equals(login.user)) return undefined;
+    const digest = hashOf("sha256", stored, newNonce ?? login.nonce, hashOf("sha256", certificate.raw));
+    return Buffer.concat([Buffer.of(VOUCHER), Buffer.from(digest.toString("hex").toUpperCase())]);
+  };
 }
 
 /** The OK packet of a login with this voucher, or with none. The server's own is for a certificate that the client has not seen. */

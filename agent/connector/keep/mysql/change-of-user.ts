@@ -1,0 +1,150 @@
+/**
+ * A COM_CHANGE_USER is a login inside a session. Where the connector encrypts one side alone, it translates the password as in the first
+ * login, and where it encrypts to MariaDB, it keeps the server's voucher from the client.
+ *
+ * Both sides wait for each packet of that exchange, so each arrives by itself. All other chunks pass at the cost of one comparison.
+ */
+import { ByteQueue, NOTHING } from "../../bytes.ts";
+import { ERROR_PACKET, errorPacket, HEADER_BYTES, packetOf } from "../../protocol/mysql-packets.ts";
+import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
+import type { Asking } from "./asking.ts";
+import { CACHING_SHA2, NATIVE, SHA256 } from "./handshake.ts";
+import { MAX_LOGIN_BYTES, type Method, methodIn, tellPassword, WANTS_PASSWORD } from "./login.ts";
+import { COM, endOfText, EOF, OK, type Stream, Wire } from "./packets.ts";
+import { withVoucher } from "./stored-hashes.ts";
+
+/** ER_HANDSHAKE_ERROR */
+const BAD_HANDSHAKE = { code: 1_043, sqlState: "08S01", text: "the connector could not pass the change of user on" };
+
+export interface ChangeOfUserOptions {
+  /** The session's other edits. They see the server's side of the exchange. */
+  inner: ReadOnlyFilter | null;
+  ends: SessionEnds;
+  /** Writes to the client while the server is silent. */
+  say: (bytes: Buffer) => void;
+  isEncrypted: { client: boolean; server: boolean };
+  asking: Asking;
+  /** For MariaDB: the connector's own voucher, if it has one for this user. `nonce` is null if the server has sent no new one. */
+  voucherFor: ((user: Buffer, nonce: Buffer | null) => Buffer | undefined) | null;
+}
+
+export class ChangeOfUser implements ReadOnlyFilter {
+  readonly #options: ChangeOfUserOptions;
+  /** From the request to the verdict. */
+  #change: { user: Buffer; method: Method | null } | null = null;
+  /** While the connector translates. */
+  #diverted: { client: Diverted; server: Diverted } | null = null;
+  /** The latest of mysql_native_password, which clients remember. */
+  #nonce: Buffer | null = null;
+  #own: Buffer = NOTHING;
+
+  constructor(options: ChangeOfUserOptions) {
+    this.#options = options;
+  }
+
+  readonly isHolding = (): boolean => this.#diverted?.client.isFull ?? this.#options.inner?.isHolding?.() ?? false;
+
+  readonly toServer = (chunk: Buffer): Buffer => {
+    let passed = chunk;
+    if (this.#diverted) {
+      this.#diverted.client.push(chunk);
+      passed = NOTHING;
+    } else if (chunk[3] === 0 && chunk[HEADER_BYTES] === COM.changeUser && isOnePacket(chunk)) {
+      const user = Buffer.from(chunk.subarray(HEADER_BYTES + 1, endOfText(chunk, HEADER_BYTES + 1) - 1));
+      this.#change = { user, method: null };
+    } else if (chunk[3] === 0) this.#change = null;
+    if (this.#own.length > 0) [passed, this.#own] = [Buffer.concat([this.#own, passed]), NOTHING];
+    return this.#options.inner?.toServer(passed) ?? passed;
+  };
+
+  readonly toClient = (bytes: Buffer): Buffer => {
+    const chunk = this.#options.inner?.toClient?.(bytes) ?? bytes;
+    if (this.#diverted) {
+      this.#diverted.server.push(chunk);
+      return NOTHING;
+    }
+    const change = this.#change;
+    if (!change || !isOnePacket(chunk)) return chunk;
+    const [sequence, said] = [chunk.readUInt8(3), chunk.subarray(HEADER_BYTES)];
+    const { isEncrypted, voucherFor } = this.#options;
+    if (said[0] === OK || said[0] === ERROR_PACKET) this.#change = null;
+    if (said[0] === OK && voucherFor)
+      return packetOf(sequence, withVoucher(said, voucherFor(change.user, this.#nonce)));
+    if (said[0] === EOF) change.method = methodIn(Buffer.from(said));
+    const { method } = change;
+    if (method?.plugin === NATIVE) this.#nonce = method.nonce;
+    const wantsPassword = method?.plugin === SHA256 || (method?.plugin === CACHING_SHA2 && said.equals(WANTS_PASSWORD));
+    if (wantsPassword && isEncrypted.client !== isEncrypted.server) void this.#translate(method, sequence + 1);
+    return chunk;
+  };
+
+  async #translate(method: Method, sequence: number): Promise<void> {
+    const { ends, say, isEncrypted, asking } = this.#options;
+    const send = (bytes: Buffer): void => {
+      this.#own = Buffer.concat([this.#own, bytes]);
+      ends.wakeClient();
+    };
+    const diverted = { client: new Diverted(isEncrypted.client, say), server: new Diverted(isEncrypted.server, send) };
+    const [client, server] = [new Wire(diverted.client), new Wire(diverted.server)];
+    [this.#change, this.#diverted, client.sequence, server.sequence] = [null, diverted, sequence, sequence];
+    try {
+      const told = await asking.readPassword(client, method);
+      await ("password" in told ? tellPassword(server, method, told.password) : server.write(told.sealed));
+      const verdict = await server.read(MAX_LOGIN_BYTES);
+      await client.write(verdict[0] === OK && this.#options.voucherFor ? withVoucher(verdict) : verdict);
+      this.#diverted = null;
+      send(diverted.client.rest());
+    } catch {
+      ends.refuse(errorPacket(client.sequence, BAD_HANDSHAKE));
+    }
+  }
+}
+
+function isOnePacket(chunk: Buffer): boolean {
+  return chunk.length > HEADER_BYTES && chunk.length === HEADER_BYTES + chunk.readUIntLE(0, 3);
+}
+
+/** One side of a session, while the connector takes its bytes. */
+class Diverted implements Stream {
+  readonly isEncrypted: boolean;
+  readonly #send: (bytes: Buffer) => void;
+  readonly #bytes = new ByteQueue();
+  #wake = (): void => {};
+
+  constructor(isEncrypted: boolean, send: (bytes: Buffer) => void) {
+    this.isEncrypted = isEncrypted;
+    this.#send = send;
+  }
+
+  /** It has more than any packet of a login. Spec: KEEP-5 */
+  get isFull(): boolean {
+    return this.#bytes.length > HEADER_BYTES + MAX_LOGIN_BYTES;
+  }
+
+  push(chunk: Buffer): void {
+    if (!this.isFull) this.#bytes.push(chunk);
+    this.#wake();
+  }
+
+  async peek(count: number): Promise<Buffer> {
+    while (this.#bytes.length < count) await new Promise<void>((resolve) => (this.#wake = resolve));
+    return this.#bytes.bytes.subarray(0, count);
+  }
+
+  async read(count: number): Promise<Buffer> {
+    await this.peek(count);
+    return this.#bytes.take(count);
+  }
+
+  unread(bytes: Buffer): void {
+    this.#bytes.push(Buffer.concat([bytes, this.rest()]));
+  }
+
+  rest(): Buffer {
+    return this.#bytes.take();
+  }
+
+  write(bytes: Buffer): Promise<void> {
+    return Promise.resolve(this.#send(bytes));
+  }
+}
