@@ -51,6 +51,7 @@ it("has a CA for each dataservice, which stays the same file", async () => {
   expect(await fingerprint("/v1/dataservices/beta")).not.toBe(first);
 });
 
+// Spec: TOKEN-6
 it("signs nothing for another host's token, a person's or a revoked one", async ({ unfounded: { tokens } }) => {
   await refusedWith(await certify("app1", tokens["db1"]!), "forbidden");
   await refusedWith(await certify("app1", (await tokenOf({ kind: "operator" })).token), "forbidden");

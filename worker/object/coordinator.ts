@@ -262,7 +262,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return found.ok ? { ok: true, value: authorityCertificate(this.#macs, found.value.name) } : found;
   }
 
-  /** Issues a certificate for a host's connector, to whoever may speak for that host. */
+  /** Issues a certificate for a host's connector, to whoever may speak for that host. Spec: TOKEN-6 */
   certify(caller: Caller, host: string, request: CertificateRequest): Answer<string> {
     const known = this.host(caller, host);
     if (!known.ok) return known;
