@@ -5,6 +5,7 @@ const VARIABLE = /(?<!@)@(?!@)(?:[`'"]((?:[^`'"]|``|''|""){1,256})[`'"]|([\w$.\x
 const ASSIGNED_AFTER = /\binto ?(?:@[^ ,]+ ?, ?)*$/i;
 const BEFORE_ASSIGNMENT = /(?:\bset|,|\bdiagnostics|\bcondition \d+) ?$/i;
 const LOOK_BEHIND = 256;
+export const MAX_USER_VARIABLES = 1_000;
 
 export interface Mention {
   /** In lower case. */
@@ -48,6 +49,11 @@ function read(text: string, quotes: string, hasEscapes: boolean): string {
   }
 }
 
+/** A part of a text keeps all of that in memory, and a copy does not. */
+export function detached(part: string): string {
+  return Buffer.from(part).toString();
+}
+
 function endOfQuoted(text: string, from: number, quote: string, hasEscapes: boolean): number {
   for (let at = from; at < text.length; at += 1) {
     if (hasEscapes && text[at] === "\\") at += 1;
@@ -56,7 +62,7 @@ function endOfQuoted(text: string, from: number, quote: string, hasEscapes: bool
   return text.length;
 }
 
-/** The user variables that a text names, each once. */
+/** The user variables that a text names, each once. Of too many, one more than the limit. */
 export function variablesIn(text: string): Mention[] {
   if (!text.includes("@")) return [];
   const code = codeOf(text, "'\"");
@@ -69,7 +75,8 @@ export function variablesIn(text: string): Mention[] {
     const before = code.slice(Math.max(0, index - LOOK_BEHIND), index);
     const after = code.slice(index + whole.length, index + whole.length + 3).trimStart();
     const isSet = after.startsWith(":=") || (after.startsWith("=") && BEFORE_ASSIGNMENT.test(before));
-    mentions.set(name, { name, isAssigned: assignsAll || isSet || ASSIGNED_AFTER.test(before) });
+    mentions.set(name, { name: detached(name), isAssigned: assignsAll || isSet || ASSIGNED_AFTER.test(before) });
+    if (mentions.size > MAX_USER_VARIABLES) break;
   }
   return [...mentions.values()];
 }

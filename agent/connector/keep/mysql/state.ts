@@ -18,12 +18,14 @@ import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./texts.ts";
 import { askUserVariables, listUserVariables, unlisted } from "./user-variables.ts";
 import { PLAIN, restoreSystemVariables, type SystemVariables, VariableReader } from "./variables.ts";
 
-type Setting = [name: string, value: string | null];
-
 /** About as long as the sessions of a switch take to leave. */
 const SHARED_FOR_MS = 5_000;
 const BENDING = Object.keys(PLAIN);
-const MAKE_PLAIN = setting(Object.entries(PLAIN));
+const MAKE_PLAIN = `SET ${Object.entries(PLAIN)
+  .map(([name, value]) => assignment(name, value))
+  .join()}`;
+/** SET NAMES does not take them, so results have their default collation. */
+const NOT_FOR_CLIENTS = /^(?:ucs2|utf16|utf16le|utf32|binary)$/;
 const IDENTITY = "DATABASE(), CURRENT_ROLE(), CURRENT_USER()";
 /** A privileged session can pass for another thread or server. */
 const IS_DISGUISED = "@@pseudo_thread_id <> CONNECTION_ID()";
@@ -38,8 +40,8 @@ export interface SessionState {
   privileges: Privileges;
   system: SystemVariables;
   userVariables: string[];
-  /** What was made plain, the last insert id, the seeds, and a clock that the session has stopped. */
-  last: Setting[];
+  /** Assignments of what was made plain, the last insert id, the seeds, and a clock that the session has stopped. */
+  last: string[];
   diagnostics: Diagnostics;
   losses: Loss[];
   code: StoredCode;
@@ -54,7 +56,8 @@ interface Followed {
 interface Untouched {
   diagnostics: Diagnostics;
   timestamp: string | null;
-  bent: Setting[];
+  /** Assignments that undo `MAKE_PLAIN`. */
+  bent: string[];
 }
 
 /** One for each connector. */
@@ -80,7 +83,7 @@ export class States {
       throw new CannotMove(counters.obstacle ?? "hidden-state");
     const staysFor = counters.obstacle;
     if (staysFor === null) return this.#read(questions, activity, { untouched, identity, counters, code });
-    await questions.ask("SET", [`${setting(untouched.bent)}, @${OWN_VARIABLE} = NULL`]);
+    await questions.ask("SET", [`SET ${untouched.bent.join()}, @${OWN_VARIABLE} = NULL`]);
     const losses = await restoreDiagnostics(questions, untouched.diagnostics);
     if (trail.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
     for (const loss of losses) trail.losses.add(loss, code);
@@ -119,32 +122,43 @@ export class States {
     await restoreIdentity(questions, state);
     await questions.ask("a user variable", state.userVariables);
     await restoreSystemVariables(questions, this.#variables, state.system);
-    await questions.ask("SET", [setting(state.last), ...(activity.option ? [activity.option] : [])]);
+    await questions.ask("SET", [`SET ${state.last.join()}`, ...(activity.option ? [activity.option] : [])]);
     await prepareAgain(questions, activity.statements.all);
     for (const loss of [...state.losses, ...(await restoreDiagnostics(questions, state.diagnostics))])
       trail.losses.add(loss, state.code);
   }
 }
 
-function setting(values: Setting[]): string {
-  return `SET ${values.map(([name, value]) => `@@session.${name} = ${literal(value)}`).join(", ")}`;
+function assignment(name: string, value: string | null): string {
+  return `@@session.${name} = ${literal(value)}`;
+}
+
+/** It reads the same under every character set. */
+function asBytes(value: string): string {
+  return `CAST(CONVERT(${value} USING ascii) AS BINARY)`;
 }
 
 async function askUntouched(questions: Questions): Promise<Untouched> {
   const mark = randomBytes(6).readUIntLE(0, 6).toString();
   const asked = [mark, "@@timestamp", ...BENDING.map((name) => `@@session.${name}`), ...DIAGNOSTICS];
-  const sql = `SELECT ${asked.map((each) => `CAST(CONVERT(${each} USING ascii) AS BINARY)`).join(", ")}, 'a' LIMIT 1`;
+  const sql = `SELECT ${asked.map((each) => asBytes(each)).join(", ")}, 'a' LIMIT 1`;
   const [, reply] = await questions.ask("the reading of settings", [NOTE_DIAGNOSTICS, sql]);
   const [echo, timestamp = null, ...values] = reply?.rows[0] ?? [];
   const text = reply?.columns.at(-1);
   if (echo !== mark || !text || ((reply?.status ?? 0) & STATUS.inTransaction) !== 0)
     throw new Error("the session was not idle");
-  // Results have a collation too, which only the definitions of their columns show.
-  const collation = String(intAt(text, text.length - 12, 2));
-  const bent = BENDING.map((name, index): Setting => {
-    const value = values[index] ?? null;
-    return [name, name === "character_set_results" && value !== null && value !== "binary" ? collation : value];
-  });
+  const bent = BENDING.map((name, index) => assignment(name, values[index] ?? null));
+  const resultsAt = BENDING.indexOf("character_set_results");
+  const results = values[resultsAt];
+  // Results have a collation too. Only the definitions of their columns show it, by its number, and only SET NAMES sets it.
+  if (results && !NOT_FOR_CLIENTS.test(results)) {
+    const [, named] = await questions.ask("the reading of a collation", [
+      `SET collation_connection = ${intAt(text, text.length - 12, 2)}`,
+      `SELECT ${asBytes("@@collation_connection")} LIMIT 1`,
+    ]);
+    bent.splice(resultsAt, 1);
+    bent.unshift(`NAMES ${results} COLLATE ${quoted(named?.rows[0]?.[0] ?? "")}`);
+  }
   return { diagnostics: diagnosticsOf(values.slice(BENDING.length)), timestamp, bent };
 }
 
@@ -172,9 +186,9 @@ async function askLast(
   const [[locks, odd, later, insertId = null, gtid, ...seeds] = []] = await questions.rows("RELEASE_ALL_LOCKS()", sql);
   if (locks !== "0") throw new CannotMove("locks");
   if (odd !== "0") throw new CannotMove("hidden-state");
-  const last: Setting[] = [...bent, ["last_insert_id", insertId]];
-  last.push(...seeds.map((seed, index): Setting => [`rand_seed${index + 1}`, seed]));
-  if (later === timestamp) last.push(["timestamp", timestamp]);
+  const last = [...bent, assignment("last_insert_id", insertId)];
+  last.push(...seeds.map((seed, index) => assignment(`rand_seed${index + 1}`, seed)));
+  if (later === timestamp) last.push(assignment("timestamp", timestamp));
   const losses: Loss[] = gtid ? ["@@last_gtid"] : [];
   if (await hasLastValue(questions, code)) losses.push("LASTVAL()");
   if (code.packages) losses.push("a package's variables");

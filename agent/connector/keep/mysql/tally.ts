@@ -3,7 +3,9 @@ import { codeOf } from "./sql-text.ts";
 
 /** Enough for the comments that frameworks put before a statement. */
 const HEAD_LENGTH = 1_024;
+/** Most requests begin with one of these. */
 const PLAIN_SELECT = /^select\s/i;
+const NOT_COUNTED = /^(?:insert|update|delete|begin|start|commit|rollback)\b/i;
 /** The statements that the counters Com_select and Com_do count, and those of Com_set_option. */
 const SELECT = /^[ (]*(?:select|do|with (?!.*\b(?:update|delete)\b)|explain (?:format ?= ?\w+ )?select)\b/i;
 const SET = /^ ?set\b(?! (?:statement|password|default|resource|role)\b)/i;
@@ -42,6 +44,7 @@ export class Tally {
   /** As what the server counts the first statement of a text. */
   countedAs(text: string): Counted {
     if (PLAIN_SELECT.test(text)) return "select";
+    if (NOT_COUNTED.test(text)) return null;
     const head = text.slice(0, HEAD_LENGTH);
     return FOR_LATER_VERSIONS.test(head) ? null : this.#kindOf(codeOf(head));
   }

@@ -1,6 +1,6 @@
 /** What the text of a request may do to a session, and the server cannot be asked about afterwards. Spec: KEEP-5 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { codeOf, type Mention, variablesIn } from "./sql-text.ts";
+import { codeOf, detached, type Mention, variablesIn } from "./sql-text.ts";
 
 export interface Effects {
   /** It may choose another database. */
@@ -50,10 +50,9 @@ export function effectsOf(text: string, isAligned: boolean): Effects {
   const found = wordsIn(text);
   const has = (word: string): boolean => found.has(word) || (!isAligned && text.toLowerCase().includes(word));
   const sets = has("set") ? (isAligned ? codeOf(text) : text) : "";
-  const settings = [...sets.matchAll(FIXED_AT_PREPARATION)].map(([name, charset]) => (charset ? "names" : name));
   return {
     uses: has("use"),
-    settings: [...new Set(settings.map((name) => name.toLowerCase()))],
+    settings: sets === "" ? [] : settingsIn(sets),
     setsNextTransaction: NEXT_TRANSACTION.test(sets),
     seeds: SEED.test(sets),
     traces: /profiling|optimizer_trace/i.test(sets),
@@ -79,6 +78,11 @@ function wordsIn(text: string): Set<string> {
     if (ANYWHERE.has(word) || isAfterComment || BEFORE_STATEMENT.test(trimmed)) found.add(word);
   }
   return found;
+}
+
+function settingsIn(code: string): string[] {
+  const names = [...code.matchAll(FIXED_AT_PREPARATION)].map(([name, charset]) => (charset ? "names" : name));
+  return [...new Set(names.map((name) => detached(name.toLowerCase())))];
 }
 
 function leftBy(text: string): CutReason | null {

@@ -1,10 +1,10 @@
 /** What the requests of a session of MariaDB or MySQL have left behind, as far as their texts and answers show. Spec: KEEP-3 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { Losses } from "./losses.ts";
+import { MAX_USER_VARIABLES } from "./sql-text.ts";
 import { type Counted, type Outcome, Tally } from "./tally.ts";
 import type { Effects } from "./texts.ts";
 
-export const MAX_USER_VARIABLES = 1_000;
 const MAX_REMEMBERED_TEXT = 1_024;
 
 export interface Request {

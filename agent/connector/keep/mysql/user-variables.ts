@@ -2,7 +2,7 @@
 import { CannotMove } from "../keeper.ts";
 import { intAt } from "./packets.ts";
 import { OWN_VARIABLE, type Questions, quoted, type Reply } from "./questions.ts";
-import { MAX_USER_VARIABLES } from "./trail.ts";
+import { MAX_USER_VARIABLES } from "./sql-text.ts";
 
 /** MariaDB lists no more of a name. */
 const MAX_NAME_LENGTH = 64;
