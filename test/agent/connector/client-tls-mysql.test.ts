@@ -29,8 +29,14 @@ beforeEach(() => {
 });
 afterEach(() => stage.close());
 
+interface Setup {
+  mode?: TlsMode;
+  isRequired?: boolean;
+  acceptProxy?: boolean;
+}
+
 /** Before a server without TLS. Returns what opens a connection, up to the greeting. */
-async function start({ mode = "disable" as TlsMode, isRequired = false, acceptProxy = false } = {}) {
+async function start({ mode = "disable", isRequired = false, acceptProxy = false }: Setup = {}) {
   const keeping = {
     protocol: mysqlKeeping({ passwordFor: () => undefined }),
     tls: { mode, context: createSecureContext },
