@@ -93,13 +93,18 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   // Spec: KEEP-1
-  test("only sessions with the same variables share the list of them", async () => {
+  test("sessions keep their own variables and FOUND_ROWS(), and one that would miss its warnings ends", async () => {
     const timeouts = [700, 700, 700, 701];
     const clients = await Promise.all(timeouts.map(() => keeping.connect()));
     for (const [n, client] of clients.entries())
       await client.query(`set wait_timeout = ${timeouts[n]}, last_insert_id = ${n}`);
-    await keeping.switchOver();
     const rows = (sql: string) => Promise.all(clients.map((client) => row(client, sql)));
+    await rows("select 1 union select 2 union select 3");
+    const warned = await keeping.connect();
+    await warned.query("select cast('x' as signed)");
+    await keeping.switchOver();
+    expect(await rows("select found_rows()")).toEqual(timeouts.map(() => [3]));
+    await expect(warned.query("show warnings")).rejects.toThrow(/may depend on the warnings/);
     expect(await rows("select @@wait_timeout, last_insert_id()")).toEqual(timeouts.map((timeout, n) => [timeout, n]));
     expect(await rows("show session status like 'Com_show_variables'")).toContainEqual(["Com_show_variables", "0"]);
     await Promise.all(clients.map((client) => client.end()));

@@ -41,7 +41,6 @@ export async function startKeeping(stage: Stage): Promise<Keeping> {
       PASSWORD,
     ]);
     await admin.query(`grant all on ${CLIENT}.* to ${user}; grant clerk to ${user}`);
-    if (isMysql) await admin.query(`grant select on performance_schema.user_variables_by_thread to ${user}`);
   }
   await admin.end();
   const options = {

@@ -6,7 +6,8 @@ import type { Answer } from "../history.ts";
 /** Long flags, a database, protocol 4.1, transactions, a proof, several statements and results, plugins. */
 const FLAGS = 0x4 | 0x8 | 0x200 | 0x2000 | 0x8000 | 0x1_0000 | 0x2_0000 | 0x4_0000 | 0x8_0000;
 const DEADLINE_MS = 60_000;
-const UTF8MB4 = 45;
+/** Not the default collation of its character set, as with mysql2. */
+const UTF8MB4 = 224;
 const [IN_TRANSACTION, MORE_RESULTS, HAS_CURSOR] = [0x1, 0x8, 0x40];
 /** A transaction, autocommit, a cursor, its last row, no backslash escapes, a read-only transaction. */
 const SHOWN_STATUS = 0x1 | 0x2 | 0x40 | 0x80 | 0x200 | 0x2000;
@@ -82,7 +83,7 @@ export class Client {
   }
 
   changeUser(user: string): Promise<Answer> {
-    this.send(0x11, Buffer.from(`${user}\0\0app\0${String.fromCharCode(UTF8MB4)}\0caching_sha2_password\0`));
+    this.send(0x11, Buffer.from(`${user}\0\0app\0${String.fromCharCode(UTF8MB4)}\0caching_sha2_password\0`, "latin1"));
     return orLost(this.#welcome());
   }
 

@@ -1,0 +1,47 @@
+/** A moved session of MySQL is the same, or is cut: each kind that the comparison has found, and a sample of its histories. */
+import { MYSQL } from "../../../harness/mysql.ts";
+import type { Step } from "./mysql/generate.ts";
+import { LATER, prepared, testHistories } from "./mysql/found.ts";
+
+/** No move comes between the statement and the reset. */
+const unseen = (sql: string, reset: string): Step[] => ["begin", `do 0; ${sql}`, { admin: reset }, "commit"];
+const SHADOW = "create temporary table t (n int)";
+
+testHistories(
+  MYSQL,
+  {
+    same: {
+      "a trigger assigns a variable, with the grant": [
+        { account: "owner_variables" },
+        "insert into lib_variables.g values (0)",
+      ],
+    },
+    [LATER]: {
+      "a statement keeps the types of earlier parameters": [prepared("select ?"), { execute: [2.5], slot: 0 }],
+      "a hidden function assigns a variable, without the grant": [
+        { account: "guest_assignments" },
+        "select lib_assignments.v(0)",
+      ],
+    },
+    "hidden-state": {
+      "FLUSH STATUS hides a temporary table": unseen(SHADOW, "flush status"),
+      "FLUSH STATUS hides LOCK TABLES": ["set autocommit = 0", ...unseen("lock tables t write", "flush status")],
+      "the seed of RAND()": ["set rand_seed1 = 5, rand_seed2 = 6"],
+    },
+    "stale-statements": {
+      "a prepared statement has the type of a user variable": [
+        { account: "listed" },
+        "set @a = 1",
+        prepared("select @a"),
+        "set @a = 'x'",
+      ],
+    },
+    failed: {
+      "a trigger sets a variable, without the grant": [
+        { account: "guest_variables" },
+        "insert into lib_variables.g values (27)",
+      ],
+    },
+  },
+  60,
+);
