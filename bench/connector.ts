@@ -11,7 +11,7 @@ import { runToEnd } from "../harness/rex.ts";
 import { Stage } from "../harness/stage.ts";
 import { buildAgent } from "./build-agent.ts";
 import { type Runner, startSelects } from "./connector/selects.ts";
-import { openWays, WAYS, type Way, type WayName } from "./connector/ways.ts";
+import { openEncryptedWays, openWays, type Way, type WayName, type Ways } from "./connector/ways.ts";
 
 /** What one turn found. Times are in microseconds; a field that the load does not have is NaN. */
 interface Sample {
@@ -30,7 +30,8 @@ interface Load {
   title: string;
   /** How many wait for an answer at a time, where that gives the latency. */
   clients?: number;
-  start: (port: number, directory: string) => Promise<Runner> | Runner;
+  /** `server` is a connection string. */
+  start: (server: string, directory: string) => Promise<Runner> | Runner;
 }
 
 /** HAProxy passes bytes on unread, as a connector does. pgbouncer follows the protocol, as `keep_sessions` does. */
@@ -38,6 +39,7 @@ const RIVALS: readonly (readonly [WayName, WayName])[] = [
   ["connector", "HAProxy"],
   ["no threads", "HAProxy"],
   ["keep_sessions", "pgbouncer"],
+  ["no file", "pgbouncer"],
 ];
 
 const STREAM_ROWS = 10_000;
@@ -48,7 +50,7 @@ const selects = (clients: number): Load => ({
   units: "transactions",
   title: clients === 1 ? "1 client" : `${clients} clients`,
   clients,
-  start: (port, directory) => startSelects(["-c", String(clients), ...serverAt(port), "postgres"], directory),
+  start: (server, directory) => startSelects(["-c", String(clients), server], directory),
 });
 
 const LOADS: Readonly<Record<string, Load>> = {
@@ -59,13 +61,13 @@ const LOADS: Readonly<Record<string, Load>> = {
     unit: "connection",
     units: "connections",
     title: "8 clients, each transaction on a new connection",
-    start: (port) => repeating(() => reconnect(port)),
+    start: (server) => repeating(() => reconnect(server)),
   },
   bytes: {
     unit: "MB",
     units: "MB",
     title: `one COPY of ${(STREAM_ROWS * STREAM_ROW_BYTES) / 1e6} MB`,
-    start: (port) => repeating(() => copyOut(port)),
+    start: (server) => repeating(() => copyOut(server)),
   },
 };
 
@@ -78,6 +80,8 @@ Each connector runs in an agent, which has priority over other processes.
 
   --runs N       measure everything so many times, and print the medians (default 20)
   --only LIST    of ${Object.keys(LOADS).join(",")}: the numbers are clients
+  --tls          with SCRAM, and TLS on both sides of keep_sessions (client_tls = "require") and of pgbouncer. "no file" is
+                 the same without password_file. The default connector passes TLS through.
   --help         this text
 
   added latency   how much longer an answer takes than on the straight way
@@ -91,21 +95,21 @@ function repeating(run: () => Promise<number>): Runner {
   return { turn: async () => void rates.push(await run()), end: () => Promise.resolve(rates) };
 }
 
-async function reconnect(port: number): Promise<number> {
-  const told = await runClient("pgbench", ["-S", "-n", "-c", "8", "-T", "1", "-C", ...serverAt(port), "postgres"]);
+async function reconnect(server: string): Promise<number> {
+  const told = await runClient("pgbench", ["-S", "-n", "-c", "8", "-T", "1", "-C", server]);
   return Number(/^tps = ([\d.]+)/m.exec(told)?.[1]);
 }
 
-async function copyOut(port: number): Promise<number> {
+async function copyOut(server: string): Promise<number> {
   const rows = `select repeat('x', ${STREAM_ROW_BYTES}) from generate_series(1, ${STREAM_ROWS})`;
   const copy = `copy (${rows}) to stdout (format binary)`;
   const beganMs = performance.now();
-  await runClient("psql", ["-X", "-o", "/dev/null", "-c", copy, ...serverAt(port), "postgres"]);
+  await runClient("psql", ["-X", "-o", "/dev/null", "-c", copy, server]);
   return (STREAM_ROWS * STREAM_ROW_BYTES) / 1_000 / (performance.now() - beganMs);
 }
 
-function serverAt(port: number): string[] {
-  return ["-h", "127.0.0.1", "-p", String(port), "-U", "postgres"];
+function serverAt(port: number, login: string): string {
+  return `host=127.0.0.1 port=${port} dbname=postgres ${login}`;
 }
 
 /** Runs a program of PostgreSQL to its end, and returns what it says. */
@@ -117,11 +121,12 @@ async function runClient(program: string, words: string[]): Promise<string> {
 
 async function measure(
   load: Load,
-  ways: Way[],
+  { ways, login }: Ways,
   { runs, directory }: { runs: number; directory: string },
 ): Promise<Samples> {
   const all: (Way & { runner: Runner; usPerSecond: number[] })[] = [];
-  for (const way of ways) all.push({ ...way, runner: await load.start(way.port, directory), usPerSecond: [] });
+  for (const way of ways)
+    all.push({ ...way, runner: await load.start(serverAt(way.port, login), directory), usPerSecond: [] });
   for (let run = 0; run < runs; run += 1) {
     // No way always has its turn after the same other.
     for (const { pid, runner, usPerSecond } of run % 2 === 0 ? all : all.toReversed()) {
@@ -130,13 +135,14 @@ async function measure(
       usPerSecond.push((1_000 * (processorUs(pid) - beganUs)) / (performance.now() - beganMs));
     }
   }
-  const samples = noSamples();
+  const samples: Samples = new Map();
   for (const { name, runner, usPerSecond } of all) {
-    samples[name] = (await runner.end()).map((perSecond, run) => ({
+    const ofWay = (await runner.end()).map((perSecond, run) => ({
       perSecond,
       answerUs: (1e6 * (load.clients ?? Number.NaN)) / perSecond,
       processorUs: (usPerSecond[run] ?? 0) / perSecond,
     }));
+    samples.set(name, ofWay);
   }
   return samples;
 }
@@ -151,19 +157,11 @@ function processorUs(pid: number | null): number {
 }
 
 /** The samples of one load on each way, in the order of the runs. */
-type Samples = Record<WayName, Sample[]>;
-
-const noSamples = (): Samples => ({
-  straight: [],
-  connector: [],
-  "no threads": [],
-  HAProxy: [],
-  keep_sessions: [],
-  pgbouncer: [],
-});
+type Samples = Map<WayName, Sample[]>;
 
 function rowsOf({ unit, units, title }: Load, samples: Samples): string[] {
-  const medians = (of: (sample: Sample) => number) => WAYS.map((way) => median(samples[way].map(of)));
+  const medians = (of: (sample: Sample) => number) => [...samples.values()].map((ofWay) => median(ofWay.map(of)));
+  const rowOf = rowsAcross([...samples.keys()]);
   const answers = medians(({ answerUs }) => answerUs);
   const addedMs = answers.map((us) => (us - (answers[0] ?? 0)) / 1_000);
   return [
@@ -177,19 +175,30 @@ function rowsOf({ unit, units, title }: Load, samples: Samples): string[] {
   ];
 }
 
-function rowOf(title: string, figures: readonly number[], digits: number): string {
-  const of = (way: WayName): number => figures[WAYS.indexOf(way)] ?? Number.NaN;
-  const ratios = RIVALS.map(([own, rival]) => `${((of(own) / of(rival)) * 100).toFixed(0)} %`);
-  const cells = figures.map((figure) => (Number.isNaN(figure) ? "" : figure.toFixed(digits)));
-  return `| ${[title, ...cells, ...ratios].join(" | ")} |`;
+const rivalsAmong = (names: WayName[]) => RIVALS.filter((pair) => pair.every((name) => names.includes(name)));
+
+const rowsAcross =
+  (names: WayName[]) =>
+  (title: string, figures: readonly number[], digits: number): string => {
+    const of = (way: WayName): number => figures[names.indexOf(way)] ?? Number.NaN;
+    const ratios = rivalsAmong(names).map(([own, rival]) => `${((of(own) / of(rival)) * 100).toFixed(0)} %`);
+    const cells = figures.map((figure) => (Number.isNaN(figure) ? "" : figure.toFixed(digits)));
+    return `| ${[title, ...cells, ...ratios].join(" | ")} |`;
+  };
+
+interface Options {
+  runs: number;
+  loads: Load[];
+  tls: boolean;
 }
 
-function optionsOf(args: string[]): { runs: number; loads: Load[] } | null {
+function optionsOf(args: string[]): Options | null {
   const { values } = parseArgs({
     args,
     options: {
       runs: { type: "string", default: "20" },
       only: { type: "string", default: Object.keys(LOADS).join(",") },
+      tls: { type: "boolean", default: false },
       help: { type: "boolean", default: false },
     },
   });
@@ -201,20 +210,21 @@ function optionsOf(args: string[]): { runs: number; loads: Load[] } | null {
     if (!load) throw new Error(`--only: '${name}' is none of ${Object.keys(LOADS).join(", ")}`);
     return load;
   });
-  return { runs, loads };
+  return { runs, loads, tls: values.tls };
 }
 
-async function compare({ runs, loads }: { runs: number; loads: Load[] }): Promise<void> {
+async function compare({ runs, loads, tls }: Options): Promise<void> {
   buildAgent();
   const stage = await Stage.open(console.error);
   const end = (): void => void stage.end().then(() => process.exit(1));
   for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, end);
   try {
-    const ways = await openWays(stage);
-    await runClient("pgbench", ["-i", "-q", ...serverAt(ways[0]?.port ?? 0), "postgres"]);
+    const ways = await (tls ? openEncryptedWays : openWays)(stage);
+    await runClient("pgbench", ["-i", "-q", serverAt(ways.ways[0]?.port ?? 0, ways.login)]);
     const rows: string[] = [];
     for (const load of loads) rows.push(...rowsOf(load, await measure(load, ways, { runs, directory: stage.tempdir })));
-    const head = ["", ...WAYS, ...RIVALS.map((pair) => pair.join(" / "))];
+    const names = ways.ways.map(({ name }) => name);
+    const head = ["", ...names, ...rivalsAmong(names).map((pair) => pair.join(" / "))];
     console.log([`| ${head.join(" | ")} |`, `|${"---|".repeat(head.length)}`, ...rows].join("\n"));
   } finally {
     await stage.end();
