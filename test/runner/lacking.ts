@@ -18,6 +18,21 @@ const DRIVERS = [
 
 export const hasDrivers = (): boolean => DRIVERS.every(([path]) => existsSync(path));
 
+/** Those of `test/live/stacks/` that come from Debian: a file of each, and its package. */
+const STACKS = [
+  ["/usr/share/doc/ruby-activerecord", "ruby-activerecord"],
+  ["/usr/share/doc/ruby-pg", "ruby-pg"],
+  ["/usr/share/doc/ruby-mysql2", "ruby-mysql2"],
+  ["/usr/bin/php", "php-cli"],
+  ["/usr/share/doc/php-pgsql", "php-pgsql"],
+  ["/usr/share/doc/php-mysql", "php-mysql"],
+] as const;
+
+/** And from elsewhere. */
+export const PYTHON = "/opt/interrex-python/bin/python";
+export const POSTGRES_JS = "/opt/interrex-postgres-js/node_modules/postgres/src/index.js";
+export const ORACLE_MYSQL = "/opt/interrex-mysql-client/bin/mysql";
+
 /** A program or a path, and Debian's package. */
 const TOOLS = [
   ["/usr/sbin/nft", "nftables"],
@@ -28,6 +43,7 @@ const TOOLS = [
   ["/usr/sbin/mariadbd", "mariadb-server-core"],
   ["/usr/bin/systemd-analyze", "systemd"],
   ...DRIVERS,
+  ...STACKS,
 ] as const;
 
 /** Where Node 24 could not be fetched, an older one runs the tests of real servers, and no others. */
@@ -43,6 +59,9 @@ export function lackingTools(): string[] {
     ...(packages.length > 0
       ? [`Some tests need Debian's packages: \`sudo apt-get install ${packages.join(" ")}\``]
       : []),
+    ...([PYTHON, POSTGRES_JS, ORACLE_MYSQL].every((path) => existsSync(path))
+      ? []
+      : ["Some tests need drivers from conda-forge and npm: `sudo .ci/install`"]),
     ...(findConda() === undefined ? ["The tests of the package on each Node need micromamba, mamba or conda."] : []),
     ...(process.getuid?.() === 0 ? [] : ["Some tests need root. `.ci/run` runs them so."]),
   ];

@@ -82,7 +82,7 @@ export async function pgbouncer(site: Site): Promise<Program> {
 
 export function pgbench(site: Site, binDirectory: string): Program {
   const how = `--no-vacuum --protocol=prepared --client=${WORKERS} --time=86400 --file=pgbench.sql -Dn=0 -Dthink_ms=${THINK_MS}`;
-  const where = `host=127.0.0.1 port=${site.port} user=${site.user} dbname=app sslmode=disable`;
+  const where = `host=127.0.0.1 port=${site.port} user=${site.user} dbname=app`;
   return new Program({
     ...prepare("pgbench", site),
     command: [join(binDirectory, "pgbench"), ...how.split(" "), where],

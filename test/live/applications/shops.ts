@@ -32,7 +32,7 @@ export async function openPostgresShop(stage: Stage, sessions: number): Promise<
   const { members, binDirectory } = await stage.pristine();
   for (const { dataDirectory } of members)
     appendFileSync(join(dataDirectory, "postgresql.conf"), `max_connections = ${sessions + OTHER_SESSIONS}\n`);
-  const { cluster, connect, switchOver } = await postgres.startKeeping(stage);
+  const { cluster, connect, switchOver } = await postgres.startKeeping(stage, undefined, { client_tls: '"terminate"' });
   const port = cluster.connectorPort;
   const login = { user: "app", password: postgres.PASSWORD, database: "app" };
   const query = (sql: string) => withSession({ port, login, ...WAIT }, (client) => client.query<{ item: string }>(sql));
