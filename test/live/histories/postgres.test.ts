@@ -34,6 +34,11 @@ const prepared = (sql: string, step: Step = {}): Step => ({
   ...step,
 });
 const SHADOWED = { login: { search_path: "tenant, own" }, before: "create table own.t as select 1 n" };
+const MIGRATED = {
+  login: { search_path: "own" },
+  before: "create table own.t (n int)",
+  other: "alter table own.t add m int",
+};
 const SHADOW = "create table tenant.t as select 2 n";
 
 /** The steps, under what becomes of them. */
@@ -79,6 +84,18 @@ const HISTORIES: Record<string, Record<string, Step[]>> = {
     "a date is prepared after DateStyle was set": [{ send: ["set datestyle = 'ISO, DMY'"] }, prepared(DATE)],
     "two schemas have the table of a statement": [
       prepared("insert into t values (3)", { ...SHADOWED, before: `${SHADOWED.before}; ${SHADOW}` }),
+    ],
+    "a migration adds a column, and the statement is prepared again": [
+      prepared("select * from t", MIGRATED),
+      { send: [{ execute: "p", with: [] }] },
+      { send: ["deallocate p", { parse: "select * from t", as: "p" }] },
+    ],
+    "a migration adds a column to what PREPARE returns, in a read-only session": [
+      {
+        ...MIGRATED,
+        send: ["prepare p as insert into t values ($1) returning *", "set default_transaction_read_only = on"],
+      },
+      { send: ["execute p (1)", "table t"] },
     ],
     "the unnamed statement is bound after a move": [{ send: [{ parse: "select $1::int", as: "" }] }],
   },
@@ -126,8 +143,14 @@ const HISTORIES: Record<string, Record<string, Step[]>> = {
       prepared(DATE, { send: [...bound("select set_config('datestyle', 'DMY', true)"), { parse: DATE, as: "p" }] }),
     ],
     "a statement has 'now'": [prepared("select 'now'::date > '2000-01-01'")],
-    "a migration adds a column": [
-      prepared("table own.t", { before: "create table own.t (n int)", other: "alter table own.t add m int" }),
+    "a migration adds a column to a table that is named with its schema": [prepared("table own.t", MIGRATED)],
+    "a migration changes the type of a column": [
+      prepared("select n from t", { ...MIGRATED, other: "alter table own.t alter n type bigint" }),
+    ],
+    "another search_path gives a statement other columns": [
+      prepared("table t", { ...MIGRATED, other: "create table tenant.t (n int, m int)" }),
+      { send: ["set search_path = tenant"] },
+      { send: ["reset search_path"] },
     ],
     "a new table hides that of a statement": [prepared("insert into t values (3)", { ...SHADOWED, other: SHADOW })],
   },

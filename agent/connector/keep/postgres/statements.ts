@@ -4,6 +4,7 @@ import { CannotMove } from "../keeper.ts";
 import type { Unnamed } from "./activity.ts";
 import { failureIn } from "./login.ts";
 import { errorIn, int16, int32, message, textAt } from "./messages.ts";
+import { isOutdated, prepareOutdated, viewsFor } from "./outdated.ts";
 import { type Answer, CLOSE, OWN, type Questions, statement } from "./questions.ts";
 import { codeIn, dependsOnParsing, hasUnstableLiteral } from "./texts.ts";
 import type { Parsing, Traces } from "./traces.ts";
@@ -27,6 +28,8 @@ interface Statement {
 
 export interface Statements {
   named: Statement[];
+  /** Those whose tables have other columns by now, and the views that make them so again. */
+  outdated?: { statements: Statement[]; views: string[] };
   unnamed: { parse: Buffer; description: string } | null;
 }
 
@@ -48,38 +51,45 @@ export async function checkStatements(
   rows: string[][],
   past: Past,
 ): Promise<Statements | CutReason> {
-  const named = rows.map(([name = "", text = "", types = "", fromSql]): Statement => {
+  const all = rows.map(([name = "", text = "", types = "", fromSql]): Statement => {
     const oids = types.split(" ").filter(Boolean).map(Number);
     return { name, text, types: oids, isFromSql: fromSql === "true", description: "", plan: null };
   });
-  if (named.some(({ text, isFromSql }) => isFromSql && !IS_ONE_PREPARE.test(codeIn(text)))) return "not-supported";
-  if (named.some(({ text }) => readsOtherwise(text, past.traces.parsingOf(text), past))) return "stale-statements";
-  if (named.length === 0 && !past.unnamed) return { named, unnamed: null };
+  if (all.some(({ text, isFromSql }) => isFromSql && !IS_ONE_PREPARE.test(codeIn(text)))) return "not-supported";
+  if (all.some(({ text }) => readsOtherwise(text, past.traces.parsingOf(text), past))) return "stale-statements";
+  if (all.length === 0 && !past.unnamed) return { named: [], unnamed: null };
 
   const lastText = past.unnamed ? textAt(past.unnamed.parse, 1) : "";
-  const words = new Set([lastText, ...named.map(({ text }) => text)].flatMap((text) => identifiersIn(text, past)));
+  const words = new Set([lastText, ...all.map(({ text }) => text)].flatMap((text) => identifiersIn(text, past)));
   const [last, found, ...described] = await questions.ask(
     past.unnamed ? [describe("")] : [],
     [statement(AMBIGUOUS_SQL, [...words].join("\n"))],
-    ...named.map(({ name }) => [describe(name)]),
+    ...all.map(({ name }) => [describe(name)]),
   );
   if (found?.error) throw failureIn(found.error);
-  if (described.some(isInvalid)) return "stale-statements";
+  if (described.some((answer) => isInvalid(answer) && !isOutdated(answer))) return "stale-statements";
+  const [named, statements] = [
+    all.filter((_, at) => !isOutdated(described[at])),
+    all.filter((_, at) => isOutdated(described[at])),
+  ];
+  const hidden = statements.flatMap(({ text }) => identifiersIn(text, past));
+  const outdated = { statements, views: statements.length === 0 ? [] : await viewsFor(questions, hidden) };
+  if (statements.length > 0 && outdated.views.length === 0) return "stale-statements";
   const ambiguous = new Set(found?.rows.flat());
   const isAmbiguous = (text: string): boolean =>
     ambiguous.size > 0 && identifiersIn(text, past).some((word) => ambiguous.has(word));
-  for (const [index, each] of named.entries()) each.description = described[index]?.description ?? "";
+  for (const [index, each] of all.entries()) each.description = described[index]?.description ?? "";
   const doubtful = named.filter(({ text }) => isAmbiguous(text));
   const plans = doubtful.length === 0 ? [] : await questions.ask(...doubtful.map(explain), [CLOSE]);
   if (plans.some(isInvalid)) return "stale-statements";
   for (const [index, each] of doubtful.entries()) each.plan = planIn(plans[index]);
 
-  if (!past.unnamed || !last || isInvalid(last)) return { named, unnamed: null };
+  if (!past.unnamed || !last || isInvalid(last)) return { named, outdated, unnamed: null };
   const isRecoded = past.unnamed.changes !== past.traces.changes && /[\u0080-\u00ff]/.test(lastText);
   if (!isRecoded && !isAmbiguous(lastText) && !readsOtherwise(lastText, past.unnamed, past))
-    return { named, unnamed: { parse: past.unnamed.parse, description: last.description } };
+    return { named, outdated, unnamed: { parse: past.unnamed.parse, description: last.description } };
   // Most sessions have one left over that they will never use again. If one does, it gets an error.
-  return past.unnamed.hasRun ? { named, unnamed: null } : "stale-statements";
+  return past.unnamed.hasRun ? { named, outdated, unnamed: null } : "stale-statements";
 }
 
 /** Whether a literal might get another value if the text were parsed now. */
@@ -91,6 +101,10 @@ function readsOtherwise(text: string, { changes, isMidway }: Parsing, { traces, 
 function isInvalid({ error }: Answer): boolean {
   if (error && !IS_INVALID.test(errorIn(error).sqlState)) throw failureIn(error);
   return error !== null;
+}
+
+function prepare({ name, text, types, isFromSql }: Statement): Buffer {
+  return isFromSql ? statement(text) : message("P", `${name}\0${text}\0`, int16(types.length), ...types.map(int32));
 }
 
 function describe(name: string): Buffer {
@@ -135,15 +149,16 @@ function planIn(answer: Answer | undefined): string {
 }
 
 /** Nothing of the client's is executed. Returns whether the unnamed statement is there again. */
-export async function prepareAgain(questions: Questions, { named, unnamed }: Statements): Promise<boolean> {
+export async function prepareAgain(questions: Questions, { named, outdated, unnamed }: Statements): Promise<boolean> {
+  if (outdated && outdated.statements.length > 0) {
+    const requests = outdated.statements.map((each) => ({ prepare: prepare(each), describe: describe(each.name) }));
+    if (!(await prepareOutdated(questions, outdated.views, requests))) throw new CannotMove("stale-statements");
+  }
   if (named.length === 0 && !unnamed) return false;
   const doubtful = named.filter(({ plan }) => plan !== null);
   const [last, ...answers] = await questions.ask(
     unnamed ? [message("P", unnamed.parse), describe("")] : [],
-    ...named.map(({ name, text, types, isFromSql }) => [
-      isFromSql ? statement(text) : message("P", `${name}\0${text}\0`, int16(types.length), ...types.map(int32)),
-      describe(name),
-    ]),
+    ...named.map((each) => [prepare(each), describe(each.name)]),
     ...doubtful.map(explain),
   );
   const isSame =
