@@ -6,6 +6,7 @@ testHistories(
   MARIADB,
   {
     same: {
+      "the collation of parameters": ["set character_set_results = null", prepared("set @a = ?")],
       "the seed of RAND()": ["set rand_seed1 = 5, rand_seed2 = 6", "select rand()"],
       "LASTVAL() of a sequence that was not used": ["do 0", "select lastval(s)"],
     },

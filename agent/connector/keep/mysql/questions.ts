@@ -64,12 +64,15 @@ export class Questions {
     return replies;
   }
 
-  /** Executes a text as a prepared statement, and then further commands. */
-  async attemptPrepared(text: string, further: Buffer[]): Promise<Reply[]> {
+  /** Executes a text as a prepared statement, and then further requests. `parameters`: as an execution has them. */
+  async attemptPrepared(text: string, further: (Buffer | string)[], parameters: number[] = []): Promise<Reply[]> {
     const [prepared] = await this.attempt([preparationOf(text)]);
     if (!prepared || prepared.error) return prepared ? [prepared] : [];
     // No cursor, and one iteration.
-    const replies = await this.attempt([aboutStatement(COM.execute, prepared, 0, 1, 0, 0, 0), ...further]);
+    const replies = await this.attempt([
+      aboutStatement(COM.execute, prepared, 0, 1, 0, 0, 0, ...parameters),
+      ...further,
+    ]);
     if (replies[0]) this.#count(text, replies[0]);
     await this.#send([aboutStatement(COM.close, prepared)]);
     return replies;
@@ -152,4 +155,13 @@ export function quoted(name: string): string {
 export function literal(value: string | null): string {
   if (value === null) return "NULL";
   return /^-?\d+(?:\.\d+)?$/.test(value) ? value : `_utf8mb4 x'${Buffer.from(value).toString("hex")}'`;
+}
+
+export function assignment(name: string, value: string | null): string {
+  return `@@session.${name} = ${literal(value)}`;
+}
+
+/** It reads the same under every character set. */
+export function asBytes(value: string): string {
+  return `CAST(CONVERT(${value} USING ascii) AS BINARY)`;
 }

@@ -5,12 +5,13 @@ import { CannotMove } from "../keeper.ts";
 import { SharedAnswers } from "../shared-answers.ts";
 import type { Activity } from "./activity.ts";
 import { STATUS } from "./answer.ts";
+import { askCharacterSets } from "./character-sets.ts";
 import { askCounters, type Counters } from "./counters.ts";
 import { DIAGNOSTICS, type Diagnostics, diagnosticsOf, NOTE_DIAGNOSTICS, restoreDiagnostics } from "./diagnostics.ts";
 import type { Loss } from "./losses.ts";
 import { COM, type Dialect, intAt, type Wire } from "./packets.ts";
 import { areAlike, askPrivileges, type Privileges } from "./privileges.ts";
-import { literal, OWN_VARIABLE, Questions, quoted } from "./questions.ts";
+import { asBytes, assignment, OWN_VARIABLE, Questions, quoted } from "./questions.ts";
 import { codeOf } from "./sql-text.ts";
 import type { Statement } from "./statements.ts";
 import { StoredCode } from "./stored-code.ts";
@@ -24,8 +25,6 @@ const BENDING = Object.keys(PLAIN);
 const MAKE_PLAIN = `SET ${Object.entries(PLAIN)
   .map(([name, value]) => assignment(name, value))
   .join()}`;
-/** SET NAMES does not take them, so results have their default collation. */
-const NOT_FOR_CLIENTS = /^(?:ucs2|utf16|utf16le|utf32|binary)$/;
 const IDENTITY = "DATABASE(), CURRENT_ROLE(), CURRENT_USER()";
 /** A privileged session can pass for another thread or server. */
 const IS_DISGUISED = "@@pseudo_thread_id <> CONNECTION_ID()";
@@ -129,15 +128,6 @@ export class States {
   }
 }
 
-function assignment(name: string, value: string | null): string {
-  return `@@session.${name} = ${literal(value)}`;
-}
-
-/** It reads the same under every character set. */
-function asBytes(value: string): string {
-  return `CAST(CONVERT(${value} USING ascii) AS BINARY)`;
-}
-
 async function askUntouched(questions: Questions): Promise<Untouched> {
   const mark = randomBytes(6).readUIntLE(0, 6).toString();
   const asked = [mark, "@@timestamp", ...BENDING.map((name) => `@@session.${name}`), ...DIAGNOSTICS];
@@ -147,18 +137,13 @@ async function askUntouched(questions: Questions): Promise<Untouched> {
   const text = reply?.columns.at(-1);
   if (echo !== mark || !text || ((reply?.status ?? 0) & STATUS.inTransaction) !== 0)
     throw new Error("the session was not idle");
-  const bent = BENDING.map((name, index) => assignment(name, values[index] ?? null));
-  const resultsAt = BENDING.indexOf("character_set_results");
-  const results = values[resultsAt];
-  // Results have a collation too. Only the definitions of their columns show it, by its number, and only SET NAMES sets it.
-  if (results && !NOT_FOR_CLIENTS.test(results)) {
-    const [, named] = await questions.ask("the reading of a collation", [
-      `SET collation_connection = ${intAt(text, text.length - 12, 2)}`,
-      `SELECT ${asBytes("@@collation_connection")} LIMIT 1`,
-    ]);
-    bent.splice(resultsAt, 1);
-    bent.unshift(`NAMES ${results} COLLATE ${quoted(named?.rows[0]?.[0] ?? "")}`);
-  }
+  const was = new Map(BENDING.map((name, index) => [name, values[index] ?? null]));
+  const bent = await askCharacterSets(questions, {
+    client: was.get("character_set_client") ?? "",
+    results: was.get("character_set_results") ?? null,
+    resultsCollationId: intAt(text, text.length - 12, 2),
+  });
+  for (const [name, value] of was) if (!name.startsWith("character_set_")) bent.push(assignment(name, value));
   return { diagnostics: diagnosticsOf(values.slice(BENDING.length)), timestamp, bent };
 }
 
