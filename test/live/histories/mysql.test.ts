@@ -25,6 +25,11 @@ testHistories(
     },
     "hidden-state": {
       "FLUSH STATUS hides a temporary table": unseen(SHADOW, "flush status"),
+      "a session without autocommit stays outside a transaction": [
+        "set autocommit = 0",
+        { admin: "flush status" },
+        "do 0",
+      ],
       "FLUSH STATUS hides LOCK TABLES": ["set autocommit = 0", ...unseen("lock tables t write", "flush status")],
       "the seed of RAND()": ["set rand_seed1 = 5, rand_seed2 = 6"],
     },

@@ -21,6 +21,7 @@ import { PLAIN, restoreSystemVariables, type SystemVariables, VariableReader } f
 
 /** About as long as the sessions of a switch take to leave. */
 const SHARED_FOR_MS = 5_000;
+const AUTOCOMMIT = 0x02;
 const BENDING = Object.keys(PLAIN);
 const MAKE_PLAIN = `SET ${Object.entries(PLAIN)
   .map(([name, value]) => assignment(name, value))
@@ -82,7 +83,7 @@ export class States {
       throw new CannotMove(counters.obstacle ?? "hidden-state");
     const staysFor = counters.obstacle;
     if (staysFor === null) return this.#read(questions, activity, { untouched, identity, counters, code });
-    await questions.ask("SET", [`SET ${untouched.bent.join()}, @${OWN_VARIABLE} = NULL`]);
+    await endQuestions(questions, [...untouched.bent, `@${OWN_VARIABLE} = NULL`]);
     const losses = await restoreDiagnostics(questions, untouched.diagnostics);
     if (trail.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
     for (const loss of losses) trail.losses.add(loss, code);
@@ -121,11 +122,18 @@ export class States {
     await restoreIdentity(questions, state);
     await questions.ask("a user variable", state.userVariables);
     await restoreSystemVariables(questions, this.#variables, state.system);
-    await questions.ask("SET", [`SET ${state.last.join()}`, ...(activity.option ? [activity.option] : [])]);
+    await endQuestions(questions, state.last);
+    if (activity.option) await questions.ask("the option for multiple statements", [activity.option]);
     await prepareAgain(questions, activity.statements.all);
     for (const loss of [...state.losses, ...(await restoreDiagnostics(questions, state.diagnostics))])
       trail.losses.add(loss, state.code);
   }
+}
+
+/** Makes these assignments. Without autocommit the questions may have begun a transaction. */
+async function endQuestions(questions: Questions, assignments: string[]): Promise<void> {
+  const [reply] = await questions.ask("SET", [`SET ${assignments.join()}`]);
+  if (((reply?.status ?? 0) & AUTOCOMMIT) === 0) await questions.ask("ROLLBACK", ["ROLLBACK AND NO CHAIN NO RELEASE"]);
 }
 
 async function askUntouched(questions: Questions): Promise<Untouched> {
