@@ -13,6 +13,7 @@ testHistories(
     same: {
       "a trigger assigns a variable, with the grant": [
         { account: "owner_variables" },
+        "select 1",
         "insert into lib_variables.g values (0)",
       ],
     },

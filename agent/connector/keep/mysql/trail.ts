@@ -82,6 +82,8 @@ export class Trail {
     this.restart();
     this.losses.reset();
     this.#changes.clear();
+    // Profiles outlast the reset, and the counters that would tell of them do not.
+    this.hasTraced = true;
     [this.variables, this.obstacle, this.wasReset] = [new Set(), null, true];
   }
 }
