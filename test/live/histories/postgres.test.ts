@@ -110,6 +110,12 @@ const HISTORIES: Record<string, Record<string, Step[]>> = {
     "set_config is called by the fast path": [{ send: [{ call: 2_078, with: ["app.n#", "v", "false"] }], names }],
   },
   "cut lost at a later statement": {
+    "a local setting is set and read by computed names": [
+      {
+        send: ["select set_config('app.' || 'n#', 'v', true)"],
+        probes: [["select current_setting('app.' || 'n#', true)"]],
+      },
+    ],
     "a setting is first named after its function is gone": [
       { before: plpgsql(`perform ${SETS}`), send: ["select own.f()"], other: "drop function own.f", names },
     ],

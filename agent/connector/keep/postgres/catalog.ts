@@ -79,7 +79,8 @@ const TEXTS_SQL = `
   ) AS objects (tableoid, oid, language, source)
   WHERE language NOT IN ('', 'sql', 'plpgsql', 'c', 'internal') OR source ~* $1`;
 const MAY_MATTER = [
-  String.raw`set_config|current_setting|${HIDING_FUNCTIONS}|\mload\M|\m(re)?set\M|\mshow\M`,
+  String.raw`set_config|current_setting|${HIDING_FUNCTIONS}|\mload\M`,
+  String.raw`\m(set|reset|show)\M\s*((session|local)\M\s*)?([^\s=]*\s?[.%'$&]|/\*|--|"?(seed|time|date|interval|standard|lc_))`,
   String.raw`'(now|today|tomorrow|yesterday)'|\d\d[-/.]\d\d?[-/.]\d`,
 ].join("|");
 

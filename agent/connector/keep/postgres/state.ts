@@ -40,8 +40,9 @@ export class States {
   }
 
   /** Why the session cannot move, by its own statements; with `catalog`, also by what these may have run. */
-  obstacleOf({ isTooLarge, signs, words, wordsAtChange }: Traces, catalog?: Catalog): CutReason | null {
-    const has = (sign: Sign): boolean => signs.has(sign) || catalog?.reaches(words, sign) === true;
+  obstacleOf(traces: Traces, catalog?: Catalog): CutReason | null {
+    const { isTooLarge, wordsAtChange } = traces;
+    const has = (sign: Sign): boolean => shows(sign, traces, catalog);
     if (isTooLarge) return "too-large";
     if (has("hidden") || (wordsAtChange && catalog?.reaches(wordsAtChange, "dates"))) return "hidden-state";
     // A local setting leaves only an empty text in place of NULL, and that is restored for each name that is known to be read.
@@ -75,10 +76,11 @@ export class States {
     hear();
     const obstacle = this.obstacleOf(traces, catalog);
     if (obstacle) return stays(obstacle);
-    const setsParsing = traces.signs.has("set-parsing") || catalog.reaches(traces.words, "set-parsing");
+    const setsParsing = shows("set-parsing", traces, catalog);
     const statements = await checkStatements(questions, rows, { traces, unnamed, setsParsing });
     if (typeof statements === "string") return stays(statements);
     hear();
+    traces.mayLackLocals ||= this.#declared.length === 0 && shows("set-local-unknown", traces, catalog);
     const lists = [this.#declared, this.commonNames, catalog.names, traces.names, traces.asked ?? []];
     const settings = await takeSettings(questions, new Set(lists.flatMap((list) => Array.from(list))));
     return { state: { settings, statements }, unasked };
@@ -92,4 +94,8 @@ export class States {
     activity.traces.asked = new Set(settings.names);
     return questions.unasked.filter(({ type }) => type === "S").map(({ body }) => body);
   }
+}
+
+function shows(sign: Sign, { signs, words }: Traces, catalog: Catalog | undefined): boolean {
+  return signs.has(sign) || catalog?.reaches(words, sign) === true;
 }

@@ -30,7 +30,7 @@ const GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/|--[^\n]{0,200}\n){0,200}`;
 const NAME = String.raw`[\w$.\u0080-\u00ff-]{1,255}`;
 const IS_NAME = new RegExp(`^${NAME}$`);
 const DOTTED = String.raw`${PART}(?:\s?\.\s?${PART}){1,8}`;
-const NOTABLE = String.raw`"?(?:seed|time\s{1,20}zone|${PARSING.join("|")})\b`;
+const NOTABLE = String.raw`"?(?:seed(?="?\s{0,20}(?:=|to\b))|time\s{1,20}zone|${PARSING.join("|")})\b`;
 /** The name is continued by `||` or `format()`, or has escapes. */
 const UNFINISHED = String.raw`[\w."]{0,255}(?:%|(?:'{1,4}|\$\w{0,63}\$)\s{0,200}(?:\|\||,))|u&"`;
 const MENTIONS = new RegExp(
@@ -126,12 +126,11 @@ export const HIDING_FUNCTIONS = [
   "pg_backup_start",
   "pg_start_backup",
   "pg_(?:create|copy)_(?:logical|physical)_replication_slot",
-  "set_user(?:_u)?",
   "pgv_(?:set|insert)[a-z_]{0,20}",
 ].join("|");
 
 const HIDES = new RegExp(
-  String.raw`\b(?:(?:${HIDING_FUNCTIONS})"?${GAP}\(|load(?<=(?:^|[;'$/\n]|\b(?:begin|then|else|loop))\s{0,200}load)(?=[\s/-])${GAP}(?:e?'{1,8}[\w$/%]|\$\w{0,63}\$)|language\s{1,20}["']?pl(?!pgsql\b)\w)`,
+  String.raw`\b(?:(?:${HIDING_FUNCTIONS})"?${GAP}\(|load(?<=(?:^|[;'$/\n]|\b(?:begin|then|else|loop))\s{0,200}load)(?=[\s/-])${GAP}(?:e?'{1,8}[\w$/%]|\$\w{0,63}\$)|language\s{1,20}["']?pl(?:perl|python|tcl|v8|js|lua|r\b))`,
   "i",
 );
 

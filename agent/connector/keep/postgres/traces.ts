@@ -41,6 +41,8 @@ export class Traces {
   hasStandardStrings = true;
   /** The names for which the session was asked at its last move; null before the first. */
   asked: ReadonlySet<string> | null = null;
+  /** It has moved after it set local settings by computed names. */
+  mayLackLocals = false;
   /** It is about to read a setting that a move may have lost, in the way that would not fail. */
   isInDoubt = false;
   readonly #common: Set<string>;
@@ -61,8 +63,9 @@ export class Traces {
     const isBound = ({ name }: Mention): boolean => hasParameters && typeof name === "number";
     const written = mentions.filter((mention) => !isBound(mention));
     for (const mention of written) this.note(mention);
-    if (written.some(({ name }) => typeof name !== "string"))
-      for (const name of quotedNamesIn(text)) this.note({ use: "read", name });
+    const computed = written.filter(({ name }) => typeof name !== "string");
+    const use = computed.some((mention) => mention.use === "peek") ? "peek" : "read";
+    if (computed.length > 0) for (const name of quotedNamesIn(text)) this.note({ use, name });
     return mentions.filter(isBound);
   }
 
@@ -71,6 +74,7 @@ export class Traces {
     const isLegible = isAscii(bytes) || (this.isUnicode && isUtf8(bytes));
     const sign = signOf({ use, name: isLegible ? name : null });
     if (sign !== null) this.signs.add(sign);
+    if (sign === "peek-unknown" && this.mayLackLocals) this.isInDoubt = true;
     if (name === "lc_monetary" && sign !== null) this.parsingChanged();
     if (typeof name !== "string" || !isLegible || !name.includes(".") || this.names.has(name)) return;
     // A copy: a part of a string keeps the whole of it in memory.

@@ -77,6 +77,9 @@ function habits({ random, id }: Draw): Step[] {
     ["SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;"],
     ["select current_setting('jit'), set_config('jit', 'off', false)", "show standard_conforming_strings"],
     [{ parse: "BEGIN", as: `S${id}` }, { execute: `S${id}`, with: [] }, "COMMIT"],
+    ["SET TIME ZONE INTERVAL '+02:30' HOUR TO MINUTE", "SET NAMES 'LATIN1'"],
+    ["SET SCHEMA 'own'", "SET XML OPTION DOCUMENT"],
+    ["SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY"],
     ["discard all"],
     ["discard sequences"],
   ]);

@@ -163,7 +163,13 @@ export function computed(draw: Draw): Step[] {
       send: [`insert into own.t${id} values (1)`],
     },
   ]);
-  return [withReader(draw, name, step)];
+  // The manual lists that nothing is seen of a name that is neither set nor read in any text.
+  if (step.before?.includes("execute q") || random.chance(0.75)) return [withReader(draw, name, step)];
+  const getter = `create function own.r${id}(k text) returns text return current_setting('app.' || k, true)`;
+  return random.pick<Step[]>([
+    [{ ...step, before: `${step.before ?? ""}; ${getter}`, probes: [[`select own.r${id}('n${id}')`]] }],
+    [{ ...step, probes: [[`select current_setting('app.' || 'n${id}', true)`]] }],
+  ]);
 }
 
 /** A default is set before the login or after it, and perhaps changed or removed. */
