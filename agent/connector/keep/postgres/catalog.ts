@@ -24,7 +24,7 @@ const EVERYONE = "";
 /** `dates`: the server keeps statements of it prepared that have a date in a literal. */
 type Effect = Sign | "dates";
 /** For the others it is enough to know that some object has them. */
-const TRACED: Effect[] = ["set-unknown", "set-local-unknown", "hidden", "set-parsing", "dates"];
+const TRACED = new Set<Effect>(["set-unknown", "set-local-unknown", "hidden", "set-parsing", "dates"]);
 
 export class Catalog {
   /** Of custom settings that are set or read anywhere. */
@@ -115,7 +115,7 @@ async function readCatalog(questions: Questions): Promise<Catalog> {
   }
   if (catalog.names.size > MAX_CATALOG_NAMES) throw new CannotMove("too-large");
   for (const [effect, found] of objects)
-    catalog.ways.set(effect, TRACED.includes(effect) ? await waysTo(questions, found) : [EVERYONE]);
+    catalog.ways.set(effect, TRACED.has(effect) ? await waysTo(questions, found) : [EVERYONE]);
   return catalog;
 }
 
