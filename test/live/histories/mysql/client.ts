@@ -12,6 +12,9 @@ const [IN_TRANSACTION, MORE_RESULTS, HAS_CURSOR] = [0x1, 0x8, 0x40];
 /** A transaction, autocommit, a cursor, its last row, no backslash escapes, a read-only transaction. */
 const SHOWN_STATUS = 0x1 | 0x2 | 0x40 | 0x80 | 0x200 | 0x2000;
 
+/** MySQL answers these commands with the number of warnings of the statement before. The manual says that it is lost. */
+const NO_STATEMENTS = new Set([0x02, 0x0e, 0x1a, 0x1b]);
+
 export type Value = string | number | null;
 
 export interface Prepared {
@@ -144,8 +147,7 @@ export class Client {
           phase = "rows";
           continue;
         }
-        // The answer to COM_SET_OPTION has the count of the statement before.
-        lines.push(code === 0x1b ? "" : text);
+        lines.push(NO_STATEMENTS.has(code) ? text.replace(/, \d+ warnings/, "") : text);
         if ((status & MORE_RESULTS) === 0) return { value: lines.join("\n") };
         phase = "result";
       } else if (phase === "result") phase = "columns";
