@@ -33,7 +33,11 @@ export async function askUserVariables(questions: Questions, names: string[]): P
   const variables = names.map((name) => `@${quoted(name)}`);
   const texts = variables.map((it) => `SELECT ${it}, HEX(${it}), CHARSET(${it}), COLLATION(${it})`);
   const replies = await questions.ask("the reading of user variables", texts);
-  return replies.map((reply, index) => `SET ${variables[index]} = ${expressionFor(reply)}`);
+  return replies.map((reply, index) => {
+    const [variable, value] = [variables[index], expressionFor(reply)];
+    // On MySQL a NULL has the sign of the value before it.
+    return `SET ${value === "CAST(null AS UNSIGNED)" ? `${variable} = ~0, ` : ""}${variable} = ${value}`;
+  });
 }
 
 const [LONG, DOUBLE, LONGLONG, DECIMAL, GEOMETRY] = [3, 5, 8, 246, 255];

@@ -37,6 +37,7 @@ const ON_BOTH: Histories = {
       "select lib_diagnostics.v(1)",
     ],
     "the types of user variables that are NULL": ["set @a = cast(null as signed), @b = convert(null using latin1)"],
+    "a NULL that follows an unsigned number": ["set @a = ~0, @b = 1", "set @a = cast(null as signed)"],
     "a default has changed since the login": [globally("default_week_format", "3")],
     "the session has chosen what was the default": ["set max_join_size = 100000, sql_big_selects = 1"],
     "the connection's character set is UTF-16": ["set collation_connection = utf16_bin"],
