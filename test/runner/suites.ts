@@ -32,6 +32,7 @@ const GATE = [
   "test/live/guarantees/*.test.ts",
   "test/live/cluster/{adoption,alone,durability,failed-operations,guardian,older-data,replicating,salvage,shut-out,standby-coordinator}.test.ts",
   "test/live/{connector/frozen,firewall/failover,firewall/rules,postgres/tail}.test.ts",
+  "test/live/{connector/cancels,connector/client-tls-mysql,connector/tls,histories/*,stacks/common}.test.ts",
   "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
   "test/live/binlog/{elsewhere,locks}.test.ts",
   "test/live/released/{agents,peers}.test.ts",
