@@ -20,7 +20,7 @@ import { Questions as MysqlQuestions } from "../../../agent/connector/keep/mysql
 import { postgresKeeping } from "../../../agent/connector/keep/postgres/keeper.ts";
 import { logIn } from "../../../agent/connector/keep/postgres/login.ts";
 import { int16, int32, message } from "../../../agent/connector/keep/postgres/messages.ts";
-import { Questions } from "../../../agent/connector/keep/postgres/state.ts";
+import { Questions } from "../../../agent/connector/keep/postgres/questions.ts";
 import { fc } from "../../fuzz/property.ts";
 import { GSS_REQUEST, request, SSL_REQUEST, startup, upstream } from "./peers.ts";
 import { damage, damaged, feed, GREETING, HELLO, helloOf, MYSQL_OK, packets, RUNS, sizes, WHOLE } from "./streams.ts";

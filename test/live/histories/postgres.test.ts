@@ -121,6 +121,10 @@ const HISTORIES: Record<string, Record<string, Step[]>> = {
     ],
   },
   "cut failed": {
+    "the user under the session's role has become a superuser": [
+      { login: { user: "boss" }, send: ["set session authorization app; set role clerk"] },
+      { other: "alter role app superuser", undo: "alter role app nosuperuser" },
+    ],
     "the role has a new default": [{ other: "alter role app set work_mem = '9MB'", undo: "alter role app reset all" }],
     "the default under the session's own value has changed": [
       { send: ["set app.n# = 'own'"], other: "alter role app set app.n# = 'new'", undo: "alter role app reset all" },

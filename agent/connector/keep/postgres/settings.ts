@@ -52,23 +52,28 @@ export interface Settings {
 /** The session is of no use afterwards: it is reset. The user of the login sees settings that a role may not. */
 export async function takeSettings(questions: Questions, names: Iterable<string>): Promise<Settings> {
   const ask = statement(SETTINGS_SQL, [...names].join(" "));
-  const [roles, , , present, , initial, , initialRoles] = await questions.results(
+  const [roles, , user, , , present, , initial, initialUser, , initialRoles] = await questions.results(
+    ASK_ROLES,
+    NO_ROLE,
     ASK_ROLES,
     statement("RESET SESSION AUTHORIZATION"),
     NO_ROLE,
     ask,
     RESET_ALL,
     ask,
+    ASK_ROLES,
     statement("RESET ROLE"),
     ASK_ROLES,
   );
-  const views = { present: viewOf(present, roles), initial: viewOf(initial, initialRoles) };
+  const views = { present: viewOf(present, roles, user), initial: viewOf(initial, initialRoles, initialUser) };
   const dotted = [...views.present.values.keys()].filter((name) => name.includes("."));
   return { ...views, names: [...new Set([...names, ...dotted])] };
 }
 
-function viewOf(rows: string[][] = [], [roles = []]: string[][] = []): View {
+/** `user` is the answer to `ASK_ROLES` without a role. */
+function viewOf(rows: string[][] = [], [roles = []]: string[][] = [], [user = []]: string[][] = []): View {
   const values = new Map(ROLES.map((name, index) => [name, roles[index] ?? ""]));
+  values.set("is_superuser of the session's user", user.at(-1) ?? "");
   const view: View = { values, own: new Set(), ofLibraries: new Map(), named: new Set() };
   const contexts = new Map<string, string>();
   for (const [given = "", value = "", source = "", context = ""] of rows) {
@@ -96,21 +101,23 @@ export async function giveSettings(questions: Questions, { names, present, initi
     NO_ROLE,
     RESET_ALL,
     ask,
+    ASK_ROLES,
     ...[...present.own].map((name) => (isDefault(name) ? statement(RESET_SQL, name) : set(name))),
     ...[...present.named].map((name) => statement(SET_IF_ABSENT_SQL, name, present.ofLibraries.get(name) ?? "")),
     ask,
     // A role may lack the right to set what the session's user has set.
     set("session_authorization"),
+    ASK_ROLES,
     set("role"),
     ASK_ROLES,
   );
   // A custom setting that was set once is empty after a reset.
-  const changed = differenceOf(initial, viewOf(results[3], results[0]), "");
+  const changed = differenceOf(initial, viewOf(results[3], results[0], results[4]), "");
   if (changed !== undefined)
     throw new Error(
       `the default of ${changed} is not the session's: it has changed since the login, or the servers differ in it`,
     );
-  const wrong = differenceOf(present, viewOf(results.at(-4), results.at(-1)), undefined);
+  const wrong = differenceOf(present, viewOf(results.at(-5), results.at(-1), results.at(-3)), undefined);
   if (wrong !== undefined) throw new Error(`${wrong} has another value after it was restored`);
 }
 

@@ -10,8 +10,6 @@ import { ASK_STATEMENTS, checkStatements, prepareAgain, type Statements } from "
 import { nameOf, type Sign } from "./texts.ts";
 import type { Traces } from "./traces.ts";
 
-export { Questions };
-
 export interface SessionState {
   settings: Settings;
   statements: Statements;
