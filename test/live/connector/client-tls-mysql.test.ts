@@ -14,6 +14,7 @@ import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../../harness/mariadb.t
 import { MYSQL } from "../../../harness/mysql.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
 import { Stage } from "../../../harness/stage.ts";
+import { until } from "../../../harness/until.ts";
 import { AUTHORITY, GOOD, STRANGER } from "../../agent/certificates.ts";
 import { route, Stage as Peers } from "../../agent/connector/peers.ts";
 import { Rig, startServer } from "../histories/rig.ts";
@@ -179,6 +180,9 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     const older = await connect(rig, user, TLS);
     await admin.query(`alter user ${user} identified by 'new'`);
     await (await connect(rig, user, { ...TLS, password: "new" })).end();
+    await until("the new session has ended", { deadlineMs: 60_000, everyMs: 5 }, () =>
+      rig.connector.report().active === 1 ? { found: true } : { missing: "it is open" },
+    );
     await expectKept(rig, older);
   });
 
