@@ -100,8 +100,11 @@ export function testHistories(database: Database, own: Histories, seeds: number)
     subject = await startMysqlSubject(stage, database);
   }, 180_000);
   afterAll(async () => {
-    await subject.close();
-    await stage.end();
+    try {
+      await subject.close();
+    } finally {
+      await stage.end();
+    }
   });
 
   describe.each(Object.keys({ ...ON_BOTH, ...own }))("%s", (outcome) => {
