@@ -70,8 +70,12 @@ export async function openMysqlShop(stage: Stage, sessions: number): Promise<Sho
   const crowd = await Crowd.open(sessions, async (worker) => {
     const client = await connect();
     await client.query("set @worker = ?", [worker]);
-    const text = "insert into orders (item) values (concat(@worker, ':', ?))";
-    return { order: (n) => client.execute(text, [String(n)]), end: () => client.end() };
+    // On MySQL a session is cut whose prepared statement has a user variable.
+    const order = async (n: number): Promise<unknown> => {
+      const [[own]] = await client.query<RowDataPacket[]>("select @worker as worker");
+      return client.execute("insert into orders (item) values (?)", [`${own?.["worker"]}:${n}`]);
+    };
+    return { order, end: () => client.end() };
   });
   const site = { tempdir: stage.tempdir, port: cluster.connectorPort, user: "shop", password: mysql.PASSWORD };
   return {

@@ -106,8 +106,7 @@ async function asAgent(primary: RealMember, sql: string): Promise<void> {
   await admin.end();
 }
 
-function mysqlDialect(own: { statusSchema: string; options: string[]; grants: string[] }): Dialect {
-  const grants = ["ALL ON app.*", ...own.grants];
+function mysqlDialect(own: { statusSchema: string; options: string[] }): Dialect {
   return {
     protocol: "mysql",
     setTenant: (user) => `SET @tenant = '${user}', time_zone = '+02:00'`,
@@ -122,7 +121,7 @@ function mysqlDialect(own: { statusSchema: string; options: string[]; grants: st
     furnish: async (primary, users) => {
       const accounts = users.flatMap((user) => [
         `CREATE USER ${user} IDENTIFIED BY '${PASSWORD}'`,
-        ...grants.map((grant) => `GRANT ${grant} TO ${user}`),
+        `GRANT ALL ON app.* TO ${user}`,
       ]);
       const orders = "CREATE TABLE orders (id serial PRIMARY KEY, item varchar(64))";
       await asAgent(primary, [PRODUCTS, orders, ...accounts].join(";"));
@@ -136,10 +135,6 @@ function mysqlDialect(own: { statusSchema: string; options: string[]; grants: st
 
 const DIALECTS: Record<Database["engine"], Dialect> = {
   postgres: POSTGRES,
-  mariadb: mysqlDialect({ statusSchema: "information_schema", options: [], grants: [] }),
-  mysql: mysqlDialect({
-    statusSchema: "performance_schema",
-    options: ["performance-schema = 1"],
-    grants: ["SELECT ON performance_schema.user_variables_by_thread"],
-  }),
+  mariadb: mysqlDialect({ statusSchema: "information_schema", options: [] }),
+  mysql: mysqlDialect({ statusSchema: "performance_schema", options: ["performance-schema = 1"] }),
 };
