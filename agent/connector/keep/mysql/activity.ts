@@ -14,6 +14,7 @@ import { type Request, Trail } from "./trail.ts";
 
 /** Of a longer request only so much is read. Spec: KEEP-5 */
 const REQUEST_HEAD_BYTES = 1_048_576;
+const WRONG_ARGUMENTS = 1_210;
 
 export interface ActivityOptions {
   dialect: Dialect;
@@ -224,7 +225,6 @@ export class Activity {
   #execute(head: Head): Verdict {
     const statement = this.statements.address(head.payload);
     if (!statement) return this.#expect(head.payload);
-    statement.hasLongData = false;
     const { effects, counted, request: prepared } = statement;
     const text = this.trail.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
     const request = { effects, counted, text, isWhole: prepared !== null, isPrepared: true };
@@ -232,6 +232,8 @@ export class Activity {
     if (!this.#begin(request, statement.history?.mayDiffer ? "the types of earlier parameters" : null)) return "drop";
     this.#expect(head.payload, (answer) => {
       statement.hasCursor = answer.hasOpenedCursor;
+      // Data that the server has refused fails every execution until the statement is reset.
+      if (answer.error !== WRONG_ARGUMENTS) statement.hasLongData = false;
       this.#end(request, answer);
     });
     return verdict;

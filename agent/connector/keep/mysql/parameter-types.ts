@@ -5,8 +5,8 @@
 import { intAt, lengthAt } from "./packets.ts";
 
 const NULL_TYPE = 6;
-/** A parameter stands before the first FROM, so that its type may be that of a column. */
-const SHOWS_PARAMETER = /^\W{0,64}select\b(?:(?!\bfrom\b)[^?]){0,4096}\?/i;
+/** Its columns and warnings show the type of a parameter also while that is NULL. */
+const SHOWS_PARAMETER = /^\W{0,64}select\b/i;
 
 export class ParameterTypes {
   readonly #countsNull: boolean;

@@ -64,6 +64,11 @@ const ON_BOTH: Histories = {
     "a session that stays has its FOUND_ROWS()": ["lock tables t read", "select * from t", "select found_rows()"],
   },
   busy: {
+    "the server has refused long data": [
+      prepared("select 1"),
+      { statement: "long data", slot: 0 },
+      { execute: [], slot: 0 },
+    ],
     "a comment stands in SET TRANSACTION": ["set/* a * b */transaction read only"],
   },
   "hidden-state": {

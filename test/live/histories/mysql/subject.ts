@@ -15,7 +15,7 @@ import { accountsOf, createSchema, ROWS, variablesOf } from "./schema.ts";
 const DONE: Answer = { value: "" };
 /** A privilege that was revoked while the session had it. */
 const DENIED = new Set(["1044", "1142", "1143", "1227", "1370"]);
-const MYSQL_OPTIONS = ["performance-schema = 1", "skip-log-bin", "gtid-mode = OFF", "enforce-gtid-consistency = OFF"];
+const MYSQL_OPTIONS = ["performance-schema = 1", "gtid-mode = OFF", "enforce-gtid-consistency = OFF"];
 
 export async function startMysqlSubject(stage: Stage, database: Database): Promise<Subject<Step>> {
   const isMariadb = database.engine === "mariadb";
@@ -40,8 +40,8 @@ export async function startMysqlSubject(stage: Stage, database: Database): Promi
         typeof step === "object" && "account" in step ? [step.account] : [],
       );
       const client = await Client.open({ host: server.host, port }, account);
-      // A new session of MariaDB has the FOUND_ROWS() of its thread's last one.
-      if (isMariadb) await client.must("select 1");
+      // A new session of MariaDB has the FOUND_ROWS() of its thread's last one, and takes InnoDB's defaults when it first reads one.
+      if (isMariadb) await client.must("select @@innodb_strict_mode");
       return new MysqlRun({ client, admin, account, history, isMariadb });
     },
     isListed: (_, error) => DENIED.has(error),
@@ -108,7 +108,9 @@ class MysqlRun implements Run<Step> {
     if (step.statement === "fetch")
       return client.command(0x1c, Buffer.concat([idOf(statement), Buffer.of(1, 0, 0, 0)]));
     if (step.statement === "close") client.send(0x19, idOf(statement));
-    else client.send(0x18, Buffer.concat([idOf(statement), Buffer.from("\0\0long")]));
+    // MariaDB reads memory that is not set if the parameter was a number before.
+    else if (/^(?:$|\xfd)/.test(statement.types))
+      client.send(0x18, Buffer.concat([idOf(statement), Buffer.from("\0\0long")]));
     return client.command(0x0e);
   }
 
