@@ -20,8 +20,12 @@ export async function checkConnectorCertificate(config: AgentConfig): Promise<En
 }
 
 export function checkServersCa({ connector }: Pick<AgentConfig, "connector">): EngineCheck[] {
-  const path = connector?.server_tls.startsWith("verify-") === true ? connector.server_ca_file : undefined;
-  if (path === undefined) return [];
+  const path = connector?.server_ca_file;
+  if (!connector || path === undefined) return [];
+  if (!connector.server_tls.startsWith("verify-")) {
+    const found = `connector.server_ca_file is not used: with server_tls = "${connector.server_tls}" no certificate is checked`;
+    return [warning("servers' CA", found, 'set server_tls = "verify-full", or remove server_ca_file')];
+  }
   const unusable = (why: string) =>
     failing(
       "servers' CA",

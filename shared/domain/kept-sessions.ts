@@ -26,7 +26,7 @@ const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
   "client-tls":
     'Set `client_tls = "terminate"`: run `rex agent setup --keep-sessions --apply` on the connector\'s host.',
   "no-password":
-    'Give password_file a line for their account and mode 600, or set `client_tls = "terminate"`. Open sessions may have to connect again.',
+    'Have their clients use TLS that ends in the connector (`client_tls = "terminate"`), or give password_file a line for their account and mode 600. Open sessions may have to connect again.',
   "not-supported": "docs/operate/keeping-sessions.md lists these cases under 'What is cut'.",
   busy: "Keep transactions short, or raise drain_ms.",
   "temporary-objects": "Drop temporary objects after use, or have the pool reset its connections.",
@@ -36,7 +36,8 @@ const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
   "unknown-settings":
     "List the custom settings whose names are computed in keep_settings, in the connector's agent.toml.",
   "hidden-state": "docs/operate/keeping-sessions.md lists these cases under 'What is cut'.",
-  "stale-statements": "Pass dates and times as parameters, and have the pool renew its connections after a migration.",
+  "stale-statements":
+    "Choose the database and the settings before statements are prepared, pass dates and times as parameters, and have the pool renew its connections after a migration. On MySQL, close statements that name a user variable.",
   "too-large": "Prepare fewer or shorter statements, or have the pool renew its connections sooner.",
 };
 

@@ -196,6 +196,7 @@ describe("--check", () => {
     expect(check()).toMatchObject([{ level: "fail", detail: expect.stringContaining("holds no certificate") }]);
     install(issued(["a"]));
     expect(check()).toEqual([]);
+    expect(checkServersCa(configured(['server_ca_file = "cert.pem"']))).toMatchObject([{ level: "warning" }]);
   });
 
   test("says that a coordinator is too old to have a CA", async () => {

@@ -7,6 +7,16 @@ testHistories(
   {
     same: {
       "the collation of parameters": ["set character_set_results = null", prepared("set @a = ?")],
+      "a variable that a prepared statement has set": [
+        prepared("set @a = ?"),
+        { execute: ["ONE"], slot: 0 },
+        "select collation(@a)",
+      ],
+      "FOUND_ROWS() of 0 after an INSERT": [
+        "select * from t where n < 0",
+        "insert into t values (7, '')",
+        "select found_rows(), row_count()",
+      ],
       "the seed of RAND()": ["set rand_seed1 = 5, rand_seed2 = 6", "select rand()"],
       "LASTVAL() of a sequence that was not used": ["do 0", "select lastval(s)"],
     },

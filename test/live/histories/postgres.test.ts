@@ -44,6 +44,12 @@ const SHADOW = "create table tenant.t as select 2 n";
 /** The steps, under what becomes of them. */
 const HISTORIES: Record<string, Record<string, Step[]>> = {
   same: {
+    "an extension's threshold": [{ send: ["select set_limit(0.45)"], probes: [["select show_limit()"]] }],
+    "a setting was reset, and queries run in a parallel worker": [
+      { send: ["set app.n# = 'a'; reset app.n#"], names },
+      // PostgreSQL 16 has renamed it.
+      { send: ["set force_parallel_mode = on", "set debug_parallel_query = on"] },
+    ],
     "a BEGIN ATOMIC body sets what a policy reads": [
       {
         before: `${POLICY}; create function own.f() returns text begin atomic select ${SETS}; end`,
@@ -138,6 +144,10 @@ const HISTORIES: Record<string, Record<string, Step[]>> = {
     ],
   },
   "cut hidden-state": {
+    "an extension's threshold has more than six digits": [
+      { send: ["select similarity('a', 'b'); set pg_trgm.similarity_threshold = 0.6666666"] },
+    ],
+    "an extension's threshold is computed": [{ send: ["select set_limit(2 / 3.0)"] }],
     "a function has set the seed": [{ before: plpgsql("perform setseed(0.5)"), send: ["select own.f()"] }],
     "a library is loaded": [{ login: { user: "boss" }, send: ["load 'auto_explain'"] }],
     "a function has parsed a date before DateStyle was set": [

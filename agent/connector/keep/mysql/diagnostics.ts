@@ -28,14 +28,11 @@ export function diagnosticsOf([foundRows, noted]: (string | null)[]): Diagnostic
 
 /** It must be the last question. Resolves with what it could not give back. */
 export async function restoreDiagnostics(questions: Questions, was: Diagnostics): Promise<Loss[]> {
-  // SELECT INTO is the only statement without effects that affects a row, and it must find one.
+  // SELECT INTO is the only statement without effects that affects a row. On MySQL it must find one.
   const isInto = was.rowCount === 1;
-  const rows = was.foundRows > MAX_FOUND_ROWS ? 1 : Math.max(was.foundRows, Number(isInto));
-  const what = isInto ? `NULL INTO @${OWN_VARIABLE}` : "1";
-  const sql =
-    rows > 1
-      ? `SELECT SQL_CALC_FOUND_ROWS ${what} FROM ${tableOf(rows)} LIMIT ${Number(isInto)}`
-      : `SELECT ${what} FROM (SELECT 0) t LIMIT ${rows}`;
+  const fewest = Number(isInto && !questions.dialect.isMariadb);
+  const rows = was.foundRows > MAX_FOUND_ROWS ? 1 : Math.max(was.foundRows, fewest);
+  const sql = finding(rows, isInto);
   const ping = was.rowCount === 0 ? [Buffer.of(COM.ping)] : [];
   // MySQL warns of SQL_CALC_FOUND_ROWS when it parses it, and forgets that at the execution.
   const [reply] = await (rows > 1 && !questions.dialect.isMariadb
@@ -47,6 +44,14 @@ export async function restoreDiagnostics(questions: Questions, was: Diagnostics)
     ["the warnings", was.hasWarnings],
   ];
   return lost.filter(([, isLost]) => isLost || reply?.error !== null).map(([loss]) => loss);
+}
+
+/** A query that finds so many rows. */
+function finding(rows: number, isInto: boolean): string {
+  if (isInto && rows === 0) return `SELECT MAX(NULL) INTO @${OWN_VARIABLE} FROM (SELECT 0) t WHERE 0`;
+  const what = isInto ? `NULL INTO @${OWN_VARIABLE}` : "1";
+  if (rows > 1) return `SELECT SQL_CALC_FOUND_ROWS ${what} FROM ${tableOf(rows)} LIMIT ${Number(isInto)}`;
+  return `SELECT ${what} FROM (SELECT 0) t LIMIT ${rows}`;
 }
 
 function tableOf(rows: number): string {

@@ -125,6 +125,11 @@ export class States {
     await endQuestions(questions, state.last);
     if (activity.option) await questions.ask("the option for multiple statements", [activity.option]);
     await prepareAgain(questions, activity.statements.all);
+    // MariaDB gives a variable another character set when it prepares an assignment to it.
+    if (activity.statements.all.some(({ request }) => request?.includes("@"))) {
+      await questions.ask("a user variable", [MAKE_PLAIN, ...state.userVariables]);
+      await endQuestions(questions, state.last);
+    }
     for (const loss of [...state.losses, ...(await restoreDiagnostics(questions, state.diagnostics))])
       trail.losses.add(loss, state.code);
   }

@@ -12,14 +12,19 @@ const MEANINGS =
 const OF_SESSION = ["session", "client", "user", "database", "database user", "global"];
 
 const listOf = (words: string[]): string => words.map((word) => `'${word}'`).join();
-/** Rows of a name, a value, a source and a context. `$1` has the names of custom settings, with spaces between them. */
+/**
+ * Rows of a name, a value, a source, a context, and the default of a real number that the session has set. `$1` has the names of custom settings, with
+ * spaces between them. `pg_backend_pid()` keeps the query from a parallel worker, which lacks the custom settings that were reset.
+ */
 const SETTINGS_SQL = `
-  SELECT ${asBytes("name")}, ${asBytes("pg_catalog.current_setting(name)")}, source, context FROM pg_catalog.pg_show_all_settings()
+  SELECT ${asBytes("name")}, ${asBytes("pg_catalog.current_setting(name)")}, source, context,
+      CASE WHEN vartype = 'real' AND source = 'session' THEN reset_val END
+    FROM pg_catalog.pg_show_all_settings()
     WHERE (source IN (${listOf(OF_SESSION)}) OR name IN (${listOf(MEANINGS)}) OR pg_catalog.strpos(name, '.') > 0)
       AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
-  UNION ALL SELECT ${asBytes("name")}, ${asBytes("value")}, 'custom', ''
+  UNION ALL SELECT ${asBytes("name")}, ${asBytes("value")}, 'custom', '', ''
     FROM pg_catalog.unnest(pg_catalog.string_to_array(${asText("$1")}, ' ')) name, pg_catalog.current_setting(name, true) value
-    WHERE value IS NOT NULL`;
+    WHERE value IS NOT NULL AND pg_catalog.pg_backend_pid() > 0`;
 
 const ROLES = ["session_authorization", "role", "current_user", "is_superuser"];
 const ASK_ROLES = statement(
@@ -40,6 +45,8 @@ interface View {
   ofLibraries: Map<string, string>;
   /** Those of them that the session may read, and could set. */
   named: Set<string>;
+  /** The real numbers that it has given to settings of libraries. The server shows six digits of each. */
+  rounded: { shown: number; isDefault: boolean }[];
 }
 
 export interface Settings {
@@ -74,9 +81,9 @@ export async function takeSettings(questions: Questions, names: Iterable<string>
 function viewOf(rows: string[][] = [], [roles = []]: string[][] = [], [user = []]: string[][] = []): View {
   const values = new Map(ROLES.map((name, index) => [name, roles[index] ?? ""]));
   values.set("is_superuser of the session's user", user.at(-1) ?? "");
-  const view: View = { values, own: new Set(), ofLibraries: new Map(), named: new Set() };
+  const view: View = { values, own: new Set(), ofLibraries: new Map(), named: new Set(), rounded: [] };
   const contexts = new Map<string, string>();
-  for (const [given = "", value = "", source = "", context = ""] of rows) {
+  for (const [given = "", value = "", source = "", context = "", reset] of rows) {
     const name = nameOf(given) ?? given;
     if (source === "custom" && contexts.has(name)) {
       if (view.ofLibraries.has(name) && contexts.get(name) === "user") view.named.add(name);
@@ -85,6 +92,7 @@ function viewOf(rows: string[][] = [], [roles = []]: string[][] = [], [user = []
     contexts.set(name, context);
     const isOfLibrary = name.includes(".") && source !== "custom" && !OF_SESSION.includes(source);
     (isOfLibrary ? view.ofLibraries : values).set(name, value);
+    if (reset && name.includes(".")) view.rounded.push({ shown: Number(value), isDefault: value === reset });
     if (source === "session" || source === "custom") view.own.add(name);
   }
   return view;

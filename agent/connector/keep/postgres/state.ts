@@ -1,6 +1,7 @@
 /** Asks an idle session of PostgreSQL for its state, and gives that to another. Spec: KEEP-1, KEEP-3 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
+import { CannotMove } from "../keeper.ts";
 import type { Activity } from "./activity.ts";
 import { type Catalog, Catalogs } from "./catalog.ts";
 import type { Message } from "./messages.ts";
@@ -81,6 +82,7 @@ export class States {
     traces.mayLackLocals ||= this.#declared.length === 0 && shows("set-local-unknown", traces, catalog);
     const lists = [this.#declared, this.commonNames, catalog.names, traces.names, traces.asked ?? []];
     const settings = await takeSettings(questions, new Set(lists.flatMap((list) => Array.from(list))));
+    if (!settings.present.rounded.every((number) => traces.isExact(number))) throw new CannotMove("hidden-state");
     return { state: { settings, statements }, unasked };
   }
 

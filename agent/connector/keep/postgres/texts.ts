@@ -118,6 +118,11 @@ export function signOf({ use, name }: Mention): Sign | null {
   return name === "seed" ? "hidden" : PARSING.includes(name) ? "set-parsing" : null;
 }
 
+/** The numbers in a text that sets a library's setting. */
+export function numbersIn(text: string): number[] {
+  return (text.match(/(?<![\w$.])\.?\d[\d.]{0,64}(?:e[+-]?\d{1,3})?/gi) ?? []).map(Number);
+}
+
 /** Functions that leave something in the server's process. */
 export const HIDING_FUNCTIONS = [
   "setseed",

@@ -7,6 +7,7 @@ import {
   hidesState,
   type Mention,
   mentionsIn,
+  numbersIn,
   quotedNamesIn,
   type Sign,
   signOf,
@@ -16,6 +17,7 @@ import { Words } from "./words.ts";
 /** More names of custom settings, or statements that bind one, and the session does not move. */
 export const MAX_NAMES = 1_000;
 const MAX_COMMON_NAMES = 256;
+const MAX_NUMBERS = 64;
 const MAX_PARSINGS = 4_096;
 const [SET_CONFIG_OID, SETSEED_OID, FIRST_USER_OID] = [2_078, 1_599, 16_384];
 
@@ -46,6 +48,8 @@ export class Traces {
   /** It is about to read a setting that a move may have lost, in the way that would not fail. */
   isInDoubt = false;
   readonly #common: Set<string>;
+  /** The latest of those that stood in statements which set a setting with a dot. */
+  #numbers: number[] = [];
   /** By digest of the text: the earliest parsing, since a later one may have failed. */
   readonly #parsings = new Map<number, Parsing>();
 
@@ -59,6 +63,11 @@ export class Traces {
     this.words.add(isLater || !this.hasStandardStrings ? text : codeIn(text));
     if (hidesState(text)) this.signs.add("hidden");
     const mentions = mentionsIn(text);
+    const setsDotted = mentions.some(
+      ({ use, name }) => use === "set" && typeof name === "string" && name.includes("."),
+    );
+    if (setsDotted || /set_limit/i.test(text))
+      this.#numbers = [...new Set([...this.#numbers, ...numbersIn(text)])].slice(-MAX_NUMBERS);
     if (mentions.length === 0) return mentions;
     const isBound = ({ name }: Mention): boolean => hasParameters && typeof name === "number";
     const written = mentions.filter((mention) => !isBound(mention));
@@ -85,6 +94,12 @@ export class Traces {
     if (mayBeLost && use === "read") return;
     if (this.names.size < MAX_NAMES) this.names.add(copy);
     else this.isTooLarge = true;
+  }
+
+  /** Whether a number that the server shows is the default or one that the session has written, and cannot be a longer one. */
+  isExact({ shown, isDefault }: { shown: number; isDefault: boolean }): boolean {
+    const alike = this.#numbers.filter((number) => Math.abs(number - shown) <= Math.abs(shown) * 1e-5);
+    return alike.every((number) => number === shown) && (isDefault || alike.length > 0);
   }
 
   /** Settings can stand in the startup packet as parameters, and in `options`. */

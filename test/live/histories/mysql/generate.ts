@@ -197,6 +197,8 @@ export function probesOf({ variables }: Catalogue, history: Step[]): Step[] {
   return [
     ...(fleeting ? [fleeting] : []),
     ...(/transaction|isolation|read_only/.test(text) && !mayBlock(history) ? ISOLATION : []),
+    // The next execution would overwrite it.
+    ...about(/"set @a = \?"/, shown("@a")),
     ...[...slots].map((slot): Step => ({ execute: ["2", 2], slot })),
     `select ${[...variables.keys()].map((name) => `@@session.${name}`).join()} limit 1`,
     `select database(), current_user(), current_role(), last_insert_id(), is_used_lock('l') = connection_id(),

@@ -219,8 +219,8 @@ export function roles(draw: Draw): Step[] {
 /** A setting of a library that is loaded at its first use. */
 export function ofLibrary(draw: Draw): Step[] {
   const step = draw.random.pick([
-    setting(draw, "pg_trgm.similarity_threshold", "0.75"),
-    inSomeWay(draw, "select public.set_limit(0.5)"),
+    setting(draw, "pg_trgm.similarity_threshold", draw.random.pick(["0.75", "0.6666666"])),
+    inSomeWay(draw, draw.random.pick(["select public.set_limit(0.5)", "select public.set_limit(2 / 3.0)"])),
   ]);
   return [{ ...step, probes: [["select public.show_limit()"]] }];
 }
