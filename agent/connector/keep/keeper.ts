@@ -19,11 +19,16 @@ export interface KeepingProtocol {
   /** Where requests to cancel have connections of their own: makes one as `server_tls` says. */
   encrypt?: (server: Channel) => Promise<void>;
   /** For one client. */
-  keeper: (ends: SessionEnds) => Keeper;
+  keeper: (ends: KeptEnds) => Keeper;
   /** A client's request to cancel a statement, with the key that its session has now. */
   cancelFor: (request: Buffer) => Buffer;
   /** That request is about to be sent. The result is called when the servers have dealt with it. Spec: COMMIT-1 */
   noteCancel?: (request: Buffer) => Landing | undefined;
+}
+
+export interface KeptEnds extends SessionEnds {
+  /** A session that was counted as moved ends now, because it would read what its move has lost. */
+  onCutLater?: (reason: CutReason, why: string) => void;
 }
 
 export interface Account {

@@ -31,7 +31,7 @@ export class KeptSession {
 
   constructor(moves: Moves, ends: SessionEnds) {
     this.moves = moves;
-    this.keeper = moves.protocol.keeper(ends);
+    this.keeper = moves.protocol.keeper({ ...ends, onCutLater: (reason, why) => moves.cutLater(reason, why) });
   }
 
   /** Whether it is still to be asked for its state. */

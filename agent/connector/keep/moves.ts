@@ -74,6 +74,12 @@ export class Moves {
     this.changed();
   }
 
+  /** The switch is over, so its report does not have this cut. */
+  cutLater(reason: CutReason, why: string): void {
+    this.totals.add(reason);
+    this.failed({ step: "after the move", member: "", why });
+  }
+
   /** The caller may still be changing the session's phase. */
   changed(): void {
     queueMicrotask(() => this.#changes.raise());

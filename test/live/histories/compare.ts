@@ -24,13 +24,13 @@ export async function compare<Step>(subject: Subject<Step>, history: Step[]): Pr
   let verdict: Verdict<Step> = { kind: "same", moves: 0 };
   try {
     for (const [index, step] of steps.entries()) {
+      const cuts = rig.cuts;
       const [expected, got] = [answers[index], await run.take(step)];
       const moves: number = verdict.moves;
       const isProbe = index >= history.length;
       if (!expected || ("lost" in expected && "lost" in got)) break;
       if (!isDeepStrictEqual(expected, got)) {
-        if ("lost" in got && (moves > 0 || verdict.kind === "cut"))
-          return { kind: "cut", reason: "lost at a later statement", moves };
+        if ("lost" in got && rig.cuts > cuts) return { kind: "cut", reason: "lost at a later statement", moves };
         if (!("error" in got) || !subject.isListed(step, got.error))
           return { kind: "different", step, expected, got, moves };
         if (verdict.kind === "same") verdict = { kind: "error", reason: got.error, moves };

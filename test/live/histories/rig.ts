@@ -116,6 +116,11 @@ export class Rig {
     return { kind: "moved" };
   }
 
+  /** How many sessions the connector says that it has cut. */
+  get cuts(): number {
+    return this.connector.moveTotals?.cut.reduce((sum, { count }) => sum + count, 0) ?? 0;
+  }
+
   /** Elects another primary, as a failover does. */
   failOver(): void {
     this.#epoch += 1;

@@ -3,7 +3,7 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET, errorPacket, packetOf } from "../../protocol/mysql-packets.ts";
 import { MysqlReadOnly } from "../../protocol/mysql-read-only.ts";
-import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
+import type { ReadOnlyFilter } from "../../protocol/wire-protocol.ts";
 import type { Channel } from "../channel.ts";
 import {
   type Account,
@@ -12,6 +12,7 @@ import {
   type Keeper,
   type KeepingOptions,
   type KeepingProtocol,
+  type KeptEnds,
   type Saved,
 } from "../keeper.ts";
 import { type Seat, SessionIds } from "../session-ids.ts";
@@ -64,7 +65,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
 class MysqlKeeper implements Keeper {
   filter: ReadOnlyFilter | null = null;
   readonly #shared: Shared;
-  readonly #ends: SessionEnds;
+  readonly #ends: KeptEnds;
   /** During the login. */
   #client: Wire | null = null;
   #session: Followed | null = null;
@@ -73,7 +74,7 @@ class MysqlKeeper implements Keeper {
   #seat: Seat | null = null;
   #isClosed = false;
 
-  constructor(shared: Shared, ends: SessionEnds) {
+  constructor(shared: Shared, ends: KeptEnds) {
     this.#shared = shared;
     this.#ends = ends;
   }
@@ -107,7 +108,10 @@ class MysqlKeeper implements Keeper {
     }
     const dialect = dialectOf(greeting, hello);
     const kills = new Kills({ ids, seat, dialect, ends: this.#ends });
-    const cut = (why: string): void => this.#ends.refuse(this.farewell(why));
+    const cut = (why: string): void => {
+      this.#ends.onCutLater?.("hidden-state", why);
+      this.#ends.refuse(this.farewell(why));
+    };
     const activity = new Activity({ dialect, kills, wakeClient: this.#ends.wakeClient, cut });
     const own: ReadOnlyFilter = {
       toServer: (chunk) => activity.toServer(chunk),

@@ -2,7 +2,6 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
 import { readFirstPacket } from "../../first-packet.ts";
-import type { SessionEnds } from "../../protocol/wire-protocol.ts";
 import { encodeRefusal } from "../../refusal.ts";
 import { UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { Channel } from "../channel.ts";
@@ -12,6 +11,7 @@ import {
   type Keeper,
   type KeepingOptions,
   type KeepingProtocol,
+  type KeptEnds,
   type Saved,
 } from "../keeper.ts";
 import { type Place, type Seat, SessionIds } from "../session-ids.ts";
@@ -71,7 +71,7 @@ function placeOf(server: Channel, key: Buffer | null): Place {
 
 class PostgresKeeper implements Keeper {
   readonly #shared: Shared;
-  readonly #ends: SessionEnds;
+  readonly #ends: KeptEnds;
   readonly #activity: Activity;
   #admitted: Admitted | null = null;
   #isClosed = false;
@@ -79,7 +79,7 @@ class PostgresKeeper implements Keeper {
   #guard: CommitGuard | null = null;
   #state: SessionState | null = null;
 
-  constructor(shared: Shared, ends: SessionEnds) {
+  constructor(shared: Shared, ends: KeptEnds) {
     this.#shared = shared;
     this.#ends = ends;
     this.#activity = new Activity(shared.states.commonNames);
@@ -112,6 +112,7 @@ class PostgresKeeper implements Keeper {
     const passed = this.#guard?.toServer(chunk) ?? chunk;
     activity.fromClient(passed);
     if (!activity.traces.isInDoubt) return passed;
+    this.#ends.onCutLater?.("unknown-settings", "it reads a custom setting that it may have lost: see keep_settings");
     this.#ends.refuse(activity.isBetweenAnswers ? encodeRefusal(MAY_BE_LOST, ADMIN_SHUTDOWN) : NOTHING);
     return NOTHING;
   };
