@@ -17,6 +17,7 @@ testHistories(
         "insert into t values (7, '')",
         "select found_rows(), row_count()",
       ],
+      "the next insert id": ["set insert_id = 77"],
       "the seed of RAND()": ["set rand_seed1 = 5, rand_seed2 = 6", "select rand()"],
       "LASTVAL() of a sequence that was not used": ["do 0", "select lastval(s)"],
     },

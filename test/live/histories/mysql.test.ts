@@ -11,6 +11,7 @@ testHistories(
   MYSQL,
   {
     same: {
+      "a variable was read and never set, without the grant": ["select @a, @b", "select @a / 3"],
       "a trigger assigns a variable, with the grant": [
         { account: "owner_variables" },
         "select 1",
@@ -32,6 +33,7 @@ testHistories(
         "do 0",
       ],
       "FLUSH STATUS hides LOCK TABLES": ["set autocommit = 0", ...unseen("lock tables t write", "flush status")],
+      "the next insert id is 0": ["set insert_id = 0"],
       "the seed of RAND()": ["set rand_seed1 = 5, rand_seed2 = 6"],
     },
     "stale-statements": {

@@ -9,7 +9,7 @@ export interface Effects {
   settings: string[];
   /** It may set characteristics of the next transaction only. */
   setsNextTransaction: boolean;
-  /** It may seed RAND(). */
+  /** It may seed RAND(), or choose the next insert id. */
   seeds: boolean;
   /** It may turn profiles or traces of the optimizer on or off. */
   traces: boolean;
@@ -37,7 +37,8 @@ const LOOK_BEHIND = 64;
 
 /** For a text whose blanks and comments are one space each. */
 export const NEXT_TRANSACTION = /set transaction\b|@@`?(?:tx|transaction)_(?:isolation|read_only)`? ?:?=/i;
-export const SEED = /rand_seed/i;
+/** MySQL shows neither the seed of RAND(), nor whether `insert_id` was set to 0. */
+export const SEED = /rand_seed|(?<!last_)insert_id/i;
 const CHARACTER_SET = "names|charset|character|character_set_client|character_set_connection|collation_connection";
 /** A server reads these settings when it prepares a statement, and not again when it executes it. */
 export const FIXED_AT_PREPARATION = new RegExp(

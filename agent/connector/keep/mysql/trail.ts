@@ -43,7 +43,6 @@ export class Trail {
     for (const what of [...effects.settings, ...(effects.uses ? ["database"] : [])])
       this.change(what, isPrepared || !isWhole ? null : text);
     if (effects.flushes) this.obstacle ??= "locks";
-    // MySQL does not tell the seed.
     if (effects.seeds && !this.#isMariadb) this.obstacle ??= "hidden-state";
     this.hasRunDynamic ||= effects.isDynamic;
     this.hasTraced ||= effects.traces;

@@ -33,15 +33,21 @@ export async function askUserVariables(questions: Questions, names: string[]): P
   const variables = names.map((name) => `@${quoted(name)}`);
   const texts = variables.map((it) => `SELECT ${it}, HEX(${it}), CHARSET(${it}), COLLATION(${it})`);
   const replies = await questions.ask("the reading of user variables", texts);
-  return replies.map((reply, index) => {
+  return replies.flatMap((reply, index) => {
+    if (!questions.dialect.isMariadb && isUndefined(reply)) return [];
     const [variable, value] = [variables[index], expressionFor(reply)];
     // On MySQL a NULL has the sign of the value before it.
     return `SET ${value === "CAST(null AS UNSIGNED)" ? `${variable} = ~0, ` : ""}${variable} = ${value}`;
   });
 }
 
-const [LONG, DOUBLE, LONGLONG, DECIMAL, GEOMETRY] = [3, 5, 8, 246, 255];
+const [LONG, DOUBLE, LONGLONG, DECIMAL, VAR_STRING, GEOMETRY] = [3, 5, 8, 246, 253, 255];
 const UNSIGNED = 0x20;
+
+/** On MySQL a variable that was only read has a type that no assignment gives it. */
+function isUndefined({ columns: [column], rows: [[value, , charset] = []] }: Reply): boolean {
+  return value === null && charset === "binary" && !!column && intAt(column, column.length - 6, 1) === VAR_STRING;
+}
 
 /** With the same type, character set and collation. */
 function expressionFor({ columns: [column], rows: [row = []] }: Reply): string {

@@ -42,7 +42,6 @@ const ON_BOTH: Histories = {
     "the session has chosen what was the default": ["set max_join_size = 100000, sql_big_selects = 1"],
     "the connection's character set is UTF-16": ["set collation_connection = utf16_bin"],
     "the collation of results": ["set names utf8mb4 collate utf8mb4_bin", "select 'a'"],
-    "the next insert id": ["set insert_id = 77"],
     "a session that was reset": [{ account: "listed" }, "set @b = 1", { command: "reset" }, "set @a = 1"],
   },
   [LATER]: {

@@ -127,6 +127,7 @@ class MysqlRun implements Run<Step> {
     const { admin, history } = this.#course;
     const mayBeOpen = this.isInTransaction || (this.#hasFailed && /autocommit|call/.test(textOf(history)));
     if ((mayBeOpen || mayBlock(history)) && !/^(?:flush status|truncate|set @was)/.test(sql)) return DONE;
+    if (sql.startsWith("truncate") && textOf(history).includes("instance")) return DONE;
     const own = (text: string): string => text.replace("@was", `@was${this.#undo.length}`);
     if ("value" in (await admin.query(own(sql))) && undo) this.#undo.unshift(own(undo));
     return DONE;
