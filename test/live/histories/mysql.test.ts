@@ -19,6 +19,18 @@ testHistories(
       ],
     },
     [LATER]: {
+      "a number's collation shows in a NULL": [
+        "set @a = 1",
+        prepared("set @a = ?"),
+        { execute: [null, null], slot: 0 },
+      ],
+      "a refused execution keeps the errors before it": [
+        prepared("select 1"),
+        "xa rollback 'x'",
+        { statement: "close", slot: 0 },
+        { execute: [], slot: 0 },
+        "show warnings",
+      ],
       "a statement keeps the types of earlier parameters": [prepared("select ?"), { execute: [2.5], slot: 0 }],
       "a hidden function assigns a variable, without the grant": [
         { account: "guest_assignments" },
@@ -37,6 +49,11 @@ testHistories(
       "the seed of RAND()": ["set rand_seed1 = 5, rand_seed2 = 6"],
     },
     "stale-statements": {
+      "a number's collation shows in a NULL": [
+        "set @a = 1",
+        prepared("set @a = ?"),
+        { execute: [null, null], slot: 0 },
+      ],
       "a prepared statement has the type of a user variable": [
         { account: "listed" },
         "set @a = 1",

@@ -14,7 +14,6 @@ import { type Request, Trail } from "./trail.ts";
 
 /** Of a longer request only so much is read. Spec: KEEP-5 */
 const REQUEST_HEAD_BYTES = 1_048_576;
-const WRONG_ARGUMENTS = 1_210;
 
 export interface ActivityOptions {
   dialect: Dialect;
@@ -232,8 +231,8 @@ export class Activity {
     if (!this.#begin(request, statement.history?.mayDiffer ? "the types of earlier parameters" : null)) return "drop";
     this.#expect(head.payload, (answer) => {
       statement.hasCursor = answer.hasOpenedCursor;
-      // Data that the server has refused fails every execution until the statement is reset.
-      if (answer.error !== WRONG_ARGUMENTS) statement.hasLongData = false;
+      // After a failure the server may use the data again, or refuse every execution until the statement is reset.
+      if (answer.error === null) statement.hasLongData = false;
       this.#end(request, answer);
     });
     return verdict;

@@ -20,6 +20,8 @@ export type Loss = keyof typeof READERS;
 
 /** They tell of the server's work. Programs whose texts cannot be read are not suspected of reading them. */
 const OF_THE_SERVER = new Set<Loss>(["@@last_gtid", "the profiles"]);
+/** Wrong arguments, and an unknown statement: MySQL adds these errors to those of the statement before. */
+const BEFORE_EXECUTION = new Set([1_210, 1_243]);
 const DYNAMIC = String.raw`(?<![a-z_])execute\b`;
 const SELECT = /^\s{0,64}select\b/i;
 /** MariaDB keeps warnings until a statement uses a table. */
@@ -57,7 +59,7 @@ export class Losses {
 
   /** A statement has left values of its own. */
   overwrite(text: string, { error }: Outcome): void {
-    if (this.isEmpty) return;
+    if (this.isEmpty || BEFORE_EXECUTION.has(error ?? 0)) return;
     this.#readers.delete("ROW_COUNT()");
     if (error === null && SELECT.test(text)) this.#readers.delete("FOUND_ROWS()");
     if (!this.#isMariadb || error !== null || USES_TABLE.test(text)) this.#readers.delete("the warnings");

@@ -56,6 +56,8 @@ interface Followed {
 interface Untouched {
   diagnostics: Diagnostics;
   timestamp: string | null;
+  /** The assignment of `collation_connection`. */
+  collation: string;
   /** Assignments that undo `MAKE_PLAIN`. */
   bent: string[];
 }
@@ -103,7 +105,9 @@ export class States {
     if (!names || (!listed && (counters.hasUnseenStatement || names.some((name) => /[^ -~]/.test(name)))))
       throw unlisted(questions);
     if (!listed) trail.variables = new Set(names);
-    const userVariables = await askUserVariables(questions, names);
+    const assignments = await askUserVariables(questions, names);
+    // A number has the connection's collation, which shows when the variable is set to NULL.
+    const userVariables = assignments.length === 0 ? [] : [`SET ${untouched.collation}`, ...assignments, MAKE_PLAIN];
     const privileges = await askPrivileges(questions, identity[0] ?? null);
     const { last, losses } = await askLast(questions, untouched, code);
     if (counters.hasPreparedAgain) for (const { history } of statements.all) history?.lose();
@@ -157,7 +161,8 @@ async function askUntouched(questions: Questions): Promise<Untouched> {
     resultsCollationId: intAt(text, text.length - 12, 2),
   });
   for (const [name, value] of was) if (!name.startsWith("character_set_")) bent.push(assignment(name, value));
-  return { diagnostics: diagnosticsOf(values.slice(BENDING.length)), timestamp, bent };
+  const collation = assignment("collation_connection", was.get("collation_connection") ?? null);
+  return { diagnostics: diagnosticsOf(values.slice(BENDING.length)), timestamp, collation, bent };
 }
 
 /** Whether a SET that the connector has not seen may have set what no question shows. */

@@ -45,8 +45,8 @@ const [LONG, DOUBLE, LONGLONG, DECIMAL, VAR_STRING, GEOMETRY] = [3, 5, 8, 246, 2
 const UNSIGNED = 0x20;
 
 /** On MySQL a variable that was only read has a type that no assignment gives it. */
-function isUndefined({ columns: [column], rows: [[value, , charset] = []] }: Reply): boolean {
-  return value === null && charset === "binary" && !!column && intAt(column, column.length - 6, 1) === VAR_STRING;
+function isUndefined({ columns: [column], rows: [row = []] }: Reply): boolean {
+  return row[0] === null && row[2] === "binary" && !!column && intAt(column, column.length - 6, 1) === VAR_STRING;
 }
 
 /** With the same type, character set and collation. */

@@ -158,7 +158,7 @@ export class Client {
         const cells = cellsOf(packet);
         this.rows.push(cells);
         // A message may have the server's number of a statement.
-        lines.push(cells.join("|").replace(/statement \(\d+\)/, "statement"));
+        lines.push(cells.join("|").replace(/(statement|handler) \(\d+\)/, "$1"));
       }
     }
   }

@@ -63,6 +63,11 @@ const ON_BOTH: Histories = {
     "a session that stays has its FOUND_ROWS()": ["lock tables t read", "select * from t", "select found_rows()"],
   },
   busy: {
+    "an execution with long data has failed": [
+      prepared("insert into t values (?, ?)"),
+      { statement: "long data", slot: 0 },
+      { execute: [1, 1], slot: 0 },
+    ],
     "the server has refused long data": [
       prepared("select 1"),
       { statement: "long data", slot: 0 },

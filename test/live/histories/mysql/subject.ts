@@ -83,7 +83,10 @@ class MysqlRun implements Run<Step> {
   }
 
   async #take(step: Step): Promise<Answer> {
-    const { client, admin } = this.#course;
+    const { client, admin, history, isMariadb } = this.#course;
+    // MySQL's routines keep the types of user variables until anybody alters a routine. As the manual says, a move does the same.
+    if (!isMariadb && /lib_(?:variables|assignments)/.test(JSON.stringify(step)) && !mayBlock(history))
+      await admin.query("alter procedure app.spare comment ''");
     if (typeof step === "string") return client.query(step);
     if ("account" in step) return DONE;
     if ("admin" in step) return this.#administer(step);
@@ -127,7 +130,7 @@ class MysqlRun implements Run<Step> {
     const { admin, history } = this.#course;
     const mayBeOpen = this.isInTransaction || (this.#hasFailed && /autocommit|call/.test(textOf(history)));
     if ((mayBeOpen || mayBlock(history)) && !/^(?:flush status|truncate|set @was)/.test(sql)) return DONE;
-    if (sql.startsWith("truncate") && textOf(history).includes("instance")) return DONE;
+    if (sql.startsWith("truncate") && /instance|backup|read lock|lib_locks/i.test(textOf(history))) return DONE;
     const own = (text: string): string => text.replace("@was", `@was${this.#undo.length}`);
     if ("value" in (await admin.query(own(sql))) && undo) this.#undo.unshift(own(undo));
     return DONE;
