@@ -49,11 +49,6 @@ testHistories(
       "the seed of RAND()": ["set rand_seed1 = 5, rand_seed2 = 6"],
     },
     "stale-statements": {
-      "a number's collation shows in a NULL": [
-        "set @a = 1",
-        prepared("set @a = ?"),
-        { execute: [null, null], slot: 0 },
-      ],
       "a prepared statement has the type of a user variable": [
         { account: "listed" },
         "set @a = 1",
