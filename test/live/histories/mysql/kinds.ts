@@ -168,8 +168,9 @@ export function kindsOf(isMariadb: boolean): Kind[] {
         "set last_insert_id = 18446744073709551615",
         "set rand_seed1 = 5, rand_seed2 = 6",
       ],
-      direct: ["select * from ids where id is null"],
-      values: ["last_insert_id()", "@@identity", "@@insert_id", ...mariadb("@@last_gtid <> ''")],
+      // The manual lists as a limit that an unreadable routine reads @@last_gtid.
+      direct: ["select * from ids where id is null", ...mariadb("select @@last_gtid <> ''")],
+      values: ["last_insert_id()", "@@identity", "@@insert_id"],
     },
     {
       name: "transactions",
