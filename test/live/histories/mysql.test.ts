@@ -19,6 +19,11 @@ testHistories(
       ],
     },
     [LATER]: {
+      "a statement would be parsed again under another character set": [
+        prepared("select ?, concat(?, 'ä')"),
+        { execute: ["b", 1], slot: 0 },
+        "set names latin1",
+      ],
       "a number's collation shows in a NULL": [
         "set @a = 1",
         prepared("set @a = ?"),

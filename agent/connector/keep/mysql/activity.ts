@@ -227,8 +227,11 @@ export class Activity {
     const { effects, counted, request: prepared } = statement;
     const text = this.trail.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
     const request = { effects, counted, text, isWhole: prepared !== null, isPrepared: true };
+    // MySQL may parse it again at its first execution on this server, and would do that under other settings than the last one did.
+    const isLate = statement.types !== null && !statement.serverHasTypes && statement.context !== this.trail.context;
     const verdict = this.statements.typed(statement, head);
-    if (!this.#begin(request, statement.history?.mayDiffer ? "the types of earlier parameters" : null)) return "drop";
+    const isInDoubt = statement.history !== null && (isLate || statement.history.mayDiffer);
+    if (!this.#begin(request, isInDoubt ? "the types of earlier parameters" : null)) return "drop";
     this.#expect(head.payload, (answer) => {
       statement.hasCursor = answer.hasOpenedCursor;
       // After a failure the server may use the data again, or refuse every execution until the statement is reset.
