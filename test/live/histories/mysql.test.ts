@@ -32,7 +32,7 @@ testHistories(
       "a refused execution keeps the errors before it": [
         prepared("select 1"),
         "xa rollback 'x'",
-        { statement: "close", slot: 0 },
+        { statement: "long data", slot: 0 },
         { execute: [], slot: 0 },
         "show warnings",
       ],

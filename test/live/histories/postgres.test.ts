@@ -44,6 +44,11 @@ const SHADOW = "create table tenant.t as select 2 n";
 /** The steps, under what becomes of them. */
 const HISTORIES: Record<string, Record<string, Step[]>> = {
   same: {
+    "a setting is first set and read after a move": [
+      { send: ["select 1"] },
+      { send: ["set app.n# = 'a'", "show app.n#", "begin", "set local app.m# = 'b'", "show app.m#", "commit"] },
+      { send: ["select 1/0", "select current_setting('app.n#', true)"] },
+    ],
     "an extension's threshold": [{ send: ["select set_limit(0.45)"], probes: [["select show_limit()"]] }],
     "a setting was reset, and queries run in a parallel worker": [
       { send: ["set app.n# = 'a'; reset app.n#"], names },
@@ -116,6 +121,10 @@ const HISTORIES: Record<string, Record<string, Step[]>> = {
     "set_config is called by the fast path": [{ send: [{ call: 2_078, with: ["app.n#", "v", "false"] }], names }],
   },
   "cut lost at a later statement": {
+    "a default was removed, and a local SET would hide that": [
+      { before: "alter role app set app.n# = 'old'", other: "alter role app reset app.n#" },
+      { send: ["set local app.n# = 'own'"], names },
+    ],
     "a local setting is set and read by computed names": [
       {
         send: ["select set_config('app.' || 'n#', 'v', true)"],

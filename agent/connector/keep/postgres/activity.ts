@@ -51,6 +51,7 @@ export class Activity {
   readonly #down = new MessageScanner({
     begins: (type) => {
       if (type === "1") this.#parsesOwed -= 1;
+      if (type === "E") this.traces.late.rolledBack();
       return type === "Z" || type === "S";
     },
     body: (type, part) => (type === "Z" ? this.#ready(part) : this.report(part)),
@@ -141,6 +142,7 @@ export class Activity {
     this.#isLost ||= this.#owed < 0;
     this.#isInTransaction = body.toString("latin1") !== "I";
     if (this.#owed > 0 || this.#isUnsynced) return;
+    if (!this.#isInTransaction) this.traces.late.transactionEnded();
     if (this.#parsesOwed !== 0 && !this.#isUnnamedConfirmed) this.unnamed = null;
     this.#parsesOwed = 0;
     this.#isUnnamedConfirmed = true;
@@ -190,6 +192,7 @@ export class Activity {
       names.push(isRead ? nameOf(body.toString("latin1", at + 4, end)) : null);
       at = end;
     }
+    this.traces.late.beginBind();
     for (const { use, name } of wanted) this.traces.note({ use, name: names[Number(name) - 1] ?? null });
   }
 }

@@ -1,6 +1,7 @@
 /** What a session's own statements have told about state that the server cannot be asked for. Spec: KEEP-3 */
 import { isAscii, isUtf8 } from "node:buffer";
 import { createHash } from "node:crypto";
+import { LateNames } from "./late-names.ts";
 import {
   codeIn,
   dependsOnParsing,
@@ -34,6 +35,7 @@ export class Traces {
   readonly names = new Set<string>();
   readonly signs = new Set<Sign>();
   readonly words = new Words();
+  readonly late = new LateNames();
   /** The words up to the last change of a setting by which literals are read; null before the first. */
   wordsAtChange: Words | null = null;
   changes = 0;
@@ -63,6 +65,7 @@ export class Traces {
     this.words.add(isLater || !this.hasStandardStrings ? text : codeIn(text));
     if (hidesState(text)) this.signs.add("hidden");
     const mentions = mentionsIn(text);
+    if (this.asked !== null) this.late.beginText(text, mentions);
     const setsDotted = mentions.some(
       ({ use, name }) => use === "set" && typeof name === "string" && name.includes("."),
     );
@@ -85,15 +88,20 @@ export class Traces {
     if (sign !== null) this.signs.add(sign);
     if (sign === "peek-unknown" && this.mayLackLocals) this.isInDoubt = true;
     if (name === "lc_monetary" && sign !== null) this.parsingChanged();
-    if (typeof name !== "string" || !isLegible || !name.includes(".") || this.names.has(name)) return;
+    if (typeof name !== "string" || !isLegible || !name.includes(".")) return;
     // A copy: a part of a string keeps the whole of it in memory.
     const copy = bytes.toString("latin1");
+    const isSet = use === "set" || use === "set-local";
+    if (isSet && this.late.has(name)) this.late.set(copy, use === "set-local");
+    this.isInDoubt ||= !isSet && this.late.isInDoubt(name);
+    if (this.names.has(name)) return;
     if (isAscii(bytes)) this.#share(copy);
     const mayBeLost = this.asked !== null && !this.asked.has(name);
     if (mayBeLost && use === "peek") this.isInDoubt = true;
     if (mayBeLost && use === "read") return;
-    if (this.names.size < MAX_NAMES) this.names.add(copy);
-    else this.isTooLarge = true;
+    if (this.names.size >= MAX_NAMES) return void (this.isTooLarge = true);
+    this.names.add(copy);
+    if (mayBeLost && isSet) this.late.set(copy, use === "set-local");
   }
 
   /** Whether a number that the server shows is the default or one that the session has written, and cannot be a longer one. */

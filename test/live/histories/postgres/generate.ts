@@ -113,7 +113,7 @@ export function generate(random: Random, variables: Variable[]): Step[] {
 
 /** A library's settings are listed only while it is loaded. Those of a transaction keep the source of an earlier one. */
 const SETTINGS = `select string_agg(concat_ws('=', name, setting, reset_val,
-  case when name !~ '^transaction_' then source end), ' ') from pg_settings where name !~ '[.]'`;
+  case when name !~ '^transaction_' then source = 'session' end), ' ') from pg_settings where name !~ '[.]'`;
 const IDENTITY = "select current_user, session_user, current_setting('is_superuser'), current_schemas(false)";
 const HELD = `select
   array(select (name, statement, parameter_types, from_sql)::text from pg_prepared_statements order by 1),

@@ -172,8 +172,6 @@ export function computed(draw: Draw): Step[] {
   ]);
 }
 
-const NO_SETTING: Step = { send: ["select 1"] };
-
 /** A default is set before the login or after it, and perhaps changed or removed. */
 export function defaults(draw: Draw): Step[] {
   const { random, id } = draw;
@@ -184,10 +182,8 @@ export function defaults(draw: Draw): Step[] {
   const scope = random.pick(isCustom || name === "role" ? scopes : [...scopes, "system", "system"]);
   const set = () => `alter ${scope} set ${name} = ${quoted(random.pick(values))}`;
   const undo = `alter ${scope} reset ${name}`;
-  const own = random.chance(0.3) ? setting(draw, name, isCustom ? "own" : random.pick(values)) : NO_SETTING;
-  // The manual lists this limit: nothing shows the name of a default that is gone, and the session's own SET hides the loss.
-  const removal = isCustom && own !== NO_SETTING ? {} : { other: undo };
-  const change = random.pick<Step>([{}, { other: set() }, removal]);
+  const own = random.chance(0.3) ? setting(draw, name, isCustom ? "own" : random.pick(values)) : { send: ["select 1"] };
+  const change = random.pick<Step>([{}, { other: set() }, { other: undo }]);
   const changed = random.chance(0.6) ? { before: set(), undo, ...change } : { other: set(), undo };
   return random.shuffled([isCustom ? withReader(draw, name, own) : own, changed]);
 }
