@@ -175,6 +175,8 @@ describe("PostgreSQL", () => {
       await untilWaiting("PgSleep");
       expect((await killer.query({ name: "cancel", text })).rows).toEqual([{ pg_cancel_backend: true }]);
       expect(await sleeping).toMatchObject({ code: "57014" });
+      // The driver reports the error before the server is ready again.
+      await victim.query("select");
       expect(await rig.move()).toEqual(MOVED);
     }
     expect((await killer.query(`select '${text}' as a, $$${text}$$ as b`)).rows).toEqual([{ a: text, b: text }]);
@@ -352,10 +354,12 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       const [victim, killer] = [await connect(), await connect()];
       expect(await rig.move()).toEqual(MOVED);
       await victim.query(before);
+      const ended = once(victim, "error");
       const written = outcome(way === "a parameter" ? victim.execute(sql) : victim.query(sql));
       await untilState(WAITING);
       await WAYS[way]?.(killer, victim);
       expect(await written).toMatchObject({ errno: 1_927, sqlState: "08007", message: UNKNOWN });
+      await ended;
       await expect(victim.query("select 1")).rejects.toThrow(/closed|ECONNRESET|EPIPE/);
     });
 
