@@ -26,6 +26,20 @@ export class ByteQueue {
     this.#length += chunk.copy(this.#memory, this.#length);
   }
 
+  /**
+   * Has `scan` read the waiting bytes and then `chunk`, and keeps what it leaves. `scan` adds to `passed`, and returns how many bytes are
+   * dealt with. Returns the bytes that have passed, possibly in the memory of `chunk`.
+   */
+  feed(chunk: Buffer, scan: (bytes: Buffer, passed: Buffer[]) => number): Buffer {
+    const hasKept = this.#length > 0;
+    if (hasKept) this.push(chunk);
+    const passed: Buffer[] = [];
+    const used = scan(hasKept ? this.bytes : chunk, passed);
+    if (hasKept) this.take(used);
+    else if (used < chunk.length) this.push(chunk.subarray(used));
+    return passed.length > 1 ? Buffer.concat(passed) : (passed[0] ?? NOTHING);
+  }
+
   /** Removes the first bytes, and returns them. */
   take(count: number = this.#length): Buffer {
     const taken = this.#memory.subarray(0, count);

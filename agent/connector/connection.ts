@@ -424,8 +424,7 @@ export class Connection {
     const phase = this.#phase;
     if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;
     const kept = phase.sent > 0 ? null : this.#kept;
-    const asked = { isFallback: phase.destination.isFallback === true, endsTls: kept?.moves.clientTls !== undefined };
-    const isTaken = kept === null ? false : this.isParked || kept.moves.protocol.takes(this.#early, asked);
+    const isTaken = kept === null ? false : this.isParked || kept.moves.protocol.takes(this.#early);
     if (isTaken === null && !phase.attempt.hasAnswered) return;
     if (kept && isTaken !== false) return this.#beginKept(phase, kept);
     const resendable = this.#context.protocol.resendable(this.#early);
@@ -624,11 +623,15 @@ export class Connection {
   }
 
   #closeWith(last: Buffer, close = closeWith): void {
+    this.#beginRefusing();
+    close(this.#client, last);
+  }
+
+  #beginRefusing(): void {
     this.#leavePhase();
     clearTimeout(this.#holdTimer);
     this.#stopReadingEarly();
     this.#phase = { kind: "refusing" };
-    close(this.#client, last);
   }
 
   readonly #clientClosed = (hadError: boolean): void => {
@@ -700,10 +703,7 @@ export class Connection {
       this.#kept?.moves.failed({ step: "restore", member: "", why: "no server within hold_timeout_ms" });
       return this.#cut("failed");
     }
-    this.#leavePhase();
-    clearTimeout(this.#holdTimer);
-    this.#stopReadingEarly();
-    this.#phase = { kind: "refusing" };
+    this.#beginRefusing();
     this.#context.refused();
     this.#context.protocol.refuse(this.#client, this.#early, this.#context.refusal());
     this.#early = NOTHING;

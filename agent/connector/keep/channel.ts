@@ -107,11 +107,6 @@ export class Channel {
     return this.#options.isFallback === true;
   }
 
-  /** How many bytes have arrived that were not read. */
-  get unreadBytes(): number {
-    return this.#unread.length;
-  }
-
   /** Whether to encrypt the connection to a server that offers it. */
   get wantsTls(): boolean {
     return this.#options.tls.mode !== "disable";

@@ -6,11 +6,8 @@ import type { Channel } from "./channel.ts";
 
 /** One for each connector. */
 export interface KeepingProtocol {
-  /**
-   * Whether a client that has sent `early` so far logs in through a keeper; null while that cannot be told. `isFallback`: it is a
-   * reader on the primary, whose session the keeper must then make read-only. `endsTls`: see `Channel`.
-   */
-  takes: (early: Buffer, about: { isFallback: boolean; endsTls: boolean }) => boolean | null;
+  /** Whether a client that has sent `early` so far logs in through a keeper; null while that cannot be told. */
+  takes: (early: Buffer) => boolean | null;
   /**
    * Where TLS ends in the connector and the client speaks first: begins TLS before a server is dialled. What is left unread counts as the
    * client's first bytes. May throw `LoginRefused`.

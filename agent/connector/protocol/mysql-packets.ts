@@ -1,5 +1,5 @@
 /** Packets of the protocol of MariaDB and MySQL: three bytes of length, a sequence number, and the payload. */
-import { ByteQueue, NOTHING } from "../bytes.ts";
+import { ByteQueue } from "../bytes.ts";
 
 export const HEADER_BYTES = 4;
 export const ERROR_PACKET = 0xff;
@@ -59,14 +59,7 @@ export class PacketRelay {
 
   /** Takes the next bytes, and returns those that pass now, possibly in the memory of `chunk`. */
   pass(chunk: Buffer): Buffer {
-    const kept = this.#kept;
-    const hasKept = kept.length > 0;
-    if (hasKept) kept.push(chunk);
-    const passed: Buffer[] = [];
-    const used = this.#scan(hasKept ? kept.bytes : chunk, passed);
-    if (hasKept) kept.take(used);
-    else if (used < chunk.length) kept.push(chunk.subarray(used));
-    return passed.length > 1 ? Buffer.concat(passed) : (passed[0] ?? NOTHING);
+    return this.#kept.feed(chunk, (bytes, passed) => this.#scan(bytes, passed));
   }
 
   /** Adds to `passed`, and returns how many bytes are dealt with. */

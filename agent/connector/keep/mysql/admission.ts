@@ -3,6 +3,7 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { ERROR_PACKET, errorPacket } from "../../protocol/mysql-packets.ts";
 import { ASKS_TO_HIDE, fallbackRefusal, HIDE_PACKETS } from "../../protocol/mysql-read-only.ts";
 import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
+import { HeldSecrets } from "../held-secrets.ts";
 import { LoginRefused } from "../keeper.ts";
 import { Asking } from "./asking.ts";
 import { ChangeOfUser, type ChangeOfUserOptions } from "./change-of-user.ts";
@@ -17,7 +18,7 @@ import {
   type Secret,
   shownGreeting,
 } from "./handshake.ts";
-import { type Credentials, FROM_FILE, LearnedSecrets } from "./learned.ts";
+import { type Credentials, FROM_FILE, type Learned, learnedCredentials } from "./learned.ts";
 import { MAX_LOGIN_BYTES } from "./login.ts";
 import { intAt, type Wire } from "./packets.ts";
 import { Questions } from "./questions.ts";
@@ -53,7 +54,7 @@ export interface Admitted {
 export class Admission {
   readonly #asking = new Asking();
   readonly #hashes = new StoredHashes();
-  readonly #learned = new LearnedSecrets();
+  readonly #learned = new HeldSecrets<Learned>();
 
   /** `filedFor` reads the file. Resolves with `client-tls`, and leaves the client's request unread, if its TLS ends in the server. */
   async admit(arrival: Arrival, filedFor: (hello: Hello) => string | undefined): Promise<Admitted | "client-tls"> {
@@ -86,7 +87,10 @@ export class Admission {
     return {
       hello,
       passesFor,
-      credentials: learned && passesFor === null ? this.#learned.hold(account, { secret: learned, line }) : FROM_FILE,
+      credentials:
+        learned && passesFor === null
+          ? learnedCredentials(this.#learned.hold(account, { secret: learned, line }))
+          : FROM_FILE,
       around: this.#around(arrival, greeting.isMariadb ? voucherFor : null),
     };
   }

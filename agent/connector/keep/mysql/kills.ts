@@ -19,7 +19,8 @@ import { CANCELLED_COMMIT, type Landing, landLater, UNKNOWN_OUTCOME } from "../c
 import { ambiguous, type Seat, type SessionIds } from "../session-ids.ts";
 import { Answer, ANSWER_HEAD_BYTES, type Part, STATUS } from "./answer.ts";
 import { type Kill, killsIn, type Kind, kindOf } from "./kill-texts.ts";
-import { COM, type Dialect, intAt, lengthAt } from "./packets.ts";
+import { COM, type Dialect, intAt, lengthAt, queryOf } from "./packets.ts";
+import { asBytes } from "./questions.ts";
 
 /** Of a longer text only so much is read, and no `KILL`. */
 const MAX_TEXT_BYTES = 4_096;
@@ -180,7 +181,8 @@ export class Kills {
       }
       case COM.prepare: {
         const text = payload.toString("latin1", 1, MAX_TEXT_BYTES);
-        const isKill = this.#mayKill(text, length) && killsIn(text).isAlone && killsIn(text).kills.length > 0;
+        const found = this.#mayKill(text, length) ? killsIn(text) : null;
+        const isKill = found !== null && found.isAlone && found.kills.length > 0;
         this.#latest = { kind: kindOf(text), kill: isKill ? text : null, type: null };
         return null;
       }
@@ -263,7 +265,7 @@ export class Kills {
       ...plan.conditions.map((condition) => `@@global.rpl_semi_sync_master_enabled AND ${condition}`),
     ];
     const from = `information_schema.processlist WHERE id <> CONNECTION_ID() AND (${wanted.join(" OR ")})`;
-    const request = this.#query(`SELECT CAST(CONVERT(id USING ascii) AS BINARY) FROM ${from} LIMIT 100000`);
+    const request = this.#query(`SELECT ${asBytes("id")} FROM ${from} LIMIT 100000`);
     const answer = new Answer(request, this.#dialect);
     const found: number[] = [];
     const relay = new PacketRelay(ANSWER_HEAD_BYTES, ({ payload, length }) => {
@@ -297,9 +299,7 @@ export class Kills {
   }
 
   #query(text: string): Buffer {
-    // No attributes, in one set.
-    const attributes = this.#dialect.hasAttributes ? Buffer.of(0, 1) : NOTHING;
-    return Buffer.concat([Buffer.of(COM.query), attributes, Buffer.from(text, "latin1")]);
+    return queryOf(this.#dialect, Buffer.from(text, "latin1"));
   }
 }
 

@@ -63,6 +63,12 @@ export function failureIn(payload: Buffer, doing: string): Error {
   return new Error(`the server answered error ${code} to ${doing}`);
 }
 
+/** The payload of a COM_QUERY. */
+export function queryOf({ hasAttributes }: Dialect, text: Buffer): Buffer {
+  // No attributes, in one set.
+  return Buffer.concat([Buffer.of(COM.query, ...(hasAttributes ? [0, 1] : [])), text]);
+}
+
 /** What packets need of a channel. */
 export type Stream = Pick<Channel, "isEncrypted" | "peek" | "read" | "unread" | "write">;
 

@@ -2,7 +2,7 @@
 import { packetOf } from "../../protocol/mysql-packets.ts";
 import { CannotMove } from "../keeper.ts";
 import { Answer } from "./answer.ts";
-import { COM, type Dialect, failureIn, intAt, lengthAt, type Wire } from "./packets.ts";
+import { COM, type Dialect, failureIn, intAt, lengthAt, queryOf, type Wire } from "./packets.ts";
 import { Tally } from "./tally.ts";
 
 /** The only user variable that the connector sets for itself. */
@@ -46,7 +46,9 @@ export class Questions {
 
   /** Sends all at once: commands, or texts in UTF-8. */
   async attempt(requests: (Buffer | string)[]): Promise<Reply[]> {
-    const commands = requests.map((request) => (typeof request === "string" ? this.#query(request) : request));
+    const commands = requests.map((request) =>
+      typeof request === "string" ? queryOf(this.dialect, Buffer.from(request)) : request,
+    );
     await this.#send(commands);
     const replies: Reply[] = [];
     for (const [index, command] of commands.entries()) {
@@ -97,11 +99,6 @@ export class Questions {
 
   #count(text: string, { error }: Reply): void {
     this.tally.add(this.tally.countedAs(text), { error: error?.code ?? null, results: Number(!error) });
-  }
-
-  #query(sql: string): Buffer {
-    // No attributes, in one set.
-    return Buffer.concat([Buffer.of(COM.query, ...(this.dialect.hasAttributes ? [0, 1] : [])), Buffer.from(sql)]);
   }
 
   async #reply(command: Buffer): Promise<Reply> {

@@ -2,10 +2,11 @@
 import type { Socket } from "node:net";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
+import { HeldSecrets } from "../held-secrets.ts";
 import { BeginAgain, type KeepingOptions } from "../keeper.ts";
 import { logIn, note, prove, type Welcome } from "./login.ts";
 import { errorIn, int32, message, type Message, readMessage } from "./messages.ts";
-import { LineVerdicts, type Typed, TypedPasswords } from "./passwords.ts";
+import { LineVerdicts, type Typed } from "./passwords.ts";
 import { ASK, askIn, MAX_LOGIN_BYTES, mechanismsIn, readAnswer, refusal, ServerRefused } from "./requests.ts";
 import { beginScram, challengeClient, deriveKeys, SCRAM } from "./scram.ts";
 import { type Manner, type Startup, Startups } from "./startup.ts";
@@ -48,7 +49,7 @@ export class Admissions {
   readonly startups = new Startups();
   readonly #options: Pick<KeepingOptions, "passwordFor" | "onOutdated">;
   readonly #progress = new WeakMap<Socket, Progress>();
-  readonly #typed = new TypedPasswords();
+  readonly #typed = new HeldSecrets<Typed>();
   readonly #verdicts = new LineVerdicts();
   /** The file's passwords with which sessions have moved. The keys of SCRAM are kept with these bytes. */
   readonly #lines = new Map<string, Buffer>();
@@ -113,7 +114,7 @@ export class Admissions {
     const welcome = await relay(client, server);
     if (!welcome || !canMove) return "not-supported";
     if (wantsPassword && line === undefined && !password) return "no-password";
-    const typed = password && this.#typed.hold(startup, { password, line });
+    const typed = password && this.#typed.hold(`${startup.user}\0${startup.database}`, { password, line });
     // Its client may have insisted on SCRAM, so that no false server learns the password.
     const session = { startup, typed, isPlain: asked.progress.isPlain, isScramOnly: isScram && !typed };
     const logInAgain = (next: Channel): Promise<Welcome> => this.#logInAgain(next, session);

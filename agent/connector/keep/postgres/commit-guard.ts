@@ -12,8 +12,8 @@ import type { SessionEnds } from "../../protocol/wire-protocol.ts";
 import { encodeRefusal } from "../../refusal.ts";
 import { CANCELLED_COMMIT, UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { Seat, SessionIds } from "../session-ids.ts";
-import { errorIn, int16, int32, message, textAt } from "./messages.ts";
-import { HEADER_BYTES, MessageRelay } from "./relay.ts";
+import { errorIn, HEADER_BYTES, int16, int32, message, textAt } from "./messages.ts";
+import { MessageRelay } from "./relay.ts";
 import { Signals } from "./signals.ts";
 
 const [RESOLUTION_UNKNOWN, QUERY_CANCELED, INSUFFICIENT_PRIVILEGE] = ["08007", "57014", "42501"];

@@ -2,7 +2,7 @@
 import type { Channel } from "../channel.ts";
 import { CannotMove } from "../keeper.ts";
 
-const HEADER_BYTES = 5;
+export const HEADER_BYTES = 5;
 /** Of a longer message only so much is in memory at a time. */
 export const MAX_PART_BYTES = 1_048_576;
 /** A part begins with the end of the one before, so that no name is missed at the border. */

@@ -4,7 +4,6 @@ import type { Channel } from "../channel.ts";
 import { errorIn, message, readMessage } from "./messages.ts";
 import { MAX_LOGIN_BYTES, ServerRefused } from "./requests.ts";
 import { type Challenge, deriveKeys, type Salting, type ScramKeys } from "./scram.ts";
-import type { Startup } from "./startup.ts";
 
 const INVALID_PASSWORD = "28P01";
 /** A line with `*` for the user matches whatever strangers name. */
@@ -12,28 +11,9 @@ const MAX_VERDICTS = 4_096;
 
 /** A password that clients have sent, and the server has accepted. */
 export interface Typed {
-  /** The latest. The account's older sessions move with it too: a server ends no session when a password changes. */
   password: Buffer;
   /** What the file had at that time. */
   line: string | undefined;
-  /** The session is over. */
-  release: () => void;
-}
-
-/** Each is forgotten with the last session that needs it. */
-export class TypedPasswords {
-  readonly #accounts = new Map<string, Typed & { sessions: number }>();
-
-  hold({ user, database }: Startup, latest: Pick<Typed, "password" | "line">): Typed {
-    const key = `${user}\0${database}`;
-    const release = (): void => {
-      typed.sessions -= 1;
-      if (typed.sessions === 0) this.#accounts.delete(key);
-    };
-    const typed = this.#accounts.get(key) ?? { ...latest, sessions: 0, release };
-    this.#accounts.set(key, Object.assign(typed, latest, { sessions: typed.sessions + 1 }));
-    return typed;
-  }
 }
 
 /**

@@ -1,7 +1,7 @@
 /** Finds PostgreSQL's messages in one direction, and lets them be changed. Spec: KEEP-5 */
 import { ByteQueue, NOTHING } from "../../bytes.ts";
+import { HEADER_BYTES } from "./messages.ts";
 
-export const HEADER_BYTES = 5;
 /** A longer message passes unread. */
 const MAX_READ_BYTES = 65_536;
 
@@ -44,14 +44,7 @@ export class MessageRelay {
   /** Takes the next bytes, and returns those that pass now, possibly in the memory of `chunk`. */
   pass(chunk: Buffer): Buffer {
     if (this.#isStopped) return NOTHING;
-    const kept = this.#kept;
-    const hasKept = kept.length > 0;
-    if (hasKept) kept.push(chunk);
-    const passed: Buffer[] = [];
-    const used = this.#scan(hasKept ? kept.bytes : chunk, passed);
-    if (hasKept) kept.take(used);
-    else if (used < chunk.length) kept.push(chunk.subarray(used));
-    return passed.length > 1 ? Buffer.concat(passed) : (passed[0] ?? NOTHING);
+    return this.#kept.feed(chunk, (bytes, passed) => this.#scan(bytes, passed));
   }
 
   /** Adds to `passed`, and returns how many bytes are dealt with. */

@@ -1,8 +1,7 @@
 /** Leads a session's calls of `pg_cancel_backend` and `pg_terminate_backend` to the sessions that they mean. Spec: SIGNAL-1 */
 import { type Landing, landLater } from "../cancels.ts";
 import { ambiguous, type Seat, type SessionIds } from "../session-ids.ts";
-import { message, textAt } from "./messages.ts";
-import { HEADER_BYTES } from "./relay.ts";
+import { HEADER_BYTES, message, textAt } from "./messages.ts";
 
 const MAX_STATEMENTS = 128;
 const CALL = new RegExp(
