@@ -78,7 +78,7 @@ export interface ConnectionContext {
   endedEarly: () => void;
   openingBegan: (member: MemberName) => void;
   openingEnded: (member: MemberName) => void;
-  /** How much longer this client may wait, after its hold time, because others are let in before it. */
+  /** How much longer this client may wait, after its hold time, because others are saved or let in before it. */
   turnWaitMs: (connection: Connection) => number;
   /**
    * A client that dialled has its session, waits again or is gone: the next waiting clients may dial. `answerMs` is how long the server
@@ -568,6 +568,7 @@ export class Connection {
     if (outcome === "saved") {
       server.stream.destroySoon();
       kept.from = destination;
+      kept.moves.latestSaveMs = this.#context.now();
       this.#phase = { kind: "held", retry: null };
       this.#context.sessionEnded(destination.target.member);
       this.#holdParked();

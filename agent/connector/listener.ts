@@ -260,11 +260,13 @@ export class Listener<State, AnyRoute extends Route> {
     this.#pace = new LetInPace(this.#options.now());
   }
 
-  /** How much longer a client may wait because others are let in before it; 0 if it waits for a server. Spec: DOOR-5 */
+  /** How much longer a client may wait because others are saved or let in before it; 0 if it waits for a server. Spec: DOOR-5 */
   #turnWaitMs(connection: Connection): number {
     if (connection.phase === "opening" && this.#admitted.delete(connection)) return this.#options.dialTimeoutMs;
-    if (!this.#waiting.has(connection) || this.#destinations().length === 0) return 0;
-    return Math.max(0, this.#pace.latestMs + this.#options.holdTimeoutMs - this.#options.now());
+    const { moves, holdTimeoutMs, now } = this.#options;
+    const isQueued = this.#waiting.has(connection) && this.#destinations().length > 0;
+    const progressMs = Math.max(isQueued ? this.#pace.latestMs : -Infinity, moves?.latestSaveMs ?? -Infinity);
+    return Math.max(0, progressMs + holdTimeoutMs - now());
   }
 
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */

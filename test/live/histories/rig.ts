@@ -106,7 +106,7 @@ export class Rig {
     // A switch would wait for it in vain.
     if ([...this.#keepers].some(({ isIdle }) => !isIdle)) return { kind: "stayed", reason: "busy" };
     this.#staysFor = null;
-    this.#route({ hold: true, switchTo: this.#member(this.#epoch + 1) });
+    this.beginSwitch();
     const { parked } = await this.#untilNone("leaving");
     if (parked > 0) this.#epoch += 1;
     this.#route({ hold: false, ...(parked > 0 && { inherits: this.#epoch - 1 }) });
@@ -114,6 +114,11 @@ export class Rig {
     if (this.#staysFor !== null && parked === 0) return { kind: "stayed", reason: this.#staysFor };
     if (cut[0] || moved === 0) return { kind: "ended", reason: cut[0]?.reason ?? "no session can be kept" };
     return { kind: "moved" };
+  }
+
+  /** Sessions leave as they become idle, and wait for `move`. */
+  beginSwitch(): void {
+    this.#route({ hold: true, switchTo: this.#member(this.#epoch + 1) });
   }
 
   /** How many sessions the connector says that it has cut. */

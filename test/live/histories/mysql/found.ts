@@ -1,9 +1,12 @@
 /** The kinds of difference that the comparison has found on MariaDB and MySQL, each as a short history. */
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { setImmediate } from "node:timers/promises";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { Database } from "../../../../harness/database.ts";
 import { Stage } from "../../../../harness/stage.ts";
 import { compare, differenceText, sample } from "../compare.ts";
 import type { Subject } from "../history.ts";
+import { Rig } from "../rig.ts";
+import { Client } from "./client.ts";
 import type { Step } from "./generate.ts";
 import { startMysqlSubject } from "./subject.ts";
 
@@ -122,6 +125,34 @@ export function testHistories(database: Database, own: Histories, seeds: number)
       const got = "reason" in verdict ? verdict.reason : verdict.kind;
       expect(verdict.kind === "different" ? differenceText(subject, { history, verdict }) : got).toBe(outcome);
     });
+  });
+
+  // Spec: DOOR-5
+  test("a saved session outwaits hold_timeout_ms while others are being saved", async () => {
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+    onTestFinished(() => void vi.useRealTimers());
+    const rig = await Rig.start({ database, server: subject.server, passwords: ["*:*:*:plain:"] });
+    onTestFinished(() => rig.close());
+    const open = () => Client.open({ host: "127.0.0.1", port: rig.port }, "plain");
+    const [first, ...others] = await Promise.all([open(), open(), open()]);
+    await first.must("set @a = 7");
+    const before = await first.query("select @a");
+    for (const other of others) await other.must("begin");
+    const untilParked = async (count: number): Promise<void> => {
+      while (rig.connector.report().sessions?.parked !== count) await setImmediate();
+    };
+    rig.beginSwitch();
+    await untilParked(1);
+    const answer = first.query("select @a");
+    for (const [index, other] of others.entries()) {
+      await other.must("do 0");
+      vi.advanceTimersByTime(10_000);
+      expect(rig.connector.report().sessions).toMatchObject({ parked: index + 1, cut: [] });
+      await other.must("commit");
+      await untilParked(index + 2);
+    }
+    expect(await rig.move()).toEqual({ kind: "moved" });
+    expect(await answer).toEqual(before);
   });
 
   test(`${seeds} generated histories do not differ`, { timeout: 300_000 }, async () => {
