@@ -227,6 +227,7 @@ async function serve(parts: {
   const certificate = endsTls(config) ? new ConnectorCertificate({ config, certify, ...waiting }) : undefined;
   const connector = await startConnector(config, waiting, { pollSoon, lookup, certificate });
   const backups = await BackupRunner.open(config, log, pollSoon);
+  backups?.watchArchive(() => shell?.state ?? null);
   const peers = await openPeerChannel(config, waiting, {
     copySource: await copySourceOf(config, backups, log),
     lookup,

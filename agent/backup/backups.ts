@@ -4,6 +4,8 @@ import type { Logger } from "pino";
 import type { BackupRun } from "#shared/domain/backup.ts";
 import type { ServerConfig } from "../config.ts";
 import {
+  type ArchiveHost,
+  type ArchiveWatcher,
   type BackupDriver,
   type Job,
   type MadeBackup,
@@ -57,6 +59,10 @@ export class Backups {
       if (this.#directory) return this.#makeIn(this.#directory, signal, onProgress);
       return (await this.#runTool(signal, "")) ?? { label: "", bytes: null };
     });
+  }
+
+  watchArchive(host: Omit<ArchiveHost, "job">): ArchiveWatcher | undefined {
+    return this.#driver.watchArchive?.({ ...host, job: (signal) => this.#job(signal) });
   }
 
   endSessions(): Promise<void> {

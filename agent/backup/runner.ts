@@ -4,9 +4,10 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Logger } from "pino";
 import type { Task } from "#shared/core/member/state.ts";
+import { boundedReport } from "#shared/domain/archive.ts";
 import { type BackupReport, type BackupRun, MAX_BACKUP_TEXT } from "#shared/domain/backup.ts";
 import type { AgentConfig } from "../config.ts";
-import type { Restore } from "../engine/backup-driver.ts";
+import type { ArchiveHost, ArchiveWatcher, Restore } from "../engine/backup-driver.ts";
 import { Refusal } from "../engine/refusal.ts";
 import { Backups } from "./backups.ts";
 import { type Abilities, abilitiesOf, DUE_FILE } from "./config.ts";
@@ -31,6 +32,7 @@ interface Parts {
 export class BackupRunner {
   readonly #parts: Parts;
   #run: BackupRun | undefined;
+  #archive: ArchiveWatcher | undefined;
   /** Set until a backup has ended and is cleaned up. */
   #ending: AbortController | null = null;
   /** Set until the tool and its sessions are gone. */
@@ -54,8 +56,14 @@ export class BackupRunner {
     return new BackupRunner({ backups: await Backups.open(server, host, log), abilities, stateDirectory, log, onEnd });
   }
 
+  watchArchive(member: ArchiveHost["member"]): void {
+    this.#archive = this.#parts.backups.watchArchive({ member, log: this.#parts.log });
+  }
+
   get report(): BackupReport {
-    return { ...this.#parts.abilities, due: dueIn(this.#parts.stateDirectory), run: this.#run };
+    const { abilities, stateDirectory } = this.#parts;
+    const archive = this.#archive?.report;
+    return { ...abilities, due: dueIn(stateDirectory), run: this.#run, archive: archive && boundedReport(archive) };
   }
 
   readonly restore: Restore = (place, task) => this.#parts.backups.restore(place, task);
@@ -92,7 +100,7 @@ export class BackupRunner {
 
   async close(): Promise<void> {
     this.#ending?.abort(new Refusal("interrupted", "the agent was stopped during the backup: make another"));
-    await this.#released;
+    await Promise.all([this.#released, this.#archive?.close()]);
   }
 
   async #carryOut(run: BackupRun, make: (signal: AbortSignal) => ReturnType<Backups["make"]>): Promise<void> {

@@ -1,4 +1,7 @@
 /** What an engine supplies for backups. `../backup/` decides when one runs and where it is stored. */
+import type { Logger } from "pino";
+import type { MemberState } from "#shared/core/member/state.ts";
+import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { RunAs } from "../os/account.ts";
 import type { CopyTask } from "./driver.ts";
 import type { EngineCheck } from "./engine.ts";
@@ -43,6 +46,23 @@ export interface Tool {
   check: (job: Job) => Promise<EngineCheck[]>;
 }
 
+/** What the agent gives the watcher of an archive. */
+export interface ArchiveHost {
+  /**
+   * The member as it is now; null while the agent starts. The primary's `phase` is `open`, and names its epoch. `live.view`
+   * is the latest observation of the server.
+   */
+  member: () => MemberState | null;
+  job: (signal: AbortSignal) => Job;
+  log: Logger;
+}
+
+export interface ArchiveWatcher {
+  /** Read for every poll, so it waits for nothing. Undefined until there is something to report. */
+  readonly report: ArchiveReport | undefined;
+  close: () => void | Promise<void>;
+}
+
 export interface BackupDriver {
   tool: Tool;
   runAs: RunAs | null;
@@ -54,4 +74,6 @@ export interface BackupDriver {
   endSessions: () => Promise<void>;
   /** Whether statements wait for a backup's lock. Absent where a backup blocks no writes. */
   isBlocking?: () => Promise<boolean>;
+  /** Called once, when the agent starts. */
+  watchArchive?: (host: ArchiveHost) => ArchiveWatcher;
 }

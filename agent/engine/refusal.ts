@@ -1,3 +1,4 @@
+import { type Patience, until } from "../os/wait.ts";
 import type { EngineOutcome } from "./engine.ts";
 
 /** An operation was refused or failed. The supervisor turns this into an outcome. */
@@ -17,6 +18,14 @@ export async function assertOk(pending: Promise<EngineOutcome>): Promise<void> {
 }
 
 /** Throws once the task has been cancelled: after a fence, what it does must not outlive the server. */
-export function assertNotCancelled({ signal }: { signal: AbortSignal }): void {
-  if (signal.aborted) throw new Refusal("called-off", "cancelled by a fence or a newer command");
+export function assertNotCancelled({ signal }: Pick<Patience, "signal">): void {
+  if (signal?.aborted) throw new Refusal("called-off", "cancelled by a fence or a newer command");
+}
+
+/** As `until`, for a task that cannot continue without `awaited`: throws if it is cancelled or out of time. */
+export async function waitFor<T>(awaited: string, ...[patience, attempt]: Parameters<typeof until<T>>): Promise<T> {
+  const found = await until(patience, attempt);
+  if (found !== undefined) return found;
+  assertNotCancelled(patience);
+  throw new Refusal("not-in-time", `${awaited} did not come in time`);
 }

@@ -30,6 +30,9 @@ export interface ProgramEnd {
   how: string;
   /** The end of its output on stdout and stderr. */
   output: string;
+  /** The same, apart: a warning on stderr must not spoil what is parsed. */
+  stdout: string;
+  stderr: string;
 }
 
 const KEPT_OUTPUT_CHARS = 65_536;
@@ -45,20 +48,22 @@ const KILL_GRACE_MS = 5_000;
 
 /** Never rejects. What is left of the program's process group when it ends, or at the deadline, is killed. */
 export function run(program: Run): Promise<ProgramEnd> {
-  let output = "";
+  const said = { output: "", stdout: "", stderr: "" };
   let child: ChildProcess;
   try {
     child = start(program);
   } catch (error) {
-    return Promise.resolve({ ok: false, how: howNotStarted(error), output });
+    return Promise.resolve({ ok: false, how: howNotStarted(error), ...said });
   }
-  const take = (text: string) => {
-    output = (output + text).slice(-(program.keptChars ?? KEPT_OUTPUT_CHARS));
-    program.onOutput?.(output);
+  const take = (from: "stdout" | "stderr", text: string) => {
+    for (const kept of ["output", from] as const)
+      said[kept] = (said[kept] + text).slice(-(program.keptChars ?? KEPT_OUTPUT_CHARS));
+    program.onOutput?.(said.output);
   };
   const stream = typeof program.stdout === "object" ? program.stdout : null;
   const captured = stream ? [child.stderr] : [child.stdout, child.stderr];
-  for (const each of captured) each?.setEncoding("utf8").on("data", take);
+  for (const each of captured)
+    each?.setEncoding("utf8").on("data", (text: string) => take(each === child.stdout ? "stdout" : "stderr", text));
   if (stream) child.stdout?.pipe(stream, { end: false });
   // A program that stops reading says why by its exit status.
   if (child.stdin) program.stdin?.pipe(child.stdin.on("error", () => {}));
@@ -85,7 +90,7 @@ export function run(program: Run): Promise<ProgramEnd> {
       killTimer ??= setTimeout(() => {
         for (const each of captured) each?.destroy();
         child.unref();
-        settle({ ok: false, how: `process ${child.pid} does not end, even by SIGKILL`, output });
+        settle({ ok: false, how: `process ${child.pid} does not end, even by SIGKILL`, ...said });
       }, KILL_GRACE_MS);
     };
     const settle = (end: ProgramEnd) => {
@@ -96,7 +101,7 @@ export function run(program: Run): Promise<ProgramEnd> {
     };
     watch();
     program.signal?.addEventListener("abort", kill, { once: true });
-    child.once("error", (error) => settle({ ok: false, how: howNotStarted(error), output }));
+    child.once("error", (error) => settle({ ok: false, how: howNotStarted(error), ...said }));
     // The program's own end counts. What it has left behind is killed, or is no longer listened to if it has left the
     // group.
     child.once("exit", () => {
@@ -105,13 +110,13 @@ export function run(program: Run): Promise<ProgramEnd> {
     });
     child.once("close", (status, signal) => {
       const how = isLate ? "not ended in time" : (signal ?? `exit status ${status}`);
-      settle({ ok: status === 0 && !isLate && !isCut, how, output });
+      settle({ ok: status === 0 && !isLate && !isCut, how, ...said });
     });
   });
 }
 
 /** How a program ended and the last lines of its output, on one line. Viewers may read it, so passwords are masked. */
-export function lastOutput({ how, output }: ProgramEnd): string {
+export function lastOutput({ how, output }: Pick<ProgramEnd, "how" | "output">): string {
   const lines = output.split(/[\r\n]+/).map((line) => line.trim());
   const told = lines.filter((line) => line !== "" && !PROGRESS.test(line));
   return [how, ...told.slice(-TOLD_LINES).map((line) => withoutPasswords(line.slice(0, MAX_LINE_CHARS)))].join(" | ");

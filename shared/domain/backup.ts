@@ -2,6 +2,7 @@
  * Backups, as agents and coordinator speak of them; protocol version 3. The coordinator says only when and where one is made. The
  * program that makes it is named in the host's own configuration.
  */
+import type { ArchiveReport } from "./archive.ts";
 
 export const BACKUP_TOOLS = ["pgbackrest", "mariadb-backup", "clone", "command"] as const;
 export type BackupTool = (typeof BACKUP_TOOLS)[number];
@@ -35,6 +36,8 @@ export interface BackupReport {
   /** Changes whenever the host's timer asks for a backup; absent if it has not asked lately. */
   due?: string | undefined;
   run?: BackupRun | undefined;
+  /** Absent where no archive is watched, and until it was first read. Protocol version 4. */
+  archive?: ArchiveReport | undefined;
 }
 
 /** What the coordinator keeps of a backup. */

@@ -5,6 +5,7 @@
  * never compared.
  */
 import * as z from "zod";
+import { MAX_ARCHIVE_REPORT } from "../domain/archive.ts";
 import { MAX_REPORTED } from "../domain/auto-rebuild.ts";
 import { MAX_FORECAST } from "../domain/cut-forecast.ts";
 import { MAX_ERRANT } from "../domain/errant.ts";
@@ -220,6 +221,14 @@ const zRebuildReport = z.strictObject({
   losses: z.array(zSavedLoss).max(MAX_REPORTED.losses).optional(),
 });
 
+const zArchiveDetail = z.string().max(MAX_ARCHIVE_REPORT.detail);
+const zArchiveReport = z.strictObject({
+  windows: z.array(z.strictObject({ fromWallMs: zCount, toWallMs: zCount })).max(MAX_ARCHIVE_REPORT.windows),
+  failing: z.strictObject({ forMs: zCount, detail: zArchiveDetail }).nullable(),
+  gap: z.strictObject({ detail: zArchiveDetail }).nullable(),
+  ageMs: zCount,
+});
+
 const zBackupId = z.string().min(1).max(MAX_BACKUP_TEXT.id);
 const zBackupReport = z.strictObject({
   tool: z.enum(BACKUP_TOOLS),
@@ -237,6 +246,8 @@ const zBackupReport = z.strictObject({
       detail: z.string().max(MAX_BACKUP_TEXT.detail),
     })
     .optional(),
+  /** Protocol version 4. */
+  archive: zArchiveReport.optional(),
 });
 
 export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });

@@ -1,0 +1,37 @@
+/** The archive of the log, from which a backup is recovered to a later moment; protocol version 4. */
+
+export const MAX_ARCHIVE_REPORT = { windows: 8, detail: 1_000 } as const;
+
+/** Every moment from the one time to the other can be recovered. */
+export interface RecoveryWindow {
+  fromWallMs: number;
+  toWallMs: number;
+}
+
+/** What a host has observed in the backups and the archive. The primary's windows and gap count, and any member's failure. */
+export interface ArchiveReport {
+  /** The newest ones, oldest first. */
+  windows: RecoveryWindow[];
+  /** This host cannot archive, or cannot read the archive. */
+  failing: { forMs: number; detail: string } | null;
+  /** A piece after the newest usable backup is missing, or no backup fits the log, and this agent has not closed the gap. */
+  gap: { detail: string } | null;
+  /** Since the host observed the windows and the gap. */
+  ageMs: number;
+}
+
+/** The report in the form that a poll can carry: with anything else the whole poll would be refused. */
+export function boundedReport({ windows, failing, gap, ageMs }: ArchiveReport): ArchiveReport {
+  const text = (detail: string) => detail.slice(0, MAX_ARCHIVE_REPORT.detail);
+  const whole = (ms: number) => (ms > 0 ? Math.floor(Math.min(ms, Number.MAX_SAFE_INTEGER)) : 0);
+  return {
+    windows: windows
+      .filter(({ fromWallMs, toWallMs }) => fromWallMs > 0 && Number.isFinite(toWallMs))
+      .map(({ fromWallMs, toWallMs }) => ({ fromWallMs: whole(Math.ceil(fromWallMs)), toWallMs: whole(toWallMs) }))
+      .filter(({ fromWallMs, toWallMs }) => fromWallMs <= toWallMs)
+      .slice(-MAX_ARCHIVE_REPORT.windows),
+    failing: failing && { forMs: whole(failing.forMs), detail: text(failing.detail) },
+    gap: gap && { detail: text(gap.detail) },
+    ageMs: whole(ageMs),
+  };
+}
