@@ -5,7 +5,8 @@ import { sessionOptions } from "../connection/session-settings.ts";
 import { separateSettings } from "../files/configuration.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { majorOfCluster } from "../server/version.ts";
-import { passwordVariables, pgbackrest, type Repository } from "./pgbackrest.ts";
+import { passwordVariables, pgbackrest } from "./pgbackrest.ts";
+import type { Repository } from "./repository.ts";
 
 const TERMINATE_TIMEOUT_MS = 5_000;
 

@@ -6,12 +6,7 @@ import type { EngineCheck } from "../../engine.ts";
 import { KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
-
-export interface Repository {
-  stanza: string;
-  configFile: string | undefined;
-  fullEveryMs?: number | undefined;
-}
+import type { Repository } from "./repository.ts";
 
 /** Of `info`: the stanza is sound, or only has no backup yet. */
 const USABLE = new Set([0, 2]);
