@@ -287,6 +287,7 @@ async function serve(parts: {
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
       onConnectorOrders: (orders) => connector?.obey(orders),
       onLogEvent: (reason) => logEvent(log, reason, config.log_format),
+      onWarning: (text) => log.warn(text),
       onPollOutcome: (outcome) => {
         tell(outcome);
         monitoring?.recordPoll(outcome);

@@ -48,6 +48,7 @@ export interface HostPorts {
   onRoutes: (routes: Reply["routes"], sentBootMs: number) => void;
   onConnectorOrders: (orders: ConnectorOrders) => void;
   onLogEvent: (reason: MemberLogEvent) => void;
+  onWarning?: (text: string) => void;
   onPollOutcome: (outcome: PollOutcome) => void;
   onKeepFailure: (error: StateFileError) => void;
   /** An invariant is broken: the shell has stopped, and the server must be fenced. */
@@ -92,6 +93,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
           mayRepair: diverged?.mayRepair === true,
           rebuilds: ports.rebuilds,
           onProgress,
+          onWarning: ports.onWarning,
         })
           .finally(() => (starts -= count))
           .then(then);

@@ -10,10 +10,10 @@ import {
   type Job,
   type MadeBackup,
   NOT_COPIED,
+  type Restore,
   type RestorePlace,
 } from "../engine/backup-driver.ts";
 import { warning, well } from "../engine/check-result.ts";
-import type { CopyTask } from "../engine/driver.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { makeBackupDriver } from "../engine/registry.ts";
 import { Deadline } from "../os/deadline.ts";
@@ -23,7 +23,11 @@ import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
 import { jobOf, runScript } from "./job.ts";
 import { assertRoom, watchDataDisk } from "./space.ts";
 
-type OnProgress = (progress: Pick<BackupRun, "bytes" | "totalBytes">) => void;
+/** Where a backup reports while it runs. */
+interface Reporting {
+  onProgress: (progress: Pick<BackupRun, "bytes" | "totalBytes">) => void;
+  warn: Job["warn"];
+}
 
 const DISCARD_TIMEOUT_MS = 60_000;
 const CHECK_TIMEOUT_MS = 6_000;
@@ -45,7 +49,7 @@ export class Backups {
   }
 
   /** After a rejection the caller has to `discard`, and after a Refusal to `endSessions` first. Spec: BACKUP-1 */
-  async make(outer: AbortSignal, onProgress: OnProgress): Promise<MadeBackup> {
+  async make(outer: AbortSignal, reporting: Reporting): Promise<MadeBackup> {
     const { isBlocking, prepare } = this.#driver;
     const { data_directory: data, backup_lock_timeout_ms: lockTimeoutMs } = this.#server;
     prepare?.();
@@ -56,8 +60,8 @@ export class Backups {
       ...(isBlocking ? [lockGuard(isBlocking, lockTimeoutMs)] : []),
     ];
     return guarded(outer, guards, async (signal) => {
-      if (this.#directory) return this.#makeIn(this.#directory, signal, onProgress);
-      return (await this.#runTool(signal, "")) ?? { label: "", bytes: null };
+      if (this.#directory) return this.#makeIn(this.#directory, signal, reporting);
+      return (await this.#runTool(signal, "", reporting.warn)) ?? { label: "", bytes: null };
     });
   }
 
@@ -75,7 +79,7 @@ export class Backups {
   }
 
   /** However large the backup is: a copy that grows is waited for. Spec: BACKUP-3 */
-  async restore(place: RestorePlace, task: Pick<CopyTask, "signal" | "deadline" | "onProgress">): Promise<string> {
+  async restore(place: RestorePlace, task: Parameters<Restore>[1]): Promise<string> {
     const beganMs = performance.now();
     let copiedBytes = 0;
     const progress: Guard = async (signal) => {
@@ -87,7 +91,7 @@ export class Backups {
     };
     const inTime = timeGuard(task.deadline, "the restore has stopped: check the backups' storage");
     const fetch = async (signal: AbortSignal): Promise<string> => {
-      const label = await this.#fetch(this.#job(signal), place);
+      const label = await this.#fetch(this.#job(signal, task.warn), place);
       await progress(signal);
       await this.#job(signal).run(["find", place.directory, "!", "-type", "l", "-exec", "sync", "{}", "+"]);
       return label;
@@ -107,8 +111,8 @@ export class Backups {
     return (await Promise.all([tool, this.#directory ? this.#checkDirectory(job, this.#directory) : []])).flat();
   }
 
-  async #makeIn(directory: BackupDirectory, outer: AbortSignal, onProgress: OnProgress): Promise<MadeBackup> {
-    const job = this.#job(outer);
+  async #makeIn(directory: BackupDirectory, outer: AbortSignal, { onProgress, warn }: Reporting): Promise<MadeBackup> {
+    const job = this.#job(outer, warn);
     await directory.assertWritable(job).catch((error: Error) => {
       throw new Error(`${error.message}: ${CREATE_DIRECTORY}`);
     });
@@ -122,13 +126,13 @@ export class Backups {
       const bytes = await bytesIn(this.#job(signal), [directory.target]);
       if (!signal.aborted) onProgress({ bytes, totalBytes: expected === null ? null : Math.max(expected, bytes) });
     };
-    await guarded(outer, [progress], (signal) => this.#runTool(signal, directory.target));
+    await guarded(outer, [progress], (signal) => this.#runTool(signal, directory.target, warn));
     const bytes = await bytesIn(job, [directory.target]);
     return { label: await directory.complete(job), bytes };
   }
 
-  async #runTool(signal: AbortSignal, target: string): Promise<MadeBackup | void> {
-    const job = jobOf(this.#driver.runAs, signal, { isBackground: true });
+  async #runTool(signal: AbortSignal, target: string, warn: Job["warn"]): Promise<MadeBackup | void> {
+    const job = jobOf(this.#driver.runAs, signal, { isBackground: true, warn });
     const { backup_command: command } = this.#server;
     if (command === undefined) return this.#driver.tool.backUp(job, target);
     await runScript(job, command, [], { ...this.#variables, ...(target && { INTERREX_TARGET_DIRECTORY: target }) });
@@ -186,7 +190,7 @@ export class Backups {
     return { PATH: this.#path, ...this.#driver.variables };
   }
 
-  #job(signal: AbortSignal): Job {
-    return jobOf(this.#driver.runAs, signal);
+  #job(signal: AbortSignal, warn?: Job["warn"]): Job {
+    return jobOf(this.#driver.runAs, signal, { warn });
   }
 }

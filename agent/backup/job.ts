@@ -17,9 +17,15 @@ exec "$@" 3<&-`;
 /** pgBackRest lists its backups on one line, with about a kilobyte for each. */
 const MAX_OUTPUT_CHARS = 4_000_000;
 
-export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground = false } = {}): Job {
+interface Options {
+  isBackground?: boolean;
+  warn?: Job["warn"] | undefined;
+}
+
+export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground = false, warn }: Options = {}): Job {
   return {
     signal,
+    warn: warn ?? (() => {}),
     run: async (words, variables = {}) => {
       signal.throwIfAborted();
       const args = ["-c", TETHER, "sh", ...(isBackground ? ["nice", "-n", "10"] : []), ...words];

@@ -6,6 +6,8 @@ import type { Logger } from "pino";
 import type { Task } from "#shared/core/member/state.ts";
 import { boundedReport } from "#shared/domain/archive.ts";
 import { type BackupReport, type BackupRun, MAX_BACKUP_TEXT } from "#shared/domain/backup.ts";
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { withWarning } from "#shared/domain/warnings.ts";
 import type { AgentConfig } from "../config.ts";
 import type { ArchiveHost, ArchiveWatcher, Restore } from "../engine/backup-driver.ts";
 import { Refusal } from "../engine/refusal.ts";
@@ -76,9 +78,13 @@ export class BackupRunner {
     if (id === undefined || this.#ending !== null || this.#tasks > 0) return;
     const run: BackupRun = { id, state: "running", bytes: null, totalBytes: null, label: "", code: "", detail: "" };
     this.#record(run);
-    void this.#carryOut(run, (signal) =>
-      this.#parts.backups.make(signal, (progress) => (this.#run = { ...run, ...progress })),
-    );
+    const { backups, log } = this.#parts;
+    const note = (change: Partial<BackupRun>): void => void (this.#run = { ...(this.#run ?? run), ...change });
+    const warn = (text: string): void => {
+      log.warn(withoutPasswords(text));
+      note({ warnings: withWarning(this.#run?.warnings ?? [], text) });
+    };
+    void this.#carryOut(run, (signal) => backups.make(signal, { onProgress: note, warn }));
   }
 
   /**
@@ -122,7 +128,7 @@ export class BackupRunner {
       await backups
         .discard()
         .catch((why: unknown) => log.warn({ why: String(why) }, "a partial backup was not deleted"));
-    this.#record(result);
+    this.#record({ ...result, warnings: this.#run?.warnings });
     this.#ending = null;
     onEnd();
   }

@@ -11,6 +11,8 @@ export const NOT_COPIED = /^(?:[^/]+\.\d{6,}|ib_logfile\d+|ibtmp\d+|#innodb_(?:r
 
 export interface Job {
   signal: AbortSignal;
+  /** Passes a tool's warning on to the operator. The work continues. */
+  warn: (text: string) => void;
   /** Runs a program as the server's account, and returns the end of its output. Rejects with its last lines. */
   run: (words: readonly [string, ...string[]], variables?: Record<string, string>) => Promise<string>;
 }
@@ -28,7 +30,7 @@ export interface RestorePlace {
 /** Restores the newest complete backup, and returns its name. Rejects with a sentence for people. */
 export type Restore = (
   place: RestorePlace,
-  task: Pick<CopyTask, "signal" | "deadline" | "onProgress">,
+  task: Pick<CopyTask, "signal" | "deadline" | "onProgress" | "warn">,
 ) => Promise<string>;
 
 export interface MadeBackup {

@@ -3,7 +3,9 @@ import { randomUUID } from "node:crypto";
 import type { Task } from "#shared/core/member/state.ts";
 import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { copyProgressValue, type CopyProgress } from "#shared/domain/copy-progress.ts";
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { BUSY_TIMES } from "#shared/domain/timing.ts";
+import { detailWith, withWarning } from "#shared/domain/warnings.ts";
 import type { Restore } from "./backup-driver.ts";
 import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, Saving, TailRange } from "./engine.ts";
 import type { Retention } from "./retention.ts";
@@ -30,6 +32,8 @@ export interface Means {
   /** Absent on a host that makes no backups. */
   restore?: Restore | undefined;
   onProgress: (value: string) => void;
+  /** Called for each warning of a copy. Its outcome has room only for the first few. */
+  onWarning?: ((text: string) => void) | undefined;
 }
 
 /** Has `engine` carry out `task`. A rebuild that succeeded returns the id of the new data incarnation. */
@@ -93,8 +97,13 @@ async function replaceData(
   if (isRestore && !restore)
     return { ok: false, code: "clone-failed", detail: "this host knows of no backups: set server.backup_tool" };
   const replace = async (saving?: Saving): Promise<EngineOutcome> => {
+    let warnings: string[] = [];
     const copying: Copying = {
       mayReplace,
+      warn: (text) => {
+        means.onWarning?.(withoutPasswords(text));
+        warnings = withWarning(warnings, text);
+      },
       onProgress: (progress: CopyProgress) => means.onProgress(copyProgressValue(progress)),
       ...(fetchCopy && { fetchCopy: (request) => fetchCopy(upstream.member, request) }),
       ...(isRestore && restore && { restore }),
@@ -103,7 +112,8 @@ async function replaceData(
     const outcome = await (task.kind === "provision"
       ? engine.provision(upstream, deadlineMs, copying)
       : engine.rebuild(upstream, task.fork, deadlineMs, { ...copying, ...(mayRepair === true && { mayRepair }) }));
-    return outcome.ok ? { ...outcome, value: randomUUID() } : outcome;
+    const told = warnings.length === 0 ? outcome : { ...outcome, detail: detailWith(outcome.detail ?? "", warnings) };
+    return told.ok ? { ...told, value: randomUUID() } : told;
   };
   if (!automatic) return replace();
   if (rebuilds?.method === "clone" || (rebuilds?.method === "rewind" && task.kind === "rebuild"))

@@ -111,6 +111,8 @@ export interface Saving {
 /** What a copy of another server reports, and what it asks. */
 export interface Copying {
   onProgress: (progress: CopyProgress) => void;
+  /** Passes a warning on to the transcript of the operation. The copy continues. */
+  warn?: (text: string) => void;
   /** Asked right before other data takes the place of the server's. If it refuses, nothing is changed. */
   mayReplace: () => Promise<EngineOutcome>;
   /** Whether a rebuild may keep the data of a server whose errant transactions changed none. That server is left running. */

@@ -54,7 +54,11 @@ function renderBackup(backup: Backup): string {
   const { id, member, state, code, startedWallMs, endedWallMs, epoch, tool, label, detail } = backup;
   const took = endedWallMs === null ? "" : `(${seconds(endedWallMs - startedWallMs)})`;
   const words = [id, member, code ? `${state}(${code})` : state, logTime(startedWallMs), took, `epoch ${epoch}`, tool];
-  return `${plain([...words, sizeOf(backup), label].filter(Boolean).join(" ") + (detail && `: ${detail}`))}\n`;
+  return `${plain([...words, sizeOf(backup), label].filter(Boolean).join(" ") + (detail && `: ${detail}`))}\n${warningsOf(backup, "  ")}`;
+}
+
+function warningsOf({ warnings = [] }: Backup, indent = ""): string {
+  return warnings.map((text) => `${indent}WARNING: ${plain(text)}\n`).join("");
 }
 
 function sizeOf({ bytes, totalBytes }: Backup): string {
@@ -68,7 +72,9 @@ export async function makeBackup(call: Call, session: Session, spec: { member?: 
   const backup = call.options["detach"] === true ? begun : await untilEnded(session, begun);
   const { id, state, code, detail, label } = backup;
   if (session.json) writeJson(session, backup);
-  else if (state === "done") session.screen.write(`BACKUP OF ${name} WAS SUCCESSFUL${label && `: ${plain(label)}`}\n`);
+  else session.screen.write(warningsOf(backup));
+  if (!session.json && state === "done")
+    session.screen.write(`BACKUP OF ${name} WAS SUCCESSFUL${label && `: ${plain(label)}`}\n`);
   if (state === "failed")
     throw failure(
       "backup-failed",

@@ -24,6 +24,8 @@ export interface BackupRun {
   /** Why it has failed: a stable code, and the tool's own words. Empty otherwise. */
   code: string;
   detail: string;
+  /** What its tool has warned of; absent if nothing. Protocol version 4. */
+  warnings?: string[] | undefined;
 }
 
 /** Only a host whose configuration names a backup tool sends this. */

@@ -21,6 +21,7 @@ export const zBackup = z.strictObject({
   label: z.string().describe("the tool's name for it, or its path"),
   code: z.string().describe("why it has failed"),
   detail: z.string(),
+  warnings: z.array(z.string()).optional().describe("what its tool has warned of"),
 });
 
 /** Newest first. */

@@ -8,6 +8,7 @@ import type { LogPoint } from "../domain/messages.ts";
 import type { HostName, MemberName } from "../domain/names.ts";
 import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
 import { type TransactionFate, transactionLines, type Transactions } from "../domain/transactions.ts";
+import { warningLines } from "../domain/warnings.ts";
 
 /** The reasons that a transcript shows. Everything else that an operation noted stays in the event log. */
 export type TranscriptEvent =
@@ -263,9 +264,8 @@ const WORDS: Words = {
     leftTheLog(member, { fork, end, ...amount }, s),
     `REBUILDING '${member}@${s}'. WHAT IS ITS OWN IS KEPT ASIDE FIRST`,
   ],
-  "recovery-rebuilt": ({ member, how }, { dataservice: s }) => [
-    `REBUILT '${member}@${s}'${how === "" ? "" : `: ${how}`}`,
-  ],
+  "recovery-rebuilt": ({ member, how }, { dataservice: s }) =>
+    warningLines(`REBUILT '${member}@${s}'${how === "" ? "" : `: ${how}`}`),
   "recovery-using": ({ member, primary }, { dataservice: s }) => [
     `RECOVERING '${member}@${s}' TO A SLAVE USING '${primary}@${s}' AS THE MASTER`,
   ],
@@ -291,7 +291,9 @@ const WORDS: Words = {
     `${deedOf(telling)} OF '${member}@${telling.dataservice}' WAS SUCCESSFUL`,
   ],
   "recovery-failed": ({ member, code, detail }, telling) => [
-    `${deedOf(telling)} OF '${member}@${telling.dataservice}' FAILED: ${spelled(code)}${detail === "" ? "" : `, ${detail}`}`,
+    ...warningLines(
+      `${deedOf(telling)} OF '${member}@${telling.dataservice}' FAILED: ${spelled(code)}${detail === "" ? "" : `, ${detail}`}`,
+    ),
     ...(Object.hasOwn(RECOVERY_REMEDIES, code) ? [`  ${RECOVERY_REMEDIES[code]}`] : []),
   ],
   "command-result": ({ member, id, outcome, code, detail }, { dataservice: s }) => [

@@ -23,6 +23,7 @@ import {
 import { MAX_TRANSACTIONS } from "../domain/transactions.ts";
 import { NAME_PATTERN, NAME_RULE } from "../domain/names.ts";
 import { MAX_FENCE_MS, MAX_PROMISE_MS } from "../domain/settings.ts";
+import { MAX_WARNINGS } from "../domain/warnings.ts";
 import { BACKUP_TOOLS, MAX_BACKUP_TEXT } from "../domain/backup.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
@@ -244,6 +245,7 @@ const zBackupReport = z.strictObject({
       label: z.string().max(MAX_BACKUP_TEXT.label),
       code: z.string().max(MAX_BACKUP_TEXT.code),
       detail: z.string().max(MAX_BACKUP_TEXT.detail),
+      warnings: z.array(z.string().max(MAX_WARNINGS.text)).max(MAX_WARNINGS.count).optional(),
     })
     .optional(),
   /** Protocol version 4. */

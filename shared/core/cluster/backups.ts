@@ -145,9 +145,10 @@ export function noteBackups(ctx: StepContext, { host, backup }: Poll): void {
   if (!backup || !Object.hasOwn(ctx.durable.members, host)) return;
   for (const record of backupsOf(ctx).records) {
     const run = record.member === host && record.state !== "done" ? runOf(ctx, record) : null;
-    if (run?.state === "failed" && record.state === "running") fail(ctx, record, run.code, run.detail);
+    const warned = { ...record, ...(run?.warnings && { warnings: run.warnings }) };
+    if (run?.state === "failed" && record.state === "running") fail(ctx, warned, run.code, run.detail);
     if (run?.state !== "done") continue;
-    end(ctx, { ...record, state: "done", bytes: run.bytes, label: run.label, code: "", detail: "" });
+    end(ctx, { ...warned, state: "done", bytes: run.bytes, label: run.label, code: "", detail: "" });
     emit(ctx, { kind: "backup-completed", backup: record.id, member: host, label: run.label });
   }
   if (backup.due !== undefined && backup.due !== backupsOf(ctx).due[host]) noteTimer(ctx, host, backup.due);

@@ -110,7 +110,9 @@ test("an operator's command backs a replica up for another member, which refuses
   const restore = (from: Backups) =>
     copy.engine.provision(primary.engine.endpoint, 4 * STEP_MS, { ...UNWATCHED, restore: from.restore.bind(from) });
 
-  const { label } = await (await open()).make(AbortSignal.timeout(4 * STEP_MS), () => {});
+  const { label } = await (
+    await open()
+  ).make(AbortSignal.timeout(4 * STEP_MS), { onProgress: () => {}, warn: () => {} });
   const foreign = await restore(await open({ backup_restore_command: 'initdb -N "$INTERREX_TARGET_DIRECTORY"' }));
   expect(foreign).toMatchObject({ code: "clone-failed", detail: expect.stringContaining("system identifier") });
   expect(await shown(copy, "transaction_read_only")).toBe("on");

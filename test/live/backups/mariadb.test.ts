@@ -28,7 +28,9 @@ test("commits that wait for a backup's lock are no stalled disk, and a tool that
     backup_command: `(echo '${statements}'; sleep 300) | mariadb --no-defaults --user=${AGENT}`,
     backup_lock_timeout_ms: 1_000,
   });
-  const failure = backups.make(AbortSignal.timeout(180_000), () => {}).catch((error: unknown) => error);
+  const failure = backups
+    .make(AbortSignal.timeout(180_000), { onProgress: () => {}, warn: () => {} })
+    .catch((error: unknown) => error);
   await untilSo("the lock", () => hasSession(member, "db = 'interrex'"));
   const written = story.write();
   const waits = () => hasSession(member, "state = 'Waiting for backup lock'");
