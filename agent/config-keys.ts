@@ -147,6 +147,12 @@ export const zServer = z.strictObject({
     .optional()
     .describe("pgBackRest makes differential backups until the last full one is this old; by default all are full"),
   backup_directory: zText.optional().describe("where the other tools' backups are stored; all members should share it"),
+  backup_compression: choice("none", "zstd")
+    .optional()
+    .describe("`zstd` compresses the backups and the archive in `backup_directory`; by default `none`"),
+  backup_retention_ms: duration(3_600_000, 3_660 * 86_400_000)
+    .optional()
+    .describe("how far back a recovery must reach; older files in `backup_directory` are deleted, by default none"),
   backup_command: zText.optional().describe("for `command`: a command of your own that backs this server up"),
   backup_restore_command: zText.optional().describe("for `command`: one that restores the newest backup"),
   backup_on: choice("primary", "replica")

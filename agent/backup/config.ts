@@ -10,12 +10,14 @@ type Key = keyof Server;
 
 const OWN_TOOL: Record<EngineName, BackupTool> = { postgres: "pgbackrest", mariadb: "mariadb-backup", mysql: "clone" };
 
+const OF_DIRECTORY: Key[] = ["backup_compression", "backup_retention_ms"];
+
 /** The keys of each tool. It needs the first. */
 const KEYS: Record<BackupTool, [Key, ...Key[]]> = {
   pgbackrest: ["backup_stanza", "backup_config_file", "backup_full_every_ms", "backup_on"],
-  "mariadb-backup": ["backup_directory"],
-  clone: ["backup_directory", "backup_on"],
-  command: ["backup_command", "backup_restore_command", "backup_directory", "backup_on"],
+  "mariadb-backup": ["backup_directory", ...OF_DIRECTORY],
+  clone: ["backup_directory", "backup_on", ...OF_DIRECTORY],
+  command: ["backup_command", "backup_restore_command", "backup_directory", "backup_on", ...OF_DIRECTORY],
 };
 
 /** The host's timer touches this file in the state directory. */
@@ -33,6 +35,9 @@ export function backupComplaints(server: Server): string[] {
   if (!given.includes(needed)) return [`${named} needs server.${needed}: add it`];
   if (`${directory}/`.startsWith(join(data, "/")))
     return [`server.backup_directory = "${directory}" is in the data directory: choose one on another disk`];
+  const homeless =
+    tool === "command" && directory === undefined ? OF_DIRECTORY.find((key) => given.includes(key)) : undefined;
+  if (homeless) return [`server.${homeless} applies to server.backup_directory: add that, or remove it`];
   return given
     .filter((key) => !KEYS[tool].includes(key))
     .map((key) => `${named} has no use for server.${key}: remove it`);

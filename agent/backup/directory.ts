@@ -1,15 +1,54 @@
 /**
- * Backups in `backup_directory`. Each is a directory `TIME-HOST`, with the tool's copy in `data` and a list of its files in
- * `files`. It gets that name only when all of it is on disk.
+ * Backups in `backup_directory`. Each is a directory `TIME-HOST`, and gets that name only when all of it is on disk. It holds:
+ *
+ * - `data` with the tool's copy, and `checksums` with the CRC of each file; or `data.tar.zst`, which has a checksum of its own,
+ * - `files`, with the size of each file of the copy. Whoever reads the backup locks this file,
+ * - `backup.json` (see `manifest.ts`), and `proved` once it has been restored and checked.
+ *
+ * Those of version 0.3 have only `data` and `files`.
  *
  * Programs do all the work there, as the server's account: a network file system may hang, and may refuse root.
  */
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import type { Job } from "../engine/backup-driver.ts";
 import { runScript } from "./job.ts";
+import { type Manifest, parseManifest } from "./manifest.ts";
 import type { Space } from "./space.ts";
 
+export interface StoredBackup {
+  /** Also its label. */
+  path: string;
+  /** It holds nothing that was committed after this, so it leads to any later moment. */
+  consistentWallMs: number;
+  /** Transactions that it holds: on MariaDB exactly, on MySQL at least. Null where only a server that is started in it can tell. */
+  gtids: string | null;
+  systemId: string | null;
+  /** Its size when it is unpacked. */
+  bytes: number;
+  isCompressed: boolean;
+  isProved: boolean;
+  manifest: Manifest | null;
+}
+
+const PACKED = "data.tar.zst";
+const DELETED = ".deleted-";
+const NAMES = String.raw`ls | grep -E '^[0-9]{8}T[0-9]{9}Z-'`;
 const LIST_FILES = String.raw`find data -type f -printf '%s %p\n' | sort`;
+/** Of the working directory. Only damage is to be found, and a CRC keeps up with any disk. */
+const CHECKSUMS = "find -L . -type f -print0 | sort -z | xargs -0r cksum";
+const SYNC = "find . ! -type l -exec sync {} +";
+const MAX_NAMED_FILES = 5;
+
+/** One line for each backup, with tabs between the fields. */
+const LIST = String.raw`cd "$1" || exit; ${NAMES} | while IFS= read -r name; do (
+  test ! -L "$name" && cd "./$name" && test -s files && { test -d data || test -f ${PACKED}; } || exit 0
+  printf '%s\t' backup "$name" "$(awk '{ n += $1 } END { printf "%.0f", n }' files)" "$(ls ${PACKED})" "$(ls proved)" \
+    "$(cut -sf3 *_binlog_info data/*_binlog_info | head -n 1)" "$(tr -d '\n\t' <backup.json)"; echo
+) 2>/dev/null; done`;
+
+/** Prints the names of the files in `$2` that are not as the backup `$1` has recorded them. They are flushed meanwhile. */
+const DIFFERENCES = String.raw`cd "$2" || exit; test -e "$1/checksums" || exit 0; test "$2" = "$1/data" || ${SYNC} &
+  { ${CHECKSUMS}; cat "$1/checksums"; } | sort | uniq -u | cut -d ' ' -f 3- | cut -c 3- | sort -u | head -n ${MAX_NAMED_FILES}; wait`;
 
 export class BackupDirectory {
   readonly path: string;
@@ -42,31 +81,120 @@ export class BackupDirectory {
   }
 
   /** Returns the backup's path. */
-  async complete(job: Job): Promise<string> {
-    const whole = join(this.path, `${new Date().toISOString().replaceAll(/[-:.]/g, "")}-${this.#host}`);
+  async complete(job: Job, how: { manifest?: Manifest; isCompressed?: boolean } = {}): Promise<string> {
+    const seal = how.isCompressed
+      ? `find data -maxdepth 1 -name '*_binlog_info' -exec cp {} . ';'
+        tar -c --sparse --dereference -I 'zstd -q --check -T2' -f ${PACKED} data; rm -rf data; zstd -qt ${PACKED}`
+      : `(cd data; ${SYNC}) & flushed=$!; (cd data; ${CHECKSUMS}) >checksums; wait $flushed`;
     const script = `set -e; cd "$1"; ${LIST_FILES} >files
-      test -s files || { echo 'no file was written to $INTERREX_TARGET_DIRECTORY'; exit 1; }
-      find . ! -type l -exec sync {} +; mv -T "$1" "$2"; sync ..`;
-    await runScript(job, script, [this.#partial, whole]);
+      test -s files || { echo 'no file was written to $INTERREX_TARGET_DIRECTORY' >&2; exit 1; }
+      ${seal}; sync *`;
+    await runScript(job, script, [this.#partial]);
+    // A GTID set may be longer than an argument can be.
+    for (const part of JSON.stringify(how.manifest)?.match(/.{1,30000}/gsu) ?? [])
+      await runScript(job, 'printf %s "$2" >>"$1" && sync "$1"', [join(this.#partial, "backup.json"), part]);
+    const whole = join(this.path, `${new Date().toISOString().replaceAll(/[-:.]/g, "")}-${this.#host}`);
+    await runScript(job, 'sync "$1" && mv -T "$1" "$2" && sync "$2/.."', [this.#partial, whole]);
     return whole;
   }
 
-  /** The path of the newest backup; null if there is none. */
+  /** Oldest first. */
+  async list(job: Job): Promise<StoredBackup[]> {
+    const lines = (await runScript(job, LIST, [this.path])).split("\n").filter((line) => line.startsWith("backup\t"));
+    return lines.map((line) => {
+      const [, name = "", bytes, packed, proved, position, text = ""] = line.split("\t");
+      const manifest = parseManifest(text);
+      const named = name.replace(/^(....)(..)(..T..)(..)(..)(...)Z.*/s, "$1-$2-$3:$4:$5.$6Z");
+      return {
+        path: join(this.path, name),
+        consistentWallMs: manifest?.consistentWallMs ?? Date.parse(named),
+        gtids: position || (manifest?.gtids ?? null),
+        systemId: manifest?.systemId ?? null,
+        bytes: Number(bytes),
+        isCompressed: packed !== "",
+        isProved: proved !== "",
+        manifest,
+      };
+    });
+  }
+
+  /** The path of the newest backup, whole or not; null if there is none. */
   async newest(job: Job): Promise<string | null> {
-    const script = `cd "$1" && ls | grep -E '^[0-9]{8}T[0-9]{9}Z-' | tail -n 1`;
-    const name = (await runScript(job, script, [this.path])).trim();
+    const name = (await runScript(job, `cd "$1" && ${NAMES} | tail -n 1`, [this.path])).trim();
     return name === "" ? null : join(this.path, name);
   }
 
-  /** The same, and rejects unless it still has all its files. */
-  async newestWhole(job: Job): Promise<string> {
-    const backup = await this.newest(job);
-    if (backup === null)
+  /** Rejects if there is none, or if the newest has lost its data: an older one is not taken unasked. */
+  async latest(job: Job): Promise<StoredBackup> {
+    const path = await this.newest(job);
+    if (path === null)
       throw new Error(`${this.path} holds no backup: make one, or mount the directory that all members share`);
-    await runScript(job, `cd "$1" && test -s files && test "$(${LIST_FILES})" = "$(cat files)"`, [backup]).catch(() => {
-      throw new Error(`${backup} is incomplete, or was changed: move it away, or make a new backup`);
-    });
+    const backup = (await this.list(job)).find((each) => each.path === path);
+    if (backup === undefined) throw damaged(path);
     return backup;
+  }
+
+  async newestWhole(job: Job): Promise<string> {
+    const { path } = await this.latest(job);
+    await runScript(job, `cd "$1" && test "$(${LIST_FILES})" = "$(cat files)"`, [path]).catch(() => {
+      throw damaged(path);
+    });
+    return path;
+  }
+
+  /** Until the job's signal is aborted, no host's retention deletes the backup, nor the archive behind it. */
+  hold(job: Job, backup: StoredBackup): void {
+    // Storage without locks still serves a restore, and there `remove` deletes nothing.
+    runScript(job, 'exec 9<"$1/files" && flock -s 9 && exec sleep infinity', [backup.path]).catch(() => {});
+  }
+
+  /**
+   * Fills the empty `directory`, and rejects unless every file is as it was written. `command`: `backup_restore_command`, which
+   * does the copying, with its variables. Spec: BACKUP-3
+   */
+  async unpack(
+    job: Job,
+    backup: StoredBackup,
+    directory: string,
+    command?: { script: string; variables: Record<string, string> },
+  ): Promise<void> {
+    const { path } = backup;
+    const data = join(path, "data");
+    if (backup.isCompressed) {
+      await assertZstd(job);
+      const words = ["-x", "-I", "zstd -q", "--strip-components=1", "--no-same-owner", "-f", join(path, PACKED)];
+      await job.run(["tar", ...words, "-C", directory]).catch((error: Error) => {
+        const isDamaged = /corrupt|checksum|premature|unsupported format|decoding error|unexpected EOF/i;
+        throw isDamaged.test(error.message) && !/no space/i.test(error.message) ? damaged(path, error.message) : error;
+      });
+      return;
+    }
+    await runScript(job, `cd "$1" && test "$(${LIST_FILES})" = "$(cat files)"`, [path]).catch(() => {
+      throw damaged(path);
+    });
+    // A link would let the server write into the backup.
+    if (!command) await job.run(["cp", "-RLT", "--reflink=auto", data, directory]);
+    const changed = (await runScript(job, DIFFERENCES, [path, command ? data : directory])).trim();
+    if (changed !== "") throw damaged(path, changed.replaceAll("\n", ", "));
+    if (command)
+      await runScript(job, command.script, [data], { ...command.variables, INTERREX_TARGET_DIRECTORY: directory });
+  }
+
+  /** Retention keeps the newest backup that has this mark. */
+  async markProved(job: Job, backup: StoredBackup): Promise<void> {
+    await runScript(job, 'date -u +%FT%TZ >"$1/proved" && sync "$1/proved" "$1"', [backup.path]);
+  }
+
+  /** Takes the backup's name away, unless somebody holds it. `sweep` deletes its files. Rejects where the storage has no locks. */
+  async remove(job: Job, { path }: StoredBackup): Promise<void> {
+    const script =
+      'exec 9>>"$1/files"; flock -xn -E 99 9; case $? in 0) mv -T "$1" "$2" && sync "$2/..";; 99) ;; *) exit 1;; esac';
+    await runScript(job, script, [path, join(this.path, DELETED + basename(path))]);
+  }
+
+  /** Also what an interrupted sweep has left. */
+  async sweep(job: Job): Promise<void> {
+    await runScript(job, `cd "$1" && rm -rf ${DELETED}[0-9]*T*Z-*`, [this.path]);
   }
 
   async space(job: Job): Promise<Space> {
@@ -74,6 +202,18 @@ export class BackupDirectory {
     const [free = 0, all = 0, block = 0] = told.split(" ").map(Number);
     return { freeBytes: free * block, sizeBytes: all * block };
   }
+}
+
+function damaged(path: string, which?: string): Error {
+  const found = `${path} is incomplete, or was changed${which === undefined ? "" : ` (${which})`}`;
+  return new Error(`${found}: move it away, or make a new backup`);
+}
+
+export async function assertZstd(job: Job): Promise<void> {
+  await runScript(job, "command -v zstd && command -v tar", []).catch(() => {
+    job.signal.throwIfAborted();
+    throw new Error("compressed backups need the programs zstd and tar: install the packages of these names");
+  });
 }
 
 /** Files may come and go meanwhile. */
