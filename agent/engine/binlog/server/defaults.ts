@@ -6,6 +6,10 @@ import { Refusal } from "../../refusal.ts";
 import { lastOutput, run } from "../../../os/programs.ts";
 import type { BinlogOptions } from "../options.ts";
 
+/** Where packages put the server's program, and its data. */
+export const PROGRAM_DIRECTORIES = ["/usr/sbin", "/usr/libexec", "/usr/bin"];
+export const USUAL_DATA_DIRECTORY = "/var/lib/mysql";
+
 /** Every option with its value, by its name with dashes. The last word on an option counts. Fails with `no-defaults`. */
 export async function readDefaults(
   options: BinlogOptions,
@@ -24,15 +28,17 @@ export async function readDefaults(
   return parseDefaults(end.output);
 }
 
-/** The options are on one line, separated by blanks. A value can contain blanks as well. */
 export function parseDefaults(output: string): Map<string, string> {
+  return new Map(optionsIn(output));
+}
+
+/** In their order, with repetitions. The options are on one line, separated by blanks. A value can contain blanks as well. */
+export function optionsIn(output: string): [name: string, value: string][] {
   const words = output.split(/\s+(?=--)|\s*\n/).filter((word) => word.startsWith("--"));
-  return new Map(
-    words.map((word) => {
-      const [, name = "", value = "1"] = /^--([^\s=]*)(?:=(.*))?/.exec(word.trimEnd()) ?? [];
-      return [name.replaceAll("_", "-").replace(/^loose-/, ""), value];
-    }),
-  );
+  return words.map((word) => {
+    const [, name = "", value = "1"] = /^--([^\s=]*)(?:=(.*))?/.exec(word.trimEnd()) ?? [];
+    return [name.replaceAll("_", "-").replace(/^loose-/, ""), value];
+  });
 }
 
 /** Whether the server starts read-only and without receiving, whoever starts it. Spec: OPEN-4 */

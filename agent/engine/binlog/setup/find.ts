@@ -1,14 +1,11 @@
 /** Finds the MariaDB or MySQL server that this host's package knows, and reads the options with which it starts. */
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { basename, join } from "node:path";
-import { parseDefaults } from "../server/defaults.ts";
+import { parseDefaults, PROGRAM_DIRECTORIES, USUAL_DATA_DIRECTORY } from "../server/defaults.ts";
 import { on, type Host } from "../../../setup/host.ts";
 import type { LocalServer } from "../../../setup/server.ts";
 import { isAlias, isEmptyDirectory, unitText } from "../../../setup/unit-files.ts";
 import type { SetupDialect } from "./dialect.ts";
-
-const PROGRAM_DIRECTORIES = ["/usr/sbin", "/usr/libexec", "/usr/bin"];
-const USUAL_DATA_DIRECTORY = "/var/lib/mysql";
 
 export type Options = ReadonlyMap<string, string>;
 
