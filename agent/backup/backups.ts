@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import type { Logger } from "pino";
 import type { BackupRun } from "#shared/domain/backup.ts";
+import { warningsIn } from "#shared/domain/warnings.ts";
 import type { ServerConfig } from "../config.ts";
 import {
   type ArchiveHost,
@@ -134,8 +135,15 @@ export class Backups {
   async #runTool(signal: AbortSignal, target: string, warn: Job["warn"]): Promise<MadeBackup | void> {
     const job = jobOf(this.#driver.runAs, signal, { isBackground: true, warn });
     const { backup_command: command } = this.#server;
-    if (command === undefined) return this.#driver.tool.backUp(job, target);
-    await runScript(job, command, [], { ...this.#variables, ...(target && { INTERREX_TARGET_DIRECTORY: target }) });
+    const variables = { ...this.#variables, ...(target && { INTERREX_TARGET_DIRECTORY: target }) };
+    let output = "";
+    try {
+      if (command === undefined) return await this.#driver.tool.backUp(job, target);
+      await runScript(job, command, [], variables, (end) => ({ output } = end));
+    } finally {
+      warningsIn(output).forEach((line) => warn(line));
+      if (!signal.aborted) await this.#driver.examine?.(job, output);
+    }
   }
 
   async #fetch(job: Job, place: RestorePlace): Promise<string> {
@@ -144,7 +152,9 @@ export class Backups {
     const backup = await this.#directory?.newestWhole(job);
     if (command !== undefined) {
       const variables = { PATH: this.#path, ...place.variables, INTERREX_TARGET_DIRECTORY: place.directory };
-      await runScript(job, command, backup === undefined ? [] : [join(backup, "data")], variables);
+      await runScript(job, command, backup === undefined ? [] : [join(backup, "data")], variables, ({ output }) =>
+        warningsIn(output).forEach((line) => job.warn(line)),
+      );
       return backup ?? "of backup_restore_command";
     }
     if (backup !== undefined) {

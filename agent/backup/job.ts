@@ -4,7 +4,7 @@ import { PassThrough } from "node:stream";
 import type { Job } from "../engine/backup-driver.ts";
 import { commandAs, type RunAs } from "../os/account.ts";
 import { Deadline } from "../os/deadline.ts";
-import { lastOutput, run } from "../os/programs.ts";
+import { lastOutput, type ProgramEnd, run } from "../os/programs.ts";
 
 /**
  * The first line of input says that the agent has set the priority. The input ends when the agent does, however it dies,
@@ -26,7 +26,7 @@ export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground =
   return {
     signal,
     warn: warn ?? (() => {}),
-    run: async (words, variables = {}) => {
+    run: async (words, variables = {}, onEnd) => {
       signal.throwIfAborted();
       const args = ["-c", TETHER, "sh", ...(isBackground ? ["nice", "-n", "10"] : []), ...words];
       const own = { LC_ALL: "C", ...variables };
@@ -41,7 +41,8 @@ export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground =
         // A backup takes as long as it takes. Whoever aborts the signal has the deadline.
         deadline: new Deadline(Number.POSITIVE_INFINITY),
       });
-      if (end.ok) return end.output;
+      onEnd?.(end);
+      if (end.ok) return end.stdout;
       throw new Error(`${basename(words[0])}: ${lastOutput(end)}`);
     },
   };
@@ -53,6 +54,11 @@ export function runScript(
   script: string,
   args: readonly string[],
   variables: Record<string, string> = {},
+  onEnd?: (end: ProgramEnd) => void,
 ): Promise<string> {
-  return job.run(["sh", "-c", 'eval "$INTERREX_SCRIPT"', "sh", ...args], { ...variables, INTERREX_SCRIPT: script });
+  return job.run(
+    ["sh", "-c", 'eval "$INTERREX_SCRIPT"', "sh", ...args],
+    { ...variables, INTERREX_SCRIPT: script },
+    onEnd,
+  );
 }

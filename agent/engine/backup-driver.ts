@@ -3,6 +3,7 @@ import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { RunAs } from "../os/account.ts";
+import type { ProgramEnd } from "../os/programs.ts";
 import type { CopyTask } from "./driver.ts";
 import type { EngineCheck } from "./engine.ts";
 
@@ -13,8 +14,15 @@ export interface Job {
   signal: AbortSignal;
   /** Passes a tool's warning on to the operator. The work continues. */
   warn: (text: string) => void;
-  /** Runs a program as the server's account, and returns the end of its output. Rejects with its last lines. */
-  run: (words: readonly [string, ...string[]], variables?: Record<string, string>) => Promise<string>;
+  /**
+   * Runs a program as the server's account, and returns the end of its stdout. Rejects with its last lines. In both cases
+   * `onEnd` gets all that it has said before.
+   */
+  run: (
+    words: readonly [string, ...string[]],
+    variables?: Record<string, string>,
+    onEnd?: (end: ProgramEnd) => void,
+  ) => Promise<string>;
 }
 
 /** Where a backup is restored to. */
@@ -72,6 +80,11 @@ export interface BackupDriver {
   variables: Record<string, string>;
   /** Called before any tool runs. */
   prepare?: () => void;
+  /**
+   * Called when a tool has ended, well or not, with the output of an operator's command. Warns of what no backup holds, and
+   * throws a Refusal with the names of the tables that the output calls damaged.
+   */
+  examine?: (job: Job, output: string) => Promise<void>;
   /** Terminates the sessions of a killed tool: a server notices a lost client only after its statement. */
   endSessions: () => Promise<void>;
   /** Whether statements wait for a backup's lock. Absent where a backup blocks no writes. */

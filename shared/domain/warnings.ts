@@ -23,3 +23,8 @@ export function detailWith(detail: string, warnings: readonly string[]): string 
 export function warningLines(text: string): string[] {
   return text.split(SEPARATOR).map((part, index) => (index === 0 ? part : `WARNING: ${part}`));
 }
+
+/** The lines that begin as those of most tools do: `WARNING:`, `pg_basebackup: warning:`, `[Warning]`. */
+export function warningsIn(output: string): string[] {
+  return output.split(/[\r\n]+/).filter((line) => /\bwarn(?:ing)?[:\]]/i.test(line));
+}

@@ -3,9 +3,10 @@ import type { BackupDriver } from "../../backup-driver.ts";
 import { ServerConnection } from "../connection/connection.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
 import { separateSettings } from "../files/configuration.ts";
+import { damagedFilesIn, tablesOfFiles, unloggedWarning } from "../probe/tables.ts";
 import { nameFor, type PostgresOptions } from "../options.ts";
 import { majorOfCluster } from "../server/version.ts";
-import { passwordVariables, pgbackrest } from "./pgbackrest.ts";
+import { damagedPages, passwordVariables, pgbackrest } from "./pgbackrest.ts";
 import type { Repository } from "./repository.ts";
 
 const TERMINATE_TIMEOUT_MS = 5_000;
@@ -13,9 +14,19 @@ const TERMINATE_TIMEOUT_MS = 5_000;
 export function postgresBackups(options: PostgresOptions, repository: Repository): BackupDriver {
   const { dataDirectory, socketDirectory: host, port, user, database, passwordFile, runAs } = options;
   const name = nameFor(options.applicationName, "backup");
+  const server = new ServerConnection({
+    host,
+    port,
+    user,
+    database,
+    passwordFile,
+    applicationName: "interrex-control",
+    account: runAs && { uid: runAs.uid, isWanted: false },
+    options: () => sessionOptions(majorOfCluster(dataDirectory)),
+  });
   return {
     runAs,
-    tool: pgbackrest(options, repository),
+    tool: pgbackrest(options, repository, server),
     variables: {
       PGDATA: dataDirectory,
       PGHOST: host,
@@ -26,23 +37,18 @@ export function postgresBackups(options: PostgresOptions, repository: Repository
       ...passwordVariables(options),
     },
     prepare: () => separateSettings(dataDirectory, 0),
+    examine: async (job, said) => {
+      const files = damagedFilesIn(said);
+      if (files.length > 0) throw damagedPages(await tablesOfFiles(files, [server]), "The backup does not count");
+      const unlogged = await unloggedWarning(dataDirectory, server);
+      if (unlogged !== null) job.warn(unlogged);
+    },
     endSessions: async () => {
-      const connection = new ServerConnection({
-        host,
-        port,
-        user,
-        database,
-        passwordFile,
-        applicationName: "interrex-control",
-        account: runAs && { uid: runAs.uid, isWanted: false },
-        options: () => sessionOptions(majorOfCluster(dataDirectory)),
-      });
       // pgBackRest names its session itself.
       const ours = `application_name IN ('${name}', 'pgBackRest [backup]')`;
-      await connection.askOnce(
-        `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${ours}`,
-        TERMINATE_TIMEOUT_MS,
-      );
+      await server
+        .another()
+        .askOnce(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${ours}`, TERMINATE_TIMEOUT_MS);
     },
   };
 }

@@ -1,6 +1,10 @@
 /** The one way to call pgBackRest, and what its `info` says of all repositories of a stanza. */
 import * as z from "zod";
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import type { ProgramEnd } from "../../../os/programs.ts";
 import type { Job } from "../../backup-driver.ts";
+import { readControlFile } from "../files/control-file.ts";
+import { majorOfCluster } from "../server/version.ts";
 
 /** A stanza, in all the repositories that pgBackRest's own configuration names. */
 export interface Repository {
@@ -74,23 +78,57 @@ export interface BackupContents {
 const SOUND = new Set([0, 2]);
 /** Those for a missing directory, and for missing files in it. */
 const NO_STANZA = new Set([1, 3]);
+const LOGGING = ["--log-level-console=off", "--log-level-stderr=warn", "--no-log-timestamp"];
+/** What `restoreStored` has asked for. */
+const EXPECTED = /link '.*' will be restored (?:in a directory|as a file) at (?:the )?same location/;
 
 /** The program with the options that name the stanza, also for an `archive_command` or a remedy. */
 export function programOf({ stanza, configFile }: Repository): [string, ...string[]] {
   return ["pgbackrest", ...(configFile === undefined ? [] : [`--config=${configFile}`]), `--stanza=${stanza}`];
 }
 
-/** Returns what it has written to stdout. Its warnings go to the job. */
-export function runPgbackrest(
+/** Returns what it has written to stdout. Its warnings go to the job, and it rejects with its errors. */
+export async function runPgbackrest(
   job: Job,
   repository: Repository,
   words: readonly string[],
   variables?: Record<string, string>,
 ): Promise<string> {
-  return job.run(
-    [...programOf(repository), "--log-level-console=off", "--log-level-stderr=error", ...words],
-    variables,
-  );
+  const errors: string[] = [];
+  const read = ({ stderr }: ProgramEnd) => {
+    // The further lines of a message are indented. Newer versions begin with the number of the process.
+    for (const message of stderr.split(/\n(?=\S)/)) {
+      const text = withoutPasswords(
+        message
+          .replace(/^P\d+ /, "")
+          .replaceAll(/\s+/g, " ")
+          .trim(),
+      );
+      if (text.startsWith("ERROR: ")) errors.push(text);
+      else if (text !== "" && !EXPECTED.test(text)) job.warn(`pgBackRest: ${text.replace(/^WARN: /, "")}`);
+    }
+  };
+  try {
+    return await job.run([...programOf(repository), ...LOGGING, ...words], variables, read);
+  } catch (error) {
+    throw errors.length === 0 ? error : new Error(`pgbackrest: ${errors.join(" | ")}`);
+  }
+}
+
+/** The value that the operator has given an option of a command; null for the default. */
+export async function optionOf(
+  job: Job,
+  repository: Repository,
+  command: string,
+  name: string,
+): Promise<string | null> {
+  return /^current: (.+)$/m.exec(await job.run([...programOf(repository), "help", command, name]))?.[1] ?? null;
+}
+
+/** Null where there is no cluster, or its control file is damaged. */
+export function clusterIn(dataDirectory: string): Cluster | null {
+  const [systemId, major] = [readControlFile(dataDirectory)?.systemId, majorOfCluster(dataDirectory)];
+  return systemId === undefined || major === null ? null : { systemId, version: String(major) };
 }
 
 /** A repository that cannot be read is no reason to reject: it has a `fault`. */
@@ -223,7 +261,7 @@ const zStanza = z.object({
 async function askInfo(job: Job, repository: Repository, words: string[]): Promise<z.infer<typeof zStanza>> {
   const output = await runPgbackrest(job, repository, [...words, "--output=json", "info"]);
   // A system identifier has more digits than a number keeps.
-  const exact = output.slice(output.indexOf("[{")).replaceAll(/("system-id":)(\d+)/g, '$1"$2"');
+  const exact = output.replaceAll(/("system-id":)(\d+)/g, '$1"$2"');
   return z.tuple([zStanza]).parse(JSON.parse(exact))[0];
 }
 

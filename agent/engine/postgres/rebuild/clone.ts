@@ -26,7 +26,7 @@ import { lastOutput } from "../../../os/programs.ts";
 import { runProgram } from "../host/programs.ts";
 import { likeDirectory } from "./files.ts";
 import {
-  linkLog,
+  linkPart,
   LOG,
   makeDirectories,
   mountsFrom,
@@ -38,6 +38,7 @@ import {
 } from "./parts.ts";
 import { tablespacesOf } from "./source.ts";
 import { beforeTrial, stopServer, type Trial, tryOut } from "./trial.ts";
+import { checkPages, Complaints, mustBeUndamaged, mustHaveTablespaces } from "./whole.ts";
 import { assertOk, assertNotCancelled, Refusal } from "../../refusal.ts";
 import { orStuck, STUCK } from "../../exchange.ts";
 import type { Control } from "../connection/control.ts";
@@ -116,6 +117,7 @@ export async function clone(control: Clone): Promise<string> {
     if (restored) how = `the backup ${restored.label}`;
     else await runCommand(control, directories);
     mustBeTheSame(directories, restored ? BACKUP : CLONE);
+    if (restored) await mustHaveTablespaces(control, directories.fresh, directories.parts);
     await placeParts(control, directories);
     await prepare(control, directories);
     assertNotCancelled(control);
@@ -205,7 +207,9 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
   const beganMs = performance.now();
   let copiedBytes = 0;
   // However large the server is: a copy that grows is waited for.
+  const complaints = new Complaints(control);
   const onOutput = (output: string) => {
+    complaints.read(output);
     const copied = copiedIn(output);
     if (copied === null || copied.copiedBytes <= copiedBytes) return;
     ({ copiedBytes } = copied);
@@ -223,6 +227,7 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
     signal,
   });
   assertNotCancelled(control);
+  await mustBeUndamaged(control, complaints, CLONE.ifDamaged);
   if (ended.ok) return;
   const isOccupied = /exists but is not empty/.test(ended.output) && parts.length > 0;
   const remedy = isOccupied
@@ -232,35 +237,39 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
 }
 
 /**
- * Moves the log to its own disk if the command has not put it there. The copy may share no place with the old server.
+ * Moves the log and the tablespaces to their own disks if the command has not put them there. The copy may share no place
+ * with the old server.
  */
 async function placeParts({ options, deadline }: Clone, { fresh, parts }: Directories): Promise<void> {
   const shared = sharedPart(fresh, parts);
   if (shared !== null) {
     throw new Refusal(FAILED, `the clone uses ${shared.now}, as the server does: map it to ${shared.next}`);
   }
-  const log = parts.find(({ link }) => link === LOG);
-  if (log === undefined || lstatSync(join(fresh, LOG)).isSymbolicLink()) return;
-  const copied = await runProgram({
-    path: "/bin/cp",
-    args: ["-a", `${join(fresh, LOG)}/.`, log.next],
-    owner: options,
-    workingDirectory: fresh,
-    deadline,
-  });
-  if (!copied.ok) throw new Refusal(FAILED, `the WAL could not be moved to ${log.next}: ${lastOutput(copied)}`);
-  await linkLog(fresh, log);
+  for (const part of parts) {
+    if (lstatSync(join(fresh, part.link), { throwIfNoEntry: false })?.isDirectory() !== true) continue;
+    const copied = await runProgram({
+      path: "/bin/cp",
+      args: ["-a", `${join(fresh, part.link)}/.`, part.next],
+      owner: options,
+      workingDirectory: fresh,
+      deadline,
+    });
+    if (!copied.ok) throw new Refusal(FAILED, `${part.link} could not be moved to ${part.next}: ${lastOutput(copied)}`);
+    await linkPart(fresh, part);
+  }
 }
 
 const CLONE = {
   name: "the clone",
   ifEmpty: "clone_command ended well and left no data directory in $INTERREX_TARGET_DIRECTORY: have it copied there",
   ifForeign: "clone the primary of this dataservice",
+  ifDamaged: "provision from a member that is sound, or restore a backup",
 };
 const BACKUP: typeof CLONE = {
   name: "the backup",
   ifEmpty: "the restored backup is no data directory: have server.backup_restore_command unpack it",
   ifForeign: "keep the backups of each dataservice apart",
+  ifDamaged: "make a new backup, or provision from a member that is sound",
 };
 
 /** Checks that the copy is of this cluster, and of the version that the server's program can read. */
@@ -311,10 +320,12 @@ async function exchange({ parent, data, fresh, old }: Directories): Promise<void
   }
 }
 
-/** If the server does not start in the copy, the old directory is put back. */
+/** If the server does not start in the copy, or a page of it is damaged, the old directory is put back. */
 async function tryOutOrReturn(control: Clone & Pick<Trial, "onReplay">, directories: Directories): Promise<void> {
   try {
     await tryOut({ ...control, code: FAILED });
+    // The server has checked each page that it has sent to pg_basebackup.
+    if (control.restore || control.command !== CLONE_COMMAND) await checkCopy(control);
   } catch (error) {
     await orStuck(directories, async () => {
       await stopServer(control, STUCK);
@@ -324,6 +335,13 @@ async function tryOutOrReturn(control: Clone & Pick<Trial, "onReplay">, director
     });
     throw error;
   }
+}
+
+async function checkCopy(control: Clone): Promise<void> {
+  const beganMs = performance.now();
+  const copiedBytes = await sizeOf(control.options.dataDirectory);
+  const onProgress = () => control.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
+  await checkPages(control, (control.restore ? BACKUP : CLONE).ifDamaged, onProgress);
 }
 
 function remedyOf(error: unknown, { parent, data }: Directories): string {

@@ -86,11 +86,11 @@ export function sharedPart(fresh: string, parts: readonly Part[]): Part | null {
   return parts.find(({ now }) => used.has(now)) ?? null;
 }
 
-/** Puts a link in place of a copy's log, which was copied to `next`. */
-export async function linkLog(fresh: string, { next }: Part): Promise<void> {
-  await rm(join(fresh, LOG), { recursive: true });
-  await symlink(next, join(fresh, LOG));
-  syncDirectory(fresh);
+/** Puts a link in place of a part within a copy, which was copied to `next`. */
+export async function linkPart(fresh: string, { link, next }: Part): Promise<void> {
+  await rm(join(fresh, link), { recursive: true });
+  await symlink(next, join(fresh, link));
+  syncDirectory(dirname(join(fresh, link)));
 }
 
 /** The mount points at a directory and below it. */

@@ -16,6 +16,7 @@ import { restoreConfiguration } from "./files.ts";
 import { configurationOf } from "./log.ts";
 import { prepareSource, sourceConninfo, tablespacesOf } from "./source.ts";
 import { beforeTrial, stopServer, tryOut } from "./trial.ts";
+import { Complaints, isEmptyDirectory } from "./whole.ts";
 import { startServer } from "../server/start.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { Copying } from "../../engine.ts";
@@ -27,7 +28,7 @@ const FAILED = "rewind-failed";
 const LOOK_MS = 5_000;
 const ARCHIVER_TIMEOUT_MS = 10_000;
 
-export interface Rewind extends Control, Pick<Copying, "mayReplace"> {
+export interface Rewind extends Control, Pick<Copying, "mayReplace" | "warn"> {
   upstream: Endpoint;
   onExit: () => void;
 }
@@ -50,14 +51,6 @@ function mustHaveDirectories(tablespaces: ReadonlyMap<string, string>, dataDirec
     throw impossible(
       `the primary has a new tablespace in ${location}: make that an empty directory of the server's account here, and try again`,
     );
-  }
-}
-
-function isEmptyDirectory(path: string): boolean {
-  try {
-    return readdirSync(path).length === 0;
-  } catch {
-    return false;
   }
 }
 
@@ -94,6 +87,7 @@ export async function rewind(control: Rewind, kept: string): Promise<string> {
   await assertOk(control.mayReplace());
   markBegun(kept, dataDirectory);
   const ended = await runRewind(control, []);
+  new Complaints(control).read(ended.output);
   if (!ended.ok) throw new Refusal(FAILED, `${lastOutput(ended)}: only a clone makes the data directory of use again`);
   try {
     await restoreConfiguration(configurationOf(kept), dataDirectory);

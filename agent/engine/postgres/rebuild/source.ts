@@ -75,7 +75,7 @@ export async function tablespacesOf(upstream: Endpoint, options: PostgresOptions
   }
 }
 
-function connectionTo(upstream: Endpoint, options: PostgresOptions, purpose: string): ServerConnection {
+export function connectionTo(upstream: Endpoint, options: PostgresOptions, purpose: string): ServerConnection {
   const { replicationUser: user, database, passwordFile, applicationName } = options;
   const session = {
     applicationName: nameFor(applicationName, purpose),

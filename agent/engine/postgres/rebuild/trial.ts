@@ -12,6 +12,8 @@ import { stopInOrder } from "../server/stop.ts";
 import type { PostgresOptions } from "../options.ts";
 import { startServer } from "../server/start.ts";
 import { Refusal } from "../../refusal.ts";
+import type { Copying } from "../../engine.ts";
+import { unloggedWarning } from "../probe/tables.ts";
 import { catchUp } from "./catch-up.ts";
 import { askOne, untilAnswering, type Control } from "../connection/control.ts";
 import { syncDirectory } from "../../../os/files.ts";
@@ -19,7 +21,7 @@ import { syncDirectory } from "../../../os/files.ts";
 const STOP_IDLE_MS = 50_000;
 const LONGEST_TRIAL_MS = 60_000;
 
-export interface Trial extends Control {
+export interface Trial extends Control, Pick<Copying, "warn"> {
   upstream: Endpoint;
   /** The code of a failure. */
   code: string;
@@ -43,6 +45,8 @@ export async function tryOut(trial: Trial): Promise<void> {
   ensureStandbySignal(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "stream", conninfo: primaryConninfo(upstream, options) });
   const fault = await faultOf(trial);
+  const unlogged = fault === null ? await unloggedWarning(dataDirectory, trial.connection) : null;
+  if (unlogged !== null) trial.warn?.(unlogged);
   // A server that did not come up in time may still run.
   await stopServer(trial, code);
   if (fault !== null) throw new Refusal(code, `the server does not work in it: ${fault}`);

@@ -1,0 +1,114 @@
+/** Tools speak of files, such as `base/5/16384`. Operators need the names of the tables. */
+import { opendir, readdir } from "node:fs/promises";
+import { join } from "node:path";
+import { listed } from "#shared/domain/problems/declare.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import type { ServerConnection } from "../connection/connection.ts";
+
+/** Within a tablespace, `pg_basebackup` leaves out the part before `PG_`. */
+const RELATION_FILE = /\b(?:(?:base|PG_\d+_\d+)\/(\d+)|global)\/(\d+)/;
+/** How the server, `pg_checksums` and pgBackRest speak of a damaged page. */
+const DAMAGE = /checksum verification fail|invalid page (?:checksum|in block)|could not read block/;
+const NAMES_TIMEOUT_MS = 10_000;
+const MAX_FILES = 1_000;
+const MAX_NAMES = 8;
+
+interface Relation {
+  /** `DATABASE.SCHEMA.TABLE`, also for the table's TOAST data; the file if no server knows it. */
+  name: string;
+  isIndex: boolean;
+}
+
+/** The files that a tool's output calls damaged. */
+export function damagedFilesIn(output: string): string[] {
+  const lines = output.split("\n").filter((line) => DAMAGE.test(line));
+  return [...new Set(lines.flatMap((line) => RELATION_FILE.exec(line)?.[0] ?? []))];
+}
+
+/** The names, for a sentence. The `servers` are of that cluster, and are asked in turn. Never rejects. */
+export async function tablesOfFiles(files: readonly string[], servers: readonly ServerConnection[]): Promise<string> {
+  const relations = await relationsOf(files, servers);
+  return firstOf(relations.map(({ name, isIndex }) => (isIndex ? `the index ${name}` : name)));
+}
+
+/** Says which tables no copy of this server holds; null if there are none. Never rejects. */
+export async function unloggedWarning(dataDirectory: string, server: ServerConnection): Promise<string | null> {
+  const files = await initForks(dataDirectory).catch((): string[] => []);
+  const tables = (await relationsOf(files, [server])).filter(({ isIndex }) => !isIndex).map(({ name }) => name);
+  if (tables.length === 0) return null;
+  const remedy = "ALTER TABLE ... SET LOGGED, where that would be a loss";
+  return `unlogged tables are empty in every backup and on every replica: ${firstOf(tables)}: ${remedy}`;
+}
+
+export function lacksTablespaces(locations: readonly string[]): Error {
+  const found = `the backup lacks the tablespace in ${listed(locations)}`;
+  return new Error(`${found}: make a new backup, as after every CREATE TABLESPACE, or use provision`);
+}
+
+function firstOf(names: readonly string[]): string {
+  const all = [...new Set(names)].toSorted();
+  return listed(all.length > MAX_NAMES ? [...all.slice(0, MAX_NAMES), `${all.length - MAX_NAMES} more`] : all);
+}
+
+/** Only an unlogged relation has such a fork. So no database without one is connected to. */
+async function initForks(dataDirectory: string): Promise<string[]> {
+  const below = async (paths: string[], name: RegExp) => {
+    const lists = paths.map(async (path) => {
+      const names = await readdir(join(dataDirectory, path));
+      return names.filter((each) => name.test(each)).map((each) => join(path, each));
+    });
+    return (await Promise.all(lists)).flat();
+  };
+  const tablespaces = await below(await below(["pg_tblspc"], /^\d+$/), /^PG_/);
+  const found: string[] = [];
+  for (const database of await below(["base", ...tablespaces], /^\d+$/)) {
+    for await (const { name } of await opendir(join(dataDirectory, database), { bufferSize: 1_024 }))
+      if (name.endsWith("_init") && found.push(join(database, name)) >= MAX_FILES) return found;
+  }
+  return found;
+}
+
+async function relationsOf(files: readonly string[], servers: readonly ServerConnection[]): Promise<Relation[]> {
+  const places = files.slice(0, MAX_FILES).map((file) => {
+    const [, database = "0", filenode = "0"] = RELATION_FILE.exec(file) ?? [];
+    return { file, database, filenode, key: `${database}/${filenode}` };
+  });
+  const known = new Map<string, Relation>();
+  for (const server of servers) {
+    const deadline = new Deadline(NAMES_TIMEOUT_MS);
+    const unknown = places.filter(({ key }) => !known.has(key));
+    for (const oid of new Set(unknown.map(({ database }) => database))) {
+      if (deadline.isOver) break;
+      const filenodes = unknown.filter(({ database }) => database === oid).map(({ filenode }) => filenode);
+      for (const row of await askNames(server, { oid, filenodes, deadline }).catch(() => []))
+        known.set(`${oid}/${String(row["filenode"])}`, {
+          name: String(row["name"]),
+          isIndex: row["is_index"] === true,
+        });
+    }
+  }
+  return places.map(({ file, key }) => known.get(key) ?? { name: `the file ${file}`, isIndex: false });
+}
+
+/** `oid`: that of the database, or 0 for the shared catalogs. */
+async function askNames(
+  server: ServerConnection,
+  { oid, filenodes, deadline }: { oid: string; filenodes: string[]; deadline: Deadline },
+) {
+  const which = oid === "0" ? "datname = current_database()" : `oid = ${oid}`;
+  const [database] = await server
+    .another()
+    .askOnce(`SELECT datname FROM pg_database WHERE ${which}`, deadline.remainingMs);
+  if (!database) return [];
+  return server.another(String(database["datname"])).askOnce(
+    `SELECT pg_relation_filenode(c.oid)::text AS filenode, t.relkind = 'i' AS is_index,
+        format('%I.%I.%I', current_database(), n.nspname, t.relname) AS name
+      FROM pg_class c
+      LEFT JOIN pg_index i ON i.indexrelid = c.oid
+      LEFT JOIN pg_class toasted ON toasted.reltoastrelid = coalesce(i.indrelid, c.oid)
+      JOIN pg_class t ON t.oid = coalesce(toasted.oid, c.oid)
+      JOIN pg_namespace n ON n.oid = t.relnamespace
+      WHERE pg_relation_filenode(c.oid) = ANY ('{${filenodes.join()}}'::oid[])`,
+    deadline.remainingMs,
+  );
+}
