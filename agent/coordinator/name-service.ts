@@ -11,9 +11,9 @@
 import { execFile } from "node:child_process";
 import { lookup as askOnThread } from "node:dns/promises";
 import { isIP, type LookupFunction } from "node:net";
-import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { causeOf } from "./failures.ts";
+import { pause } from "../os/wait.ts";
 
 export interface Address {
   address: string;
@@ -74,7 +74,7 @@ export class NameService {
     const asking = (known.asking ??= this.#askFor(name, known));
     if (addresses.length === 0) return asking;
     const leftMs = known.askedMs + TIMEOUT_MS - nowMs;
-    return leftMs > 0 ? Promise.race([asking, pause(leftMs, addresses, { ref: false })]) : addresses;
+    return leftMs > 0 ? Promise.race([asking, pause(leftMs, { ref: false }).then(() => addresses)]) : addresses;
   }
 
   /** Ends the questions that are under way. */

@@ -1,10 +1,10 @@
 /** What a primary does before a switch holds any client: it deals with long transactions, and prepares its stop. */
-import { setTimeout as pause } from "node:timers/promises";
 import { LONG_TRANSACTION_MS, reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
 import { Deadline } from "../os/deadline.ts";
 import type { Driver, OpenTransactions, Task } from "./driver.ts";
 import type { EngineOutcome } from "./engine.ts";
 import { assertNotCancelled, Refusal } from "./refusal.ts";
+import { until } from "../os/wait.ts";
 
 const POLL_EVERY_MS = 100;
 
@@ -42,24 +42,20 @@ export async function prepareSwitch(
 }
 
 /** Returns those that are left after `forMs`. */
-async function awaitLong(open: OpenTransactions, task: Task, forMs: number): Promise<Transaction[]> {
+function awaitLong(open: OpenTransactions, task: Task, forMs: number): Promise<Transaction[]> {
   const wait = new Deadline(forMs);
-  for (;;) {
+  return until({ everyMs: POLL_EVERY_MS }, async () => {
     assertNotCancelled(task);
     const long = olderThan(LONG_TRANSACTION_MS, await open.list());
-    if (long.length === 0 || wait.isOver) return long;
-    await pause(POLL_EVERY_MS);
-  }
+    return (long.length === 0 || wait.isOver) && long;
+  });
 }
 
 async function awaitRollbacks(open: OpenTransactions, task: Task, sessions: Set<number>, forMs: number): Promise<void> {
-  const wait = new Deadline(forMs);
-  while ((await open.list()).some(({ session }) => sessions.has(session))) {
-    if (wait.isOver)
-      throw new Refusal("sessions-left", "a terminated transaction is still rolling back: switch again after that");
-    await pause(POLL_EVERY_MS);
-    assertNotCancelled(task);
-  }
+  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(forMs), signal: task.signal };
+  if (await until(patience, async () => !(await open.list()).some(({ session }) => sessions.has(session)))) return;
+  assertNotCancelled(task);
+  throw new Refusal("sessions-left", "a terminated transaction is still rolling back: switch again after that");
 }
 
 function olderThan(ms: number, transactions: Transaction[]): Transaction[] {

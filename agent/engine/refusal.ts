@@ -1,4 +1,4 @@
-import { type Patience, until } from "../os/wait.ts";
+import { type Attempt, type Patience, until } from "../os/wait.ts";
 import type { EngineOutcome } from "./engine.ts";
 
 /** An operation was refused or failed. The supervisor turns this into an outcome. */
@@ -23,7 +23,7 @@ export function assertNotCancelled({ signal }: Pick<Patience, "signal">): void {
 }
 
 /** As `until`, for a task that cannot continue without `awaited`: throws if it is cancelled or out of time. */
-export async function waitFor<T>(awaited: string, ...[patience, attempt]: Parameters<typeof until<T>>): Promise<T> {
+export async function waitFor<T>(awaited: string, patience: Patience, attempt: Attempt<T>): Promise<T> {
   const found = await until(patience, attempt);
   if (found !== undefined) return found;
   assertNotCancelled(patience);

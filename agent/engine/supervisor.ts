@@ -1,5 +1,4 @@
 /** Implements the `Engine` port for every driver: the order of tasks, their cancellation, hints, and errors as outcomes. */
-import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import { reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
@@ -21,6 +20,7 @@ import {
 } from "./engine.ts";
 import { prepareSwitch } from "./prepare-switch.ts";
 import { assertNotCancelled, Refusal } from "./refusal.ts";
+import { until } from "../os/wait.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
 const EXIT_TIMEOUT_MS = 10_000;
@@ -226,10 +226,8 @@ export class Supervisor implements Engine, Supervision {
     const hasExited = this.#driver.watchProcess();
     if (hasExited === null) return;
     const deadline = new Deadline(EXIT_TIMEOUT_MS);
-    while (!deadline.isOver && !this.isClosed && !this.#driver.isConnected) {
-      if (hasExited()) return this.hint("server-lost");
-      await pause(EXIT_POLL_MS);
-    }
+    const asLongAs = () => !deadline.isOver && !this.isClosed && !this.#driver.isConnected;
+    if (asLongAs() && (await until({ everyMs: EXIT_POLL_MS, asLongAs }, hasExited))) this.hint("server-lost");
   }
 
   /** Waits for no other task: those under way end before their next step, and queued ones never start. Spec: OPEN-7 */

@@ -1,8 +1,8 @@
 /** Connections that only watch: whether the own server accepts new ones, and whether the upstream lives. */
-import { setTimeout as pause } from "node:timers/promises";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Observation } from "./engine.ts";
 import { Deadline, OutOfTime, within } from "../os/deadline.ts";
+import { until } from "../os/wait.ts";
 
 // Whether a primary still answers new connections. The agent's own session is old, and works without the process or
 // thread that accepts new ones. So the agent connects now and then, and waits for the server's first byte. Any byte will
@@ -162,7 +162,7 @@ export class UpstreamWatch {
     const isWatched = () => this.#connection === connection;
     const hasEnded = () => within(this.#options.hasReceiverEnded(), QUESTION_MS, "the server").catch(() => true);
     const deadline = new Deadline(SETTLE_MS);
-    while (isWatched() && !deadline.isOver && !(await hasEnded())) await pause(SETTLE_EVERY_MS);
+    await until({ everyMs: SETTLE_EVERY_MS }, () => !isWatched() || deadline.isOver || hasEnded());
     if (!isWatched()) return;
     this.#options.onLost();
     this.#retry(upstream, BACKOFF_MS.first);

@@ -4,7 +4,6 @@
  */
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
-import { setTimeout as pause } from "node:timers/promises";
 import { remainingMs } from "#shared/core/member/lease.ts";
 import type { FirewallRule } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
@@ -23,6 +22,7 @@ import {
   type FirewallTarget,
   type Passage,
 } from "./ruleset.ts";
+import { pause, until } from "../os/wait.ts";
 
 const DEADLINE_MS = 1_000;
 /** The pause after a failure, so that repeated attempts do not take the processor from the server. */
@@ -191,11 +191,10 @@ export class LeaseFirewall implements FirewallPort {
     const endMs = performance.now() + ORPHANS_MS;
     const ports = [this.#target.port, ...(this.#target.otherPorts ?? [])];
     await pause(REMOVE_AFTER_MS);
+    const areOrphansLeft = () =>
+      !this.#isOpen() && ports.some((port) => orphansOf(port) > 0) && performance.now() < endMs;
+    await until({ everyMs: ORPHANS_POLL_MS }, () => isOvertaken() || !areOrphansLeft());
     if (isOvertaken()) return OVERTAKEN;
-    while (!this.#isOpen() && ports.some((port) => orphansOf(port) > 0) && performance.now() < endMs) {
-      if (isOvertaken()) return OVERTAKEN;
-      await pause(ORPHANS_POLL_MS);
-    }
     this.#extensions.end();
     const removed = await nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });
     if (removed.ok) {

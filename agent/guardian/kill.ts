@@ -1,8 +1,9 @@
 /** How the guardian ends a server: SIGKILL to all its processes at once. */
-import { setImmediate as turn, setTimeout as pause } from "node:timers/promises";
+import { setImmediate as turn } from "node:timers/promises";
 import { postmasterSeen } from "../engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../os/processes.ts";
 import { hurry } from "../os/priority.ts";
+import { until } from "../os/wait.ts";
 
 const POLL_EVERY_MS = 2;
 
@@ -14,20 +15,21 @@ const POLL_EVERY_MS = 2;
 export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Promise<number | null> {
   const killed = new Set<number>();
   // One scan of the process table is no snapshot: a child may start behind it, while its parent ends ahead of it.
-  for (let emptyScans = 0; emptyScans < 2;) {
+  let emptyScans = 0;
+  await until({ everyMs: () => (emptyScans > 0 ? 0 : POLL_EVERY_MS) }, async () => {
     const pids = serverProcesses(dataDirectory);
     const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
     // What is on the socket is read within one turn of the event loop. The first turn may have begun before the scan.
     await turn();
     await turn();
-    if (!mayGoOn()) return null;
+    if (!mayGoOn()) return true;
     emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
-    if (pids.length === 0) continue;
+    if (pids.length === 0) return emptyScans === 2;
     killThese(pids, postmaster);
     for (const pid of pids) killed.add(pid);
-    await pause(POLL_EVERY_MS);
-  }
-  return killed.size;
+    return false;
+  });
+  return emptyScans === 2 ? killed.size : null;
 }
 
 /** Stops the postmaster first, so that it starts no more processes. */

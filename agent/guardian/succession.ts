@@ -1,10 +1,10 @@
 /** How a guardian of a newer build replaces an older one: it starts first, and takes over the old one's report. */
 import { once } from "node:events";
-import { performance } from "node:perf_hooks";
-import { setTimeout as pause } from "node:timers/promises";
 import { lockState } from "../state/lock.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type AgentReport } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
+import { until } from "../os/wait.ts";
+import { Deadline } from "../os/deadline.ts";
 
 const DEADLINE_MS = 2_000;
 /** The kernel frees the lock a moment after it has closed the connection of the same process. */
@@ -12,14 +12,10 @@ const LOCK_RETRY_MS = 2;
 
 /** Replaces the directory's guardian and returns its last report; null if it is not older, or stays. Spec: GUARD-4 */
 export async function succeed(stateDirectory: string): Promise<AgentReport | null> {
-  const endMs = performance.now() + DEADLINE_MS;
+  const patience = { everyMs: LOCK_RETRY_MS, deadline: new Deadline(DEADLINE_MS) };
   const known = await askToYield(stateDirectory);
   if (known === null) return null;
-  while (!lockState(stateDirectory, "guardian")) {
-    if (performance.now() > endMs) return null;
-    await pause(LOCK_RETRY_MS);
-  }
-  return known;
+  return (await until(patience, () => lockState(stateDirectory, "guardian"))) ? known : null;
 }
 
 /** Asks the directory's guardian to end and returns its last report; null if it is not older, or stays. */

@@ -1,7 +1,7 @@
 /** Opens a port of the agent's own, which another process may have taken. */
-import { setTimeout as pause } from "node:timers/promises";
 import type { Logger } from "pino";
 import { ConfigError } from "../config.ts";
+import { pause, until } from "./wait.ts";
 
 const AGAIN_MS = 1_000;
 
@@ -34,14 +34,13 @@ export async function openPort(options: PortOptions): Promise<void> {
 }
 
 async function openLater({ open, ending, log }: PortOptions, complaint: string): Promise<void> {
-  for (;;) {
-    await pause(AGAIN_MS);
-    if (ending.aborted) return;
-    try {
-      await open();
-      return log.info({ complaint }, "this is over: the agent listens");
-    } catch {
-      // The complaint stands.
-    }
-  }
+  await pause(AGAIN_MS, { signal: ending });
+  const isOpen = async () =>
+    !ending.aborted &&
+    (await open().then(
+      () => true,
+      () => false,
+    ));
+  if (await until({ everyMs: AGAIN_MS, signal: ending }, isOpen))
+    log.info({ complaint }, "this is over: the agent listens");
 }

@@ -9,13 +9,22 @@ interface Pausing {
 }
 
 export interface Patience extends Pausing {
-  /** The pause between the end of one attempt and the next. */
-  everyMs: number;
-  /** May begin again meanwhile. */
+  /** The pause after an attempt. With 0 the next one follows at once, before any other event is handled. */
+  everyMs: number | ((before: number) => number);
+  /** Checked after each attempt, so the last one may come a pause later. It may begin again meanwhile. */
   deadline?: Deadline;
+  /** The most attempts. */
+  times?: number;
+  /** Checked after each pause. */
+  asLongAs?: () => boolean;
 }
 
 type Falsy = false | null | undefined | void | 0 | "";
+
+/** `before`: how many attempts were made before this one. */
+export type Attempt<T> = (before: number) => T | Falsy | Promise<T | Falsy>;
+
+type Endless = Pick<Patience, "everyMs" | "ref"> & Partial<Record<"deadline" | "signal" | "times" | "asLongAs", never>>;
 
 export async function pause(ms: number, { signal, ref = true }: Pausing = {}): Promise<void> {
   await setTimeout(ms, undefined, { signal, ref }).catch(() => {});
@@ -23,23 +32,55 @@ export async function pause(ms: number, { signal, ref = true }: Pausing = {}): P
 
 /**
  * Calls `attempt` at once, and again after each pause, until it returns a truthy value. Resolves with that value, or with
- * undefined once the deadline is over or the signal is aborted. Rejects if `attempt` does.
+ * undefined when the patience ends. Rejects if `attempt` does.
  */
-export async function until<T>(
-  patience: Patience,
-  attempt: () => T | Falsy | Promise<T | Falsy>,
-): Promise<T | undefined> {
-  const { everyMs, deadline, signal } = patience;
-  for (;;) {
-    const found = await attempt();
+export function until<T>(patience: Endless, attempt: Attempt<T>): Promise<T>;
+export function until<T>(patience: Patience, attempt: Attempt<T>): Promise<T | undefined>;
+export async function until<T>(patience: Patience, attempt: Attempt<T>): Promise<T | undefined> {
+  const { everyMs, deadline, times } = patience;
+  for (let before = 0; ; before += 1) {
+    const found = await attempt(before);
     if (found) return found;
-    if (deadline?.isOver) return undefined;
-    await pause(everyMs, patience);
-    if (signal?.aborted) return undefined;
+    if (deadline?.isOver || before + 1 === times) return undefined;
+    const ms = typeof everyMs === "number" ? everyMs : everyMs(before);
+    if (ms > 0) await pause(ms, patience);
+    if (!isWanted(patience)) return undefined;
   }
 }
 
-/** Calls `work` at once, and again after each pause, until the signal is aborted. Rejects if `work` does. */
+/** Calls `work` at once, and again after each pause, until the patience ends. Rejects if `work` does. */
 export async function repeat(patience: Patience, work: () => unknown): Promise<void> {
-  if (!patience.signal?.aborted) await until(patience, async () => void (await work()));
+  if (isWanted(patience)) await until(patience, async () => void (await work()));
+}
+
+/** Calls `work` again after each error that `isPassing`. Rejects with the last error. */
+export async function retry<T>(
+  patience: Patience,
+  work: (before: number) => Promise<T>,
+  isPassing: (error: Error) => boolean | Promise<boolean>,
+): Promise<T> {
+  let last: unknown;
+  const done = await until(patience, async (before) => {
+    try {
+      return { value: await work(before) };
+    } catch (error) {
+      if (!(await isPassing(error as Error))) throw error;
+      last = error;
+      return null;
+    }
+  });
+  if (!done) throw last;
+  return done.value;
+}
+
+/** Settles as `pending` does, and until then calls `work` after each pause. Rejects if `work` does. */
+export async function meanwhile<T>(pending: Promise<T>, everyMs: number, work: () => unknown): Promise<T> {
+  const settled = new AbortController();
+  pending.finally(() => settled.abort()).catch(() => {});
+  await until({ everyMs, signal: settled.signal }, async (before) => before > 0 && void (await work()));
+  return pending;
+}
+
+function isWanted({ signal, asLongAs }: Patience): boolean {
+  return !signal?.aborted && (asLongAs?.() ?? true);
 }

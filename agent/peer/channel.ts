@@ -1,6 +1,5 @@
 /** This agent on the peer channel: what it has learnt of the others, how it answers them, and what it asks them. */
 import type { LookupFunction, Socket } from "node:net";
-import { setTimeout as pause } from "node:timers/promises";
 import type {
   Endpoint,
   Peer,
@@ -24,6 +23,7 @@ import { PeerSender } from "./sender.ts";
 import { listenToPeers } from "./server.ts";
 import { LONGEST_ANSWER_BYTES, TAIL, type TailRequest } from "./tail.ts";
 import { Carrier, type Destination } from "./tunnel.ts";
+import { pause, repeat } from "../os/wait.ts";
 
 /** However many nudges arrive, the agent polls for them no more often than this. */
 const NUDGE_SPACING_MS = 20;
@@ -213,13 +213,14 @@ export class PeerChannel {
   /** Rejects when a peer has answered nothing for `ms`, or the signal is aborted. */
   async #untilSilent(peer: Addressed, ms: number, signal: AbortSignal): Promise<never> {
     const deadline = new Deadline(ms);
-    for (;;) {
-      await pause(ms * HELLO_SHARE, undefined, { signal });
+    await pause(ms * HELLO_SHARE, { signal });
+    await repeat({ everyMs: ms * HELLO_SHARE, signal }, async () => {
       const limits = { timeoutMs: deadline.remainingMs, isStrict: true };
       const isAlive = await this.#links.ask(peer, { ...HELLO, body: "" }, limits).catch(() => null);
       if (isAlive) deadline.beginAgain();
       else if (deadline.isOver) throw new OutOfTime(`the agent of '${peer.to}'`);
-    }
+    });
+    throw signal.reason;
   }
 
   /** Has the agent of `member` send a copy of its server. Spec: PEER-5 */

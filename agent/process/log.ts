@@ -4,11 +4,11 @@
  */
 import { fstatSync, writeSync } from "node:fs";
 import { Writable } from "node:stream";
-import { setTimeout as pause } from "node:timers/promises";
 import type { Logger, LoggerOptions } from "pino";
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
 import { sentenceOf } from "./event-sentences.ts";
 import { isJournal, textLine } from "./log-text.ts";
+import { pause } from "../os/wait.ts";
 
 type LogFormat = "json" | "text";
 

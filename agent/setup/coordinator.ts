@@ -3,7 +3,6 @@ import { once } from "node:events";
 import { lstatSync } from "node:fs";
 import { createServer } from "node:net";
 import { dirname, join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
@@ -27,6 +26,8 @@ import {
 } from "./coordinator-unit.ts";
 import type { Host } from "./host.ts";
 import type { Plan } from "./setup.ts";
+import { until } from "../os/wait.ts";
+import { Deadline } from "../os/deadline.ts";
 
 export type { CoordinatorWords };
 
@@ -131,13 +132,8 @@ async function mustBeFree({ host, port }: Served, tried = { port }): Promise<voi
 
 /** systemd calls a service started before the coordinator can answer, and also when it never will. */
 async function untilAnswers(host: Host, served: Served, url: string): Promise<void> {
-  const untilMs = performance.now() + host.patienceMs;
-  while (!(await isHealthy(served))) {
-    if (performance.now() >= untilMs) {
-      throw new SetupError([`no coordinator answers at ${url}: journalctl --unit ${COORDINATOR_UNIT} says why`]);
-    }
-    await pause(POLL_EVERY_MS);
-  }
+  if (!(await until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) }, () => isHealthy(served))))
+    throw new SetupError([`no coordinator answers at ${url}: journalctl --unit ${COORDINATOR_UNIT} says why`]);
 }
 
 async function isHealthy({ host, port, tls }: Served): Promise<boolean> {

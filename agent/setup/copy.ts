@@ -1,7 +1,6 @@
 /** Makes an unused server a replica, by the copy that `provision` makes. */
 import { chmodSync, chownSync, mkdirSync, realpathSync, renameSync, statSync } from "node:fs";
 import { dirname } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { pino } from "pino";
 import { copyLeftMs, copyText, type CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
@@ -17,6 +16,7 @@ import { softwareOf } from "./software.ts";
 import { withTrialFile } from "./trial.ts";
 import { readConfig } from "../config.ts";
 import { engineForCopy } from "../engine-for-copy.ts";
+import { until } from "../os/wait.ts";
 
 /** For each step, and for a copy that makes no progress. */
 const STEP_MS = 600_000;
@@ -90,9 +90,8 @@ async function setAside(host: Host, found: FoundServer, unit: string | null): Pr
     ]);
   if (unit !== null) await systemctl(host, "stop", unit);
   else if (mainProcess !== null) signal(mainProcess, `SIG${software.stopSignal}`);
-  for (const deadline = new Deadline(STEP_MS); serverProcesses(directory).length > 0; await pause(100))
-    if (deadline.isOver)
-      throw new SetupError([`the server of ${directory} does not stop: stop it, and empty the directory`]);
+  if (!(await until({ everyMs: 100, deadline: new Deadline(STEP_MS) }, () => serverProcesses(directory).length === 0)))
+    throw new SetupError([`the server of ${directory} does not stop: stop it, and empty the directory`]);
   renameSync(directory, `${directory}.unused-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`);
   mkdirSync(directory);
   chownSync(directory, uid, gid);

@@ -1,13 +1,14 @@
 /** Ends the agent of a state directory and its guardian. The server continues. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { listFirewalls, removeFirewall } from "../firewall/lease-firewall.ts";
 import { FirewallRecord } from "../firewall/record.ts";
 import { claimTable } from "../firewall/ruleset.ts";
 import { isAlive, signal, titleOf } from "../os/processes.ts";
 import { agentPid } from "./guards.ts";
 import { SetupError, type Change } from "./changes.ts";
+import { until } from "../os/wait.ts";
+import { Deadline } from "../os/deadline.ts";
 
 const TIMEOUT_MS = 15_000;
 const POLL_EVERY_MS = 20;
@@ -46,11 +47,8 @@ function guardianOf(stateDirectory: string): number | null {
 
 async function end(pid: number, who: string): Promise<void> {
   signal(pid, "SIGTERM");
-  for (let waitedMs = 0; isAlive(pid); waitedMs += POLL_EVERY_MS) {
-    if (waitedMs >= TIMEOUT_MS)
-      throw new SetupError([`${who} (process ${pid}) does not end: kill -9 ${pid}, then try again`]);
-    await pause(POLL_EVERY_MS);
-  }
+  if (!(await until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(TIMEOUT_MS) }, () => !isAlive(pid))))
+    throw new SetupError([`${who} (process ${pid}) does not end: kill -9 ${pid}, then try again`]);
 }
 
 /** Removes the lease firewall, which would close the server's port when the lease ends. */

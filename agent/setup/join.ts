@@ -4,7 +4,6 @@ import { existsSync } from "node:fs";
 import { connect } from "node:net";
 import { hostname } from "node:os";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
@@ -21,6 +20,7 @@ import { ALL, findServers, softwareOf } from "./software.ts";
 import { lookAtDataservice } from "./trial.ts";
 import { fetchCa } from "../coordinator/fetch-ca.ts";
 import { parseJoin, type Join } from "#shared/protocol/join.ts";
+import { until } from "../os/wait.ts";
 
 /** The account with which replicas log in, unless the operator names another. */
 const LOGIN = "interrex";
@@ -225,13 +225,13 @@ async function awaitView(
   whom: string,
   isSo: (view: HostView) => boolean,
 ): Promise<HostView> {
-  const deadline = new Deadline(PRIMARY_MS);
-  for (let asked = 0; !deadline.isOver; asked += 1) {
+  const found = await until({ everyMs: ASK_EVERY_MS, deadline: new Deadline(PRIMARY_MS) }, async (asked) => {
     const view = await look();
     if (isSo(view)) return view;
     if (asked % 20 === 2) host.complain(`waiting for ${whom} to report: run \`rex agent setup --join\` there\n`);
-    await pause(ASK_EVERY_MS);
-  }
+    return null;
+  });
+  if (found) return found;
   throw new SetupError([
     `${whom} has not reported within ${PRIMARY_MS / 60_000} min: set that host up, then type this again`,
   ]);

@@ -1,5 +1,4 @@
 /** Before setup restarts the agent of a primary, it has the coordinator give that agent a lease which outlasts the restart. */
-import { setTimeout as pause } from "node:timers/promises";
 import { remainingMs } from "#shared/core/member/lease.ts";
 import { RESTART_LEASE_MS } from "#shared/domain/short-lease.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
@@ -12,6 +11,7 @@ import { Deadline } from "../os/deadline.ts";
 import { StateFile } from "../state/state-file.ts";
 import { SetupError } from "./changes.ts";
 import { agentFile, type Host } from "./host.ts";
+import { until } from "../os/wait.ts";
 
 const REQUEST_TIMEOUT_MS = 10_000;
 const LEASE_TIMEOUT_MS = 10_000;
@@ -39,17 +39,14 @@ export async function keepLease(host: Host, stateDirectory: string): Promise<voi
   const config = readConfig(agentFile(host));
   await announce(config);
   const [deadline, again] = [new Deadline(LEASE_TIMEOUT_MS), new Deadline(ASK_EVERY_MS)];
-  while ((leaseLeftMs(stateDirectory) ?? Infinity) < ENOUGH_MS) {
-    if (deadline.isOver) {
-      return host.complain(
-        "the running agent gets no longer lease from the coordinator: if the restart takes longer than a lease, the primary is stopped\n",
-      );
-    }
-    await pause(LOOK_EVERY_MS);
-    if (!again.isOver) continue;
-    await announce(config);
-    again.beginAgain();
-  }
+  const isLong = await until({ everyMs: LOOK_EVERY_MS, deadline }, async () => {
+    if (again.isOver) await announce(config).then(() => again.beginAgain());
+    return (leaseLeftMs(stateDirectory) ?? Infinity) >= ENOUGH_MS;
+  });
+  if (isLong) return;
+  host.complain(
+    "the running agent gets no longer lease from the coordinator: if the restart takes longer than a lease, the primary is stopped\n",
+  );
 }
 
 async function announce(config: AgentConfig): Promise<void> {

@@ -1,5 +1,4 @@
 /** `rex agent service start | stop | reload`: what the server's service unit runs once the agent is in charge. */
-import { setTimeout as pause } from "node:timers/promises";
 import type { HostOrder } from "#shared/domain/messages.ts";
 import { Deadline } from "../os/deadline.ts";
 import { DiskProgress } from "../os/disks.ts";
@@ -11,6 +10,7 @@ import { agentPid } from "./guards.ts";
 import { agentFile, type Host } from "./host.ts";
 import type { Software } from "./server.ts";
 import { softwareOf } from "./software.ts";
+import { pause, until } from "../os/wait.ts";
 
 export type ServiceVerb = HostOrder | "reload";
 
@@ -52,14 +52,14 @@ async function stop(service: Service): Promise<void> {
     files.give("stop");
     if (hasAgent()) {
       const isFree = () => files.isAnswered("stop");
-      await until(host, "the coordinator, which switches away from a primary first", PATIENCE_MS.switch, isFree);
+      await awaitAloud(host, "the coordinator, which switches away from a primary first", PATIENCE_MS.switch, isFree);
     }
   } catch (error) {
     host.complain(`the agent cannot be told (${String(error)}): stopping without a switch\n`);
   }
   if (!hasProcess()) return;
   let signalled: number | null = null;
-  const hasEnded = await until(host, `the end of ${software.title}`, PATIENCE_MS.stop, () => {
+  const hasEnded = await awaitAloud(host, `the end of ${software.title}`, PATIENCE_MS.stop, () => {
     const main = software.mainProcess(dataDirectory);
     if (main !== null && main !== signalled) signal(main, `SIG${software.stopSignal}`);
     signalled = main;
@@ -79,11 +79,16 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
   if (isBoot && !files.wasStopped) return files.withdraw();
   files.give("start");
   try {
-    await until(host, `the agent to start ${software.title}`, PATIENCE_MS.process, () => isStarted() || hasProcess());
+    await awaitAloud(
+      host,
+      `the agent to start ${software.title}`,
+      PATIENCE_MS.process,
+      () => isStarted() || hasProcess(),
+    );
     const isOver = () => isStarted() || !hasProcess();
     const recovery = new DiskProgress(() => serverProcesses(dataDirectory));
     const patience = new Deadline(isBoot ? PATIENCE_MS.process : PATIENCE_MS.recovery);
-    await until(host, `${software.title} to answer`, Infinity, () => {
+    await awaitAloud(host, `${software.title} to answer`, Infinity, () => {
       if (!isBoot && recovery.hasAdvanced()) patience.beginAgain();
       return isOver() || patience.isOver;
     });
@@ -105,13 +110,13 @@ function reload({ software, dataDirectory }: Service): void {
 }
 
 /** False if the time has run out. */
-async function until(host: Host, what: string, ms: number, isSo: () => boolean): Promise<boolean> {
-  const deadline = new Deadline(ms);
-  for (let next = new Deadline(1_000); !isSo(); await pause(LOOK_EVERY_MS)) {
-    if (deadline.isOver) return false;
-    if (!next.isOver) continue;
+async function awaitAloud(host: Host, what: string, ms: number, isSo: () => boolean): Promise<true | undefined> {
+  let next = new Deadline(1_000);
+  return until<true>({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(ms) }, () => {
+    if (isSo()) return true;
+    if (!next.isOver) return false;
     host.write(`waiting for ${what}\n`);
     next = new Deadline(TELL_EVERY_MS);
-  }
-  return true;
+    return false;
+  });
 }

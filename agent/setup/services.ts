@@ -1,7 +1,6 @@
 /** The units that start the agent with the host, and stop the server when the host shuts down. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { backupTimerChanges } from "./backup-timer.ts";
 import { agentPid, startedMs } from "./guards.ts";
 import { SetupError, systemctl, unitIs, writeFile, type Change, type Task } from "./changes.ts";
@@ -12,6 +11,8 @@ import type { FoundServer } from "./server.ts";
 import { unitOf } from "../os/processes.ts";
 import { socketAddresses, socketChanges } from "./socket-unit.ts";
 import * as units from "./units.ts";
+import { until } from "../os/wait.ts";
+import { Deadline } from "../os/deadline.ts";
 
 export interface Services {
   changes: Change[];
@@ -127,11 +128,8 @@ async function enabled(
 
 /** systemd calls a service started before the agent has read its configuration. */
 async function untilUp(host: Host, stateDirectory: string): Promise<void> {
-  for (let waitedMs = 0; waitedMs < host.patienceMs; waitedMs += POLL_EVERY_MS) {
-    if (agentPid(stateDirectory) !== null) return;
-    await pause(POLL_EVERY_MS);
-  }
-  if (host.patienceMs > 0) {
+  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) };
+  if (host.patienceMs > 0 && !(await until(patience, () => agentPid(stateDirectory) !== null))) {
     throw new SetupError([`the agent does not come up: journalctl --unit ${units.AGENT_UNIT} says why`]);
   }
 }

@@ -1,10 +1,10 @@
 /** What the backups of MariaDB and MySQL servers have in common. */
-import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../os/deadline.ts";
 import type { BackupDriver } from "../backup-driver.ts";
 import { type Row, ServerConnection } from "./connection/connection.ts";
 import { literalPasswordOf, passwordOf } from "./connection/option-file.ts";
 import { type BinlogOptions, socketPathOf } from "./options.ts";
+import { until } from "../../os/wait.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
 const POLL_EVERY_MS = 20;
@@ -37,8 +37,8 @@ export function binlogBackups(options: BinlogOptions, isTools: string): Omit<Bac
     // It may have ended by itself.
     for (const id of ids) await connection.ask(`KILL CONNECTION ${id}`).catch(() => {});
     // Until then a clone writes into the directory that is deleted next.
-    while (ids.length > 0 && !deadline.isOver && (await sessions(connection, `id IN (${ids.join()})`)).length > 0)
-      await pause(POLL_EVERY_MS);
+    const haveEnded = async () => (await sessions(connection, `id IN (${ids.join()})`)).length === 0;
+    if (ids.length > 0) await until({ everyMs: POLL_EVERY_MS, deadline }, haveEnded);
   };
   const isBlocked = `state = 'Waiting for backup lock' AND NOT COALESCE(${isTools}, 0)`;
   return {

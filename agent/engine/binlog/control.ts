@@ -1,9 +1,9 @@
 /** What every operation on a running server is given, and how it asks. */
 import type { Task } from "../driver.ts";
-import { setTimeout as pause } from "node:timers/promises";
-import { assertNotCancelled, Refusal } from "../refusal.ts";
+import { Refusal } from "../refusal.ts";
 import { isEnabled, type Row, type ServerConnection } from "./connection/connection.ts";
 import type { BinlogOptions } from "./options.ts";
+import type { Patience } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
 
@@ -29,8 +29,6 @@ export async function mustBeReadOnly(control: Control, remedy: string): Promise<
   if (!(await isReadOnly(control))) throw new Refusal("not-in-recovery", remedy);
 }
 
-export async function untilNextLook({ deadline, signal }: Control, awaited: string): Promise<void> {
-  assertNotCancelled({ signal });
-  if (deadline.isOver) throw new Refusal("not-in-time", `${awaited} did not come in time`);
-  await pause(POLL_EVERY_MS);
+export function patienceOf({ deadline, signal }: Control): Patience {
+  return { everyMs: POLL_EVERY_MS, deadline, signal };
 }

@@ -1,5 +1,4 @@
 /** The driver for one server that replicates by binary log. Its `Dialect` has what MariaDB and MySQL do differently. */
-import { setTimeout as pause } from "node:timers/promises";
 import { type Endpoint, type LogNeed, MAX_TROUBLES, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { Deadline, within } from "../../os/deadline.ts";
@@ -54,6 +53,7 @@ import { updateMetadata, readMetadata } from "./server/metadata.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
+import { until } from "../../os/wait.ts";
 
 /** The time for each step after a promotion. */
 const AFTERWARDS_MS = 10_000;
@@ -229,17 +229,16 @@ class BinlogDriver implements Driver {
   }
 
   /** The coordinator would take the gap between two logins for a lost replica, and roll back a switch to it. */
-  async #probeAfterNewLogin(): Promise<Observation> {
-    for (;;) {
+  #probeAfterNewLogin(): Promise<Observation> {
+    return until({ everyMs: REVIEW_MS.look }, async () => {
       const wasStarted = this.#newStream?.isStarted === true;
       const observation = await this.#probe.observe();
       if (this.#newStream === null) return observation;
       const { report, receiver } = observation;
       const isOver = this.#newStream.wait.isOver || this.#supervisor.isClosed || report.state !== "running";
       if (isOver || (wasStarted && receiver.streaming)) this.#newStream = null;
-      if (isOver || receiver.streaming) return observation;
-      await pause(REVIEW_MS.look);
-    }
+      return (isOver || receiver.streaming) && observation;
+    });
   }
 
   get isConnected(): boolean {

@@ -5,10 +5,10 @@
  * server id wakes the ACK receiver, so the agent opens one for a moment.
  * Spec: SYNC-11
  */
-import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../os/deadline.ts";
 import type { ServerConnection } from "../binlog/connection/connection.ts";
 import { endSession } from "../binlog/server/sessions.ts";
+import { pause, until } from "../../os/wait.ts";
 
 const STEP_MS = 5_000;
 const POLL_MS = 20;
@@ -44,11 +44,8 @@ export async function freeStreams(connection: ServerConnection, replica: ServerC
     const serverId = SERVER_IDS.first + (session % SERVER_IDS.count);
     await replica.requestLog({ ...OLDEST, serverId, staysOpen: true }, STEP_MS);
     // A stream that ends before the ACK receiver has seen it would hang like the others.
-    const deadline = new Deadline(STEP_MS);
-    while (await remain()) {
-      if (deadline.isOver) throw new Error(`the dump threads ${stuck.join(", ")} do not end`);
-      await pause(POLL_MS);
-    }
+    if (!(await until({ everyMs: POLL_MS, deadline: new Deadline(STEP_MS) }, async () => !(await remain()))))
+      throw new Error(`the dump threads ${stuck.join(", ")} do not end`);
     return stuck.length;
   } finally {
     // After a restart of the server that number may be a client's.

@@ -4,11 +4,12 @@
  */
 import { open } from "node:fs/promises";
 import type { Row } from "../binlog/connection/connection.ts";
-import { ask, type Control, untilNextLook } from "../binlog/control.ts";
+import { ask, type Control, patienceOf } from "../binlog/control.ts";
 import { CHECKSUM_BYTES, HEADER_BYTES, XID } from "../binlog/log/events.ts";
 import { logFiles } from "../binlog/log/files.ts";
 import { findRelayIndex, replicaStatus } from "../binlog/replication/status.ts";
 import { endSession } from "../binlog/server/sessions.ts";
+import { waitFor } from "../refusal.ts";
 
 /** Without and with a checksum. */
 const XID_BYTES = [HEADER_BYTES + 8, HEADER_BYTES + 8 + CHECKSUM_BYTES];
@@ -23,11 +24,12 @@ export async function stopApplier(control: Control): Promise<void> {
   const status = await look();
   if (status?.["Slave_SQL_Running"] === "Yes" && !(await endsWhole(control, status))) {
     // A stop that came before it has ended would have it wait after all.
-    do {
+    await waitFor("the end of the SQL thread", patienceOf(control), async (before) => {
+      if (before > 0 && (await look())?.["Slave_SQL_Running"] !== "Yes") return true;
       const [row] = await ask(control, COORDINATOR_SQL);
       if (row?.["id"]) await endSession(control, Number(row["id"]), control.deadline.remainingMs);
-      await untilNextLook(control, "the end of the SQL thread");
-    } while ((await look())?.["Slave_SQL_Running"] === "Yes");
+      return false;
+    });
   }
   await ask(control, "STOP REPLICA");
 }

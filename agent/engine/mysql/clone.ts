@@ -1,5 +1,4 @@
 /** Copies another server with MySQL's CLONE plugin. A running server fetches the copy: the own one, if there is one. */
-import { setTimeout as pause } from "node:timers/promises";
 import { chmod, copyFile, chown, readdir, rename, rm } from "node:fs/promises";
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -13,6 +12,7 @@ import { startServer } from "../binlog/server/start.ts";
 import { isWithoutTables } from "../binlog/server/metadata.ts";
 import { withFetcher } from "./fetcher.ts";
 import { MYSQLD } from "./start.ts";
+import { meanwhile, retry } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 100;
 const BUSY_RETRY_MS = 2_000;
@@ -129,18 +129,17 @@ function isSourceBusy(error: unknown): boolean {
 
 /** A server sends one copy at a time, and hosts may be set up all at once. */
 async function inTurn(control: Rebuilding, directory: string): Promise<void> {
-  for (;;) {
-    try {
-      return await fetchInto(control, directory);
-    } catch (error) {
-      if (!isSourceBusy(error)) throw error;
-      if (control.deadline.remainingMs <= BUSY_RETRY_MS)
-        throw new Refusal(FAILED, "the source is sending another copy: try again when that is done");
-    }
+  const fetch = (before: number) => {
+    if (before > 0) assertNotCancelled(control);
+    return fetchInto(control, directory);
+  };
+  await retry({ everyMs: BUSY_RETRY_MS }, fetch, async (error) => {
+    if (!isSourceBusy(error)) return false;
+    if (control.deadline.remainingMs <= BUSY_RETRY_MS)
+      throw new Refusal(FAILED, "the source is sending another copy: try again when that is done");
     await rm(directory, { recursive: true, force: true });
-    await pause(BUSY_RETRY_MS);
-    assertNotCancelled(control);
-  }
+    return true;
+  });
 }
 
 async function fetchInto(control: Rebuilding, directory: string): Promise<void> {
@@ -158,18 +157,15 @@ async function fetchInto(control: Rebuilding, directory: string): Promise<void> 
     await connection.connect();
     const { id } = connection;
     const sql = `CLONE INSTANCE FROM ${source} IDENTIFIED BY ${password} DATA DIRECTORY = ${quoted(directory)}`;
-    const copied = connection.ask(sql, ENDLESS_MS).then(() => true);
-    copied.catch(() => {});
-    while (!(await Promise.race([copied, pause(POLL_EVERY_MS, false)]))) {
+    await meanwhile(connection.ask(sql, ENDLESS_MS), POLL_EVERY_MS, async () => {
       const isCancelled = signal.aborted;
-      if (isCancelled || deadline.isOver) {
-        // The task's own time may be over.
-        await control.connection.ask(`KILL CONNECTION ${id}`, KILL_TIMEOUT_MS).catch(() => {});
-        throw isCancelled
-          ? new Refusal("called-off", "the copy was cancelled")
-          : new Refusal(FAILED, "the copy has stopped growing");
-      }
-    }
+      if (!isCancelled && !deadline.isOver) return;
+      // The task's own time may be over.
+      await control.connection.ask(`KILL CONNECTION ${id}`, KILL_TIMEOUT_MS).catch(() => {});
+      throw isCancelled
+        ? new Refusal("called-off", "the copy was cancelled")
+        : new Refusal(FAILED, "the copy has stopped growing");
+    });
   } finally {
     stopWatching();
     connection.discard();

@@ -2,7 +2,6 @@
 import { chownSync, mkdirSync, statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { commandAs, SETPRIV } from "../../os/account.ts";
 import { lastOutput, type ProgramEnd, run } from "../../os/programs.ts";
 import { assertNotCancelled, Refusal } from "../refusal.ts";
@@ -10,6 +9,7 @@ import { ServerConnection } from "../binlog/connection/connection.ts";
 import { FAILED, type Rebuilding } from "../binlog/rebuild/rebuild.ts";
 import { readDefaults } from "../binlog/server/defaults.ts";
 import { MYSQLD } from "./start.ts";
+import { until } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 100;
 
@@ -72,11 +72,12 @@ async function untilAnswering(
   connection: ServerConnection,
   life: Promise<ProgramEnd>,
 ): Promise<void> {
-  for (;;) {
-    const ended = await Promise.race([life, pause(POLL_EVERY_MS, null)]);
+  let ended: ProgramEnd | null = null;
+  void life.then((end) => (ended = end));
+  await until({ everyMs: POLL_EVERY_MS }, async () => {
     if (ended !== null) throw failure(control, ended);
-    if ((await connection.ask("SELECT 1").catch(() => [])).length > 0) return;
-  }
+    return (await connection.ask("SELECT 1").catch(() => [])).length > 0;
+  });
 }
 
 function failure(control: Rebuilding, end: ProgramEnd): Refusal {

@@ -2,9 +2,9 @@
  * Has a replica apply what it has received. MySQL keeps that across a restart and a crash of the server, and continues where it was.
  */
 import { basename } from "node:path";
-import { Refusal } from "../refusal.ts";
+import { Refusal, waitFor } from "../refusal.ts";
 import { isServerRefusal, quoted, type Row, textOf } from "../binlog/connection/connection.ts";
-import { ask, type Control, untilNextLook } from "../binlog/control.ts";
+import { ask, type Control, patienceOf } from "../binlog/control.ts";
 import { stopIfDelayed } from "../binlog/replication/delay.ts";
 import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
 import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
@@ -45,13 +45,14 @@ async function until(
   isThere: (executed: GtidSet) => boolean,
   onProgress: () => Promise<void>,
 ): Promise<void> {
-  while (!isThere(await executedOf(control))) {
+  await waitFor("what was received to be applied", patienceOf(control), async () => {
+    if (isThere(await executedOf(control))) return true;
     const status = await replicaStatus((sql) => ask(control, sql));
     const error = Number(status?.["Last_SQL_Errno"] ?? 0);
     if (error !== 0) throw new Refusal("not-applied", `${error} ${textOf(status?.["Last_SQL_Error"])}`);
     if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
-    await untilNextLook(control, "what was received to be applied");
-  }
+    return false;
+  });
 }
 
 export async function hasApplied(control: Control, replica: Row | undefined): Promise<boolean> {

@@ -2,7 +2,6 @@
  * MySQL's semi-synchronous replication. A commit waits before anybody can read it, and a replica that connects again
  * acknowledges what it has already.
  */
-import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../os/deadline.ts";
 import { isEnabled, type Row, textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control } from "../binlog/control.ts";
@@ -11,6 +10,7 @@ import { endSession } from "../binlog/server/sessions.ts";
 import { type GtidSet, parseGtidSet, without } from "./gtid.ts";
 import { logStatusSql } from "./log-end.ts";
 import { executedOf } from "./relay-log.ts";
+import { until } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 10;
 const MAX_SERVER_ID = 2 ** 32 - 1;
@@ -83,14 +83,10 @@ export function committingIn(row: Row | undefined): GtidSet {
 }
 
 async function haveCommitsEnded(control: Control, ms: number): Promise<boolean> {
-  const patience = new Deadline(ms);
+  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(ms) };
   const [row] = await ask(control, `SELECT ${COMMITTING_COLUMNS}`);
   const committing = committingIn(row);
-  while (without(committing, await executedOf(control)).size > 0) {
-    if (patience.isOver) return false;
-    await pause(POLL_EVERY_MS);
-  }
-  return true;
+  return (await until(patience, async () => without(committing, await executedOf(control)).size === 0)) === true;
 }
 
 /**

@@ -1,11 +1,11 @@
 /** What is done before a MySQL server gets its signal. */
-import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../os/deadline.ts";
 import type { Ask } from "../binlog/conditions/table.ts";
 import { isEnabled, type ServerConnection, textOf } from "../binlog/connection/connection.ts";
 import { untilAllIsSent } from "../binlog/replication/sending.ts";
 import { endSession } from "../binlog/server/sessions.ts";
 import { noteEnd } from "./log-end.ts";
+import { pause, until } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 5;
 /** So long the server needs to notice the end of the last session. */
@@ -63,12 +63,12 @@ export async function endAllSessions(connection: ServerConnection, ms: number): 
     "SELECT id AS id FROM information_schema.processlist WHERE user <> 'system user' AND id <> CONNECTION_ID()";
   const look = async () => (await say(others)).map(({ id }) => String(id));
   const first = new Set(await look());
-  for (let left = [...first]; left.length > 0; left = await look()) {
+  await until({ everyMs: POLL_EVERY_MS }, async (before) => {
+    const left = before === 0 ? [...first] : await look();
     for (const id of left) await say(`KILL CONNECTION ${id}`).catch(() => {});
     // Some clients connect again at once, for ever.
-    if (!left.some((id) => first.has(id))) break;
-    await pause(POLL_EVERY_MS);
-  }
+    return !left.some((id) => first.has(id));
+  });
   connection.discard();
   await pause(LAST_SESSION_MS);
 }

@@ -1,5 +1,4 @@
 /** The driver for one PostgreSQL server, version 13 to 18. */
-import { setTimeout as pause } from "node:timers/promises";
 import { MAX_TROUBLES, type Endpoint, type LogNeed, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import type {
@@ -72,6 +71,7 @@ import { homeOf, loginTo, tryPassword } from "./connection/upstream-login.ts";
 import { tlsOf } from "./connection/tls.ts";
 import { majorOfCluster, mustBeKnown } from "./server/version.ts";
 import type { ServerAccount } from "./connection/authentication.ts";
+import { until } from "../../os/wait.ts";
 
 const POSITION_POLL_MS = 10;
 const POSITION_TIMEOUT_MS = 1_000;
@@ -488,7 +488,7 @@ class PostgresDriver implements Driver {
    */
   async #untilPositioned(): Promise<void> {
     const deadline = new Deadline(POSITION_TIMEOUT_MS);
-    while (!(await this.observe()).position && !deadline.isOver) await pause(POSITION_POLL_MS);
+    await until({ everyMs: POSITION_POLL_MS, deadline }, async () => (await this.observe()).position);
   }
 
   /**

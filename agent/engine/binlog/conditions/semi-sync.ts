@@ -1,10 +1,10 @@
 /** What a primary says about its semi-synchronous replication. */
-import { setTimeout as pause } from "node:timers/promises";
 import { followerIdOf } from "../replication/server-id.ts";
 import { type Row, textOf } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
 import { readStatus, readVariables, type SemiSync } from "../replication/semi-sync.ts";
 import type { Ask, Look } from "./table.ts";
+import { until } from "../../../os/wait.ts";
 
 /** The stream of a member that connects again is counted twice for a moment. */
 const CONFIRM = { times: 3, everyMs: 700 };
@@ -72,19 +72,19 @@ export class Unacknowledged {
  * Spec: SYNC-1
  */
 export async function strangersOf(ask: Ask, replicationUser: string, { replicas }: SemiSync): Promise<string[] | null> {
-  for (let time = 1; ; time += 1) {
+  let others: Row[] = [];
+  const areKnown = await until(CONFIRM, async () => {
     const hosts = await ask(replicas);
     const [row] = await ask(
       `SELECT COUNT(DISTINCT user) AS accounts FROM information_schema.processlist
        WHERE command LIKE 'Binlog Dump%' AND ${isAcknowledgerSql("user", replicationUser)}`,
     );
     const clients = Number((await readStatus(ask))["clients"] ?? 0);
-    const others = hosts.filter((host) => !isOfMember(serverIdOf(host)));
-    if (clients <= Math.min(Number(row?.["accounts"]), hosts.length - others.length)) return null;
-    if (time === CONFIRM.times)
-      return others.map((host) => `${textOf(host["Host"])}:${String(host["Port"])} with server_id ${serverIdOf(host)}`);
-    await pause(CONFIRM.everyMs);
-  }
+    others = hosts.filter((host) => !isOfMember(serverIdOf(host)));
+    return clients <= Math.min(Number(row?.["accounts"]), hosts.length - others.length);
+  });
+  if (areKnown) return null;
+  return others.map((host) => `${textOf(host["Host"])}:${String(host["Port"])} with server_id ${serverIdOf(host)}`);
 }
 
 function serverIdOf(host: Row): number {

@@ -1,6 +1,5 @@
 /** Observes a server: by its own answers while it lives, by its files when it is dead. */
 import { dirname, resolve } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { type LogPoint, MAX_TROUBLES, NOTHING_SAID, type ProblemReport } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, positionNumber, type Position } from "#shared/domain/position.ts";
 import { OutOfTime, within } from "../../../os/deadline.ts";
@@ -33,8 +32,9 @@ import { updateMetadata, readMetadata, isWithoutTables } from "../server/metadat
 import type { LogReader, Remote } from "./log-reader.ts";
 import type { PendingSettings } from "./pending-settings.ts";
 import { ReplacedProgram } from "../../replaced-program.ts";
+import { retry } from "../../../os/wait.ts";
 
-const PURGE = { looks: 10, pauseMs: 10 };
+const PURGE = { times: 10, everyMs: 10 };
 const LOGIN_CHECK_MS = 2_000;
 const FACTS_SQL = `
   SELECT @@global.read_only AS read_only, @@version AS version, @@global.log_bin_index AS log_index,
@@ -215,16 +215,9 @@ export class Probe {
   }
 
   /** A server deletes its relay log when it changes its upstream, also while that is being read. It is not unwell for that. */
-  async #lookPastPurges(): Promise<Observation> {
-    for (let left = PURGE.looks; ; left -= 1) {
-      try {
-        return await this.#look();
-      } catch (error) {
-        const { code, syscall } = error as NodeJS.ErrnoException;
-        if (left === 1 || code !== "ENOENT" || syscall === "connect") throw error;
-      }
-      await pause(PURGE.pauseMs);
-    }
+  #lookPastPurges(): Promise<Observation> {
+    const isPurged = ({ code, syscall }: NodeJS.ErrnoException) => code === "ENOENT" && syscall !== "connect";
+    return retry(PURGE, () => this.#look(), isPurged);
   }
 
   async #look(): Promise<Observation> {

@@ -6,10 +6,10 @@
  * commits are terminated, so no client is told success. The agent cannot log in then either, so it keeps sessions ready.
  * Spec: SYNC-11
  */
-import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { isStarved, readStatus, type SemiSync } from "./semi-sync.ts";
+import { pause, until } from "../../../os/wait.ts";
 
 /** How long a new primary waits for its replicas, before it lets statements on accounts begin. */
 const HOLD_MS = 10_000;
@@ -102,14 +102,10 @@ export class BlockedLogins {
 
   async #untilAcknowledged(holder: ServerConnection, k: number): Promise<void> {
     const patience = new Deadline(HOLD_MS);
-    try {
-      while (holder.isUp && !patience.isOver) {
-        if (Number((await readStatus((sql) => holder.ask(sql, STEP_MS)))["clients"]) >= k) break;
-        await pause(HOLD_POLL_MS);
-      }
-    } catch {
-      // The lock ends with its session.
-    }
+    const clients = async () => Number((await readStatus((sql) => holder.ask(sql, STEP_MS)))["clients"]);
+    const isOver = async () => !holder.isUp || patience.isOver || (await clients()) >= k;
+    // After an error the lock ends with its session.
+    await until({ everyMs: HOLD_POLL_MS }, isOver).catch(() => {});
     holder.discard();
   }
 }

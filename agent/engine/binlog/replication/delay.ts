@@ -2,12 +2,12 @@
  * The delay of a replica (`MASTER_DELAY`, `SOURCE_DELAY`). Clients wait for a replica that is to be promoted, so it applies without its
  * delay. It gets that back when it follows again.
  */
-import { setTimeout as pause } from "node:timers/promises";
 import { assertNotCancelled } from "../../refusal.ts";
 import { ask, type Control } from "../control.ts";
 import { updateMetadata, readMetadata } from "../server/metadata.ts";
 import { connectInTime } from "../server/sessions.ts";
 import { replicaStatus } from "./status.ts";
+import { meanwhile } from "../../../os/wait.ts";
 
 /** A stop waits for the statement that is being applied. The coordinator calls the task off before this, by default. */
 const LONGEST_STOP_MS = 2 * 3_600_000;
@@ -24,11 +24,10 @@ export async function stopIfDelayed(control: Control, onProgress: () => Promise<
   updateMetadata(control.options.dataDirectory, { endedDelayS });
   await control.apart(async (connection) => {
     await connectInTime(control, connection);
-    const stopped = connection.ask("STOP REPLICA", LONGEST_STOP_MS);
-    while (!(await Promise.race([stopped, pause(POLL_EVERY_MS, null)]))) {
+    await meanwhile(connection.ask("STOP REPLICA", LONGEST_STOP_MS), POLL_EVERY_MS, () => {
       assertNotCancelled(control);
-      await onProgress();
-    }
+      return onProgress();
+    });
   });
   control.deadline.beginAgain();
   return true;

@@ -1,7 +1,7 @@
 /** What a primary's dump threads have still to send. */
-import { setTimeout as pause } from "node:timers/promises";
 import type { Deadline } from "../../../os/deadline.ts";
 import type { Ask } from "../conditions/table.ts";
+import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 5;
 const SENDING_SQL = `SELECT 1 FROM information_schema.processlist
@@ -9,9 +9,7 @@ const SENDING_SQL = `SELECT 1 FROM information_schema.processlist
 
 /** Resolves with whether all of them came to wait for new events in time. */
 export async function untilAllIsSent(ask: Ask, patience: Deadline): Promise<boolean> {
-  while (!patience.isOver) {
-    if ((await ask(SENDING_SQL)).length === 0) return true;
-    await pause(POLL_EVERY_MS);
-  }
-  return false;
+  const isSent = async () => (await ask(SENDING_SQL)).length === 0;
+  const asLongAs = () => !patience.isOver;
+  return asLongAs() && (await until({ everyMs: POLL_EVERY_MS, asLongAs }, isSent)) === true;
 }

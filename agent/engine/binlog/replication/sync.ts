@@ -3,16 +3,16 @@
  * acknowledgements from whichever replicas are first; `acknowledgers.ts` says who may give them. A commit waits for as
  * long as it takes.
  */
-import { setTimeout as pause } from "node:timers/promises";
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { Refusal } from "../../refusal.ts";
+import { Refusal, waitFor } from "../../refusal.ts";
 import type { Ask } from "../conditions/table.ts";
 import { isEnabled, type ServerConnection } from "../connection/connection.ts";
-import { ask, type Control, isReadOnly, untilNextLook } from "../control.ts";
+import { ask, type Control, isReadOnly, patienceOf } from "../control.ts";
 import { readMetadata, updateMetadata } from "../server/metadata.ts";
 import { type Accounts, admit, admitted, dismissOthers, endStreams, namesOf, streamsOf } from "./acknowledgers.ts";
 import { readStatus, readVariables, type SemiSync, setVariables, waitingFor } from "./semi-sync.ts";
+import { until } from "../../../os/wait.ts";
 
 /** How long the replicas get to offer acknowledgements, before commits wait for them. */
 const OFFER_MS = 5_000;
@@ -110,23 +110,23 @@ async function awaitedBy(context: Syncing): Promise<number> {
 /** Clients need not wait while replicas change their accounts. Where none comes, commits wait: that is what was asked. */
 async function untilOffered(context: Syncing, k: number): Promise<void> {
   const patience = new Deadline(Math.min(OFFER_MS, context.deadline.remainingMs / 2));
-  while (!patience.isOver && (await clientsOf(context)) < k) {
-    goOn(context);
-    await pause(OFFER_POLL_MS);
-  }
+  await until(
+    { everyMs: OFFER_POLL_MS },
+    async () => patience.isOver || (await clientsOf(context)) >= k || goOn(context),
+  );
 }
 
 /** A replica that is no member, and acknowledges commits all the same, would have them confirmed that no member has. */
 async function refuseForeign(context: Syncing): Promise<void> {
   const patience = new Deadline(OFFER_MS);
-  while ((await clientsOf(context)) > (await streamsOf(context)).length) {
+  await waitFor("the end of the other replicas' acknowledgements", patienceOf(context), async () => {
+    if ((await clientsOf(context)) <= (await streamsOf(context)).length) return true;
     if (patience.isOver) {
       const remedy = `SET GLOBAL rpl_semi_sync_${context.semiSync.words.replica}_enabled = 0, and restart its replication`;
       throw new Refusal("foreign-acknowledger", `a replica that is no member acknowledges commits: there ${remedy}`);
     }
-    goOn(context);
-    await untilNextLook(context, "the end of the other replicas' acknowledgements");
-  }
+    return goOn(context);
+  });
 }
 
 /** How many replicas acknowledge commits. */

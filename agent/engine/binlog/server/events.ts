@@ -5,7 +5,6 @@
  * records that in `interrex.events`, which is replicated, and the agent of the next primary restores it. A row counts only for the version of
  * its event that it was made from.
  */
-import { setTimeout as pause } from "node:timers/promises";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { Ask } from "../conditions/table.ts";
@@ -15,6 +14,7 @@ import type { Dialect } from "../dialect.ts";
 import type { BinlogOptions } from "../options.ts";
 import { problemReport } from "../../engine.ts";
 import { isOn, readDefaults } from "./defaults.ts";
+import { pause } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 5_000;
 /** The time of an event's last change has whole seconds. */

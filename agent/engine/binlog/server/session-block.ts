@@ -2,7 +2,6 @@
  * The session block of a switch: while it lasts, the server's client sessions are ended, and replication continues. It is
  * a loop in the agent and leaves nothing in the server.
  */
-import { setTimeout as pause } from "node:timers/promises";
 import { blockResultValue } from "#shared/domain/session-block.ts";
 import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
@@ -10,6 +9,7 @@ import type { BlockTask, EngineOutcome } from "../../engine.ts";
 import { codeOf, isServerRefusal, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { clientSessions, endSession, type Session, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
 import { listTransactions } from "./transactions.ts";
+import { repeat, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
 
@@ -81,9 +81,13 @@ export class SessionBlock {
     this.#sessions.connection.discard();
   }
 
-  async #empty(block: Block): Promise<EngineOutcome> {
+  #empty(block: Block): Promise<EngineOutcome> {
     let left = 0;
-    for (let emptyLooks = 0; emptyLooks < 2;) {
+    let emptyLooks = 0;
+    return until<EngineOutcome>({ everyMs: POLL_EVERY_MS }, async () => {
+      // No replica tells this server what it has, so the coordinator asks the successor itself.
+      if (emptyLooks === 2)
+        return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll: false }) };
       if (block.isCancelled()) return CANCELLED;
       if (block.deadline.isOver) return { ok: false, code: "sessions-left", detail: `${left} are still there` };
       try {
@@ -96,17 +100,13 @@ export class SessionBlock {
           return { ok: false, code: "refused-by-server", detail: error instanceof Error ? error.message : "" };
         }
       }
-      await pause(POLL_EVERY_MS);
-    }
-    // No replica tells this server what it has, so the coordinator asks the successor itself.
-    return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll: false }) };
+      return null;
+    });
   }
 
   async #keepEmpty(block: Block): Promise<void> {
-    while (!block.deadline.isOver && !block.isCancelled() && !this.#isServerGone()) {
-      await this.#look(block).catch(() => {});
-      await pause(POLL_EVERY_MS);
-    }
+    const asLongAs = () => !block.deadline.isOver && !block.isCancelled() && !this.#isServerGone();
+    await repeat({ everyMs: POLL_EVERY_MS, asLongAs }, () => this.#look(block).catch(() => {}));
     if (!block.isCancelled()) this.#sessions.connection.discard();
   }
 

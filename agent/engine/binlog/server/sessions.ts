@@ -2,8 +2,8 @@
 import { type ServerConnection, codeOf, quoted, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { Refusal } from "../../refusal.ts";
-import { type Control, untilNextLook } from "../control.ts";
+import { Refusal, waitFor } from "../../refusal.ts";
+import { type Control, patienceOf } from "../control.ts";
 
 /** Somebody else has ended the session. */
 const NO_SUCH_THREAD = 1_094;
@@ -115,15 +115,16 @@ export async function endOlderSessions(control: Control, opener: ServerConnectio
 export async function connectInTime(control: Control, opener: ServerConnection): Promise<void> {
   const { deadline, connection } = control;
   const sessions = sessionsOf(control, connection);
-  for (;;) {
+  await waitFor("room for a session", patienceOf(control), async () => {
     try {
-      return await opener.connect();
+      await opener.connect();
+      return true;
     } catch (error) {
       if (codeOf(error) !== TOO_MANY_CONNECTIONS || deadline.isOver) throw error;
       await endClients(sessions, deadline.remainingMs);
-      await untilNextLook(control, "room for a session");
+      return false;
     }
-  }
+  });
 }
 
 function sessionsOf({ options, own }: Control, connection: ServerConnection): Sessions {

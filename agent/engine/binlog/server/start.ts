@@ -3,7 +3,6 @@ import type { Task } from "../../driver.ts";
 import { execFile, spawn } from "node:child_process";
 import { chownSync, closeSync, fstatSync, mkdirSync, openSync, readSync } from "node:fs";
 import { extname, join, resolve } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 import { Deadline } from "../../../os/deadline.ts";
 import { inOrderOfMemory, stepBack } from "../../../os/priority.ts";
@@ -15,6 +14,7 @@ import { listeningSocketsOf } from "../../../os/sockets.ts";
 import { isServerRefusal, type ServerConnection } from "../connection/connection.ts";
 import { type BinlogOptions, socketPathOf } from "../options.ts";
 import { readDefaults } from "./defaults.ts";
+import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 10;
 const LOG_TAIL_BYTES = 4_000;
@@ -122,21 +122,22 @@ async function untilAnswering(
     const pid = processSeen(options.dataDirectory);
     return pid === null || listeningSocketsOf(pid).length > 0 ? [] : [pid];
   });
-  for (;;) {
+  await until({ everyMs: POLL_EVERY_MS }, async () => {
     const end = ended();
     if (end !== null) throw new Refusal("exited", end);
     assertNotCancelled({ signal });
     try {
       await connection.ask("SELECT 1", deadline.remainingMs);
-      return deadline.beginAgain();
+      return true;
     } catch (error) {
       if (recovery.hasAdvanced()) deadline.beginAgain();
       if (deadline.isOver) throw new Refusal("not-ready", `the server does not answer: ${(error as Error).message}`);
       // It has started, and does not let the agent in.
       if (isServerRefusal(error)) throw error;
+      return false;
     }
-    await pause(POLL_EVERY_MS);
-  }
+  });
+  deadline.beginAgain();
 }
 
 /** What a server said last that writes its errors to a file of its own; "" if there is none. */

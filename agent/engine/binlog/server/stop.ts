@@ -1,9 +1,9 @@
 /** Ends a server that is one process, such as mariadbd, or waits until a former one has ended. */
-import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../../os/deadline.ts";
 import type { EngineOutcome } from "../../engine.ts";
 import { DiskProgress } from "../../../os/disks.ts";
 import { CannotSeeProcesses, processState, serverProcesses, signal } from "../../../os/processes.ts";
+import { until, type Attempt, type Patience } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
 
@@ -16,37 +16,34 @@ export interface FenceLimits {
 }
 
 /** SIGTERM, then SIGKILL; ok only when two scans in a row find no process. Spec: PROOF-2, FENCE-1 */
-export async function fenceProcess(dataDirectory: string, limits: FenceLimits): Promise<EngineOutcome> {
+export function fenceProcess(dataDirectory: string, limits: FenceLimits): Promise<EngineOutcome> {
   const { fastMs, deadlineMs, onProgress } = limits;
   const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
   const asked = new Set<number>();
   let pids: number[] = [];
   const progress = new DiskProgress(() => pids);
-  for (let emptyScans = 0; emptyScans < 2;) {
-    if (deadline.isOver) {
-      return { ok: false, code: "processes-left", detail: `still there after ${deadlineMs} ms: ${pids.join(", ")}` };
-    }
-    try {
+  let emptyScans = 0;
+  return scanning(
+    () => (pids.length > 0 ? POLL_EVERY_MS : 0),
+    () => {
+      if (deadline.isOver) {
+        return { ok: false, code: "processes-left", detail: `still there after ${deadlineMs} ms: ${pids.join(", ")}` };
+      }
       pids = serverProcesses(dataDirectory);
-    } catch (error) {
-      if (error instanceof CannotSeeProcesses)
-        return { ok: false, code: "cannot-see-processes", detail: error.message };
-      throw error;
-    }
-    emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
-    if (onProgress && !orderly.isOver && progress.hasAdvanced()) {
-      for (const each of [orderly, deadline]) each.beginAgain();
-      onProgress();
-    }
-    for (const pid of pids) {
-      // A stopped process takes no notice of anything else.
-      if (orderly.isOver || processState(pid) === "T") signal(pid, "SIGKILL");
-      else if (!asked.has(pid)) signal(pid, "SIGTERM");
-      asked.add(pid);
-    }
-    if (pids.length > 0) await pause(POLL_EVERY_MS);
-  }
-  return { ok: true };
+      emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
+      if (onProgress && !orderly.isOver && progress.hasAdvanced()) {
+        for (const each of [orderly, deadline]) each.beginAgain();
+        onProgress();
+      }
+      for (const pid of pids) {
+        // A stopped process takes no notice of anything else.
+        if (orderly.isOver || processState(pid) === "T") signal(pid, "SIGKILL");
+        else if (!asked.has(pid)) signal(pid, "SIGTERM");
+        asked.add(pid);
+      }
+      return emptyScans === 2 ? { ok: true } : null;
+    },
+  );
 }
 
 /**
@@ -54,21 +51,14 @@ export async function fenceProcess(dataDirectory: string, limits: FenceLimits): 
  * `writable`, `not-in-time`, `cannot-see-processes`.
  * Spec: POLICY-5
  */
-export async function awaitOldProcess(
+export function awaitOldProcess(
   dataDirectory: string,
   deadline: Deadline,
   isReadOnly: () => Promise<boolean>,
 ): Promise<EngineOutcome> {
   let found: string | null = null;
-  for (;;) {
-    let pids: number[];
-    try {
-      pids = serverProcesses(dataDirectory);
-    } catch (error) {
-      if (error instanceof CannotSeeProcesses)
-        return { ok: false, code: "cannot-see-processes", detail: error.message };
-      throw error;
-    }
+  return scanning(POLL_EVERY_MS, async () => {
+    const pids = serverProcesses(dataDirectory);
     const who = pids.join(" ");
     if (found === who) return { ok: true };
     found = null;
@@ -79,9 +69,15 @@ export async function awaitOldProcess(
       if (answer === false) return { ok: false, code: "writable", detail: `process ${who} accepts writes` };
       if (answer === true) found = who;
     }
-    if (deadline.isOver) return NOT_IN_TIME;
-    await pause(POLL_EVERY_MS);
-  }
+    return deadline.isOver ? NOT_IN_TIME : null;
+  });
+}
+
+function scanning(everyMs: Patience["everyMs"], scan: Attempt<EngineOutcome>): Promise<EngineOutcome> {
+  return until({ everyMs }, scan).catch((error: unknown) => {
+    if (error instanceof CannotSeeProcesses) return { ok: false, code: "cannot-see-processes", detail: error.message };
+    throw error;
+  });
 }
 
 const NOT_IN_TIME: EngineOutcome = {

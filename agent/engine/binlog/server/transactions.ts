@@ -1,10 +1,10 @@
 /** The open transactions of a server's clients, and their running statements. */
-import { setTimeout as pause } from "node:timers/promises";
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import type { OpenTransactions } from "../../driver.ts";
 import { textOf } from "../connection/connection.ts";
 import { endSession, isClientSql, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
+import { pause } from "../../../os/wait.ts";
 
 /** InnoDB gives the host's local time, whatever the session's time zone is. */
 const LIST_SQL = `

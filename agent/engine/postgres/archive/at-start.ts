@@ -5,13 +5,13 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import type { ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { readIfThere } from "../../../os/files.ts";
 import { waitsAtTheEnd } from "../wal/end-of-log.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
 import { endLeftRestoring, isArchiveShut, markShut, openArchive } from "./restore-command.ts";
+import { until } from "../../../os/wait.ts";
 
 /** A startup process that stays at one segment for this long waits for log that its disk does not have. */
 const STANDSTILL_MS = 3_000;
@@ -59,15 +59,11 @@ export class ArchiveAtStart {
     if (!this.#isOurs) return;
     const patience = new Deadline(Math.min(OWN_LOG_TIMEOUT_MS, deadline.remainingMs));
     const sql = "SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'";
-    try {
-      while (!patience.isOver) {
-        const [startup] = await connection.askWithin(sql, patience.remainingMs);
-        if (waitsAtTheEnd(String(startup?.["wait_event"]))) break;
-        await pause(POLL_EVERY_MS);
-      }
-    } catch {
-      // If the server does not answer, the archive opens without the wait.
-    }
+    const isOver = async () =>
+      patience.isOver ||
+      waitsAtTheEnd(String((await connection.askWithin(sql, patience.remainingMs))[0]?.["wait_event"]));
+    // If the server does not answer, the archive opens without the wait.
+    await until({ everyMs: POLL_EVERY_MS }, isOver).catch(() => {});
     this.open();
   }
 

@@ -1,12 +1,12 @@
 /** Runs the operator's own archive commands as the server would run them. */
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { configuredSetting, KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { PostgresOptions } from "../options.ts";
 import { runProgram, configured } from "../host/programs.ts";
 import type { ProgramEnd } from "../../../os/programs.ts";
+import { until } from "../../../os/wait.ts";
 
 const QUESTION_MS = 5_000;
 const FILE_MS = 60_000;
@@ -54,17 +54,17 @@ export async function archiveOf(options: PostgresOptions): Promise<Archive | nul
       rmSync(fetched, { force: true });
     }
   };
-  const find = async (file: string): Promise<Stored> => {
+  const find = (file: string): Promise<Stored> => {
     const deadline = new Deadline(FILE_MS);
     let before: Buffer | null = null;
-    for (;;) {
+    return until<Stored>({ everyMs: STEADY_MS, ref: false }, async () => {
       const stored = await fetch(file);
       if (stored === null) return "absent";
       if (stored.equals(bytesIfThere(join(dataDirectory, "pg_wal", file)) ?? stored)) return "same";
       if ((before !== null && stored.equals(before)) || deadline.isOver) return "different";
       before = stored;
-      await pause(STEADY_MS, undefined, { ref: false });
-    }
+      return null;
+    });
   };
   return {
     store: (file) => run(command, { "%p": `pg_wal/${file}`, "%f": file, "%%": "%" }),

@@ -4,8 +4,8 @@ import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { writeConfiguration } from "../files/configuration.ts";
-import { Refusal } from "../../refusal.ts";
-import { askOne, pauseUntilNextLook, type Control } from "../connection/control.ts";
+import { Refusal, waitFor } from "../../refusal.ts";
+import { askOne, patienceOf, type Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { isInterruptible, shutArchive } from "./restore-command.ts";
 import { segmentBytesOf } from "../wal/extent.ts";
@@ -46,14 +46,17 @@ const STARTUP_SQL = `
 async function untilBetweenCommands(control: Control): Promise<void> {
   const patience = new Deadline(COMMAND_TIMEOUT_MS);
   const first = await askOne(control, STARTUP_SQL);
-  for (let seen = first; ; seen = await askOne(control, STARTUP_SQL)) {
+  await waitFor("the end of restore_command", patienceOf(control), async (before) => {
+    const seen = before === 0 ? first : await askOne(control, STARTUP_SQL);
     const waitsFor = seen["waits_for"];
-    if (typeof waitsFor === "string" && waitsFor !== "RestoreCommand") return;
-    if (seen["replayed"] !== first["replayed"]) return;
-    if (patience.isOver) break;
-    await pauseUntilNextLook(control, "the end of restore_command");
-  }
-  throw new Refusal("restore-command-active", "restore_command takes too long: the server's next start leaves it out");
+    if (typeof waitsFor === "string" && waitsFor !== "RestoreCommand") return true;
+    if (seen["replayed"] !== first["replayed"]) return true;
+    if (!patience.isOver) return false;
+    throw new Refusal(
+      "restore-command-active",
+      "restore_command takes too long: the server's next start leaves it out",
+    );
+  });
 }
 
 // Marks received segments as archived. A standby marks each one when its receiver begins the next, but not if the

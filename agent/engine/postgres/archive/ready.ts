@@ -7,13 +7,13 @@
  */
 import { existsSync, readdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { archiveOf } from "./command.ts";
 import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { writeDurably } from "../../../os/files.ts";
 import { lastOutput } from "../../../os/programs.ts";
+import { until } from "../../../os/wait.ts";
 
 const RETRY_MS = 10_000;
 const ALL_MS = 600_000;
@@ -47,18 +47,17 @@ async function archiveAll({ options }: Archiving, isWanted: () => boolean): Prom
   const archive = await archiveOf(options);
   if (!archive) return;
   const deadline = new Deadline(ALL_MS);
-  while (isWanted() && !deadline.isOver) {
+  let hasFailed = false;
+  await until({ everyMs: () => (hasFailed ? RETRY_MS : 0), ref: false }, async () => {
     const [file] = readyFiles(dataDirectory);
-    if (file === undefined) return;
+    if (!isWanted() || deadline.isOver || file === undefined) return true;
     const ended = await archive.store(file);
     // The successor may have archived the file. A command that never overwrites a file would then fail for ever.
     const stored = ended.ok ? "same" : await findOrLeaveOut(options, archive, file);
-    if (stored !== "absent") markDone(dataDirectory, file);
-    else {
-      log.warn({ file, said: lastOutput(ended) }, "archive_command fails for what the former primary has left");
-      await pause(RETRY_MS, undefined, { ref: false });
-    }
-  }
+    hasFailed = stored === "absent";
+    if (!hasFailed) return markDone(dataDirectory, file);
+    return log.warn({ file, said: lastOutput(ended) }, "archive_command fails for what the former primary has left");
+  });
 }
 
 /** Timeline histories first, then segments in the order of the log. Skips files that the server has removed. */

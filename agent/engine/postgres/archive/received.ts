@@ -10,7 +10,6 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { lsnBytes } from "#shared/domain/position.ts";
 import { archiveOf, type Archive, type Stored } from "./command.ts";
 import { findOrLeaveOut } from "./different.ts";
@@ -21,6 +20,7 @@ import { fileOf, segmentBytesOf } from "../wal/extent.ts";
 import { serverProcesses, signal, titleOf } from "../../../os/processes.ts";
 import { isReady, markDone, markReady } from "./ready.ts";
 import type { ServerConnection } from "../connection/connection.ts";
+import { pause, until } from "../../../os/wait.ts";
 
 const LOOK_MS = 200;
 const LOOK_AGAIN_MS = { first: 1_000, most: 10_000 };
@@ -70,10 +70,10 @@ async function markMissing(archiving: Archiving, archive: Archive): Promise<stri
   }
   if (missing.length === 0) return [];
   const history = historyFile(newestTimeline(dataDirectory));
-  while (isReady(dataDirectory, history)) {
+  const patience = { everyMs: LOOK_MS, deadline, signal: archiving.signal, ref: false };
+  if (!(await until(patience, () => !isReady(dataDirectory, history)))) {
     if (archiving.signal.aborted) return [];
-    if (deadline.isOver) throw new Error("the server archives nothing");
-    await pause(LOOK_MS, undefined, { ref: false });
+    throw new Error("the server archives nothing");
   }
   if ((await archive.find?.(history)) === "same") return mark();
   throw new Error("restore_command finds nothing there");
@@ -85,13 +85,12 @@ async function markMissing(archiving: Archiving, archive: Archive): Promise<stri
  */
 async function unmarkStored(archiving: Archiving, marked: string[], archive: Archive): Promise<void> {
   const left = () => marked.filter((file) => isReady(archiving.options.dataDirectory, file));
-  for (let waitMs = LOOK_AGAIN_MS.first; left().length > 0; waitMs = Math.min(2 * waitMs, LOOK_AGAIN_MS.most)) {
-    await pause(waitMs, undefined, { ref: false });
-    for (const file of left()) {
-      if (archiving.signal.aborted) return;
-      await unmarkIfStored(archiving, archive, file);
-    }
-  }
+  const everyMs = (before: number) => Math.min(LOOK_AGAIN_MS.first * 2 ** before, LOOK_AGAIN_MS.most);
+  await until({ everyMs, signal: archiving.signal, ref: false }, async (before) => {
+    for (const file of before > 0 ? left() : [])
+      if (!archiving.signal.aborted) await unmarkIfStored(archiving, archive, file);
+    return left().length === 0;
+  });
 }
 
 /** By itself it looks for files once a minute, or when the server has filled a segment. */
@@ -141,5 +140,5 @@ export async function holdLog(connection: ServerConnection): Promise<void> {
   const held = connection
     .askWithin(`SELECT pg_create_physical_replication_slot('${SLOT}', true, true)`, HOLD_MS)
     .catch(() => {});
-  await Promise.race([held, pause(TIMEOUT_MS, undefined, { ref: false })]);
+  await Promise.race([held, pause(TIMEOUT_MS, { ref: false })]);
 }

@@ -11,13 +11,13 @@
  */
 import { closeSync, existsSync, openSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { syncDirectory, handToOwner } from "../../../os/files.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { isAlive, signal, parentOf } from "../../../os/processes.ts";
 import { problemReport } from "../../engine.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
+import { until } from "../../../os/wait.ts";
 
 const SHUT = "interrex.archive-shut";
 /** In the environment of everything that the wrapper starts, and in the wrapper's own text. */
@@ -50,10 +50,9 @@ export async function shutArchive(dataDirectory: string): Promise<void> {
   if (wrappers.length === 0) return;
   const commands = commandsFor(dataDirectory);
   for (const pid of wrappers) signal(pid, "SIGUSR1");
-  const patience = new Deadline(WRAPPER_TIMEOUT_MS);
-  while (wrappers.some(isAlive) && !patience.isOver) await pause(POLL_EVERY_MS);
+  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(WRAPPER_TIMEOUT_MS) };
   // Only after the wrappers: they would report that a signal ended their command, and that ends the server.
-  if (!wrappers.some(isAlive)) endAll(commands);
+  if (await until(patience, () => !wrappers.some(isAlive))) endAll(commands);
 }
 
 /** The same for a server that is down, where no command is under way. */

@@ -3,7 +3,6 @@
  * may be its primary, or its replica.
  */
 import { connect } from "node:net";
-import { setTimeout as pause } from "node:timers/promises";
 import { NOT_LOWER_ON_STANDBYS } from "#shared/domain/engines.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { EngineCheck, OtherMember } from "../../engine.ts";
@@ -15,6 +14,7 @@ import type { ServerFacts } from "./facts.ts";
 import { settingAtStart, remedyFor } from "./remedies.ts";
 import { rewindSourceChecks } from "./rewind-source.ts";
 import { checkCopies, copyingChecks, FOR_SLOTS, survivingSlots } from "./slot-copies.ts";
+import { retry } from "../../../os/wait.ts";
 
 const ASK_MS = 2_000;
 const TOO_MANY_CONNECTIONS = "53300";
@@ -70,15 +70,9 @@ function entered(other: Met, { targetOf, options: { database } }: Among): Met & 
 }
 
 /** The checks of all members may come at once, and take a server's last WAL senders for a moment. */
-async function identify(connection: ServerConnection, deadline: Deadline): Promise<Row[]> {
-  for (;;) {
-    try {
-      return await connection.askWithin("IDENTIFY_SYSTEM", deadline.remainingMs);
-    } catch (error) {
-      if (codeOf(error) !== TOO_MANY_CONNECTIONS || deadline.remainingMs < ASK_MS / 2) throw error;
-      await pause(RETRY_MS);
-    }
-  }
+function identify(connection: ServerConnection, deadline: Deadline): Promise<Row[]> {
+  const isFull = (error: unknown) => codeOf(error) === TOO_MANY_CONNECTIONS && deadline.remainingMs >= ASK_MS / 2;
+  return retry({ everyMs: RETRY_MS }, () => connection.askWithin("IDENTIFY_SYSTEM", deadline.remainingMs), isFull);
 }
 
 /** What another server says, or the line that says why it does not answer. */

@@ -1,10 +1,10 @@
 /** What every operation on a running server is given, and how it asks and waits. */
 import type { Task } from "../../driver.ts";
-import { setTimeout as pause } from "node:timers/promises";
 import { codeOf, type Row, type ServerConnection } from "./connection.ts";
 import { livingPostmaster } from "../host/postmaster.ts";
-import { Refusal } from "../../refusal.ts";
+import { Refusal, waitFor } from "../../refusal.ts";
 import type { PostgresOptions } from "../options.ts";
+import type { Patience } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 4;
 
@@ -23,21 +23,21 @@ export async function askOne(control: Control, sql: string): Promise<Row> {
   return row;
 }
 
-export async function pauseUntilNextLook({ deadline }: Control, awaited: string): Promise<void> {
-  if (deadline.isOver) throw new Refusal("not-in-time", `${awaited} did not come in time`);
-  await pause(POLL_EVERY_MS);
+/** Without the task's signal: a step that has changed the server's settings is seen to its end, and a fence ends the server. */
+export function patienceOf({ deadline }: Pick<Control, "deadline">): Patience {
+  return { everyMs: POLL_EVERY_MS, deadline };
+}
+
+export async function pauseUntilNextLook(control: Control, awaited: string): Promise<void> {
+  await waitFor(awaited, patienceOf(control), (before) => before > 0);
 }
 
 /** Waits for a server that is just starting. Throws every other error. */
 export async function untilAnswering(control: Control): Promise<void> {
-  for (;;) {
-    try {
-      await ask(control, "SELECT 1");
-      return;
-    } catch (error) {
+  await waitFor("the start of the server", patienceOf(control), () =>
+    ask(control, "SELECT 1").catch((error: unknown) => {
       if (codeOf(error) !== "57P03" || livingPostmaster(control.options.dataDirectory)?.status === "stopping")
         throw error;
-      await pauseUntilNextLook(control, "the start of the server");
-    }
-  }
+    }),
+  );
 }

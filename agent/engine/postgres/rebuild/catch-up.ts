@@ -2,12 +2,12 @@
  * A restored server replays the archive until it can stream. The coordinator knows only the primary's own WAL, and would take a
  * server that is further behind for one that needs another copy.
  */
-import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../../os/deadline.ts";
 import { assertNotCancelled } from "../../refusal.ts";
 import type { Row } from "../connection/connection.ts";
 import { recoveringProcesses } from "../host/recovery-progress.ts";
 import { askOne, type Control } from "../connection/control.ts";
+import { pause, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 500;
 const STANDSTILL_TIMEOUT_MS = 60_000;
@@ -27,20 +27,24 @@ export async function catchUp(control: Control, started: Promise<void>, onReplay
   const isStarted = started.then(() => true);
   const seen = new Set<unknown>();
   let before: Row = {};
-  while (!standstill.isOver) {
-    const now = (await Promise.race([isStarted, pause(0, false)]))
-      ? await askOne(control, REPLAY_SQL)
-      : { replayed: segmentOf(control.options.dataDirectory) };
-    if (now["is_delayed"] === true || (now["receiver"] && now["receiver"] === before["receiver"])) return;
-    if (!seen.has(now["replayed"])) {
-      seen.add(now["replayed"]);
-      for (const each of [standstill, control.deadline]) each.beginAgain();
-      onReplay();
-    }
-    before = now;
-    await pause(POLL_EVERY_MS);
-    assertNotCancelled(control);
-  }
+  const hasCaughtUp = await until(
+    { everyMs: POLL_EVERY_MS, deadline: standstill, signal: control.signal },
+    async () => {
+      const now = (await Promise.race([isStarted, pause(0)]))
+        ? await askOne(control, REPLAY_SQL)
+        : { replayed: segmentOf(control.options.dataDirectory) };
+      if (now["is_delayed"] === true || (now["receiver"] && now["receiver"] === before["receiver"])) return true;
+      if (!seen.has(now["replayed"])) {
+        seen.add(now["replayed"]);
+        for (const each of [standstill, control.deadline]) each.beginAgain();
+        onReplay();
+      }
+      before = now;
+      return false;
+    },
+  );
+  if (hasCaughtUp) return;
+  assertNotCancelled(control);
   const found = "neither the archive nor the primary gives it all WAL since the backup";
   throw new Error(`${found}: check restore_command, or make a new backup`);
 }

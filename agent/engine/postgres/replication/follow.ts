@@ -11,8 +11,8 @@ import type { Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import { syncDirectory } from "../../../os/files.ts";
 import { archiveWhatIsLeft } from "../archive/ready.ts";
-import { Refusal } from "../../refusal.ts";
-import { ask, askOne, pauseUntilNextLook, type Control } from "../connection/control.ts";
+import { Refusal, waitFor } from "../../refusal.ts";
+import { ask, askOne, patienceOf, type Control } from "../connection/control.ts";
 import { isAlive } from "../../../os/processes.ts";
 import { isInterruptible, openArchive, shutArchive } from "../archive/restore-command.ts";
 
@@ -91,19 +91,22 @@ export async function freeze(control: Control): Promise<void> {
 
 /** Three reloads, as `freeze` explains. */
 export async function untilReadByAll(control: Control): Promise<void> {
-  const look = () => pauseUntilNextLook(control, "the reload");
-  for (let round = 0; round < 3; round += 1) await untilReloaded((sql) => ask(control, sql), look);
+  for (let round = 0; round < 3; round += 1)
+    await untilReloaded(
+      (sql) => ask(control, sql),
+      (isSo) => waitFor("the reload", patienceOf(control), isSo),
+    );
 }
 
-/**
- * Has the server reload its settings, and waits until this session has read them. `look` pauses, and throws when it is
- * too late.
- */
-export async function untilReloaded(asking: (sql: string) => Promise<Row[]>, look: () => Promise<void>): Promise<void> {
+/** Has the server reload its settings, and waits until this session has read them. */
+export async function untilReloaded(
+  asking: (sql: string) => Promise<Row[]>,
+  wait: (isSo: () => Promise<boolean>) => Promise<unknown>,
+): Promise<void> {
   const loadedAt = async () => (await asking("SELECT pg_conf_load_time()::text AS at"))[0]?.["at"];
   const before = await loadedAt();
   await asking("SELECT pg_reload_conf()");
-  while ((await loadedAt()) === before) await look();
+  await wait(async () => (await loadedAt()) !== before);
 }
 
 const RECEIVER_SQL = `
@@ -115,7 +118,7 @@ const RECEIVER_SQL = `
 async function untilNoReceiver(control: Control): Promise<void> {
   const beganMs = performance.now();
   let lastSeenMs = beganMs;
-  for (;;) {
+  await waitFor("the end of the receiver", patienceOf(control), async () => {
     const row = await askOne(control, RECEIVER_SQL);
     const nowMs = performance.now();
     const receiver = Number(row["receiver"] ?? 0);
@@ -123,12 +126,11 @@ async function untilNoReceiver(control: Control): Promise<void> {
       lastSeenMs = nowMs;
       // A startup process with a backlog keeps its receiver until it has applied the backlog.
       if (receiver > 0 && nowMs - beganMs > RECEIVER_TIMEOUT_MS) endReceiver(receiver);
-    } else {
-      if (row["startup_waits_for"] === "RecoveryRetrieveRetryInterval") return;
-      if (row["has_received"] === true && nowMs - lastSeenMs >= ABSENCE_MS) return;
+      return false;
     }
-    await pauseUntilNextLook(control, "the end of the receiver");
-  }
+    if (row["startup_waits_for"] === "RecoveryRetrieveRetryInterval") return true;
+    return row["has_received"] === true && nowMs - lastSeenMs >= ABSENCE_MS;
+  });
 }
 
 /** On SIGTERM a receiver flushes what it has received. */
@@ -155,8 +157,9 @@ async function isInRecovery(control: Control): Promise<boolean> {
 async function configure(control: Control, feed: Feed, [name, value]: [string, string]): Promise<void> {
   writeConfiguration(control.options.dataDirectory, feed);
   await ask(control, "SELECT pg_reload_conf()");
-  while ((await askOne(control, `SELECT current_setting('${name}') AS value`))["value"] !== value) {
-    await pauseUntilNextLook(control, `${name} to take effect`);
-    if (writeConfiguration(control.options.dataDirectory, feed)) await ask(control, "SELECT pg_reload_conf()");
-  }
+  await waitFor(`${name} to take effect`, patienceOf(control), async (before) => {
+    if (before > 0 && writeConfiguration(control.options.dataDirectory, feed))
+      await ask(control, "SELECT pg_reload_conf()");
+    return (await askOne(control, `SELECT current_setting('${name}') AS value`))["value"] === value;
+  });
 }

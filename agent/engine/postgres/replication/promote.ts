@@ -6,8 +6,8 @@ import { Deadline } from "../../../os/deadline.ts";
 import type { MayOpen } from "../../engine.ts";
 import { markReceived, leaveArchive } from "../archive/promotion.ts";
 import { leaveArchiving } from "../archive/ready.ts";
-import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
-import { askOne, pauseUntilNextLook, type Control } from "../connection/control.ts";
+import { assertNotCancelled, assertOk, Refusal, waitFor } from "../../refusal.ts";
+import { askOne, patienceOf, type Control } from "../connection/control.ts";
 import { repairFork } from "../wal/timeline-fork.ts";
 import { archiveReservedTimelines, reserveTimelines } from "../wal/history.ts";
 import { goAhead } from "../../../os/priority.ts";
@@ -142,7 +142,7 @@ async function trigger(control: Control): Promise<void> {
 async function untilSignalRemoved(control: Control): Promise<void> {
   const { dataDirectory } = control.options;
   const moment = new Deadline(USUAL_PROMOTION_MS);
-  while (hasStandbySignal(dataDirectory) && !moment.isOver) await pauseUntilNextLook(control, "the promotion");
+  await waitFor("the promotion", patienceOf(control), () => !hasStandbySignal(dataDirectory) || moment.isOver);
   ensureStandbySignal(dataDirectory);
 }
 
@@ -155,16 +155,16 @@ async function untilOpen(control: Control, isLetIn: boolean): Promise<void> {
   const conflicts = new ReplayConflicts(control);
   const progress = new RecoveryProgress(dataDirectory);
   let replayed: unknown = null;
-  for (;;) {
+  await waitFor("the promotion", patienceOf(control), async () => {
     const standby = isLetIn ? await askOne(control, REPLAY_SQL) : null;
     const isOpen = standby ? standby["in_recovery"] === false : isOpenByFile(dataDirectory);
     ensureStandbySignal(dataDirectory);
-    if (isOpen) return;
+    if (isOpen) return true;
     if (standby) await conflicts.look();
     // A replay may take as long as it continues. After a restart it would begin again.
     if (!standby) progress.look(control.deadline);
     else if (standby["replayed"] !== replayed) control.deadline.beginAgain();
     replayed = standby?.["replayed"] ?? null;
-    await pauseUntilNextLook(control, "the promotion");
-  }
+    return false;
+  });
 }

@@ -10,7 +10,6 @@
 import { createHash } from "node:crypto";
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import type { LogNeed, ProblemReport } from "#shared/domain/messages.ts";
 import { lsnDistance } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -20,6 +19,7 @@ import { readIfThere, writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import { problemReport } from "../../engine.ts";
 import { KeptRows } from "./kept-rows.ts";
+import { pause, retry } from "../../../os/wait.ts";
 
 const PREFIX = "interrex_";
 const ROUND_EVERY_MS = 10_000;
@@ -283,16 +283,13 @@ export class SlotKeeper {
   /** Ends the stream that uses the slot, and drops the slot before the replica comes back to it. */
   async #dropActive(ask: Ask, name: string): Promise<void> {
     const deadline = new Deadline(DROP_MS);
-    for (;;) {
+    const drop = async () => {
       // More than once: a sender first tells its replica that it ends, and hangs at that if the replica reads nothing.
       await ask(`SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '${name}'`);
       await pause(DROP_EVERY_MS);
-      try {
-        return await this.#drop(ask, name);
-      } catch (error) {
-        if (codeOf(error) !== IN_USE || deadline.isOver) throw error;
-      }
-    }
+      await this.#drop(ask, name);
+    };
+    await retry({ everyMs: 0, deadline }, drop, (error) => codeOf(error) === IN_USE);
   }
 
   async #drop(ask: Ask, name: string): Promise<void> {

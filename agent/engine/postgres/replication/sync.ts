@@ -15,12 +15,11 @@
  * A walsender that hangs reads nothing, so it is terminated and not waited for. If it ever runs again, it exits before
  * it can take an acknowledgement for WAL that it had not sent yet.
  */
-import { setTimeout as pause } from "node:timers/promises";
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import type { Row } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { Refusal } from "../../refusal.ts";
+import { Refusal, waitFor } from "../../refusal.ts";
 import { untilReloaded } from "./follow.ts";
 
 const POLL_EVERY_MS = 5;
@@ -45,7 +44,7 @@ export async function applySyncSet(context: SyncContext, set: SyncSet): Promise<
   goOn(context);
   writeSetting(dataDirectory, { name: STANDBY_NAMES, value });
   await untilShown(context, value);
-  for (let round = 0; round < 2; round += 1) await untilReloaded(ask, () => look(context, "the reload"));
+  for (let round = 0; round < 2; round += 1) await untilReloaded(ask, (isSo) => wait(context, "the reload", isSo));
   goOn(context);
   await ask("CHECKPOINT");
   const isSameStandbys = namesIn(before).join() === namesIn(value).join();
@@ -76,31 +75,31 @@ function namesIn(value: string): string[] {
 async function untilShown(context: SyncContext, value: string): Promise<void> {
   await context.ask("SELECT pg_reload_conf()");
   const shown = async () => (await context.ask(`SELECT current_setting('${STANDBY_NAMES}') AS value`))[0]?.["value"];
-  while ((await shown()) !== value) await look(context, `${STANDBY_NAMES} to take effect`);
+  await wait(context, `${STANDBY_NAMES} to take effect`, async () => (await shown()) === value);
 }
 
 /** The priority of a walsender is above 0 exactly if commits wait for its standby. */
 async function untilSendersAgree(context: SyncContext, members: Set<string>): Promise<void> {
   const timeout = new Deadline(SENDER_TIMEOUT_MS);
-  for (;;) {
+  await wait(context, "the walsenders to read their settings", async () => {
     const rows = await context.ask(
       "SELECT pid, application_name AS name, sync_priority AS priority FROM pg_stat_replication",
     );
     const stale = rows.filter(({ name, priority }) => Number(priority) > 0 !== members.has(String(name)));
-    if (stale.length === 0) return;
-    if (timeout.isOver) {
-      const pids = stale.map(({ pid }) => Number(pid)).join(", ");
-      await context.ask(`SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE pid IN (${pids})`);
-      return;
-    }
-    await look(context, "the walsenders to read their settings");
-  }
+    if (stale.length === 0) return true;
+    if (!timeout.isOver) return false;
+    const pids = stale.map(({ pid }) => Number(pid)).join(", ");
+    await context.ask(`SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE pid IN (${pids})`);
+    return true;
+  });
 }
 
-async function look(context: SyncContext, awaited: string): Promise<void> {
-  goOn(context);
-  if (context.deadline.isOver) throw new Refusal("not-in-time", `${awaited} did not come in time`);
-  await pause(POLL_EVERY_MS);
+async function wait(context: SyncContext, awaited: string, isSo: () => Promise<boolean>): Promise<void> {
+  await waitFor(
+    awaited,
+    { everyMs: POLL_EVERY_MS, deadline: context.deadline },
+    async () => (await isSo()) || goOn(context),
+  );
 }
 
 function goOn({ isSuperseded }: SyncContext): void {

@@ -7,7 +7,6 @@
  */
 import { closeSync, existsSync, fsyncSync, ftruncateSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
 import { writeAll, syncDirectory, handToOwner } from "../../../os/files.ts";
@@ -17,6 +16,7 @@ import { LogPages, segmentFile } from "../wal/pages.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
+import { until } from "../../../os/wait.ts";
 
 /** How much is requested at a time. */
 const PIECE_BYTES = 4 * 1_024 * 1_024;
@@ -160,24 +160,24 @@ function writePart(
  * The time begins again while the replay advances, because a promotion would wait for that as well. Readers that hold the replay up
  * are terminated, as by a promotion.
  */
-async function untilReplayed(control: Control, until: Lsn): Promise<void> {
+async function untilReplayed(control: Control, end: Lsn): Promise<void> {
   const { connection, deadline, signal } = control;
   const conflicts = new ReplayConflicts(control);
   let toldMs = Number.NEGATIVE_INFINITY;
   let before: Lsn | null = null;
-  for (;;) {
+  await until({ everyMs: POLL_EVERY_MS }, async () => {
     const [row] = await connection.askWithin(REPLAY_SQL, deadline.remainingMs);
     const replayed = String(row?.["replayed"]);
-    if (lsnBytes(replayed) >= lsnBytes(until)) return;
+    if (lsnBytes(replayed) >= lsnBytes(end)) return true;
     assertNotCancelled({ signal });
     if (before !== null && replayed !== before) deadline.beginAgain();
     before = replayed;
-    if (deadline.isOver) throw new Refusal("not-in-time", `${replayed} of ${until} is replayed`);
+    if (deadline.isOver) throw new Refusal("not-in-time", `${replayed} of ${end} is replayed`);
     if (performance.now() - toldMs >= TELL_EVERY_MS) {
       toldMs = performance.now();
       await connection.askWithin("SELECT pg_reload_conf()", deadline.remainingMs);
     }
     await conflicts.look();
-    await pause(POLL_EVERY_MS);
-  }
+    return false;
+  });
 }

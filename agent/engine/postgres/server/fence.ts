@@ -1,5 +1,4 @@
 /** Ends a server for certain. */
-import { setTimeout as pause } from "node:timers/promises";
 import { readFileSync } from "node:fs";
 import type { EngineOutcome } from "../../engine.ts";
 import { readControlFile } from "../files/control-file.ts";
@@ -9,6 +8,7 @@ import { isArchiving, possibleWriters, servesNoReplica, isSender } from "./stopp
 import { CannotSeeProcesses, isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
 import type { ShutdownCheckpoint } from "./shutdown-checkpoint.ts";
+import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
 const LOOK_AT_ALL_EVERY_MS = 60;
@@ -43,7 +43,9 @@ export async function fenceServer(
   let pids: number[] = [];
   let streams: LastStreams | null = null;
   let { fastMs } = limits;
-  do {
+  // The exit of many processes needs the processor time that a scan of them takes.
+  const everyMs = () => (emptyScans > 0 ? 0 : Math.min(LOOK_AT_ALL_EVERY_MS, Math.max(POLL_EVERY_MS, pids.length / 4)));
+  const outcome = await until<EngineOutcome>({ everyMs, asLongAs: () => !deadline.isOver }, async () => {
     try {
       // A clean shutdown ends with the postmaster. Until then, scans of all processes would only take time from it.
       if (signalled === "fast") await untilPostmasterEnds(dataDirectory, checkpoint);
@@ -55,21 +57,24 @@ export async function fenceServer(
     // One scan of the process table is no snapshot: it can miss a new child whose parent ends before the scan reaches
     // it.
     emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
-    if (emptyScans === 2) return { ok: true };
-    if (emptyScans === 0) {
-      const elapsedMs = limits.deadlineMs - deadline.remainingMs;
-      if (signalled === "fast" && hasWrittenItsLast(dataDirectory)) {
-        streams ??= new LastStreams(successor);
-        if (!streams.goOn(pids)) fastMs = 0;
-      }
-      if (checkpoint?.isNeedless) fastMs = 0;
-      const stage = stageAt(elapsedMs, { ...limits, fastMs });
-      signalled = press(dataDirectory, { pids, stage, signalled });
-      // The exit of many processes needs the processor time that a scan of them takes.
-      await pause(Math.min(LOOK_AT_ALL_EVERY_MS, Math.max(POLL_EVERY_MS, pids.length / 4)));
+    if (emptyScans > 0) return emptyScans === 2 && { ok: true };
+    const elapsedMs = limits.deadlineMs - deadline.remainingMs;
+    if (signalled === "fast" && hasWrittenItsLast(dataDirectory)) {
+      streams ??= new LastStreams(successor);
+      if (!streams.goOn(pids)) fastMs = 0;
     }
-  } while (!deadline.isOver);
-  return { ok: false, code: "processes-left", detail: `still there after ${limits.deadlineMs} ms: ${pids.join(", ")}` };
+    if (checkpoint?.isNeedless) fastMs = 0;
+    const stage = stageAt(elapsedMs, { ...limits, fastMs });
+    signalled = press(dataDirectory, { pids, stage, signalled });
+    return null;
+  });
+  return (
+    outcome ?? {
+      ok: false,
+      code: "processes-left",
+      detail: `still there after ${limits.deadlineMs} ms: ${pids.join(", ")}`,
+    }
+  );
 }
 
 /** Sends the fast stop to a postmaster that can act on it. */
@@ -96,7 +101,7 @@ async function untilPostmasterEnds(dataDirectory: string, checkpoint: ShutdownCh
   const pid = postmasterSeen(dataDirectory)?.pid ?? null;
   if (pid === null) return;
   const deadline = new Deadline(LOOK_AT_ALL_EVERY_MS);
-  while (isAlive(pid) && !deadline.isOver && !checkpoint?.probe()) await pause(POLL_EVERY_MS);
+  await until({ everyMs: POLL_EVERY_MS }, () => !isAlive(pid) || deadline.isOver || checkpoint?.probe());
 }
 
 /** Whether the shutdown checkpoint is written. After it the server only sends the rest of its log. */

@@ -1,5 +1,4 @@
 /** Waits until a server's old processes have ended, kills orphans, and leaves a server alone that starts again. */
-import { setTimeout as pause } from "node:timers/promises";
 import type { EngineOutcome } from "../../engine.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import { hasStandbySignal } from "../files/configuration.ts";
@@ -7,6 +6,7 @@ import { CannotSeeProcesses, parentOf, signal } from "../../../os/processes.ts";
 import { hasTitle, livingPostmaster, type LockFile } from "../host/postmaster.ts";
 import { awaitsSnapshot } from "./awaits-snapshot.ts";
 import { possibleWriters } from "./stopping.ts";
+import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 5;
 
@@ -36,7 +36,7 @@ export async function awaitOldProcesses(context: OldProcessesContext): Promise<E
   const { dataDirectory, deadline } = context;
   /** The read-only postmaster that the previous scan found alone, or "nobody" when it found no process. */
   let found: number | "nobody" | null = null;
-  do {
+  const outcome = await until<EngineOutcome>({ everyMs: POLL_EVERY_MS, asLongAs: () => !deadline.isOver }, async () => {
     const remains = remainsOf(dataDirectory);
     if (remains instanceof CannotSeeProcesses) {
       return { ok: false, code: "cannot-see-processes", detail: remains.message };
@@ -53,13 +53,15 @@ export async function awaitOldProcesses(context: OldProcessesContext): Promise<E
       }
       found = nature === "read-only" ? postmaster.pid : null;
     }
-    await pause(POLL_EVERY_MS);
-  } while (!deadline.isOver);
-  return {
-    ok: false,
-    code: "not-in-time",
-    detail: "the server's former life has not ended, or its next one not begun",
-  };
+    return null;
+  });
+  return (
+    outcome ?? {
+      ok: false,
+      code: "not-in-time",
+      detail: "the server's former life has not ended, or its next one not begun",
+    }
+  );
 }
 
 /** Descendants of a living postmaster belong to it. An orphan's parent is no process of this server. */

@@ -5,13 +5,13 @@
  * dies, or reach the replicas. No query is ever cancelled, because a cancelled wait for a synchronous replica reports
  * success. A transaction under way may finish until the drain time is over.
  */
-import { setTimeout as pause } from "node:timers/promises";
 import { blockResultValue } from "#shared/domain/session-block.ts";
 import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
 import type { EngineOutcome, BlockTask } from "../../engine.ts";
 import { codeOf, isServerRefusal, type ServerConnection } from "../connection/connection.ts";
 import { Deadline, within } from "../../../os/deadline.ts";
 import { openTransactions } from "./transactions.ts";
+import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 2;
 /** How long the successor's stream is watched. What it has not confirmed by then, the coordinator waits for. */
@@ -140,22 +140,20 @@ export class SessionBlock {
     await within(this.#loop, ms, "the last look").catch(() => {});
   }
 
-  async #empty(block: Block, successor: string): Promise<EngineOutcome> {
+  #empty(block: Block, successor: string): Promise<EngineOutcome> {
     let detail = "the server did not answer";
     let emptyLooks = 0;
-    while (!block.deadline.isOver && !block.isCancelled()) {
+    return until<EngineOutcome>({ everyMs: POLL_EVERY_MS }, async () => {
+      if (block.deadline.isOver || block.isCancelled()) return { ok: false, code: "sessions-left", detail };
       const look = await this.#lookOnce(block);
       if (look.kind === "over") return look.failure;
       if (look.kind === "unanswered") ({ detail } = look);
       else detail = `${look.left} are still there`;
       emptyLooks = look.kind === "seen" && look.left === 0 ? emptyLooks + 1 : 0;
-      if (emptyLooks === 2) {
-        const hasSuccessorAll = await this.#watchSuccessor(block, successor);
-        return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll }) };
-      }
-      await pause(POLL_EVERY_MS);
-    }
-    return { ok: false, code: "sessions-left", detail };
+      if (emptyLooks < 2) return null;
+      const hasSuccessorAll = await this.#watchSuccessor(block, successor);
+      return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll }) };
+    });
   }
 
   /**
@@ -164,25 +162,25 @@ export class SessionBlock {
    */
   async #watchSuccessor(block: Block, successor: string): Promise<boolean> {
     const patience = new Deadline(Math.min(SUCCESSOR_TIMEOUT_MS, block.deadline.remainingMs));
-    while (!patience.isOver && !block.isCancelled()) {
-      try {
-        const [row] = await this.#options.connection.askWithin(successorSql(successor), patience.remainingMs);
-        this.#successorPid = row ? Number(row["pid"]) : null;
-        if (row?.["has_all"] === true) return true;
-      } catch {
-        return false;
-      }
-      await this.#lookOnce(block);
-      await pause(POLL_EVERY_MS);
-    }
-    return false;
+    let hasAll = false;
+    await until({ everyMs: POLL_EVERY_MS }, async () => {
+      if (patience.isOver || block.isCancelled()) return true;
+      const rows = await this.#options.connection
+        .askWithin(successorSql(successor), patience.remainingMs)
+        .catch(() => null);
+      if (rows === null) return true;
+      this.#successorPid = rows[0] ? Number(rows[0]["pid"]) : null;
+      hasAll = rows[0]?.["has_all"] === true;
+      if (!hasAll) await this.#lookOnce(block);
+      return hasAll;
+    });
+    return hasAll;
   }
 
   async #keepEmpty(block: Block): Promise<void> {
-    while (!block.deadline.isOver && !block.isCancelled()) {
-      if ((await this.#lookOnce(block)).kind === "over") break;
-      await pause(POLL_EVERY_MS);
-    }
+    const isOver = async () =>
+      block.deadline.isOver || block.isCancelled() || (await this.#lookOnce(block)).kind === "over";
+    await until({ everyMs: POLL_EVERY_MS }, isOver);
     if (!block.isCancelled()) this.#options.connection.discard();
   }
 

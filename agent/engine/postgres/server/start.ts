@@ -2,7 +2,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, existsSync, openSync, readSync, fstatSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import type { Task } from "../../driver.ts";
 import { inOrderOfMemory, stepBack } from "../../../os/priority.ts";
 import type { EngineOutcome } from "../../engine.ts";
@@ -26,6 +25,7 @@ import { LABEL_ASIDE, putLabelAside } from "./backup-label.ts";
 import { assertStartable } from "./start-refusal.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { requiredSettings } from "../files/required-settings.ts";
+import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 5;
 const RETRY_EVERY_MS = 100;
@@ -56,7 +56,8 @@ export async function startServer(context: StartContext): Promise<EngineOutcome>
   let refusal: EngineOutcome = { ok: false, code: "predecessor-lives", detail: "no start was tried in time" };
   let raised: string[] = [];
   const archiver = new Deadline(ARCHIVER_TIMEOUT_MS);
-  while (!deadline.isOver) {
+  return until<EngineOutcome>({ everyMs: () => Math.min(RETRY_EVERY_MS, deadline.remainingMs) }, async () => {
+    if (deadline.isOver) return refusal;
     if (context.signal.aborted) return CANCELLED;
     if (archiver.isOver) endLeftArchiver(options.dataDirectory);
     const predecessor = predecessorOf(options.dataDirectory);
@@ -70,9 +71,8 @@ export async function startServer(context: StartContext): Promise<EngineOutcome>
     } else {
       refusal = { ok: false, code: "predecessor-lives", detail: `${predecessor} of the server before is not gone yet` };
     }
-    await pause(Math.min(RETRY_EVERY_MS, deadline.remainingMs));
-  }
-  return refusal;
+    return null;
+  });
 }
 
 /**
@@ -176,20 +176,24 @@ async function untilReady(
 ): Promise<EngineOutcome> {
   const progress = new RecoveryProgress(dataDirectory);
   const snapshot = new SnapshotWait(dataDirectory);
-  while (!deadline.isOver) {
-    look();
-    const postmaster = livingPostmaster(dataDirectory);
-    if (postmaster?.status === "ready") return { ok: true };
-    if (postmaster?.status === "stopping")
-      return { ok: false, code: "stopping", detail: "the server is shutting down" };
-    if (hasEnded()) return { ok: false, code: "exited", detail: "the server's process ended" };
-    if (snapshot.hasLasted()) {
-      log.info("the server has replayed its WAL, and admits nobody before it is promoted or streams");
-      return { ok: true };
-    }
-    progress.look(deadline);
-    await pause(POLL_EVERY_MS);
-  }
+  const asLongAs = () => !deadline.isOver;
+  const outcome =
+    asLongAs() &&
+    (await until<EngineOutcome>({ everyMs: POLL_EVERY_MS, asLongAs }, () => {
+      look();
+      const postmaster = livingPostmaster(dataDirectory);
+      if (postmaster?.status === "ready") return { ok: true };
+      if (postmaster?.status === "stopping")
+        return { ok: false, code: "stopping", detail: "the server is shutting down" };
+      if (hasEnded()) return { ok: false, code: "exited", detail: "the server's process ended" };
+      if (snapshot.hasLasted()) {
+        log.info("the server has replayed its WAL, and admits nobody before it is promoted or streams");
+        return { ok: true };
+      }
+      progress.look(deadline);
+      return null;
+    }));
+  if (outcome) return outcome;
   const isBackup = readControlFile(dataDirectory)?.isBackup === true;
   const cause = isBackup ? "; it lacks the WAL up to the end of the backup that backup_label.old describes" : "";
   return {

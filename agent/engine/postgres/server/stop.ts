@@ -1,5 +1,4 @@
 /** Clean stops of a server, and the checkpoint that shortens them. */
-import { setTimeout as pause } from "node:timers/promises";
 import { Deadline } from "../../../os/deadline.ts";
 import type { EngineOutcome } from "../../engine.ts";
 import { isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
@@ -7,6 +6,7 @@ import { postmasterSeen } from "../host/postmaster.ts";
 import { workOf } from "../host/recovery-progress.ts";
 import { fenceServer } from "./fence.ts";
 import { Refusal } from "../../refusal.ts";
+import { repeat } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 5;
 const PROGRESS_EVERY_MS = 200;
@@ -27,14 +27,13 @@ export async function stopInOrder(
     signal(postmaster, "SIGINT");
     const [idle, nextCheck] = [new Deadline(idleMs), new Deadline(PROGRESS_EVERY_MS)];
     let before: string | null = null;
-    while (isAlive(postmaster) && !idle.isOver) {
-      await pause(POLL_EVERY_MS);
-      if (!nextCheck.isOver) continue;
+    await repeat({ everyMs: POLL_EVERY_MS, asLongAs: () => isAlive(postmaster) && !idle.isOver }, () => {
+      if (!nextCheck.isOver) return;
       nextCheck.beginAgain();
       const work = serverProcesses(dataDirectory).filter(isWriter).map(workOf).join("\n");
       if (before !== null && work !== before) for (const each of [idle, deadline]) each.beginAgain();
       before = work;
-    }
+    });
   }
   return fenceServer(dataDirectory, FORCE);
 }
