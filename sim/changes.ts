@@ -1,5 +1,5 @@
 /** An operator's requests that are no operations: settings, orders for connectors, routers, sites and backups. */
-import type { SettingsChange } from "#shared/core/cluster/settings.ts";
+import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 

@@ -19,9 +19,9 @@ import {
 } from "#shared/core/cluster/state.ts";
 import { Clock, type ClusterRequest, CoordinatorShell, mustWrite, type Stored } from "#shared/core/cluster/shell.ts";
 import type { BackupRequest } from "#shared/core/cluster/backups.ts";
-import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import type { HostChange } from "#shared/domain/host-change.ts";
 import { copyOf, mayCopy } from "#shared/core/cluster/identity/standby.ts";
-import type { SettingsChange } from "#shared/core/cluster/settings.ts";
+import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type { Pair, Standing } from "#shared/domain/standby.ts";
 import { voucherOfText, voucherText } from "#shared/domain/voucher.ts";

@@ -1,6 +1,6 @@
 /** The faults that happen to hosts, network, servers and coordinator during the chaos. */
-import type { HostChange } from "#shared/core/cluster/hosts.ts";
-import type { SettingsChange } from "#shared/core/cluster/settings.ts";
+import type { HostChange } from "#shared/domain/host-change.ts";
+import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
 import type { SyncPolicy } from "#shared/core/cluster/state.ts";
 import { weatherOf, type FaultKind, type Scenario } from "./scenario.ts";

@@ -1,6 +1,6 @@
 /** What each postcondition of a command means for the simulated hosts and connectors. Spec: COMMAND-1 */
-import type { HostChange } from "#shared/core/cluster/hosts.ts";
-import type { SettingsChange } from "#shared/core/cluster/settings.ts";
+import type { HostChange } from "#shared/domain/host-change.ts";
+import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";

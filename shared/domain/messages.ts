@@ -16,7 +16,7 @@ import type { DataserviceName, HostName, MemberName } from "./names.ts";
 import type { EngineName, Lsn, Position } from "./position.ts";
 import type { Epoch, ProofKind } from "./reign.ts";
 import type { TransactionOrder, Transactions } from "./transactions.ts";
-import type { Reach, ReachOrder } from "./reach.ts";
+import type { Reach } from "./reach.ts";
 import type { BackupReport } from "./backup.ts";
 
 /** Where clients and replicas reach a server. */
@@ -27,6 +27,13 @@ export interface Endpoint {
 
 export interface Upstream extends Endpoint {
   member: MemberName;
+}
+
+/** A server to which an agent is to connect: at once when the id is new, and then every `everyMs`. */
+export interface ReachOrder {
+  server: Upstream;
+  id: string;
+  everyMs: number;
 }
 
 /** The server as its agent sees it. */

@@ -1,13 +1,5 @@
 /** Whether members reach each other's servers at the addresses that their agents report. Protocol version 4. */
-import type { Upstream } from "./messages.ts";
 import type { MemberName } from "./names.ts";
-
-/** A server to which an agent is to connect: at once when the id is new, and then every `everyMs`. */
-export interface ReachOrder {
-  server: Upstream;
-  id: string;
-  everyMs: number;
-}
 
 /** What the last attempt under an order has found. A refused login is an answer. */
 export interface Reach {

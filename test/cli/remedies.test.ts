@@ -5,7 +5,7 @@
  */
 import { afterEach, expect, test, vi } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import type { HostChange } from "#shared/domain/host-change.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";

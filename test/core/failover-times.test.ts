@@ -1,7 +1,7 @@
 /** How many failovers there were and how long their steps took, as monitoring shows it. */
 import { expect, test } from "vitest";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import type { StepTimes } from "#shared/core/cluster/failover-times.ts";
+import type { StepTimes } from "#shared/domain/failover-times.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { ask, type Cluster, epochOf, runningCluster } from "./builders.ts";
 import { failing, killServer, live, liveUntil, type Fault, restartCoordinator } from "./living.ts";

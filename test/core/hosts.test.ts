@@ -1,6 +1,6 @@
 /** Hosts that join and leave a dataservice while it runs. Spec: HOSTS-1 */
 import { describe, expect, test } from "vitest";
-import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import type { HostChange } from "#shared/domain/host-change.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";

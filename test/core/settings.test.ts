@@ -1,7 +1,7 @@
 /** Settings that are changed while a dataservice runs: which value counts while agents do not know the new one. */
 import { describe, expect, test } from "vitest";
 import { step } from "#shared/core/cluster/step.ts";
-import type { SettingsChange } from "#shared/core/cluster/settings.ts";
+import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import { checkSettings, DEFAULT_SETTINGS, expiryWaitMs, findConflicts } from "#shared/domain/settings.ts";
 import { TIMING_NAMES, timingOf, TIMINGS } from "#shared/domain/timing.ts";

@@ -1,6 +1,6 @@
 /** The coordinator's metrics: each with its name, its help, and where its samples come from. docs/reference/metrics.md lists them. */
 import type { Measures } from "#shared/core/cluster/measures.ts";
-import { FAILOVER_STEPS } from "#shared/core/cluster/failover-times.ts";
+import { FAILOVER_STEPS } from "#shared/domain/failover-times.ts";
 import { forecastSamples } from "#shared/domain/cut-forecast.ts";
 import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";

@@ -9,7 +9,7 @@
  */
 import { DurableObject } from "cloudflare:workers";
 import { recordCheck, requestChecks, scheduleCheck } from "#shared/core/cluster/host-checks.ts";
-import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import type { HostChange } from "#shared/domain/host-change.ts";
 import { isStandby } from "#shared/core/cluster/identity/installation.ts";
 import { type Measures, measuresOf } from "#shared/core/cluster/measures.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";

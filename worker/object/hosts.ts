@@ -1,5 +1,5 @@
 /** What the object does for hosts: adding and removing them, their view of it, and signed replies. */
-import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import type { HostChange } from "#shared/domain/host-change.ts";
 import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state.ts";
 import type { TokenLine } from "#shared/protocol/api.ts";
 import type { Hosts, HostView } from "#shared/protocol/hosts.ts";

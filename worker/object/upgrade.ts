@@ -13,7 +13,7 @@ import {
   type Plan,
   type Restoration,
 } from "#shared/core/cluster/state.ts";
-import { NO_FAILOVERS } from "#shared/core/cluster/failover-times.ts";
+import { NO_FAILOVERS } from "#shared/domain/failover-times.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { settingsAfter } from "#shared/core/cluster/settings.ts";

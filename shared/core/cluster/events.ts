@@ -10,8 +10,8 @@ import type { LogAmount, Lsn } from "../../domain/position.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
 import type { TransactionFate, Transactions } from "../../domain/transactions.ts";
 import type { Awaited } from "../../domain/commands.ts";
-import type { HostChanged } from "./hosts.ts";
-import type { SettingChanged } from "./settings.ts";
+import type { HostChanged } from "../../domain/host-change.ts";
+import type { SettingChanged } from "../../domain/settings-change.ts";
 import type { BackupChanged } from "./backups.ts";
 
 /** Why a reign is being ended, or has ended by itself. */

@@ -5,7 +5,6 @@
  * elected when the primary has confirmed the electorate with it. A removed member is forgotten: its agent is refused, and its
  * server stays read-only.
  */
-import type { ConnectorOrder } from "../../domain/messages.ts";
 import { isKnownToFirstAgents, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
 import { emit, member, setIdentity, setMember, type StepContext } from "./context.ts";
 import { refuseFewer } from "./durability/too-few.ts";
@@ -18,41 +17,11 @@ import { removeFromElectorate } from "./lease/electorate.ts";
 import { type Answer, refused, restoring, underWay, unknownMember } from "./responses.ts";
 import { type Identity, type MemberRecord, NEW_IDENTITY } from "./state.ts";
 import { isRestoring } from "./voucher.ts";
+import type { HostChange, HostsEvent } from "../../domain/host-change.ts";
 
 /** So many members a dataservice may have, and so many hosts that carry only a connector. */
 export const MAX_MEMBERS = 15;
 export const MAX_ROUTERS = 100;
-
-export type HostChange =
-  | { kind: "add-member"; name: MemberName; priority: number; neverPrimary: boolean; site?: SiteName | undefined }
-  /** `force`: also a former primary that may still accept writes. */
-  | { kind: "remove-member"; name: MemberName; force?: boolean | undefined }
-  /** What is left out stays as it is. */
-  | { kind: "set-member"; name: MemberName; priority?: number | undefined; neverPrimary?: boolean | undefined }
-  | { kind: "add-router"; name: HostName; site?: SiteName | undefined }
-  | { kind: "remove-router"; name: HostName }
-  /** Null takes the hosts out of their sites. */
-  | { kind: "set-site"; hosts: HostName[]; site: SiteName | null }
-  /** Its last token is revoked. */
-  | { kind: "bar-host"; name: HostName }
-  /** For the connector of any host. */
-  | { kind: "order-connector"; name: HostName; order: ConnectorOrder };
-
-/** Asked for by `by`. */
-export interface HostsEvent {
-  kind: "hosts";
-  at: number;
-  wallMs: number;
-  change: HostChange;
-  by: string;
-}
-
-export type HostChanged =
-  | { kind: "member-added" | "member-changed"; member: MemberName; priority: number; neverPrimary: boolean; by: string }
-  | { kind: "member-removed"; member: MemberName; by: string }
-  | { kind: "router-added" | "router-removed"; host: HostName; by: string }
-  | { kind: "site-changed"; hosts: HostName[]; site: SiteName | null; by: string }
-  | { kind: "connector-ordered"; host: HostName; order: ConnectorOrder; by: string };
 
 const DONE: Answer = { kind: "none" };
 

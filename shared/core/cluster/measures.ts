@@ -2,7 +2,7 @@
 import type { HostName, MemberName } from "../../domain/names.ts";
 import { amountOf, type LogAmount, recordsEnd } from "../../domain/position.ts";
 import { livingPrimary } from "./datasources.ts";
-import type { FailoverTimes } from "./failover-times.ts";
+import type { FailoverTimes } from "../../domain/failover-times.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import type { ClusterState } from "./state.ts";
 

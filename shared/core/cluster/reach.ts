@@ -4,7 +4,8 @@
  * only when their answer decides something, because each attempt costs the server a login.
  */
 import type { MemberName } from "../../domain/names.ts";
-import type { Reach, ReachOrder } from "../../domain/reach.ts";
+import type { ReachOrder } from "../../domain/messages.ts";
+import type { Reach } from "../../domain/reach.ts";
 import { isHeard, streamsFrom } from "./datasources.ts";
 import { acknowledgersFor, awaitedBy } from "./durability/placement.ts";
 import { lastPrimary } from "./sites.ts";

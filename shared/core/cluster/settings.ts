@@ -12,27 +12,7 @@ import { isReignChanging } from "./datasources.ts";
 import { giveWay } from "./operations/rejoin.ts";
 import { type Answer, restoring, underWay } from "./responses.ts";
 import { isRestoring } from "./voucher.ts";
-import type { Value } from "../../domain/values.ts";
-
-export type SettingsChange = { [K in keyof Settings]?: Settings[K] | undefined };
-
-/** `by` names who asked. The change has been validated before. */
-export interface SettingsEvent {
-  kind: "settings";
-  at: number;
-  wallMs: number;
-  change: SettingsChange;
-  by: string;
-}
-
-/** One setting has a new value. */
-export interface SettingChanged {
-  kind: "setting-changed";
-  setting: string;
-  from: Value;
-  to: Value;
-  by: string;
-}
+import type { SettingsChange, SettingsEvent } from "../../domain/settings-change.ts";
 
 /** What the change leaves out stays. */
 export function settingsAfter(settings: Settings, change: SettingsChange): Settings {

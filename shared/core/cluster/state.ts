@@ -17,9 +17,9 @@ import type { Settings } from "../../domain/settings.ts";
 import type { Pair, Standing } from "../../domain/standby.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events.ts";
-import type { HostsEvent } from "./hosts.ts";
-import { type FailoverTimes, NO_FAILOVERS } from "./failover-times.ts";
-import type { SettingsEvent } from "./settings.ts";
+import type { HostsEvent } from "../../domain/host-change.ts";
+import { type FailoverTimes, NO_FAILOVERS } from "../../domain/failover-times.ts";
+import type { SettingsEvent } from "../../domain/settings-change.ts";
 import type { Awaited, DatasourceCommand, ShownLoss } from "../../domain/commands.ts";
 import type { BackupEvent, Backups } from "./backups.ts";
 

@@ -1,5 +1,6 @@
 /** Connects to the other members' servers as the coordinator orders, and keeps the results for the polls. Spec: REACH-1 */
-import type { Reach, ReachOrder } from "../../domain/reach.ts";
+import type { ReachOrder } from "../../domain/messages.ts";
+import type { Reach } from "../../domain/reach.ts";
 import type { ShellPorts } from "./ports.ts";
 
 /** A server that was not reached is tried again after this long at the latest. */

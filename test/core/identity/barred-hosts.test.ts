@@ -1,6 +1,6 @@
 /** Hosts whose last token was revoked, or that were removed. Spec: TOKEN-5 */
 import { expect, test } from "vitest";
-import type { HostChange } from "#shared/core/cluster/hosts.ts";
+import type { HostChange } from "#shared/domain/host-change.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import {
   ask,
