@@ -8,12 +8,11 @@
  * service hangs would take the threads from every peer and every server, even for names in this host's own files. And a
  * process that ends waits for its threads.
  */
-import { execFile } from "node:child_process";
 import { lookup as askOnThread } from "node:dns/promises";
 import { isIP, type LookupFunction } from "node:net";
-import { promisify } from "node:util";
 import { causeOf } from "./failures.ts";
 import { pause } from "../os/wait.ts";
+import { askProgram } from "../os/programs.ts";
 
 export interface Address {
   address: string;
@@ -129,17 +128,13 @@ export class NameService {
 
 /** The system's own answer, from its files, its name servers or whatever else it is configured to ask. */
 export async function askSystem(name: string, signal: AbortSignal): Promise<Address[]> {
-  try {
-    const { stdout } = await promisify(execFile)("getent", ["ahosts", "--", name], { signal, killSignal: "SIGKILL" });
-    return addressesIn(stdout);
-  } catch (error) {
-    const { code } = error as { code?: number | string };
-    if (signal.aborted) throw Object.assign(new Error(`nobody says where ${name} is`), { code: "ETIMEDOUT" });
-    if (code === NOT_FOUND) throw notFound(name);
-    // This system has no getent.
-    if (code === "ENOENT") return askOnThread(name, { all: true });
-    throw error;
-  }
+  const end = await askProgram({ file: "getent", args: ["ahosts", "--", name] }, { timeoutMs: Infinity, signal });
+  if (end.ok) return addressesIn(end.stdout);
+  if (signal.aborted) throw Object.assign(new Error(`nobody says where ${name} is`), { code: "ETIMEDOUT" });
+  if (end.status === NOT_FOUND) throw notFound(name);
+  // This system has no getent.
+  if (end.how.includes("ENOENT")) return askOnThread(name, { all: true });
+  throw new Error(`getent: ${end.how}`);
 }
 
 /** getent prints each address once for each kind of socket. */

@@ -160,12 +160,12 @@ export class Supervisor implements Engine, Supervision {
     return !outcome.ok && outcome.code === "rebuild-not-allowed" ? { ...outcome, code: "clone-failed" } : outcome;
   }
 
-  takeTail(until: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
+  takeTail(end: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
     return this.#cancellable(async (signal) => {
       const { position: own } = await this.observe();
       const take: Work = async (task) => ({
         ok: true,
-        value: String(await this.#driver.takeTail(task, { own, until, fetch })),
+        value: String(await this.#driver.takeTail(task, { own, until: end, fetch })),
       });
       return this.run(deadlineMs, take, signal);
     });

@@ -2,9 +2,9 @@
  * An `nft` that stays, for the extensions of a lease. To start one for each takes as much processor time as all else that an agent does
  * at rest. In its interactive mode `nft` carries out each line as one transaction, and says nothing if the kernel has taken it.
  */
-import { spawn, type ChildProcess } from "node:child_process";
 import type { EngineOutcome } from "../engine/engine.ts";
 import { complaintOf, ENVIRONMENT, late, nft, unref } from "./nft.ts";
+import { startProcess, type ChildProcess } from "../os/programs.ts";
 
 /** `nft` keeps each line in its history, so it is replaced after so many. One that has failed is not replaced sooner. */
 const MAX_SCRIPTS = 150;
@@ -42,11 +42,14 @@ export class NftSession {
     try {
       // Errors and answers keep their order only in one stream. Without a home, no history is stored.
       const env = { ...ENVIRONMENT, HOME: "/dev/null" };
-      const child = spawn("/bin/sh", ["-c", "exec nft -i 2>&1"], { cwd: "/", env, stdio: ["pipe", "pipe", "ignore"] });
+      const child = startProcess(
+        { file: "/bin/sh", args: ["-c", "exec nft -i 2>&1"], env },
+        { cwd: "/", stdio: ["pipe", "pipe", "ignore"] },
+      );
       const forget = (): void => (this.#child === child ? this.#kill() : undefined);
       child.once("error", forget).once("exit", forget);
-      child.stdin.on("error", forget);
-      child.stdout.setEncoding("utf8");
+      child.stdin?.on("error", forget);
+      child.stdout?.setEncoding("utf8");
       unref(child);
       this.#child = child;
       void this.#ask(child, "", deadlineMs);

@@ -1,7 +1,7 @@
 /** Hands transactions to the kernel through the `nft` program. Each is carried out whole or not at all. */
-import { spawn, type ChildProcess } from "node:child_process";
 import type { Socket } from "node:net";
 import type { EngineOutcome } from "../engine/engine.ts";
+import { startProcess, type ChildProcess } from "../os/programs.ts";
 
 /** `nft` is in a directory that an unprivileged account's path usually lacks. */
 export const ENVIRONMENT = { PATH: `${process.env["PATH"] ?? ""}:/usr/sbin:/sbin`, LC_ALL: "C" };
@@ -94,7 +94,7 @@ export function complaintOf(text: string): EngineOutcome {
 }
 
 function start(args: string[]): ChildProcess {
-  return spawn("nft", args, { cwd: "/", env: ENVIRONMENT, stdio: ["pipe", "pipe", "pipe"] });
+  return startProcess({ file: "nft", args, env: ENVIRONMENT }, { cwd: "/", stdio: ["pipe", "pipe", "pipe"] });
 }
 
 function notStarted(error: unknown): EngineOutcome {

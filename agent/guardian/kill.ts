@@ -16,6 +16,7 @@ export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Pr
   const killed = new Set<number>();
   // One scan of the process table is no snapshot: a child may start behind it, while its parent ends ahead of it.
   let emptyScans = 0;
+  const areAllGone = () => emptyScans === 2;
   await until({ everyMs: () => (emptyScans > 0 ? 0 : POLL_EVERY_MS) }, async () => {
     const pids = serverProcesses(dataDirectory);
     const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
@@ -24,12 +25,12 @@ export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Pr
     await turn();
     if (!mayGoOn()) return true;
     emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
-    if (pids.length === 0) return emptyScans === 2;
+    if (pids.length === 0) return areAllGone();
     killThese(pids, postmaster);
     for (const pid of pids) killed.add(pid);
     return false;
   });
-  return emptyScans === 2 ? killed.size : null;
+  return areAllGone() ? killed.size : null;
 }
 
 /** Stops the postmaster first, so that it starts no more processes. */

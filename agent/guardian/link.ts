@@ -2,7 +2,6 @@
  * The agent's connection to its guardian. A guardian that runs is used, none is started twice, and one that ends is
  * replaced at once. Every connection begins with a complete report, so earlier reports do not matter.
  */
-import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, openSync, readFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { join } from "node:path";
@@ -12,6 +11,7 @@ import type { MemberState } from "#shared/core/member/state.ts";
 import { compileCache } from "../process/compile-cache.ts";
 import { GUARDIAN_VERSION, LineReader, lineOf, type Line } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
+import { startProcess, type ChildProcess } from "../os/programs.ts";
 
 /** The program is beside this file among the sources, and beside the agent's in a bundle. */
 const PROGRAM = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "guardian.cjs", import.meta.url));
@@ -210,12 +210,11 @@ export class GuardianLink {
     const log = openLog(join(stateDirectory, "guardian.log"));
     try {
       const cache = compileCache();
-      const child = spawn(process.execPath, [...NODE_FLAGS, PROGRAM, stateDirectory, dataDirectory, String(fenceMs)], {
-        cwd: stateDirectory,
-        detached: true,
-        env: cache === undefined ? {} : { NODE_COMPILE_CACHE: cache },
-        stdio: ["ignore", "pipe", log ?? "ignore"],
-      });
+      const args = [...NODE_FLAGS, PROGRAM, stateDirectory, dataDirectory, String(fenceMs)];
+      const child = startProcess(
+        { file: process.execPath, args, env: cache === undefined ? {} : { NODE_COMPILE_CACHE: cache } },
+        { cwd: stateDirectory, detached: true, stdio: ["ignore", "pipe", log ?? "ignore"] },
+      );
       child.unref();
       return child;
     } finally {

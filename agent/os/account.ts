@@ -2,8 +2,8 @@
  * Runs the server, and every program for it, as the server's account: with that account's groups, home and environment,
  * and with nothing else that the agent has, such as tokens and passwords.
  */
-import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
+import { type Command, runSync } from "./programs.ts";
 import { ENVIRONMENT } from "./processes.ts";
 
 /** The account that the server runs as when the agent runs as root. */
@@ -12,12 +12,6 @@ export interface RunAs {
   gid: number;
   name?: string;
   home?: string;
-}
-
-export interface Command {
-  file: string;
-  args: string[];
-  env: Record<string, string>;
 }
 
 /** A program, its arguments, and the variables that it gets besides those of its account. */
@@ -42,11 +36,11 @@ const TAKE_ENVIRONMENT = `eval "$${ENVIRONMENT}"; unset ${ENVIRONMENT}; exec "$@
 
 /** An account by its name. Throws when there is none. */
 export function accountNamed(name: string): Required<RunAs> {
-  const entry = execFileSync("getent", ["passwd", "--", name], {
-    encoding: "utf8",
-    timeout: LOOK_UP_MS,
-    stdio: ["ignore", "pipe", "ignore"],
-  });
+  const { status, stdout: entry } = runSync(
+    { file: "getent", args: ["passwd", "--", name] },
+    { timeoutMs: LOOK_UP_MS },
+  );
+  if (status !== 0) throw new Error(`getent finds no account '${name}'`);
   const [own = name, , uid, gid, , home = "/"] = entry.trimEnd().split(":");
   return { uid: Number(uid), gid: Number(gid), name: own, home };
 }
@@ -56,7 +50,10 @@ export function accountNamed(name: string): Required<RunAs> {
  * stays the same. The given variables are applied only after that: whoever writes their file must not load anything
  * into a process of root.
  */
-export function commandAs(runAs: RunAs | null, { path, args, usual, given, own }: AccountCommand): Command {
+export function commandAs(
+  runAs: RunAs | null,
+  { path, args, usual, given, own }: AccountCommand,
+): Command & { env: Record<string, string> } {
   const env = { ...environmentOf(runAs), ...usual };
   if (runAs === null) {
     const taken = process.getuid?.() === 0 ? {} : given;

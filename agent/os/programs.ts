@@ -1,15 +1,32 @@
-/** Runs a program of the server's, or a command of the operator's, to its end or to a deadline. */
-import { spawn, type ChildProcess, type StdioOptions } from "node:child_process";
+/** Starts every process of the agent. `run` sees a program to its end or to a deadline; `startProcess` leaves it to the caller. */
+import {
+  type ChildProcess,
+  spawn,
+  type SpawnOptions,
+  spawnSync,
+  type SpawnSyncReturns,
+  type StdioOptions,
+} from "node:child_process";
 import type { Readable, Writable } from "node:stream";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
-import type { Deadline } from "./deadline.ts";
+import { Deadline } from "./deadline.ts";
 import { inOrderOfMemory, stepBack } from "./priority.ts";
-import type { Command } from "./account.ts";
+
+export type { ChildProcess };
+
+export interface Command {
+  file: string;
+  args: readonly string[];
+  /** The agent's own, if absent. */
+  env?: NodeJS.ProcessEnv | undefined;
+}
 
 export interface Run {
   /** Called once. If it throws, the program counts as not started. */
   command: () => Command;
-  workingDirectory: string;
+  workingDirectory: string | undefined;
+  /** It keeps the agent's priority and process group, and what it starts is left alone. */
+  isOwnWork?: boolean;
   /** An open file or a stream for the program's stdout, which is captured otherwise. A stream is left open. */
   stdout?: number | Writable;
   stdin?: Readable;
@@ -18,7 +35,7 @@ export interface Run {
   /** How much of that end is kept, where the usual amount is too little. */
   keptChars?: number;
   /** Ends the program when it is aborted. */
-  signal?: AbortSignal;
+  signal?: AbortSignal | undefined;
   /** May begin again while the program runs. */
   deadline: Deadline;
 }
@@ -26,6 +43,8 @@ export interface Run {
 export interface ProgramEnd {
   /** Whether it ended by itself with status 0. */
   ok: boolean;
+  /** Null if it could not be started, or a signal ended it. */
+  status: number | null;
   /** How it ended: `exit status 1`, `SIGKILL`, `not ended in time`, `could not be started (ENOENT)`. */
   how: string;
   /** The end of its output on stdout and stderr. */
@@ -36,6 +55,7 @@ export interface ProgramEnd {
 }
 
 const KEPT_OUTPUT_CHARS = 65_536;
+const KEPT_ANSWER_CHARS = 1_048_576;
 const TOLD_LINES = 5;
 const MAX_LINE_CHARS = 4_000;
 /** `pg_basebackup --progress` writes such a line every second. */
@@ -53,7 +73,7 @@ export function run(program: Run): Promise<ProgramEnd> {
   try {
     child = start(program);
   } catch (error) {
-    return Promise.resolve({ ok: false, how: howNotStarted(error), ...said });
+    return Promise.resolve({ ok: false, status: null, how: howNotStarted(error), ...said });
   }
   const take = (from: "stdout" | "stderr", text: string) => {
     for (const kept of ["output", from] as const)
@@ -84,13 +104,14 @@ export function run(program: Run): Promise<ProgramEnd> {
       );
     };
     const kill = () => {
-      killGroup(child);
+      if (program.isOwnWork) child.kill("SIGKILL");
+      else killGroup(child);
       isCut = stream !== null;
       if (isCut) child.stdout?.destroy();
       killTimer ??= setTimeout(() => {
         for (const each of captured) each?.destroy();
         child.unref();
-        settle({ ok: false, how: `process ${child.pid} does not end, even by SIGKILL`, ...said });
+        settle({ ok: false, status: null, how: `process ${child.pid} does not end, even by SIGKILL`, ...said });
       }, KILL_GRACE_MS);
     };
     const settle = (end: ProgramEnd) => {
@@ -101,18 +122,56 @@ export function run(program: Run): Promise<ProgramEnd> {
     };
     watch();
     program.signal?.addEventListener("abort", kill, { once: true });
-    child.once("error", (error) => settle({ ok: false, how: howNotStarted(error), ...said }));
+    child.once("error", (error) => settle({ ok: false, status: null, how: howNotStarted(error), ...said }));
     // The program's own end counts. What it has left behind is killed, or is no longer listened to if it has left the
     // group.
     child.once("exit", () => {
-      killGroup(child);
+      if (!program.isOwnWork) killGroup(child);
       setTimeout(() => captured.forEach((each) => each?.destroy()), OUTPUT_GRACE_MS).unref();
     });
     child.once("close", (status, signal) => {
       const how = isLate ? "not ended in time" : (signal ?? `exit status ${status}`);
-      settle({ ok: status === 0 && !isLate && !isCut, how, ...said });
+      settle({ ok: status === 0 && !isLate && !isCut, status, how, ...said });
     });
   });
+}
+
+type Question = { timeoutMs: number; cwd?: string; signal?: AbortSignal };
+
+/** Runs a short command whose answer the agent is waiting for. Never rejects. */
+export function askProgram(command: Command, { timeoutMs, cwd, signal }: Question): Promise<ProgramEnd> {
+  const how = { workingDirectory: cwd, signal, isOwnWork: true, keptChars: KEPT_ANSWER_CHARS };
+  return run({ ...how, command: () => command, deadline: new Deadline(timeoutMs) });
+}
+
+/** The same, and returns its stdout. Rejects with its last lines. */
+export async function outputOf(command: Command, question: Question): Promise<string> {
+  const end = await askProgram(command, question);
+  if (!end.ok) throw new Error(`${command.file}: ${lastOutput(end)}`);
+  return end.stdout;
+}
+
+/** The agent does nothing else meanwhile. `lent` is an open file, which the program gets as descriptor 3. */
+export function runSync(
+  { file, args, env }: Command,
+  { timeoutMs, cwd, lent }: Omit<Question, "signal"> & { lent?: number },
+): SpawnSyncReturns<string> {
+  const stdio: StdioOptions = ["ignore", "pipe", "pipe", ...(lent === undefined ? [] : [lent])];
+  return spawnSync(file, args, { env, cwd, stdio, timeout: timeoutMs, encoding: "utf8" });
+}
+
+/**
+ * With a `rank` the process gets a process group of its own and the normal priority, and the kernel spares only a `server`
+ * when memory runs out. Without one it ranks as the agent does.
+ */
+export function startProcess(
+  { file, args, env }: Command,
+  { rank, ...options }: Omit<SpawnOptions, "env"> & { rank?: "server" | "tool" | undefined },
+): ChildProcess {
+  if (rank === undefined) return spawn(file, args, { ...options, env });
+  const child = inOrderOfMemory(rank === "server", () => spawn(file, args, { ...options, env, detached: true }));
+  stepBack(child.pid);
+  return child;
 }
 
 /** How a program ended and the last lines of its output, on one line. Viewers may read it, so passwords are masked. */
@@ -122,14 +181,9 @@ export function lastOutput({ how, output }: Pick<ProgramEnd, "how" | "output">):
   return [how, ...told.slice(-TOLD_LINES).map((line) => withoutPasswords(line.slice(0, MAX_LINE_CHARS)))].join(" | ");
 }
 
-function start({ command, workingDirectory, stdin, stdout }: Run): ChildProcess {
-  const { file, args, env } = command();
+function start({ command, workingDirectory, stdin, stdout, isOwnWork }: Run): ChildProcess {
   const stdio: StdioOptions = [stdin ? "pipe" : "ignore", typeof stdout === "number" ? stdout : "pipe", "pipe"];
-  // A process group of its own can be killed as a whole.
-  const options = { cwd: workingDirectory, env, detached: true, stdio };
-  const child = inOrderOfMemory(false, () => spawn(file, args, options));
-  stepBack(child.pid);
-  return child;
+  return startProcess(command(), { cwd: workingDirectory, stdio, rank: isOwnWork ? undefined : "tool" });
 }
 
 function howNotStarted(error: unknown): string {

@@ -2,14 +2,13 @@
  * Moves what the agent has started out of its own unit: the server into the server's service, the guardian into a scope.
  * That happens after the start, and nothing depends on it. docs/internals/decisions/0033 gives the reasons.
  */
-import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { promisify } from "node:util";
 import type { Logger } from "pino";
 import type { ServerConfig } from "../config.ts";
 import { serverProcesses, unitOf } from "../os/processes.ts";
 import { OrderFiles } from "./order.ts";
+import { outputOf } from "../os/programs.ts";
 
 export const AGENT_UNIT = "interrex-agent.service";
 /** Drop-ins are read in the order of their names, and the last word counts. */
@@ -42,8 +41,9 @@ export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: 
 
 /** A unit whose start has failed would neither reload nor stop the server that the agent has started since. */
 async function revive(unit: string): Promise<void> {
-  const systemctl = (...words: string[]) => promisify(execFile)("systemctl", [...words, unit], { timeout: CALL_MS });
-  const { stdout } = await systemctl("show", "--property=ActiveState,DropInPaths");
+  const systemctl = (...words: string[]) =>
+    outputOf({ file: "systemctl", args: [...words, unit] }, { timeoutMs: CALL_MS });
+  const stdout = await systemctl("show", "--property=ActiveState,DropInPaths");
   // Without the drop-in it would start a second server.
   if (/^ActiveState=failed$/m.test(stdout) && stdout.includes(DROP_IN)) await systemctl("start");
 }
@@ -64,5 +64,5 @@ async function move(all: number[], { unit, scope }: { unit: string | undefined; 
 const NO_LIMIT = String(2n ** 64n - 1n);
 
 async function call(...words: string[]): Promise<void> {
-  await promisify(execFile)("busctl", ["call", ...MANAGER, ...words], { timeout: CALL_MS });
+  await outputOf({ file: "busctl", args: ["call", ...MANAGER, ...words] }, { timeoutMs: CALL_MS });
 }

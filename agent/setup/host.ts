@@ -1,10 +1,10 @@
 /** The host as setup and removal see it: where files are, and how programs are run. Tests provide their own. */
-import { execFile } from "node:child_process";
 import { existsSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { agentChecks } from "../check/check.ts";
 import { readConfig } from "../config.ts";
 import type { EngineCheck } from "../engine/engine.ts";
+import { askProgram } from "../os/programs.ts";
 
 const COMMAND_TIMEOUT_MS = 120_000;
 
@@ -60,16 +60,11 @@ export function thisHost(rex: string): Host {
   };
 }
 
-export function runProgram(program: string, args: readonly string[]): Promise<Ended> {
-  return new Promise((end) => {
-    // The output of programs is parsed here, so it must always be in one language.
-    const env = { ...process.env, LC_ALL: "C" };
-    execFile(program, [...args], { timeout: COMMAND_TIMEOUT_MS, env }, (error, stdout, stderr) => {
-      const code = error?.code;
-      const status = error === null ? 0 : typeof code === "number" ? code : null;
-      end({ status, stdout, stderr: stderr || (status === null ? String(error?.message) : "") });
-    });
-  });
+export async function runProgram(file: string, args: readonly string[]): Promise<Ended> {
+  // The output of programs is parsed here, so it must always be in one language.
+  const env = { ...process.env, LC_ALL: "C" };
+  const { status, stdout, stderr, how } = await askProgram({ file, args, env }, { timeoutMs: COMMAND_TIMEOUT_MS });
+  return { status, stdout, stderr: stderr || (status === null ? `${file}: ${how}` : "") };
 }
 
 /** Where to read a path that the host's packages define. */

@@ -7,10 +7,10 @@
  * Node cannot lock a file, but a child process can inherit one. `flock` locks the file that it inherits, and the file
  * stays locked as long as it is open here. No other child inherits it.
  */
-import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { closeSync, constants, existsSync, ftruncateSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
+import { runSync, startProcess } from "../os/programs.ts";
 
 const HELD = 75;
 const TIMEOUT_MS = 5_000;
@@ -55,7 +55,7 @@ export async function awaitState(
   const file = open(lockFile(directory, "agent"), FOR_STATE);
   const words = ["--exclusive", "--wait", String(ROUND_S), "--conflict-exit-code", String(HELD), String(LENT)];
   while (!signal.aborted) {
-    const flock = spawn("flock", words, { stdio: ["ignore", "ignore", "ignore", file] });
+    const flock = startProcess({ file: "flock", args: words }, { stdio: ["ignore", "ignore", "ignore", file] });
     const end = (): void => void flock.kill();
     signal.addEventListener("abort", end);
     const [status] = (await once(flock, "exit")) as [number | null];
@@ -74,7 +74,7 @@ export function runningAgent(directory: string): string | null {
   const path = lockFile(directory, "agent");
   if (!existsSync(path)) return null;
   const words = ["--shared", "--nonblock", "--conflict-exit-code", String(HELD), path, "true"];
-  const { status } = spawnSync("flock", words, { stdio: "ignore", timeout: TIMEOUT_MS });
+  const { status } = runSync({ file: "flock", args: words }, { timeoutMs: TIMEOUT_MS });
   return status === HELD ? holderOf(directory) : null;
 }
 
@@ -113,11 +113,8 @@ export function unlockData(): void {
 /** The locked file, which stays open and so stays locked; null when another process has the lock. */
 function lock(path: string, flags: number): number | null {
   const file = open(path, flags);
-  const { status, error, stderr } = spawnSync(
-    "flock",
-    ["--exclusive", "--nonblock", "--conflict-exit-code", String(HELD), String(LENT)],
-    { stdio: ["ignore", "ignore", "pipe", file], encoding: "utf8", timeout: TIMEOUT_MS },
-  );
+  const args = ["--exclusive", "--nonblock", "--conflict-exit-code", String(HELD), String(LENT)];
+  const { status, error, stderr } = runSync({ file: "flock", args }, { lent: file, timeoutMs: TIMEOUT_MS });
   if (status === 0) return file;
   closeSync(file);
   if (status === HELD) return null;

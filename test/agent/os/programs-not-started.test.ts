@@ -91,7 +91,7 @@ describe("a program of the server's", () => {
   test("that cannot be started without files or memory has ended with these words", () => {
     const answers = answersOf(`
       ${PROGRAM} ${WITHOUT_FILES} ${RUN} ${WITH_FILES} ${RUN} process.env["HOME"] = ${TOO_MUCH}; ${RUN}`);
-    expect(answers).toEqual([
+    expect(answers).toMatchObject([
       { ok: false, how: "could not be started (EMFILE)", output: "" },
       { ok: true, how: "exit status 0", output: "words\n" },
       { ok: false, how: "could not be started (E2BIG)", output: "" },

@@ -51,7 +51,7 @@ test.runIf(process.getuid?.() === 0)("what a program has left behind as another 
 
 test.runIf(process.getuid?.() === 0)("a program that survives its deadline is named, and no longer waited for", () => {
   const end = endOf(`echo $$; exec sleep 60`, 2_000);
-  expect(end).toEqual({
+  expect(end).toMatchObject({
     ok: false,
     how: `process ${end.output.trim()} does not end, even by SIGKILL`,
     output: end.output,

@@ -1,11 +1,8 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
 import type { Task } from "../../driver.ts";
-import { execFile, spawn } from "node:child_process";
 import { chownSync, closeSync, fstatSync, mkdirSync, openSync, readSync } from "node:fs";
 import { extname, join, resolve } from "node:path";
-import { promisify } from "node:util";
 import { Deadline } from "../../../os/deadline.ts";
-import { inOrderOfMemory, stepBack } from "../../../os/priority.ts";
 import { commandAs } from "../../../os/account.ts";
 import { DiskProgress } from "../../../os/disks.ts";
 import { processSeen, serverProcesses } from "../../../os/processes.ts";
@@ -15,6 +12,7 @@ import { isServerRefusal, type ServerConnection } from "../connection/connection
 import { type BinlogOptions, socketPathOf } from "../options.ts";
 import { readDefaults } from "./defaults.ts";
 import { until } from "../../../os/wait.ts";
+import { outputOf, startProcess } from "../../../os/programs.ts";
 
 const POLL_EVERY_MS = 10;
 const LOG_TAIL_BYTES = 4_000;
@@ -100,10 +98,7 @@ function spawnServer(options: BinlogOptions, program: Program, log: number) {
   const journal = options.isJournal === true ? ["systemd-cat", `--identifier=${program.name}`] : [];
   const [file = "", ...args] = [...journal, command.file, ...command.args];
   // Its working directory lets a fence find it at once.
-  const start = () => spawn(file, args, { cwd: dataDirectory, detached: true, stdio: ["ignore", log, log], env });
-  const child = inOrderOfMemory(true, start);
-  stepBack(child.pid);
-  return child;
+  return startProcess({ file, args, env }, { cwd: dataDirectory, stdio: ["ignore", log, log], rank: "server" });
 }
 
 /** `/run` is empty after a restart of the host, and what its package does for the server may not happen. */
@@ -167,10 +162,10 @@ function lastLines(log: number, fromByte: number): string {
 
 /** The same from the journal; "" if that cannot be read. */
 async function lastLinesOf(pid: number | undefined): Promise<string> {
-  const journalctl = (...words: string[]) => promisify(execFile)("journalctl", words, { timeout: DEFAULTS_MS });
+  const journalctl = (...args: string[]) => outputOf({ file: "journalctl", args }, { timeoutMs: DEFAULTS_MS });
   try {
     await journalctl("--sync");
-    return complaintsIn((await journalctl("--boot", "--lines=40", "--output=cat", `_PID=${pid}`)).stdout);
+    return complaintsIn(await journalctl("--boot", "--lines=40", "--output=cat", `_PID=${pid}`));
   } catch {
     return "";
   }

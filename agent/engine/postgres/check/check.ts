@@ -1,9 +1,7 @@
 /** What `rex agent --check` says about the server. The checks change nothing. */
-import { execFile } from "node:child_process";
 import { statSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
-import { promisify } from "node:util";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { EngineCheck, OtherMember, Surroundings } from "../../engine.ts";
 import { failing, warning, well } from "../../check-result.ts";
@@ -29,11 +27,10 @@ import { loginTo } from "../connection/upstream-login.ts";
 import { tlsOf } from "../connection/tls.ts";
 import { isWithoutData } from "../rebuild/clone.ts";
 import { isKnown, majorOfCluster, NEWEST_MAJOR, OLDEST_MAJOR } from "../server/version.ts";
+import { askProgram } from "../../../os/programs.ts";
 
 const COMMAND_TIMEOUT_MS = 2_000;
 const FIRST_TO_RELOAD_RESTORE_COMMAND = 14;
-
-const run = promisify(execFile);
 
 /** `among`: the rest of the dataservice, once that is known; null where it is not. Spec: FOUND-5 */
 export async function checkServer(
@@ -65,7 +62,11 @@ async function checkBinaries({ binDirectory, dataDirectory }: PostgresOptions): 
   const name = "server program";
   const program = join(binDirectory, "postgres");
   try {
-    const { stdout } = await run(program, ["--version"], { timeout: COMMAND_TIMEOUT_MS });
+    const { ok, how, stdout } = await askProgram(
+      { file: program, args: ["--version"] },
+      { timeoutMs: COMMAND_TIMEOUT_MS },
+    );
+    if (!ok) throw new Error(how);
     const version = /\(PostgreSQL\) (\S+)/.exec(stdout)?.[1] ?? stdout.trim();
     const major = Number.parseInt(version, 10);
     if (!isKnown(major)) {
@@ -78,7 +79,7 @@ async function checkBinaries({ binDirectory, dataDirectory }: PostgresOptions): 
     }
     return well(name, `${program}, version ${version}`);
   } catch (error) {
-    const found = `${program} does not run (${codeOf(error) || "failed"})`;
+    const found = `${program} does not run: ${(error as Error).message}`;
     return failing(name, found, "set bin_directory to the server's own bin directory");
   }
 }

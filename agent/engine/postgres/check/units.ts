@@ -1,17 +1,14 @@
 /** Whether anything else may start the server, or end it: only the agent may. */
-import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { promisify } from "node:util";
 import type { EngineCheck } from "../../engine.ts";
 import { failing, warning, well } from "../../check-result.ts";
 import { unitOf } from "../../../os/processes.ts";
 import { packagedCluster } from "../files/packaging.ts";
 import { postmasterSeen } from "../host/postmaster.ts";
+import { askProgram } from "../../../os/programs.ts";
 
 const COMMAND_TIMEOUT_MS = 2_000;
 const NAME = "no restarting unit";
-const run = promisify(execFile);
-
 export async function unitChecks(dataDirectory: string): Promise<EngineCheck[]> {
   const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
   return [await checkRestart(postmaster), ...(await checkStart(dataDirectory))];
@@ -81,10 +78,6 @@ function startWord(path: string): string {
 /** Empty where there is no systemd. */
 async function propertiesOf(unit: string): Promise<Record<string, string>> {
   const words = ["show", "--property=Restart,KillMode,MainPID,LoadState,DropInPaths", unit];
-  try {
-    const { stdout } = await run("systemctl", words, { timeout: COMMAND_TIMEOUT_MS });
-    return Object.fromEntries(stdout.split("\n").map((line) => line.split("=", 2) as [string, string]));
-  } catch {
-    return {};
-  }
+  const { ok, stdout } = await askProgram({ file: "systemctl", args: words }, { timeoutMs: COMMAND_TIMEOUT_MS });
+  return ok ? Object.fromEntries(stdout.split("\n").map((line) => line.split("=", 2) as [string, string])) : {};
 }

@@ -2,9 +2,9 @@
  * The ways to log in to a server. After a refusal, another way may work: rules may require TLS or forbid it, or require
  * the server's own account. And when all client connections are taken, those for replication are counted apart.
  */
-import { spawn } from "node:child_process";
 import { Socket } from "node:net";
 import type { Tls } from "./tls.ts";
+import { startProcess } from "../../../os/programs.ts";
 
 export interface Way {
   tls: boolean;
@@ -132,10 +132,10 @@ function connectAs(socket: Socket, uid: number): void {
  */
 function handedOver(uid: number, path: string): Promise<Socket | null> {
   return new Promise((resolve) => {
-    const child = spawn(process.execPath, ["-e", CHILD, path], {
+    const command = { file: process.execPath, args: ["-e", CHILD, path], env: {} };
+    const child = startProcess(command, {
       uid,
       cwd: "/",
-      env: {},
       stdio: ["ignore", "ignore", "ignore", "ipc"],
       timeout: CHILD_DEADLINE_MS,
       killSignal: "SIGKILL",

@@ -1,10 +1,8 @@
 /** Runs PostgreSQL's programs and the operator's commands in the server's environment. */
-import { execFile } from "node:child_process";
 import { join } from "node:path";
-import { promisify } from "node:util";
-import { type Command, commandAs, type RunAs } from "../../../os/account.ts";
+import { commandAs, type RunAs } from "../../../os/account.ts";
 import { packagedCluster, readEnvironment } from "../files/packaging.ts";
-import { type ProgramEnd, run, type Run } from "../../../os/programs.ts";
+import { type ProgramEnd, run, type Run, askProgram } from "../../../os/programs.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import { operatorArguments } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -21,7 +19,7 @@ export function commandOf(
   path: string,
   args: readonly string[],
   own: Record<string, string> = {},
-): Command {
+): ReturnType<typeof commandAs> {
   const usual = {
     // Commands in the configuration may use it, because `pg_ctl` sets it, too.
     PGDATA: dataDirectory,
@@ -53,18 +51,11 @@ export function runProgram({ path, args, owner, environment, ...how }: Program):
   return run({ ...how, command: () => commandOf(owner, path, args, { LC_ALL: "C", ...environment }) });
 }
 
-const execute = promisify(execFile);
-
 /** The value of a setting by the server's files; null when they cannot be read. */
 export async function configured(options: PostgresOptions, name: string, deadline: Deadline): Promise<string | null> {
   const { binDirectory, dataDirectory } = options;
   const words = ["-D", dataDirectory, ...operatorArguments(options), "-C", name];
-  const { file, args, env } = commandOf(options, join(binDirectory, "postgres"), words);
-  const timeout = Math.ceil(deadline.remainingMs) || 1;
-  try {
-    const { stdout } = await execute(file, args, { env, cwd: dataDirectory, timeout, killSignal: "SIGKILL" });
-    return stdout.replace(/\n$/, "");
-  } catch {
-    return null;
-  }
+  const command = commandOf(options, join(binDirectory, "postgres"), words);
+  const { ok, stdout } = await askProgram(command, { cwd: dataDirectory, timeoutMs: deadline.remainingMs });
+  return ok ? stdout.replace(/\n$/, "") : null;
 }

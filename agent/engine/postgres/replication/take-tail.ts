@@ -13,10 +13,9 @@ import { writeAll, syncDirectory, handToOwner } from "../../../os/files.ts";
 import type { TailRange } from "../../engine.ts";
 import { endDelay } from "../files/configuration.ts";
 import { LogPages, segmentFile } from "../wal/pages.ts";
-import { assertNotCancelled, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
-import { until } from "../../../os/wait.ts";
 
 /** How much is requested at a time. */
 const PIECE_BYTES = 4 * 1_024 * 1_024;
@@ -165,7 +164,7 @@ async function untilReplayed(control: Control, end: Lsn): Promise<void> {
   const conflicts = new ReplayConflicts(control);
   let toldMs = Number.NEGATIVE_INFINITY;
   let before: Lsn | null = null;
-  await until({ everyMs: POLL_EVERY_MS }, async () => {
+  await waitFor("the replay", { everyMs: POLL_EVERY_MS }, async () => {
     const [row] = await connection.askWithin(REPLAY_SQL, deadline.remainingMs);
     const replayed = String(row?.["replayed"]);
     if (lsnBytes(replayed) >= lsnBytes(end)) return true;

@@ -2,13 +2,13 @@
  * The directories of the server's Unix sockets: the operator's and the agent's. They are usually in `/run`, which is
  * empty after a reboot. Then they are created again as Debian's package creates them.
  */
-import { execFileSync, spawnSync } from "node:child_process";
 import { chmodSync, existsSync, lchownSync, mkdirSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { commandOf } from "../host/programs.ts";
 import { operatorArguments, operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory } from "../files/packaging.ts";
+import { runSync } from "../../../os/programs.ts";
 
 const QUESTION_MS = 5_000;
 /** Every local account may connect. Only the server's group may create files. */
@@ -41,8 +41,9 @@ function byDefault(server: Server): string {
   try {
     const { uid, gid } = statSync(dataDirectory);
     const runAs = process.getuid?.() === uid ? null : { uid, gid };
-    const { file, args, env } = commandOf({ dataDirectory, runAs }, join(binDirectory, "postgres"), words);
-    return execFileSync(file, args, { env, cwd: dataDirectory, timeout: QUESTION_MS, encoding: "utf8", stdio: "pipe" });
+    const command = commandOf({ dataDirectory, runAs }, join(binDirectory, "postgres"), words);
+    const { status, stdout } = runSync(command, { cwd: dataDirectory, timeoutMs: QUESTION_MS });
+    return status === 0 ? stdout : "";
   } catch {
     return "";
   }
@@ -76,8 +77,8 @@ export function makeRunDirectories(options: PostgresOptions): void {
  * creates only what the agent's own configuration names, and the package's directory in `/run`.
  */
 function makeDirectory(options: PostgresOptions, directory: string, mode: number): void {
-  const { file, args, env } = commandOf(options, "/bin/mkdir", ["-m", mode.toString(8), "--", directory]);
-  const { status, stderr } = spawnSync(file, args, { env, cwd: "/", timeout: QUESTION_MS, encoding: "utf8" });
+  const command = commandOf(options, "/bin/mkdir", ["-m", mode.toString(8), "--", directory]);
+  const { status, stderr } = runSync(command, { cwd: "/", timeoutMs: QUESTION_MS });
   if (status === 0) return;
   const { socketDirectory, dataDirectory } = options;
   const isNamed = [socketDirectory, dirname(socketDirectory)].includes(directory);

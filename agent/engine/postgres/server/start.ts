@@ -1,9 +1,7 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
-import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, existsSync, openSync, readSync, fstatSync } from "node:fs";
 import { join } from "node:path";
 import type { Task } from "../../driver.ts";
-import { inOrderOfMemory, stepBack } from "../../../os/priority.ts";
 import type { EngineOutcome } from "../../engine.ts";
 import { commandOf, configured } from "../host/programs.ts";
 import { ArchiveAtStart } from "../archive/at-start.ts";
@@ -26,6 +24,7 @@ import { assertStartable } from "./start-refusal.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { requiredSettings } from "../files/required-settings.ts";
 import { until } from "../../../os/wait.ts";
+import { startProcess, type ChildProcess } from "../../../os/programs.ts";
 
 const POLL_EVERY_MS = 5;
 const RETRY_EVERY_MS = 100;
@@ -161,10 +160,8 @@ function prepare(options: PostgresOptions): void {
 function spawnServer(options: PostgresOptions, settings: string[], log: number): ChildProcess {
   const { dataDirectory, binDirectory, port } = options;
   const location = ["-D", dataDirectory, "-p", String(port), ...operatorArguments(options)];
-  const { file, args, env } = commandOf(options, join(binDirectory, "postgres"), [...location, ...settings]);
-  const start = () => spawn(file, args, { cwd: dataDirectory, detached: true, stdio: ["ignore", log, log], env });
-  const child = inOrderOfMemory(true, start);
-  stepBack(child.pid);
+  const command = commandOf(options, join(binDirectory, "postgres"), [...location, ...settings]);
+  const child = startProcess(command, { cwd: dataDirectory, stdio: ["ignore", log, log], rank: "server" });
   child.unref();
   return child;
 }
