@@ -28,10 +28,6 @@ export function patienceOf({ deadline }: Pick<Control, "deadline">): Patience {
   return { everyMs: POLL_EVERY_MS, deadline };
 }
 
-export async function pauseUntilNextLook(control: Control, awaited: string): Promise<void> {
-  await waitFor(awaited, patienceOf(control), (before) => before > 0);
-}
-
 /** Waits for a server that is just starting. Throws every other error. */
 export async function untilAnswering(control: Control): Promise<void> {
   await waitFor("the start of the server", patienceOf(control), () =>

@@ -6,7 +6,7 @@ import { existsSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs
 import { join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { readControlFile } from "../files/control-file.ts";
-import { pauseUntilNextLook } from "../connection/control.ts";
+import { patienceOf } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { isAlive, serverProcesses } from "../../../os/processes.ts";
 import { lastOutput, type ProgramEnd } from "../../../os/programs.ts";
@@ -18,7 +18,7 @@ import { prepareSource, sourceConninfo, tablespacesOf } from "./source.ts";
 import { beforeTrial, stopServer, tryOut } from "./trial.ts";
 import { Complaints, isEmptyDirectory } from "./whole.ts";
 import { startServer } from "../server/start.ts";
-import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
+import { assertNotCancelled, assertOk, Refusal, waitFor } from "../../refusal.ts";
 import type { Copying } from "../../engine.ts";
 import type { Control } from "../connection/control.ts";
 import { possibleWriters } from "../server/stopping.ts";
@@ -118,9 +118,9 @@ async function stopInGoodOrder(control: Rewind): Promise<void> {
 /** An archiver that finishes its last copy reads a segment that pg_rewind may replace. */
 async function untilArchiverEnds(control: Rewind): Promise<void> {
   const { dataDirectory } = control.options;
-  const patience = { ...control, deadline: new Deadline(Math.min(ARCHIVER_TIMEOUT_MS, control.deadline.remainingMs)) };
-  while (serverProcesses(dataDirectory).length > 0 && possibleWriters(dataDirectory).length === 0)
-    await pauseUntilNextLook(patience, "the end of the archiver's last copy");
+  const deadline = new Deadline(Math.min(ARCHIVER_TIMEOUT_MS, control.deadline.remainingMs));
+  const hasEnded = () => serverProcesses(dataDirectory).length === 0 || possibleWriters(dataDirectory).length > 0;
+  await waitFor("the end of the archiver's last copy", patienceOf({ deadline }), hasEnded);
 }
 
 function hasEndedWell(dataDirectory: string): boolean {
