@@ -16,7 +16,7 @@ import { parseHistory } from "../wal/history.ts";
 import { lastCommitIn } from "./last-commit.ts";
 import { fileOn, isOn, joined, type Line, neededBy, type Run, runWith } from "./line.ts";
 import { type Listed, Listing } from "./listing.ts";
-import { withScratch } from "./scratch.ts";
+import { inTemporaryDirectory } from "./temporary.ts";
 
 /** How many segments before the end of a run are searched for a commit. */
 const MAX_SEARCHED = 64;
@@ -59,7 +59,7 @@ export async function reachesOf(
   for (const listing of listings) await listing.refresh(job);
   const [any] = listings.flatMap((listing) => listing.lasts.map((listed) => ({ listing, listed })));
   if (!any) return { timeline: timeline ?? 1, doubt: null, reaches: [], windows: [] };
-  return withScratch(job, async (scratch) => {
+  return inTemporaryDirectory(job, async (scratch) => {
     const into = join(scratch, "segment");
     const fetch = async ({ repo }: Listing, { path }: Listed): Promise<void> => {
       const unpacker = UNPACKERS[extname(path)] ?? extname(path).slice(1);
