@@ -31,6 +31,7 @@ export const SERVER_PATHS = [
   "password_file",
   "backup_directory",
   "backup_config_file",
+  "backup_verify_directory",
 ] as const;
 
 /** The paths in `[connector]`. */
@@ -86,6 +87,17 @@ export function readConfig(path: string): AgentConfig {
     state_directory,
     ...(server && { server: placeServer(server, { path, base, state_directory }) }),
   };
+}
+
+/** `[server]` alone, for a command that needs no token; null if the file has none. */
+export function readServerConfig(path: string): ServerConfig | null {
+  const raw = readToml(path, readText(path));
+  if (Object.keys(raw as object).length === 0) return null;
+  const parsed = zConfig.safeParse(raw);
+  if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => complaints(path, issue, raw)));
+  const base = dirname(resolve(path));
+  const { server, state_directory } = parsed.data;
+  return server ? placeServer(server, { path, base, state_directory: within(base, state_directory) }) : null;
 }
 
 type ConnectorConfig = z.infer<typeof zConnector>;

@@ -1,9 +1,11 @@
 /** What can go wrong for an operator: a stable code, what happened, and what to do about it. */
 import type { ShownLoss } from "#shared/domain/commands.ts";
+import type { RecoveryCode } from "#shared/domain/recovery.ts";
 import type { ErrorCode } from "#shared/protocol/errors.ts";
 
 /** The failures that the console itself detects. */
 export type LocalCode =
+  | RecoveryCode
   | "usage"
   | "unknown-command"
   | "invalid-configuration"

@@ -61,7 +61,9 @@ function addCommand(program: Command, spec: CommandSpec, found: (parsed: Parsed)
   const names = [spec.name, ...spec.aliases];
   const aliases = [...spec.aliases, ...names.flatMap(otherCases)];
   const command = program.command(spec.name).aliases(aliases).argument("[operands...]");
-  command.configureHelp({ formatHelp: () => renderCommandHelp(spec) });
+  command.configureHelp({
+    formatHelp: ({ args }) => renderCommandHelp({ ...spec, ...spec.partOf?.(args[0]?.toLowerCase() ?? "") }),
+  });
   const inLowerCase = keywordsOf(spec);
   const own = new Set(spec.options.map(({ flags }) => longName(flags)));
   const common = COMMON_OPTIONS.filter(({ flags }) => !own.has(longName(flags)));

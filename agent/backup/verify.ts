@@ -1,21 +1,37 @@
 /** Proves the newest backup: recovers it in a scratch directory, reads every table, and removes it. */
-import type { RecoveryProgress, Verified } from "#shared/domain/recovery.ts";
+import { basename, dirname, join } from "node:path";
+import type { RecoveryTask, Verified } from "#shared/domain/recovery.ts";
 import type { ServerConfig } from "../config.ts";
-import { RecoveryFailure } from "../engine/recovery-driver.ts";
-
-export interface VerifyTask {
-  signal: AbortSignal;
-  onProgress: (progress: RecoveryProgress) => void;
-}
+import { Deadline } from "../os/deadline.ts";
+import { timeGuard } from "./guards.ts";
+import { Place } from "./recovery/place.ts";
+import { verifyIn } from "./recovery/recover.ts";
+import { sourceOfMember } from "./recovery/source.ts";
 
 /**
  * Rejects with a Refusal, which after an abort is the signal's reason. Programs and server are killed at once then; it
  * settles when the directory is removed.
  */
-export async function verifyBackup(server: ServerConfig, task: VerifyTask): Promise<Verified> {
-  task.signal.throwIfAborted();
-  throw new RecoveryFailure("not-installed", `a backup of ${server.engine} cannot be verified`, "upgrade this agent");
+export async function verifyBackup(server: ServerConfig, task: RecoveryTask<AbortSignal>): Promise<Verified> {
+  const late = "the verification has not ended in time: check its storage, or raise server.backup_timeout_ms";
+  return verifyIn({
+    ...task,
+    source: sourceOfMember(server),
+    neighbour: server,
+    target: "latest",
+    directory: scratchOf(server),
+    guards: [timeGuard(new Deadline(server.backup_timeout_ms), late)],
+  });
 }
 
 /** Removes what a killed agent has left of a verification. */
-export async function discardVerification(_server: ServerConfig): Promise<void> {}
+export async function discardVerification(server: ServerConfig): Promise<void> {
+  await new Place(scratchOf(server), sourceOfMember(server).runAs, true).removeAbandoned();
+}
+
+/** Always the same for one server, so that each verification removes what a killed one has left. */
+export function scratchOf(server: ServerConfig | null, parent = server?.backup_verify_directory): string {
+  if (!server) return join(parent ?? "/var/tmp", "interrex-verify");
+  const { data_directory: data, port } = server;
+  return join(parent ?? dirname(data), `interrex-verify-${basename(data)}-${port}`);
+}

@@ -19,7 +19,7 @@ export class RecoveryFailure extends Refusal {
   readonly remedy: string;
 
   constructor(code: RecoveryCode, found: string, remedy: string) {
-    super(code, `${found}: ${remedy}`);
+    super(code, remedy === "" ? found : `${found}: ${remedy}`);
     this.found = found;
     this.remedy = remedy;
   }
@@ -104,7 +104,11 @@ export interface RecoveryRequest {
   target: RecoveryTarget;
   /** The label of the backup to begin with; by default the newest that leads to the target. */
   backup?: string | undefined;
+  /** PostgreSQL: the timeline to follow; by default the dataservice's. */
+  timeline?: number | undefined;
   isScratch: boolean;
+  /** To be called before the plan is rejected for a fault of this backup itself. */
+  onBackup?: (label: string) => void;
 }
 
 /**

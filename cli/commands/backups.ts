@@ -8,6 +8,7 @@ import { logTime, plain, seconds } from "../render/text.ts";
 import { clientOf, serviceOf, type Session, writeJson } from "../session.ts";
 import { type Call, type CommandSpec, type OptionSpec, ORDINARY } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
+import { isLocal, RECOVERY_OPTIONS, RESTORE_HELP, runLocally } from "./recovery.ts";
 
 const ASK_EVERY_MS = 500;
 const HOW_TO_SEE = "`rex backups` shows it, and `rex cancel backup` ends it";
@@ -17,14 +18,19 @@ export const DETACH: OptionSpec = { flags: "--detach", summary: "do not wait for
 export const BACKUP: CommandSpec = {
   ...ORDINARY,
   name: "backup",
+  operands: "[restore]",
   summary: "back up a replica, or the primary where the tool needs that",
   details: [
     "The host runs the tool that its agent.toml names. `datasource MEMBER backup` names the member.",
     "A failover or a switch does not wait for a backup, and ends it.",
+    "`backup restore --to TIME --into DIR` recovers a copy on this host: see `help backup restore`.",
   ],
   example: "backup",
-  options: [DETACH],
+  options: [DETACH, ...RECOVERY_OPTIONS],
+  next: (before) => (before.length === 0 ? ["restore"] : []),
+  partOf: (word) => (word === "restore" ? RESTORE_HELP : null),
   run: (call, session) => {
+    if (isLocal(call)) return runLocally(call, session);
     expectNoOperands(call, BACKUP);
     return makeBackup(call, session, {});
   },

@@ -1,5 +1,6 @@
 /** The commands that run as processes, loaded on demand: the console must start fast, and work without them. */
 import { existsSync } from "node:fs";
+import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
 import type { Seed } from "#shared/net/seed.ts";
 import { awaitStandby } from "../copies/standby.ts";
 import { failure, usageFailure } from "../failure.ts";
@@ -20,6 +21,7 @@ import { expectNoOperands, optionText } from "./operands.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
 const SETUP_MODULE = "../../agent/setup/main.ts";
+const RECOVERY_MODULE = "../../agent/backup/recovery/main.ts";
 const COORDINATOR_MODULE = "../coordinator/run.ts";
 /** Without it setup starts nothing. */
 const SYSTEMD = "/run/systemd/system";
@@ -140,6 +142,16 @@ export const COORDINATOR: CommandSpec = {
     return coordinatorMain({ data, seed, ...USUAL_ADDRESS, ...typed });
   },
 };
+
+export async function loadRecovery(): Promise<{
+  restoreMain: LocalRestore<AbortSignal>;
+  verifyMain: LocalVerify<AbortSignal>;
+}> {
+  return {
+    restoreMain: await load<LocalRestore<AbortSignal>>(RECOVERY_MODULE, "restoreMain"),
+    verifyMain: await load<LocalVerify<AbortSignal>>(RECOVERY_MODULE, "verifyMain"),
+  };
+}
 
 function required(call: Call, option: string, spec: CommandSpec): string {
   const text = optionText(call, option);

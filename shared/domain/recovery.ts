@@ -1,5 +1,6 @@
 /** Going back to a time on one host: what the console asks for, and what comes of it. */
 import type { EngineName } from "./position.ts";
+import { utcDateAndTime } from "./utc.ts";
 
 /** A time stands for all transactions that committed before it, and no other. It may have a fraction of a millisecond. */
 export type RecoveryTarget = number | "latest";
@@ -26,14 +27,16 @@ export interface RecoveryProgress {
   detail: string;
   bytes?: number;
   totalBytes?: number;
+  /** The label of the backup, once it is chosen. */
+  backup?: string;
 }
 
 export interface ChosenBackup {
   label: string;
-  /** The first moment that it can be recovered to. */
-  consistentWallMs: number;
+  /** The first moment that it can be recovered to. An operator's command tells neither this nor the size. */
+  consistentWallMs: number | null;
   /** Unpacked. */
-  bytes: number;
+  bytes: number | null;
 }
 
 export interface LastTransaction {
@@ -72,4 +75,45 @@ export interface Restored extends RecoveryResult {
 export interface Verified extends RecoveryResult {
   databases: number;
   tables: number;
+}
+
+/** `Signal` is AbortSignal, which this folder does not know. */
+export interface RecoveryTask<Signal> {
+  signal: Signal;
+  onProgress: (progress: RecoveryProgress) => void;
+  onChosen?: (backup: ChosenBackup) => void;
+}
+
+type TextFlag =
+  | "into"
+  | "backup"
+  | "agentConfig"
+  | "stanza"
+  | "pgbackrestConfig"
+  | "from"
+  | "unpackCommand"
+  | "restoreCommand"
+  | "binDirectory"
+  | "serverConfig"
+  | "runAs"
+  | "user";
+
+/** The console's options, with absolute paths. */
+export type RecoveryFlags = Record<TextFlag, string | undefined> & {
+  to: RecoveryTarget | undefined;
+  timeline: number | undefined;
+  engine: EngineName | undefined;
+};
+
+export type LocalRestore<Signal> = (
+  flags: RecoveryFlags & { to: RecoveryTarget; into: string },
+  task: RecoveryTask<Signal>,
+) => Promise<Restored>;
+export type LocalVerify<Signal> = (flags: RecoveryFlags, task: RecoveryTask<Signal>) => Promise<Verified>;
+
+/** `2026-03-14 09:26:53.042117 UTC`, without a fraction that is zero. `--to` and PostgreSQL read it. */
+export function momentText(wallMs: number): string {
+  const micros = Math.round(wallMs * 1_000);
+  const fraction = `.${String(micros % 1e6).padStart(6, "0")}`.replace(/\.0{6}$|000$/, "");
+  return `${utcDateAndTime((micros - (micros % 1e6)) / 1_000)}${fraction} UTC`;
 }

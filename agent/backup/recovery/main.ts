@@ -1,0 +1,17 @@
+/** `rex backup restore` and `rex backup verify --here`. The console prints what they report. */
+import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
+import { scratchOf } from "../verify.ts";
+import { restoreTo, verifyIn } from "./recover.ts";
+import { findSource } from "./source.ts";
+
+export const restoreMain: LocalRestore<AbortSignal> = async (flags, task) => {
+  const { to: target, into: directory, backup, timeline } = flags;
+  return restoreTo({ ...(await findSource(flags, task.signal)), ...task, target, directory, backup, timeline });
+};
+
+export const verifyMain: LocalVerify<AbortSignal> = async (flags, task) => {
+  const { to: target = "latest", into, backup, timeline } = flags;
+  const found = await findSource(flags, task.signal);
+  const directory = scratchOf(found.neighbour, into);
+  return verifyIn({ ...found, ...task, target, directory, backup, timeline });
+};

@@ -1,0 +1,172 @@
+/** The directory of a recovery. Until that has succeeded a file in it says so, and names the process that works there. */
+import { readFileSync, realpathSync } from "node:fs";
+import { dirname, join } from "node:path";
+import type { Job } from "../../engine/backup-driver.ts";
+import { RecoveryFailure, type RecoveryPlace } from "../../engine/recovery-driver.ts";
+import { killAll } from "../../guardian/kill.ts";
+import type { RunAs } from "../../os/account.ts";
+import { Deadline } from "../../os/deadline.ts";
+import { jobOf, runScript } from "../job.ts";
+import type { Space } from "../space.ts";
+
+const MARKER = "UNFINISHED";
+const MARKER_TEXT = "This recovery has not finished. The next one into this directory deletes everything in it.";
+/** A socket's path has 107 bytes at most, and its name needs some. */
+const MAX_SOCKET_DIRECTORY_BYTES = 80;
+const KILL_TIMEOUT_MS = 30_000;
+const REMOVE_TIMEOUT_MS = 3_600_000;
+
+/** A killed PostgreSQL leaves a segment of shared memory, which its lock file names. */
+const EMPTY = String.raw`cd "$1" || exit
+  sed -n 7p data/postmaster.pid 2>/dev/null | while read -r key id; do
+    grep -qE "^ *$key +$id " /proc/sysvipc/shm && ipcrm -m "$id"
+  done
+  case $(readlink socket) in /tmp/interrex-socket.??????) rm -rf "$(readlink socket)" ;; esac
+  empty() { find . -mindepth 1 -maxdepth 1 ! -name ${MARKER} ! -name lost+found -exec rm -rf --one-file-system {} +; }
+  empty || empty`;
+
+/** The directories in which this process works. */
+const inUse = new Set<string>();
+
+export class Place {
+  readonly directory: string;
+  readonly #runAs: RunAs | null;
+  /** Whether the directory is removed with its content. */
+  #isOurs: boolean;
+  #isTaken = false;
+
+  /** `isOurs`: the directory has no other use, so it is removed even if it was there before. */
+  constructor(directory: string, runAs: RunAs | null, isOurs: boolean) {
+    this.directory = directory;
+    this.#runAs = runAs;
+    this.#isOurs = isOurs;
+  }
+
+  get #data(): string {
+    return join(this.directory, "data");
+  }
+
+  /** Creates the directory, or takes one that is empty or holds only what a killed recovery has left. */
+  async take(signal: AbortSignal): Promise<RecoveryPlace> {
+    const { directory } = this;
+    const job = jobOf(this.#runAs, signal);
+    await this.#create(signal);
+    const owner = await this.#owner(job);
+    if (owner !== null && this.#isAtWork(owner))
+      throw this.#wrong(`is in use by process ${Number.parseInt(owner, 10)}`, "wait for its end, or name another");
+    if (owner !== null) await this.#empty(job);
+    const mark = `set -eC; cd "$1"; chmod 700 .; printf '%s\\n' "$2" "$3" >${MARKER}; mkdir -m 700 data`;
+    if (owner !== null) await job.run(["rm", join(directory, MARKER)]);
+    else if ((await this.#entries(job)) !== "")
+      throw this.#wrong("is not empty", "name a directory that is empty, or does not exist");
+    // Not cancelled: a marker that is written must be known to be ours.
+    const brief = jobOf(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS));
+    await runScript(brief, mark, [directory, identityOf(process.pid) ?? "", MARKER_TEXT]);
+    this.#isTaken = true;
+    inUse.add(directory);
+    const isShort = Buffer.byteLength(directory) <= MAX_SOCKET_DIRECTORY_BYTES && /^[\w/.+:@-]+$/.test(directory);
+    const apart = 'set -e; made=$(mktemp -d /tmp/interrex-socket.XXXXXX); ln -s "$made" "$1/socket"; printf %s "$made"';
+    const socketDirectory = isShort ? directory : await runScript(brief, apart, [directory]);
+    return { directory, dataDirectory: this.#data, socketDirectory, logFile: join(directory, "server.log") };
+  }
+
+  async space(job: Job): Promise<Space> {
+    const told = await job.run(["stat", "-f", "-c", "%a %b %S", this.directory]);
+    const [free = 0, all = 0, block = 0] = told.split(" ").map(Number);
+    return { freeBytes: free * block, sizeBytes: all * block };
+  }
+
+  async finish(job: Job): Promise<void> {
+    await runScript(job, `cd "$1" && rm ${MARKER} && sync .`, [this.directory]);
+    inUse.delete(this.directory);
+  }
+
+  /** Kills the server, and removes all that `take` and the recovery have made. */
+  async remove(): Promise<void> {
+    const signal = AbortSignal.timeout(REMOVE_TIMEOUT_MS);
+    const job = jobOf(this.#runAs, signal);
+    if (this.#isTaken) {
+      await this.#empty(job).finally(() => inUse.delete(this.directory));
+      await job.run(["rm", "-f", join(this.directory, MARKER)]);
+    }
+    // It fails for a mount point, and for a directory that another recovery uses.
+    if (this.#isOurs) await jobOf(null, signal).run(["rmdir", this.directory]).catch(String);
+  }
+
+  /** The same for what a killed process has left. */
+  async removeAbandoned(): Promise<void> {
+    const owner = await this.#owner(jobOf(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS)));
+    if (owner === null || this.#isAtWork(owner)) return;
+    this.#isTaken = true;
+    await this.remove();
+  }
+
+  async #create(signal: AbortSignal): Promise<void> {
+    const { directory } = this;
+    const [job, ownJob] = [jobOf(this.#runAs, signal), jobOf(null, signal)];
+    const succeeds = (by: Job, script: string, ...args: string[]) =>
+      runScript(by, script, [directory, ...args]).then(
+        () => true,
+        () => (signal.throwIfAborted(), false),
+      );
+    const make = 'umask 022; mkdir -p "$2" && mkdir -m 700 "$1"';
+    if ((await succeeds(job, make, dirname(directory))) || (await succeeds(ownJob, make, dirname(directory))))
+      this.#isOurs = true;
+    // Root hands over nothing but an empty directory, and follows no link.
+    const handOver = `test ! -L "$1" && test -d "$1" && test -z "$(ls -A "$1" | grep -vx lost+found)" && chown -h "$2" "$1"`;
+    if (this.#runAs) await succeeds(ownJob, handOver, `${this.#runAs.uid}:${this.#runAs.gid}`);
+    if (await succeeds(job, 'test -d "$1" && test -O "$1"')) return;
+    const account = this.#runAs?.name ?? "this account";
+    throw this.#wrong(
+      `is no empty directory that ${account} can reach and own`,
+      "name another, such as /var/tmp/recovered",
+    );
+  }
+
+  #entries(job: Job): Promise<string> {
+    return job.run(["find", `${this.directory}/`, "-mindepth", "1", "-maxdepth", "1", "!", "-name", "lost+found"]);
+  }
+
+  /** Null without a marker. */
+  async #owner(job: Job): Promise<string | null> {
+    const text = await runScript(job, 'test ! -f "$1" || cat "$1"', [join(this.directory, MARKER)]);
+    const [owner = "", rest] = text.split("\n");
+    return rest === MARKER_TEXT ? owner : null;
+  }
+
+  #isAtWork(owner: string): boolean {
+    const pid = Number.parseInt(owner, 10);
+    return pid === process.pid ? inUse.has(this.directory) : identityOf(pid) === owner;
+  }
+
+  async #empty(job: Job): Promise<void> {
+    const deadline = new Deadline(KILL_TIMEOUT_MS);
+    // Behind a link there would be somebody else's server.
+    if (isPlainDirectory(this.#data) && (await killAll(this.#data, () => !deadline.isOver)) === null)
+      throw new Error(`the server in ${this.#data} does not end`);
+    await runScript(job, EMPTY, [this.directory]);
+  }
+
+  #wrong(found: string, remedy: string): RecoveryFailure {
+    return new RecoveryFailure("wrong-directory", `${this.directory} ${found}`, remedy);
+  }
+}
+
+function isPlainDirectory(path: string): boolean {
+  try {
+    return realpathSync(path) === join(realpathSync(dirname(path)), "data");
+  } catch {
+    return false;
+  }
+}
+
+/** A pid with the time of its start, so that no later process has the same; null if it does not live. */
+function identityOf(pid: number): string | null {
+  try {
+    const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
+    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    return fields[0] === "Z" ? null : `${pid} ${fields[19]}`;
+  } catch {
+    return null;
+  }
+}

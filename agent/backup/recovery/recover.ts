@@ -1,0 +1,211 @@
+/** Takes a directory from a backup to a time, with any engine's driver, and spares the host's own server. Spec: BACKUP-3 */
+import { existsSync, realpathSync } from "node:fs";
+import { freemem } from "node:os";
+import { basename, dirname, join } from "node:path";
+import { copyText } from "#shared/domain/copy-progress.ts";
+import {
+  RECOVERY_CODES,
+  type RecoveryResult,
+  type RecoveryTask,
+  type Restored,
+  type Verified,
+} from "#shared/domain/recovery.ts";
+import type { ServerConfig } from "../../config.ts";
+import type { Job } from "../../engine/backup-driver.ts";
+import {
+  type Recovered,
+  RecoveryFailure,
+  type RecoveryPlace,
+  type RecoveryPlan,
+  type RecoveryRequest,
+  type RecoverySource,
+  type RecoveryWork,
+} from "../../engine/recovery-driver.ts";
+import { recoveryDriverOf } from "../../engine/registry.ts";
+import { lowBytesOf } from "../../os/disks.ts";
+import { lastOutput } from "../../os/programs.ts";
+import { bytesIn } from "../directory.ts";
+import { type Guard, guarded } from "../guards.ts";
+import { jobOf, runScript } from "../job.ts";
+import { Place } from "./place.ts";
+
+export interface Recovery extends Omit<RecoveryRequest, "isScratch" | "onBackup">, RecoveryTask<AbortSignal> {
+  source: RecoverySource;
+  /** The server of this host's agent, even if it belongs to another dataservice. */
+  neighbour: ServerConfig | null;
+  directory: string;
+  guards?: Guard[];
+}
+
+type Ending<T> = (recovered: Recovered, work: RecoveryWork, plan: RecoveryPlan) => Promise<T>;
+
+const MIB = 1_024 * 1_024;
+/** What the host keeps for everything else. */
+const SPARE_MEMORY_BYTES = 256 * MIB;
+const MAX_NAMED_TABLES = 20;
+const MAX_WARNINGS = 20;
+
+/** Leaves a server. Rejects with a RecoveryFailure or the signal's reason, and then leaves nothing. */
+export function restoreTo(recovery: Recovery): Promise<Restored> {
+  return recover(recovery, false, async (recovered, { place: { dataDirectory, logFile }, onProgress }) => {
+    onProgress({ step: "finishing", detail: "" });
+    return { ...(await recovered.keep()), dataDirectory, logFile };
+  });
+}
+
+/** Leaves nothing. */
+export function verifyIn(recovery: Recovery): Promise<Verified> {
+  return recover(recovery, true, async (recovered, { job, onProgress }, { backup, markProved }) => {
+    onProgress({ step: "checking", detail: "" });
+    const { databases, tables, damaged } = await recovered.check();
+    const [first] = damaged;
+    if (first) {
+      const names = [...new Set(damaged.map(({ name }) => name))];
+      const more = names.length > MAX_NAMED_TABLES ? ` and ${names.length - MAX_NAMED_TABLES} more` : "";
+      throw new RecoveryFailure(
+        "damaged",
+        `the restored backup ${backup.label} is damaged in ${names.slice(0, MAX_NAMED_TABLES).join(", ")}${more} (${first.detail})`,
+        "check these on every member, keep the older backups, and make a new one from a sound server",
+      );
+    }
+    await markProved?.(job).catch((error: Error) => job.warn(`the backup was not marked as proved: ${error.message}`));
+    onProgress({ step: "finishing", detail: "" });
+    return { databases, tables };
+  });
+}
+
+async function recover<T>(recovery: Recovery, isScratch: boolean, end: Ending<T>): Promise<RecoveryResult & T> {
+  const { source, neighbour, target, backup, timeline } = recovery;
+  const beganMs = performance.now();
+  const warnings = new Set<string>();
+  const place = new Place(apartFromData(recovery), source.runAs, isScratch);
+  let plan: RecoveryPlan | undefined;
+  let step = "";
+  let label: string | undefined;
+  const onProgress: RecoveryTask<AbortSignal>["onProgress"] = (progress) => {
+    step = progress.step;
+    recovery.onProgress({ ...progress, ...(label !== undefined && { backup: label }) });
+  };
+  const onBackup = (chosen: string): void => {
+    label = chosen;
+    onProgress({ step: "planning", detail: "" });
+  };
+  const watchDisk: Guard = async (signal) => {
+    if (plan) await assertRoom(place, jobOf(source.runAs, signal), 0);
+  };
+  const watchCopy: Guard = async (signal) => {
+    if (step !== "copying") return;
+    const bytes = await bytesIn(jobOf(source.runAs, signal), [place.directory]);
+    const totalBytes = plan?.backup.bytes ? Math.max(plan.backup.bytes, bytes) : null;
+    const detail = copyText({ copiedBytes: bytes, totalBytes, leftMs: null });
+    if (step === "copying" && !signal.aborted)
+      onProgress({ step: "copying", detail, bytes, ...(totalBytes !== null && { totalBytes }) });
+  };
+  const work = async (signal: AbortSignal): Promise<RecoveryResult & T> => {
+    const warn = (text: string) => void (warnings.size < MAX_WARNINGS && warnings.add(text));
+    const job = neighbour
+      ? expendable(jobOf(source.runAs, signal, { isBackground: true, warn }))
+      : jobOf(source.runAs, signal, { warn });
+    onProgress({ step: "planning", detail: "" });
+    const paths = await place.take(signal);
+    const driver = await recoveryDriverOf(source.engine);
+    plan = await driver(source, job, { target, backup, timeline, isScratch, onBackup });
+    onBackup(plan.backup.label);
+    await assertRoom(place, job, plan.diskBytes);
+    assertMemory(plan.memoryBytes);
+    recovery.onChosen?.(plan.backup);
+    onProgress({ step: "copying", detail: "" });
+    const means: RecoveryWork = { job, place: paths, isScratch, onProgress, ...serversIn(paths, job) };
+    const recovered = await plan.recover(means);
+    const result = await end(recovered, means, plan);
+    if (!isScratch) await place.finish(job);
+    const { lastTransaction } = recovered;
+    const tookMs = Math.round(performance.now() - beganMs);
+    return { engine: source.engine, backup: plan.backup, lastTransaction, tookMs, warnings: [...warnings], ...result };
+  };
+  const notRemoved = (error: Error) => `${place.directory} was not removed (${error.message})`;
+  try {
+    const result = await guarded(recovery.signal, [watchDisk, watchCopy, ...(recovery.guards ?? [])], work);
+    if (isScratch) await place.remove().catch((error: Error) => result.warnings.push(notRemoved(error)));
+    return result;
+  } catch (error) {
+    const left = await place.remove().then(() => "", notRemoved);
+    if (recovery.signal.aborted && left === "") throw recovery.signal.reason;
+    const { code, found, remedy } = failureOf(error as Error);
+    throw new RecoveryFailure(code, [found, left].filter(Boolean).join("; "), remedy);
+  }
+}
+
+/** Not by its class: the drivers of MariaDB and MySQL are in a bundle with classes of its own. */
+function failureOf(error: Error & Partial<RecoveryFailure>) {
+  const otherwise = /No space left on device|Disk quota exceeded/.test(error.message) ? "no-space" : "tool-failed";
+  const code = RECOVERY_CODES.find((each) => each === error.code) ?? otherwise;
+  return { code, found: error.found ?? error.message, remedy: error.remedy ?? "" };
+}
+
+/** The directory without links. The agent would adopt a server in its data directory, and a rebuild would delete it. */
+function apartFromData({ directory, neighbour, source }: Recovery): string {
+  const real = withoutLinks(directory);
+  const isIn = (inner: string, outer: string) => join(inner, "/").startsWith(join(outer, "/"));
+  for (const used of [neighbour?.data_directory, source.backupDirectory]) {
+    if (used === undefined) continue;
+    // Storage that hangs must not stall the agent, so `backup_directory` is taken as it is written.
+    const other = used === source.backupDirectory ? used : withoutLinks(used);
+    if (isIn(real, other) || isIn(other, real))
+      throw new RecoveryFailure("wrong-directory", `${directory} overlaps ${used}`, "name a directory apart from it");
+  }
+  if (/\p{Cc}/u.test(real))
+    throw new RecoveryFailure("wrong-directory", `${directory} has a control character in its name`, "name another");
+  return real;
+}
+
+function withoutLinks(path: string): string {
+  return existsSync(path) ? realpathSync(path) : join(withoutLinks(dirname(path)), basename(path));
+}
+
+async function assertRoom(place: Place, job: Job, bytes: number): Promise<void> {
+  const { freeBytes, sizeBytes } = await place.space(job);
+  const needed = bytes + lowBytesOf(sizeBytes);
+  // Some file systems report no size at all.
+  if (sizeBytes === 0 || freeBytes >= needed) return;
+  const found = `${place.directory} has ${Math.floor(freeBytes / MIB)} MiB free, and needs ${Math.ceil(needed / MIB)}`;
+  throw new RecoveryFailure("no-space", found, "choose a larger disk by --into, or by server.backup_verify_directory");
+}
+
+function assertMemory(bytes: number): void {
+  // It also knows the limit of a container. Node 20 has it from 20.13 on.
+  const available = (process as Partial<typeof process>).availableMemory?.() ?? freemem();
+  const needed = bytes + SPARE_MEMORY_BYTES;
+  if (available >= needed) return;
+  const found = `this host has ${Math.floor(available / MIB)} MiB of memory available, and needs ${Math.ceil(needed / MIB)}`;
+  throw new RecoveryFailure("no-memory", found, "free some, or use another host");
+}
+
+/** When memory runs out, the kernel ends these programs first. */
+function expendable(job: Job): Job {
+  const first = 'echo 1000 >/proc/self/oom_score_adj; exec "$@"';
+  return {
+    ...job,
+    run: (words, ...rest) =>
+      job.run(["sh", "-c", first, "sh", ...words], ...rest).catch((error: Error) => {
+        throw job.signal.aborted ? error : new Error(error.message.replace(/^sh/, () => basename(words[0])));
+      }),
+  };
+}
+
+function serversIn({ logFile }: RecoveryPlace, job: Job): Pick<RecoveryWork, "runServer" | "leaveServer"> {
+  const logged = 'exec "$@" </dev/null >>"$0" 2>&1';
+  return {
+    runServer: async (words) => {
+      const how = await job.run(["sh", "-c", logged, logFile, ...words]).then(
+        () => "exit status 0",
+        (error: Error) => error.message.replace(/^sh: /, ""),
+      );
+      return lastOutput({ how, output: await job.run(["tail", "-n", "20", logFile]).catch(() => "") });
+    },
+    leaveServer: async (words) => {
+      // The line says that the server has left the process group, which is killed when this script ends.
+      await runScript(job, `{ setsid sh -c 'echo; ${logged}' "$@" & } 2>/dev/null | read -r _`, [logFile, ...words]);
+    },
+  };
+}

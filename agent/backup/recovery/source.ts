@@ -1,0 +1,128 @@
+/** Where a recovery finds its backups: by this host's `agent.toml`, by flags, or by both. */
+import { accessSync, constants, existsSync, statSync } from "node:fs";
+import { ENGINES } from "#shared/domain/engines.ts";
+import type { EngineName } from "#shared/domain/position.ts";
+import type { RecoveryFlags } from "#shared/domain/recovery.ts";
+import { ConfigError, readServerConfig, type ServerConfig } from "../../config.ts";
+import { RecoveryFailure, type RecoverySource } from "../../engine/recovery-driver.ts";
+import { accountNamed, type RunAs } from "../../os/account.ts";
+import { BackupDirectory } from "../directory.ts";
+import { jobOf, runScript } from "../job.ts";
+
+const USUAL_CONFIG = "/etc/interrex/agent.toml";
+const NAME_THEM = "give --stanza for pgBackRest, or --from with the directory of the backups";
+
+export function sourceOfMember(member: ServerConfig, runAs = member.run_as): RecoverySource {
+  return {
+    engine: member.engine,
+    member,
+    runAs: accountOf(runAs ?? usualAccount(member.engine)),
+    binDirectory: member.bin_directory,
+    user: member.user,
+    backupDirectory: member.backup_directory,
+    unpackCommand: member.backup_restore_command,
+    stanza: member.backup_stanza,
+    toolConfig: member.backup_config_file,
+  };
+}
+
+export async function findSource(
+  flags: RecoveryFlags,
+  signal: AbortSignal,
+): Promise<{ source: RecoverySource; neighbour: ServerConfig | null }> {
+  const { stanza, from } = flags;
+  const neighbour = readNeighbour(flags.agentConfig);
+  const isOwn =
+    neighbour?.backup_tool !== undefined &&
+    (stanza ?? neighbour.backup_stanza) === neighbour.backup_stanza &&
+    (from ?? neighbour.backup_directory) === neighbour.backup_directory;
+  const base = isOwn ? sourceOfMember(neighbour, flags.runAs) : await sourceOfStranger(flags, neighbour, signal);
+  const { engine = base.engine, restoreCommand, serverConfig } = flags;
+  if (engine !== base.engine)
+    throw invalid(`--engine is ${engine}, and the backups are of ${base.engine}`, "leave it out");
+  if (engine !== "postgres" && (restoreCommand ?? flags.timeline) !== undefined)
+    throw invalid("--restore-command and --timeline are for PostgreSQL", "leave them out");
+  if (serverConfig !== undefined && !existsSync(serverConfig))
+    throw invalid(`--server-config ${serverConfig} does not exist`, "name the server's configuration file");
+  const source = {
+    ...base,
+    binDirectory: flags.binDirectory ?? base.binDirectory,
+    user: flags.user ?? base.user,
+    unpackCommand: flags.unpackCommand ?? base.unpackCommand,
+    toolConfig: flags.pgbackrestConfig ?? base.toolConfig,
+    restoreCommand,
+    serverConfig,
+  };
+  return { source, neighbour };
+}
+
+async function sourceOfStranger(
+  { stanza, from, unpackCommand, runAs: named, engine: given, agentConfig = USUAL_CONFIG }: RecoveryFlags,
+  neighbour: ServerConfig | null,
+  signal: AbortSignal,
+): Promise<RecoverySource> {
+  if (from === undefined) {
+    if ((stanza ?? unpackCommand) !== undefined)
+      return { engine: "postgres", member: null, runAs: accountOf(named ?? "postgres"), stanza };
+    if (neighbour) throw invalid(`${agentConfig} names no backup_tool`, NAME_THEM);
+    if (existsSync(agentConfig))
+      throw invalid(`${agentConfig} names no server, or cannot be read`, `type it as root, or ${NAME_THEM}`);
+    throw invalid(`there is no ${agentConfig} that says where the backups are`, NAME_THEM);
+  }
+  if (!existsSync(from))
+    throw new RecoveryFailure("no-backup", `${from} does not exist`, "mount it, or correct --from");
+  // Backups can be read by their owner alone.
+  const { uid } = statSync(from);
+  const owner = named ?? (uid === 0 ? undefined : String(uid));
+  const engine = given ?? (await engineIn(from, owner === undefined ? null : accountOf(owner), signal));
+  return { engine, member: null, runAs: accountOf(owner ?? usualAccount(engine)), backupDirectory: from };
+}
+
+async function engineIn(directory: string, runAs: RunAs | null, signal: AbortSignal): Promise<EngineName> {
+  const job = jobOf(runAs, signal);
+  const newest = (await new BackupDirectory(directory, "").list(job)).at(-1);
+  if (!newest)
+    throw new RecoveryFailure("no-backup", `${directory} holds no backup`, "give --from the members' backup_directory");
+  const named = newest.manifest?.engine ?? "";
+  if (Object.hasOwn(ENGINES, named)) return named as EngineName;
+  const names = await runScript(job, `sed -n 's|^[0-9]* data/\\([^/]*\\)$|\\1|p' "$1/files"`, [newest.path]);
+  if (/^PG_VERSION$|^base\.tar/m.test(names)) return "postgres";
+  if (/^(?:xtrabackup|mariadb_backup)_info$/m.test(names)) return "mariadb";
+  if (/^mysql\.ibd$/m.test(names)) return "mysql";
+  throw invalid(`${newest.path} does not show its engine`, "give --engine");
+}
+
+/** The server's account may be unable to read the usual file: flags say everything then. */
+function readNeighbour(named: string | undefined): ServerConfig | null {
+  try {
+    if (named === undefined) accessSync(USUAL_CONFIG, constants.R_OK);
+  } catch {
+    return null;
+  }
+  try {
+    return readServerConfig(named ?? USUAL_CONFIG);
+  } catch (error) {
+    if (!(error instanceof ConfigError)) throw error;
+    throw invalid(error.lines.join("; "), "correct it, or do without it by --agent-config /dev/null");
+  }
+}
+
+function usualAccount(engine: EngineName): string {
+  return engine === "postgres" ? "postgres" : "mysql";
+}
+
+/** Only root can change its account, and no server runs as root. */
+function accountOf(name: string): RunAs | null {
+  if (process.getuid?.() !== 0) return null;
+  try {
+    const account = accountNamed(name);
+    if (account.uid !== 0) return account;
+  } catch {
+    throw invalid(`this host has no account ${name}`, "install the server, or give --run-as");
+  }
+  throw invalid("a database server does not run as root", "give --run-as its own account");
+}
+
+function invalid(found: string, remedy: string): RecoveryFailure {
+  return new RecoveryFailure("invalid-configuration", found, remedy);
+}

@@ -1,0 +1,68 @@
+/** What a recovery on this host says while it works, and at its end. */
+import { copyText, timeText } from "#shared/domain/copy-progress.ts";
+import {
+  type ChosenBackup,
+  momentText,
+  type RecoveryProgress,
+  type RecoveryResult,
+  type RecoveryTarget,
+  type Restored,
+  type Verified,
+} from "#shared/domain/recovery.ts";
+import { plain } from "./text.ts";
+
+export const STEPS: Record<RecoveryProgress["step"], string> = {
+  planning: "checking backups and archive",
+  copying: "copying the backup",
+  replaying: "replaying the archive",
+  checking: "reading every table",
+  finishing: "finishing",
+};
+
+export function renderChosen({ label, consistentWallMs, bytes }: ChosenBackup): string {
+  const facts = [
+    consistentWallMs === null ? "" : `of ${momentText(consistentWallMs)}`,
+    bytes === null ? "" : `(${copyText({ copiedBytes: bytes, totalBytes: null, leftMs: null })})`,
+  ];
+  return ["FROM BACKUP", label, ...facts].filter(Boolean).join(" ");
+}
+
+export function renderRestored(restored: Restored, to: RecoveryTarget): string {
+  const { advice, dataDirectory, socket, logFile } = restored;
+  const block = (title: string, lines: string[]) => ["", title, ...lines.map((line) => `  ${line}`)];
+  return linesOf([
+    `RECOVERY TO ${to === "latest" ? "THE END OF THE ARCHIVE" : momentText(to)} WAS SUCCESSFUL`,
+    ...outcomeOf(restored),
+    `A server runs in ${dataDirectory}. It listens only on ${socket}, and logs to ${logFile}.`,
+    ...block("To connect:", advice.connect),
+    ...block("To copy a table back, with your names in the first line:", advice.copyTable),
+    ...block("To stop it, before you delete the directory:", advice.stop),
+    ...block("To start it again:", advice.start),
+    ...block("To make it an ordinary server:", advice.newDataservice),
+    ...block("and that a new dataservice:", [
+      "rex create NAME --members HOST --join",
+      `rex agent setup --join --data-directory '${dataDirectory.replaceAll("'", `'\\''`)}' --apply`,
+    ]),
+  ]);
+}
+
+export function renderVerified(verified: Verified): string {
+  const { backup, tables, databases } = verified;
+  return linesOf([
+    `VERIFICATION OF BACKUP ${backup.label} WAS SUCCESSFUL`,
+    ...outcomeOf(verified),
+    `Tables read: ${tables}. Databases: ${databases}. No damage was found.`,
+  ]);
+}
+
+function outcomeOf({ lastTransaction: last, tookMs, warnings }: RecoveryResult): string[] {
+  const applied =
+    last === null
+      ? "No transaction was applied after the backup."
+      : `The last transaction applied${last.id === null ? "" : ` is ${last.id}, which`} committed at ${momentText(last.committedWallMs)}.`;
+  return [`${applied} It took ${timeText(tookMs)}.`, ...warnings.map((text) => `WARNING: ${text}`)];
+}
+
+function linesOf(lines: string[]): string {
+  return lines.map((line) => `${plain(line)}\n`).join("");
+}
