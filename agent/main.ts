@@ -19,9 +19,9 @@ import {
 import { mayGiveTail } from "#shared/core/member/tail.ts";
 import { isAhead } from "./process/preload.ts";
 import { breakDown } from "./process/break-down.ts";
-import { BackupRunner } from "./backup/runner.ts";
+import { BackupHost } from "./backup/host.ts";
 import { checkAgent } from "./check/check.ts";
-import { CheckRunner } from "./check/on-request.ts";
+import { checkWork } from "./check/on-request.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
 import { ConfigError, readConfig, type AgentConfig } from "./config.ts";
 import { Carrier } from "./connector/carrier/carrier.ts";
@@ -40,6 +40,7 @@ import type { CopySource, Engine } from "./engine/engine.ts";
 import { makeCopySource, makeEngine, rebuildsOf } from "./engine/registry.ts";
 import { GuardianLink } from "./guardian/link.ts";
 import { RoleHook } from "./hooks.ts";
+import { JobRunner, type Work } from "./jobs/runner.ts";
 import { awaitState, LockError, lockData } from "./state/lock.ts";
 import { formatOptions, LogStream, stderrOut, logEvent, tellOfChange } from "./process/log.ts";
 import { keepUnitTidy } from "./service/control-groups.ts";
@@ -110,8 +111,8 @@ async function runLogged(config: AgentConfig, configPath: string, log: Logger): 
   const live = { ...liveFor(config, engine, view), leaseFirewall: firewall?.asFound ?? NO_LEASE_FIREWALL };
   const first = begin(durable, live, readClocks());
   if (first.state.durable !== durable) file.write(first.state.durable, first.fsync);
-  const checks = new CheckRunner({ config, configPath, isAhead }, log);
-  return serve({ config, checks, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
+  const check = checkWork({ config, configPath, isAhead });
+  return serve({ config, check, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
 }
 
 function makeStateDirectory(path: string): void {
@@ -205,7 +206,7 @@ function liveFor(config: AgentConfig, engine: Engine | null, view: ServerView): 
 /** Spec: PEER-3 */
 async function serve(parts: {
   config: AgentConfig;
-  checks: CheckRunner;
+  check: Work;
   log: Logger;
   file: StateFile;
   onKeepFailure: (error: StateFileError) => void;
@@ -213,7 +214,7 @@ async function serve(parts: {
   firewall: FirewallPort | null;
   first: ReturnType<typeof begin>;
 }): Promise<number> {
-  const { config, checks, log, file, onKeepFailure, engine, firewall, first } = parts;
+  const { config, check, log, file, onKeepFailure, engine, firewall, first } = parts;
   const names = nameService(log);
   const { lookup } = names;
   const client = new CoordinatorClients(config, lookup, log);
@@ -226,10 +227,14 @@ async function serve(parts: {
     requestCertificate(configuredFor(config, client.addresses.current), wanted, lookup);
   const certificate = endsTls(config) ? new ConnectorCertificate({ config, certify, ...waiting }) : undefined;
   const connector = await startConnector(config, waiting, { pollSoon, lookup, certificate });
-  const backups = await BackupRunner.open(config, log, pollSoon);
+  const backups = await BackupHost.open(config, log);
+  const jobs = new JobRunner(
+    { check, ...backups?.works },
+    { stateDirectory: config.state_directory, log, onEnd: pollSoon },
+  );
   backups?.watchArchive(() => shell?.state ?? null);
   const peers = await openPeerChannel(config, waiting, {
-    copySource: await copySourceOf(config, backups, log),
+    copySource: await copySourceOf(config, jobs, log),
     lookup,
     coordinator: () => destinationOf(client.addresses.current.url, config.proxy),
     onNudge: () => shell?.pollForPeer(),
@@ -270,6 +275,7 @@ async function serve(parts: {
       engine,
       rebuilds: config.server ? rebuildsOf(config.server, log) : undefined,
       backups,
+      jobs,
       firewall,
       get peers() {
         return peers.channel;
@@ -291,7 +297,6 @@ async function serve(parts: {
       onPollOutcome: (outcome) => {
         tell(outcome);
         monitoring?.recordPoll(outcome);
-        if (outcome.kind === "reply") checks.obey(outcome.reply.check);
         // What the reply asks for comes first.
         if (!hasPolled) setImmediate(() => staySmall({ hasConnector: connector !== null, hasServer: engine !== null }));
         hasPolled = true;
@@ -317,7 +322,6 @@ async function serve(parts: {
   const status = await ended;
   ending.abort();
   shell.stop();
-  checks.obey(undefined);
   monitoring?.close();
   service?.close();
   guardian?.stop();
@@ -328,6 +332,7 @@ async function serve(parts: {
     peers.channel?.close(),
     connector?.close(),
     engine?.close(),
+    jobs.close(),
     backups?.close(),
     file.flush(),
   ]);
@@ -337,14 +342,9 @@ async function serve(parts: {
 }
 
 /** A server allows one copy at a time, and commits may be waiting for the replica that asks for this one. */
-async function copySourceOf(
-  config: AgentConfig,
-  backups: BackupRunner | null,
-  log: Logger,
-): Promise<CopySource | null> {
+async function copySourceOf(config: AgentConfig, jobs: JobRunner, log: Logger): Promise<CopySource | null> {
   const source = config.server ? await makeCopySource(config.server, config.host, log) : null;
-  if (!source || !backups) return source;
-  return { ...source, write: (...request) => backups.giveWayTo("copy", () => source.write(...request)) };
+  return source && { ...source, write: (...request) => jobs.giveWayTo("copy", () => source.write(...request)) };
 }
 
 /** Spec: NET-4 */

@@ -6,7 +6,7 @@ import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/doma
 import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
-import type { BackupRunner } from "./backup/runner.ts";
+import type { BackupHost } from "./backup/host.ts";
 import { readClocks } from "./os/clocks.ts";
 import type { PollOutcome } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
@@ -15,6 +15,7 @@ import type { Engine, EngineOutcome } from "./engine/engine.ts";
 import { isReached } from "./engine/reach.ts";
 import { ordersOf } from "./engine/conditions.ts";
 import type { RoleHook } from "./hooks.ts";
+import type { JobRunner } from "./jobs/runner.ts";
 import type { PeerPort } from "./peer/port.ts";
 import { Routes } from "./coordinator/routes.ts";
 import type { ServiceLink } from "./service/link.ts";
@@ -27,7 +28,8 @@ const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this h
 export interface HostPorts {
   engine: Engine | null;
   rebuilds?: Rebuilds | undefined;
-  backups?: BackupRunner | null;
+  backups?: BackupHost | null;
+  jobs?: JobRunner;
   /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
   /** The orders of the server's service unit; null on a host without a server. */
@@ -106,6 +108,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         hostOrder: service?.order,
         rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
         backup: ports.backups?.report,
+        jobs: ports.jobs?.report,
         coordinatorsId: ports.coordinatorsId?.(),
       }),
       poll: (poll, isAlone, then) => void sendPoll(poll, isAlone, then),
@@ -137,7 +140,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     // A coordinator that takes over, or that the primary has left, knows of no lease. Spec: DOOR-6
     if (!reply.routes.some((route) => route.service === "read-write")) void routes.askPeers();
     then(reply);
-    if (reply.installation?.decides !== false) ports.backups?.obey(reply.backup);
+    if (reply.installation?.decides !== false) ports.jobs?.obey(reply.jobs);
     // Before the bootstrap a server belongs to its owner.
     if (reply.logNeeds && shell.state.durable.founded) engine?.keepLog(reply.logNeeds);
   };
@@ -165,7 +168,7 @@ function mayRestart({ durable, phase }: MemberState): boolean {
 }
 
 async function run(
-  { engine, peers, backups }: HostPorts,
+  { engine, peers, backups, jobs }: HostPorts,
   task: Task,
   during: Omit<Means, "fetchTail">,
 ): Promise<EngineOutcome> {
@@ -180,5 +183,5 @@ async function run(
     },
   };
   const work = () => carryOut(engine, task, means);
-  return backups ? backups.giveWayTo(task.kind, work) : work();
+  return jobs ? jobs.giveWayTo(task.kind, work) : work();
 }

@@ -12,6 +12,7 @@ import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { Host } from "./host.ts";
+import { BACKUP_TOOL } from "./jobs.ts";
 import { losesSilently } from "./unattended.ts";
 import { KernelTools } from "./kernel-tools.ts";
 import type { Machines } from "./machines.ts";
@@ -103,7 +104,7 @@ export class Agent {
     this.isAlive = false;
     this.#shell?.stop();
     this.engine.orphan();
-    this.#host.backupTool.interrupt();
+    this.#host.jobs.interrupt();
   }
 
   /** Called when something has happened to the server. */
@@ -203,7 +204,8 @@ export class Agent {
       },
       aboutHost: () => ({
         connector: this.connector?.report ?? null,
-        ...(this.connector && { backup: this.#host.backupTool.report }),
+        ...(this.connector && { backup: BACKUP_TOOL }),
+        jobs: this.#host.jobs.runs,
         peer: { host: `${name}.example`, port: 7_432 },
         hostOrder: this.#host.service?.order,
         rebuild: { method: "clone" },
@@ -323,7 +325,7 @@ export class Agent {
       if (reply && poll.hostOrder === "stop") this.#hearAboutStop(reply);
       if (reply) this.connector?.hear(reply);
       then(reply);
-      if (reply && this.isAlive && reply.installation?.decides !== false) this.#host.backupTool.obey(reply.backup);
+      if (reply && this.isAlive && reply.installation?.decides !== false) this.#host.jobs.obey(reply.jobs);
     };
     const hear = (reply: Reply | null): void => {
       if (!isOver) settle(reply);

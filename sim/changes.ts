@@ -31,6 +31,7 @@ function changeSites({ random, coordinator, hosts, scenario }: FaultPorts): void
 }
 
 function backUp({ world, random, coordinator }: FaultPorts, { name }: Host): void {
-  coordinator.requestBackup({ kind: "begin", member: random.pick([name, null]) });
-  if (random.chance(0.5)) world.after(random.between(0, 4_000), () => coordinator.requestBackup({ kind: "cancel" }));
+  coordinator.requestJob({ kind: "begin", job: "backup", member: random.pick([name, null]) });
+  if (random.chance(0.5))
+    world.after(random.between(0, 4_000), () => coordinator.requestJob({ kind: "cancel", job: "backup" }));
 }

@@ -18,7 +18,7 @@ import {
   type ReplyBody,
 } from "#shared/core/cluster/state.ts";
 import { Clock, type ClusterRequest, CoordinatorShell, mustWrite, type Stored } from "#shared/core/cluster/shell.ts";
-import type { BackupRequest } from "#shared/core/cluster/backups.ts";
+import type { JobRequest } from "#shared/domain/jobs.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import { copyOf, mayCopy } from "#shared/core/cluster/identity/standby.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
@@ -279,8 +279,8 @@ export class Coordinator {
     this.#tell({ kind: "settings", change, by: "operator" }, change);
   }
 
-  requestBackup(request: BackupRequest): void {
-    this.#tell({ kind: "backup", request, by: "operator" }, { backup: request });
+  requestJob(request: JobRequest): void {
+    this.#tell({ kind: "job", request, by: "operator" }, request);
   }
 
   #tell(request: ClusterRequest, typed: object): void {

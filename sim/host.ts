@@ -3,7 +3,7 @@ import type { HostOrder } from "#shared/domain/messages.ts";
 import { remainingMs } from "#shared/core/member/lease.ts";
 import { freshDurable, type MemberState } from "#shared/core/member/state.ts";
 import { Agent, type AgentPorts } from "./agent.ts";
-import { BackupTool } from "./backup-tool.ts";
+import { Jobs } from "./jobs.ts";
 import { HostClock } from "./clock.ts";
 import { Disk } from "./disk.ts";
 import { SimulatedFirewall } from "./lease-firewall.ts";
@@ -22,7 +22,7 @@ export class Host {
   readonly disk: Disk;
   readonly leaseFirewall: SimulatedFirewall;
   readonly server: Server;
-  readonly backupTool: BackupTool;
+  readonly jobs: Jobs;
   agent: Agent | null = null;
   /** What has arrived while no process could run. */
   backlog: (() => void)[] = [];
@@ -52,7 +52,7 @@ export class Host {
     const clockwork = clocks === "opposed" ? opposed : clocks;
     this.clock = new HostClock(ports.world, ports.random.fork(`clock of ${server.name}`), clockwork);
     this.leaseFirewall = new SimulatedFirewall(ports.world, this.clock, () => server.lookAgain());
-    this.backupTool = new BackupTool(ports.world, ports.random.fork(`backups of ${server.name}`));
+    this.jobs = new Jobs(ports.world, ports.random.fork(`backups of ${server.name}`));
     this.#losses = ports.random.fork(`lost extensions of ${server.name}`);
     this.disk = new Disk(freshDurable({ dataservice: "alpha", host: server.name }, `incarnation-of-${server.name}`));
   }

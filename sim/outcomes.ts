@@ -1,7 +1,8 @@
 /** When an operator is told that a request has succeeded, and which hosts are then named as unconfirmed. */
-import { backupsOf } from "#shared/core/cluster/backups.ts";
 import { awaitedBy, unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
+import { recordsOf } from "#shared/core/cluster/jobs/records.ts";
 import type { ClusterEvent, ClusterStep, OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { ListedKind } from "#shared/domain/jobs.ts";
 import type { Change, Typed } from "./postconditions.ts";
 
 export interface Begun {
@@ -16,10 +17,12 @@ export function begunBy(event: ClusterEvent, step: ClusterStep): Begun | null {
   if (event.kind === "command" && step.answer.kind === "accepted") return operation(event.command, step.answer.op);
   if (event.kind === "hosts") return change(event.change, event, step);
   if (event.kind === "settings") return change({ kind: "settings", change: event.change }, event, step);
-  const record = event.kind === "backup" && backupsOf(step.state).records[0];
+  if (event.kind !== "job" || !("job" in event.request)) return null;
+  const { job } = event.request;
+  const [record] = recordsOf(step.state, job);
   if (!record) return null;
-  if (event.request.kind === "cancel") return change({ kind: "cancel-backup", member: record.member }, event, step);
-  return backup({ kind: "begin-backup", member: event.request.member ?? record.member }, record.id);
+  if (event.request.kind === "cancel") return change({ kind: `cancel-${job}`, member: record.member }, event, step);
+  return listed({ kind: `begin-${job}`, member: event.request.member ?? record.member }, job, record.id);
 }
 
 /** `cancel` has succeeded when the operation has ended as cancelled. */
@@ -50,11 +53,11 @@ function change(request: Change, event: ClusterEvent, { state: after }: ClusterS
   };
 }
 
-function backup(request: Change, id: number): Begun {
+function listed(request: Change, job: ListedKind, id: number): Begun {
   return {
     request,
     outcome: ({ state }) => {
-      const { state: now = "failed" } = backupsOf(state).records.find((record) => record.id === id) ?? {};
+      const { state: now = "failed" } = recordsOf(state, job).find((record) => record.id === id) ?? {};
       return now === "done" ? { unconfirmed: [] } : now;
     },
   };

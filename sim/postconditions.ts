@@ -4,6 +4,7 @@ import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";
+import { JOB_NOUNS, type JobRecord, type ListedKind } from "#shared/domain/jobs.ts";
 import type { Host } from "./host.ts";
 import { isPrefixOf, type Log } from "./log.ts";
 
@@ -11,7 +12,7 @@ import { isPrefixOf, type Log } from "./log.ts";
 export type Change =
   | HostChange
   | { kind: "settings"; change: SettingsChange }
-  | { kind: "begin-backup" | "cancel-backup"; member: string };
+  | { kind: `${"begin" | "cancel"}-${ListedKind}`; member: string };
 
 /** A command at the moment at which it is accepted. */
 export interface Typed {
@@ -163,20 +164,26 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
         isReplaced: (now) => orderIn(now) !== order,
       };
     }),
-  "backup-made": (typed) =>
-    membersOf(typed).map(({ name, backupTool }) => ({
-      what: `${name} has made a backup since`,
-      holds: () => backupTool.madeFromMs >= typed.atMs,
-      of: [],
-    })),
-  "backup-ended": (typed) =>
-    membersOf(typed).map((host) => {
-      const id = `${typed.after.backups?.records[0]?.id}-`;
-      const holds = (): boolean => !host.backupTool.running?.id.startsWith(id);
-      return { what: `the backup tool of ${host.name} has ended`, holds, of: [host] };
-    }),
+  "backup-made": (typed) => jobDone(typed, "backup"),
+  "backup-ended": (typed) => jobEnded(typed, "backup", typed.after.backups?.records),
   recorded: () => [],
 };
+
+function jobDone(typed: Typed, kind: ListedKind): Claim[] {
+  return membersOf(typed).map(({ name, jobs }) => ({
+    what: `${name} has completed a ${JOB_NOUNS[kind]} since`,
+    holds: () => (jobs.doneFromMs.get(kind) ?? -Infinity) >= typed.atMs,
+    of: [],
+  }));
+}
+
+function jobEnded(typed: Typed, kind: ListedKind, records: readonly JobRecord[] = []): Claim[] {
+  return membersOf(typed).map((host) => ({
+    what: `the ${JOB_NOUNS[kind]} on ${host.name} has ended`,
+    holds: () => !host.jobs.running(kind)?.id.startsWith(`${records[0]?.id}-`),
+    of: [host],
+  }));
+}
 
 /** The member that a command names, or else all that are ONLINE. */
 function membersOf({ request, hosts, before }: Typed): Host[] {

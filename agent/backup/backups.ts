@@ -1,7 +1,7 @@
 /** Makes, restores and checks this host's backups, with the tool that its configuration names. */
 import { join } from "node:path";
 import type { Logger } from "pino";
-import type { BackupRun } from "#shared/domain/backup.ts";
+import type { JobRun } from "#shared/domain/jobs.ts";
 import { warningsIn } from "#shared/domain/warnings.ts";
 import type { ServerConfig } from "../config.ts";
 import {
@@ -26,7 +26,7 @@ import { assertRoom, watchDataDisk } from "./space.ts";
 
 /** Where a backup reports while it runs. */
 interface Reporting {
-  onProgress: (progress: Pick<BackupRun, "bytes" | "totalBytes">) => void;
+  onProgress: (progress: Pick<JobRun, "bytes" | "totalBytes">) => void;
   warn: Job["warn"];
 }
 

@@ -14,7 +14,9 @@ const RESTART = "systemctl restart interrex-agent";
 export async function checkResults({ config, configPath, isAhead }: CheckOrder): Promise<CheckResult[]> {
   const checks = await checksOfBoth(config, configPath);
   const results = checks.filter(({ name }) => name !== PRIORITY || !isAhead).flatMap((check) => resultOf(check));
-  return results.toSorted((a, b) => a.level.localeCompare(b.level)).slice(0, MAX_CHECK.results);
+  const reported = results.toSorted((a, b) => a.level.localeCompare(b.level)).slice(0, MAX_CHECK.results);
+  while (JSON.stringify(reported).length > MAX_CHECK.json) reported.pop();
+  return reported;
 }
 
 /** The file counts at the agent's next start, and until then what the agent read at its last. */

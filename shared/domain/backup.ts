@@ -3,30 +3,11 @@
  * program that makes it is named in the host's own configuration.
  */
 import type { ArchiveReport } from "./archive.ts";
+import type { JobRecord, JobRun } from "./jobs.ts";
+import type { MemberName } from "./names.ts";
 
 export const BACKUP_TOOLS = ["pgbackrest", "mariadb-backup", "clone", "command"] as const;
 export type BackupTool = (typeof BACKUP_TOOLS)[number];
-
-/** The longest texts of a report, in characters. */
-export const MAX_BACKUP_TEXT = { id: 64, label: 300, code: 64, detail: 1_000 } as const;
-
-/** The newest backup that a host was ordered to make. */
-export interface BackupRun {
-  /** That of `Reply.backup`. */
-  id: string;
-  /** `done` only once the tool has reported success and the backup is on disk. */
-  state: "running" | "done" | "failed";
-  /** How much is copied, and how much is expected; null if the tool does not say. */
-  bytes: number | null;
-  totalBytes: number | null;
-  /** The tool's name for the backup, or its path; empty if there is none. */
-  label: string;
-  /** Why it has failed: a stable code, and the tool's own words. Empty otherwise. */
-  code: string;
-  detail: string;
-  /** What its tool has warned of; absent if nothing. Protocol version 4. */
-  warnings?: string[] | undefined;
-}
 
 /** Only a host whose configuration names a backup tool sends this. */
 export interface BackupReport {
@@ -37,21 +18,20 @@ export interface BackupReport {
   canRestore: boolean;
   /** Changes whenever the host's timer asks for a backup; absent if it has not asked lately. */
   due?: string | undefined;
-  run?: BackupRun | undefined;
+  /** Protocol version 3 only: later agents send it in `Poll.jobs`. */
+  run?: JobRun | undefined;
   /** Absent where no archive is watched, and until it was first read. Protocol version 4. */
   archive?: ArchiveReport | undefined;
 }
 
-/** What the coordinator keeps of a backup. */
-export interface BackupRecord extends Omit<BackupRun, "id" | "totalBytes"> {
-  id: number;
-  member: string;
-  epoch: number;
-  tool: BackupTool;
-  /** Who asked for it, or `schedule`. */
-  by: string;
-  startedWallMs: number;
-  endedWallMs: number | null;
+/** What the coordinator stores of backups. */
+export interface Backups {
+  /** Newest first. */
+  records: JobRecord[];
+  /** The last request of each host's timer. */
+  due: Record<MemberName, string>;
+  /** The newest scheduled backup: whose timers have asked for it, and how often it was begun. */
+  round?: { wallMs: number; hosts: MemberName[]; tries: number };
 }
 
 export interface BackupSummary {

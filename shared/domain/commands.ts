@@ -2,6 +2,7 @@
  * The commands that the coordinator carries out as operations. From a row come the schema and type of its request, and
  * for a datasource also the console's help and completion. `shared/core/cluster/requests/` has what each does.
  */
+import type { ListedKind } from "./jobs.ts";
 import type { HostName, MemberName } from "./names.ts";
 import type { LogAmount } from "./position.ts";
 
@@ -208,7 +209,8 @@ export const OPERATOR_CHANGES = {
 /** What hosts must confirm of a request. Spec: COMMAND-2 */
 export type Awaited =
   | { kind: "policy" | "settings" | "sites" | "routes" | "takeover" }
-  | { kind: "bar" | "connector" | "backup-end"; host: HostName }
+  | { kind: "bar" | "connector"; host: HostName }
+  | { kind: "job-end"; job: ListedKind; host: HostName }
   | { kind: "replicator"; member: MemberName; to: "offline" | "online" };
 
 export type CommandName = keyof typeof OPERATOR_COMMANDS;

@@ -10,15 +10,30 @@ export interface CheckResult {
   remedy: string;
 }
 
-export interface CheckReport {
-  /** The `check` of the reply that asked for it. */
-  id: string;
-  /** Failures first. What is well is left out. */
-  results: CheckResult[];
-}
-
-/** The limits of a report: its results, and the characters of their names and other texts. */
-export const MAX_CHECK = { results: 50, name: 200, text: 1_000 } as const;
+/** The limits of a report: its results, the characters of their names and other texts, and those of all results as JSON. */
+export const MAX_CHECK = { results: 50, name: 200, text: 1_000, json: 32_000 } as const;
 
 /** How long the coordinator waits for a report. The parts of a check have shorter limits of their own. */
 export const CHECK_TIMEOUT_MS = 20_000;
+
+/** What the coordinator knows of a host's checks. Times are in `at`. */
+export interface HostCheck {
+  /** What a check's results depend on, as of the host's last poll, and since when that is so. */
+  basis: string;
+  basisAt: number;
+  /** When something else last went first. */
+  busyAt: number;
+  /** An operator waits for a check that has not begun. */
+  isRequested: boolean;
+  /** The earliest time for that check. */
+  notBeforeAt: number;
+  running: { id: string; at: number; basis: string; isRequested: boolean } | null;
+  /** `at`: when that check began. `confirmed`: its failures that the check before it has found too. */
+  last: { results: CheckResult[]; confirmed: CheckResult[]; at: number; basis: string } | null;
+  /** When a check timed out; null if one has reported since. */
+  timedOutAt: number | null;
+  /** How many checks in a row have timed out. */
+  timeouts: number;
+}
+
+export type HostChecks = ReadonlyMap<string, HostCheck>;

@@ -18,6 +18,7 @@ import type { Epoch, ProofKind } from "./reign.ts";
 import type { TransactionOrder, Transactions } from "./transactions.ts";
 import type { Reach } from "./reach.ts";
 import type { BackupReport } from "./backup.ts";
+import type { JobOrders, JobRuns } from "./jobs.ts";
 
 /** Where clients and replicas reach a server. */
 export interface Endpoint {
@@ -327,6 +328,8 @@ export interface Poll {
   rebuild?: RebuildReport | undefined;
   /** Protocol version 3. */
   backup?: BackupReport | undefined;
+  /** Protocol version 4. */
+  jobs?: JobRuns | undefined;
   /** The results of `Reply.reach`; absent from a host that cannot try. Protocol version 4. */
   reach?: Reach[] | undefined;
 }
@@ -513,9 +516,10 @@ export interface Reply {
   routes: Route[];
   /** Absent for agents of protocol version 1, and while nothing is ordered. */
   connector?: ConnectorOrders | undefined;
-  /** The id of the check that the agent is to run (`host-check.ts`); without it, it runs none. Protocol version 3. */
+  /** The jobs that the agent is to run; it runs no others. Protocol version 4. */
+  jobs?: JobOrders | undefined;
+  /** The same in protocol version 3 (`protocol/released-jobs.ts`). */
   check?: string | undefined;
-  /** The id of the backup that the host is to make; without it, it makes none. Protocol version 3. */
   backup?: string | undefined;
   /** Answers the host's order `stop`: no switch is to be waited for. Protocol version 3. */
   mayStop?: true | undefined;

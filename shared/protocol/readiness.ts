@@ -1,7 +1,6 @@
 /** `GET /v1/dataservices/{s}/readiness`: whether a failover would succeed now, and what it would do. */
 import * as z from "zod";
-import { MAX_CHECK } from "../domain/host-check.ts";
-import { zName } from "./wire.ts";
+import { zCheckResults, zName } from "./wire.ts";
 import { zProblemLine } from "./api.ts";
 import { zBackupSummary } from "./backups.ts";
 
@@ -51,20 +50,8 @@ export const zReadiness = z.strictObject({
     .optional(),
 });
 
-/** `PUT /v1/dataservices/{s}/hosts/{host}/check`: what a host's check has found. */
-export const zCheckReport = z.strictObject({
-  id: z.string().min(1).max(100),
-  results: z
-    .array(
-      z.strictObject({
-        name: z.string().max(MAX_CHECK.name),
-        level: z.enum(["fail", "warning"]),
-        found: z.string().max(MAX_CHECK.text),
-        remedy: z.string().max(MAX_CHECK.text),
-      }),
-    )
-    .max(MAX_CHECK.results),
-});
+/** `PUT /v1/dataservices/{s}/hosts/{host}/check`: what the check of an agent of protocol version 3 has found. */
+export const zCheckReport = z.strictObject({ id: z.string().min(1).max(100), results: zCheckResults });
 
 export type Readiness = z.infer<typeof zReadiness>;
 

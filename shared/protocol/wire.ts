@@ -24,7 +24,9 @@ import { MAX_TRANSACTIONS } from "../domain/transactions.ts";
 import { NAME_PATTERN, NAME_RULE } from "../domain/names.ts";
 import { MAX_FENCE_MS, MAX_PROMISE_MS } from "../domain/settings.ts";
 import { MAX_WARNINGS } from "../domain/warnings.ts";
-import { BACKUP_TOOLS, MAX_BACKUP_TEXT } from "../domain/backup.ts";
+import { BACKUP_TOOLS } from "../domain/backup.ts";
+import { MAX_CHECK } from "../domain/host-check.ts";
+import { JOB_KINDS, MAX_JOB_TEXT } from "../domain/jobs.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
 const zCount = z.int().min(0);
@@ -230,24 +232,36 @@ const zArchiveReport = z.strictObject({
   ageMs: zCount,
 });
 
-const zBackupId = z.string().min(1).max(MAX_BACKUP_TEXT.id);
+export const zCheckResults = z
+  .array(
+    z.strictObject({
+      name: z.string().max(MAX_CHECK.name),
+      level: z.enum(["fail", "warning"]),
+      found: z.string().max(MAX_CHECK.text),
+      remedy: z.string().max(MAX_CHECK.text),
+    }),
+  )
+  .max(MAX_CHECK.results);
+
+const zJobId = z.string().min(1).max(MAX_JOB_TEXT.id);
+export const zJobRun = z.strictObject({
+  id: zJobId,
+  state: z.enum(["running", "done", "failed"]),
+  bytes: zCount.nullable(),
+  totalBytes: zCount.nullable(),
+  label: z.string().max(MAX_JOB_TEXT.label),
+  code: z.string().max(MAX_JOB_TEXT.code),
+  detail: z.string().max(MAX_JOB_TEXT.detail),
+  warnings: z.array(z.string().max(MAX_WARNINGS.text)).max(MAX_WARNINGS.count).optional(),
+  results: zCheckResults.optional(),
+});
+
 const zBackupReport = z.strictObject({
   tool: z.enum(BACKUP_TOOLS),
   needsPrimary: z.boolean(),
   canRestore: z.boolean(),
-  due: zBackupId.optional(),
-  run: z
-    .strictObject({
-      id: zBackupId,
-      state: z.enum(["running", "done", "failed"]),
-      bytes: zCount.nullable(),
-      totalBytes: zCount.nullable(),
-      label: z.string().max(MAX_BACKUP_TEXT.label),
-      code: z.string().max(MAX_BACKUP_TEXT.code),
-      detail: z.string().max(MAX_BACKUP_TEXT.detail),
-      warnings: z.array(z.string().max(MAX_WARNINGS.text)).max(MAX_WARNINGS.count).optional(),
-    })
-    .optional(),
+  due: zJobId.optional(),
+  run: zJobRun.optional(),
   /** Protocol version 4. */
   archive: zArchiveReport.optional(),
 });
@@ -351,6 +365,8 @@ export const zPoll = z.strictObject({
   hostOrder: z.enum(["stop", "start"]).optional(),
   rebuild: zRebuildReport.optional(),
   backup: zBackupReport.optional(),
+  /** The newest job of each kind; protocol version 4. */
+  jobs: z.partialRecord(z.enum(JOB_KINDS), zJobRun).optional(),
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
@@ -501,10 +517,11 @@ export const zReply = z.strictObject({
       remote: z.array(zName).max(100).optional(),
     })
     .optional(),
-  /** The id of the check of its host that the agent is to run; protocol version 3. */
+  /** The id of each job that the agent is to run; protocol version 4. */
+  jobs: z.partialRecord(z.enum(JOB_KINDS), zJobId).optional(),
+  /** The same in protocol version 3. */
   check: zId.optional(),
-  /** The id of the backup that the host is to make; protocol version 3. */
-  backup: zBackupId.optional(),
+  backup: zJobId.optional(),
   /** Answers the host's order `stop`: no switch is to be waited for; protocol version 3. */
   mayStop: z.literal(true).optional(),
   /** The servers to which the agent is to connect; protocol version 4. */

@@ -19,8 +19,9 @@ import { pino } from "pino";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { Backups } from "../../agent/backup/backups.ts";
 import { DUE_FILE } from "../../agent/backup/config.ts";
-import { BackupRunner } from "../../agent/backup/runner.ts";
+import { BackupHost } from "../../agent/backup/host.ts";
 import { readConfig } from "../../agent/config.ts";
+import { JobRunner } from "../../agent/jobs/runner.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
 import { readIfThere } from "../../agent/os/files.ts";
 import { isAlive } from "../../agent/os/processes.ts";
@@ -58,22 +59,25 @@ function configWith(keys: Record<string, string>) {
   return readConfig(at("agent.toml"));
 }
 
-async function runnerOf(command: string, more: Record<string, string> = {}): Promise<BackupRunner> {
-  const config = configWith({ backup_tool: "command", backup_directory: "backups", backup_command: command, ...more });
-  return (await BackupRunner.open(config, log, () => {}))!;
+type Runner = JobRunner & { host: BackupHost };
+
+async function runnerWith(keys: Record<string, string>): Promise<Runner> {
+  const host = (await BackupHost.open(configWith(keys), log))!;
+  return Object.assign(new JobRunner(host.works, { stateDirectory: at("state"), log, onEnd: () => {} }), { host });
 }
 
-async function resultOf(runner: BackupRunner, id: string) {
-  runner.obey(id);
-  await eventually("the end of the backup", () => runner.report.run?.state !== "running");
-  return runner.report.run;
+function runnerOf(command: string, more: Record<string, string> = {}): Promise<Runner> {
+  return runnerWith({ backup_tool: "command", backup_directory: "backups", backup_command: command, ...more });
 }
 
-function restore(runner: BackupRunner, signal = new AbortController().signal): Promise<string> {
-  return runner.restore(
-    { directory: at("restored") },
-    { signal, deadline: new Deadline(60_000), onProgress: () => {} },
-  );
+async function resultOf(runner: JobRunner, id: string) {
+  runner.obey({ backup: id });
+  await eventually("the end of the backup", () => runner.report?.backup?.state !== "running");
+  return runner.report?.backup;
+}
+
+function restore({ host }: Runner, signal = new AbortController().signal): Promise<string> {
+  return host.restore({ directory: at("restored") }, { signal, deadline: new Deadline(60_000), onProgress: () => {} });
 }
 
 test.each([
@@ -92,7 +96,7 @@ test("an id runs once, also across a restart, and a damaged record counts as non
   expect(await resultOf(await runnerOf(WRITES), "1")).toEqual(made);
   expect(readdirSync(at("backups"))).toHaveLength(1);
   writeFileSync(at("state/backup.json"), '{"id":1}');
-  expect((await runnerOf(WRITES)).report.run).toBeUndefined();
+  expect((await runnerOf(WRITES)).report).toBeUndefined();
 });
 
 test("the newest backup is restored, unless it has lost a part", async () => {
@@ -141,7 +145,7 @@ test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as cons
   "%s begins at once, and ends the backup",
   async (task) => {
     const runner = await runnerOf(hangs());
-    runner.obey("1");
+    runner.obey({ backup: "1" });
     const pid = await untilHanging();
     await runner.giveWayTo("sync", async () => {});
     let hasBegun = false;
@@ -154,14 +158,14 @@ test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as cons
 
 test("no backup begins during such a task", async () => {
   const runner = await runnerOf(WRITES);
-  await runner.giveWayTo("promote", async () => runner.obey("1"));
-  expect(runner.report.run).toBeUndefined();
+  await runner.giveWayTo("promote", async () => runner.obey({ backup: "1" }));
+  expect(runner.report).toBeUndefined();
 });
 
 test("a restore is cancelled", async () => {
-  const config = configWith({ backup_tool: "command", backup_command: "true", backup_restore_command: hangs() });
+  const runner = await runnerWith({ backup_tool: "command", backup_command: "true", backup_restore_command: hangs() });
   const cancel = new AbortController();
-  const restored = restore((await BackupRunner.open(config, log, () => {}))!, cancel.signal);
+  const restored = restore(runner, cancel.signal);
   const pid = await untilHanging();
   cancel.abort();
   await expect(restored).rejects.toThrow("aborted");
@@ -182,9 +186,9 @@ test("the timer's request is reported for some hours", async () => {
   const runner = await runnerOf(WRITES);
   const path = at(`state/${DUE_FILE}`);
   writeFileSync(path, "");
-  expect(runner.report.due).toMatch(/^\d+$/);
+  expect(runner.host.report.due).toMatch(/^\d+$/);
   utimesSync(path, 0, Date.now() / 1_000 - 86_400);
-  expect(runner.report.due).toBeUndefined();
+  expect(runner.host.report.due).toBeUndefined();
 });
 
 test("--check names a missing program, and a directory on the disk of the data", async () => {

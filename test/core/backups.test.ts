@@ -1,17 +1,18 @@
 /** Spec: BACKUP-1 */
 import { expect, test } from "vitest";
-import type { BackupRequest } from "#shared/core/cluster/backups.ts";
 import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { backupList, backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
+import { listOf } from "#shared/core/cluster/jobs/records.ts";
+import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import type { BackupReport, BackupRun } from "#shared/domain/backup.ts";
+import type { BackupReport } from "#shared/domain/backup.ts";
+import { type JobRequest, type JobRun, newRun } from "#shared/domain/jobs.ts";
 import { ask, type Cluster, MEMBERS, poll, runningCluster, send } from "./builders.ts";
 import { killServer, live, restartCoordinator, say } from "./living.ts";
 
 function report(cluster: Cluster, hosts: readonly string[], more: Partial<BackupReport> = {}): void {
   const usual = { tool: "command", needsPrimary: false, canRestore: true } as const;
   for (const host of hosts)
-    say(cluster, host, { protocol: 3, backup: { ...usual, ...cluster.polls[host]?.backup, ...more } });
+    say(cluster, host, { protocol: 4, backup: { ...usual, ...cluster.polls[host]?.backup, ...more } });
   live(cluster, 100);
 }
 
@@ -22,9 +23,9 @@ function equipped(more: Partial<BackupReport> = {}): Cluster {
   return cluster;
 }
 
-function request(cluster: Cluster, asked: BackupRequest): string {
+function request(cluster: Cluster, asked: JobRequest): string {
   const { state, answer } = step(cluster.state, {
-    kind: "backup",
+    kind: "job",
     at: cluster.atMs,
     wallMs: cluster.atMs,
     request: asked,
@@ -36,17 +37,19 @@ function request(cluster: Cluster, asked: BackupRequest): string {
 
 function orderFor(cluster: Cluster, host: string): string | undefined {
   const { answer } = poll(cluster, host);
-  return answer.kind === "reply" ? answer.reply.backup : undefined;
+  return answer.kind === "reply" ? answer.reply.jobs?.backup : undefined;
 }
 
-function tell(cluster: Cluster, host: string, state: BackupRun["state"], id = orderFor(cluster, host) ?? ""): void {
-  report(cluster, [host], {
-    run: { id, state, bytes: 5, totalBytes: 9, label: "", code: state === "failed" ? "no-space" : "", detail: "" },
-  });
+function tell(cluster: Cluster, host: string, state: JobRun["state"], id = orderFor(cluster, host) ?? ""): void {
+  const backup = { ...newRun(id), state, bytes: 5, totalBytes: 9, code: state === "failed" ? "no-space" : "" };
+  say(cluster, host, { jobs: { backup } });
+  live(cluster, 100);
 }
 
-const begin = (cluster: Cluster, member: string | null = null) => request(cluster, { kind: "begin", member });
-const listed = ({ state }: Cluster) => backupList(state).map((each) => `${each.member} ${each.code || each.state}`);
+const begin = (cluster: Cluster, member: string | null = null) =>
+  request(cluster, { kind: "begin", job: "backup", member });
+const listed = ({ state }: Cluster) =>
+  listOf(state, "backup").map((each) => `${each.member} ${each.code || each.state}`);
 const warnings = ({ state }: Cluster) => backupWarnings(state).map(({ code }) => code);
 
 test("without a tool nothing speaks of backups", () => {
@@ -62,7 +65,7 @@ test("a backup is good when its agent says so, also after a restart of the coord
   expect(orderFor(cluster, "db2")).toBeUndefined();
   tell(cluster, "db2", "done", orderFor(cluster, "db3"));
   tell(cluster, "db3", "running");
-  expect(backupList(cluster.state)).toMatchObject([{ state: "running", epoch: 1, bytes: 5, totalBytes: 9 }]);
+  expect(listOf(cluster.state, "backup")).toMatchObject([{ state: "running", epoch: 1, bytes: 5, totalBytes: 9 }]);
   expect(warnings(cluster)).toEqual(["backup-old"]);
   restartCoordinator(cluster);
   tell(cluster, "db3", "done");
@@ -112,7 +115,8 @@ test("cancelled backups are withdrawn, and never push the last good one out", ()
   const cluster = equipped();
   begin(cluster);
   tell(cluster, "db2", "done");
-  for (let count = 0; count < 30; count += 1) expect(begin(cluster) + request(cluster, { kind: "cancel" })).toBe("");
+  for (let count = 0; count < 30; count += 1)
+    expect(begin(cluster) + request(cluster, { kind: "cancel", job: "backup" })).toBe("");
   expect([orderFor(cluster, "db2"), listed(cluster).length, warnings(cluster)]).toEqual([undefined, 21, []]);
 });
 

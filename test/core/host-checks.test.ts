@@ -1,17 +1,18 @@
 /** When hosts check themselves, and what `validate` makes of their reports. */
 import { describe, expect, test } from "vitest";
+import { newContext, type StepContext } from "#shared/core/cluster/context.ts";
 import {
   CHECK_EVERY_MS,
   CHECK_SETTLE_MS,
-  NO_CHECKS,
+  CHECKS,
   recordCheck,
   requestChecks,
-  scheduleCheck,
-} from "#shared/core/cluster/host-checks.ts";
+} from "#shared/core/cluster/jobs/checks.ts";
 import { NOTHING_BESIDE, problemListOf } from "#shared/core/cluster/problem-list.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
-import { CHECK_TIMEOUT_MS, type CheckResult } from "#shared/domain/host-check.ts";
+import { CHECK_TIMEOUT_MS, type CheckResult, type HostChecks } from "#shared/domain/host-check.ts";
+import { newRun } from "#shared/domain/jobs.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { ask, clocksAt, MEMBERS, ROUTER, runningCluster } from "./builders.ts";
 import { killServer, live, liveUntil } from "./living.ts";
@@ -20,10 +21,10 @@ const HOSTS = [...MEMBERS, ROUTER];
 const FSYNC: CheckResult = { name: "fsync", level: "fail", found: "off", remedy: "turn it on" };
 const UNLOGGED: CheckResult = { name: "unlogged tables", level: "warning", found: "2", remedy: "" };
 
-/** A healthy dataservice, with the checks that its coordinator keeps beside it. */
+/** A healthy dataservice, for whose checks hours can pass at once. */
 class Checked {
   readonly cluster = runningCluster();
-  checks = NO_CHECKS;
+  checks: HostChecks = new Map();
   /** Time that has passed without any change. */
   #skippedMs = 0;
   /** The host whose agent is of version 2. */
@@ -45,23 +46,29 @@ class Checked {
       },
     ]);
     const times = { at: state.live.at + this.#skippedMs, wallMs: clocksAt(atMs).wallMs };
-    return { ...state, live: { ...state.live, ...times, hosts: Object.fromEntries(hosts) } };
+    return { ...state, live: { ...state.live, ...times, checks: this.checks, hosts: Object.fromEntries(hosts) } };
+  }
+
+  step(change: (ctx: StepContext) => void): void {
+    const ctx = newContext(this.state);
+    change(ctx);
+    this.checks = ctx.live.checks;
   }
 
   /** Every host polls; returns those whose replies ask for a check. */
   poll(afterMs = 0): string[] {
     this.#skippedMs += afterMs;
-    for (const host of HOSTS) this.checks = scheduleCheck(this.state, this.checks, host);
+    for (const host of HOSTS) this.step((ctx) => CHECKS.order(ctx, this.cluster.polls[host]!));
     return [...this.checks].filter(([, { running }]) => running !== null).map(([host]) => host);
   }
 
   request(gapMs = 0): void {
-    this.checks = requestChecks(this.state, this.checks, gapMs);
+    this.step((ctx) => requestChecks(ctx, gapMs));
   }
 
   report(results: Record<string, CheckResult[]> = {}): void {
     for (const [host, { running }] of this.checks) {
-      if (running) this.checks = recordCheck(this.checks, host, { id: running.id, results: results[host] ?? [] })!;
+      if (running) this.step((ctx) => recordCheck(ctx, host, { ...newRun(running.id), results: results[host] ?? [] }));
     }
   }
 
@@ -73,7 +80,7 @@ class Checked {
   }
 
   get readiness() {
-    return readinessOf(this.state, [], this.checks);
+    return readinessOf(this.state);
   }
 
   change(host: string, change: (poll: Poll) => Poll): void {
@@ -137,7 +144,8 @@ describe("a check", () => {
     liveUntil(it.cluster, () => it.cluster.state.durable.operation !== null);
     it.request();
     expect(it.poll()).toEqual([]);
-    expect(recordCheck(it.checks, "db3", { id, results: [] })).toBeNull();
+    it.step((ctx) => recordCheck(ctx, "db3", { ...newRun(id), results: [] }));
+    expect(it.checks.get("db3")?.last).toBeNull();
     expect(it.readiness.checks.filter(({ isPending }) => isPending)).toEqual([]);
     expect(it.readiness.warnings.at(-1)?.detail).toContain("no check runs during a failover");
   });
@@ -197,7 +205,7 @@ describe("readiness", () => {
   // Spec: PROBLEM-5
   test("and the second check in a row that times out is a problem, until one reports", () => {
     const it = new Checked();
-    const listed = () => problemListOf(it.state, [], { ...NOTHING_BESIDE, checks: it.checks }).listed;
+    const listed = () => problemListOf(it.state, [], NOTHING_BESIDE).listed;
     for (const expected of [[], [{ code: "check-timed-out" }]]) {
       it.request();
       it.poll();

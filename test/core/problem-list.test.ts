@@ -1,18 +1,14 @@
 /** What would stop or hurt a failover is in the one list: once, without flapping, and until it ends. Spec: PROBLEM-5 */
 import { describe, expect, test, vi } from "vitest";
-import {
-  CHECK_SETTLE_MS,
-  NO_CHECKS,
-  RECHECK_EVERY_MS,
-  recordCheck,
-  scheduleCheck,
-} from "#shared/core/cluster/host-checks.ts";
+import { newContext } from "#shared/core/cluster/context.ts";
+import { CHECK_SETTLE_MS, CHECKS, RECHECK_EVERY_MS, recordCheck } from "#shared/core/cluster/jobs/checks.ts";
 import { type Beside, problemListOf } from "#shared/core/cluster/problem-list.ts";
 import { NONE_RAISED, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
 import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
-import type { CheckResult } from "#shared/domain/host-check.ts";
+import type { CheckResult, HostChecks } from "#shared/domain/host-check.ts";
+import { newRun } from "#shared/domain/jobs.ts";
 import { ask, REPLICAS, runningCluster, setDurable } from "./builders.ts";
 import { killServer, live, say } from "./living.ts";
 
@@ -29,7 +25,7 @@ const HBA: CheckResult = {
 /** A dataservice with what its coordinator keeps beside it. */
 class Watched implements Beside {
   readonly cluster = runningCluster();
-  checks = NO_CHECKS;
+  checks: HostChecks = new Map();
   raised = NONE_RAISED;
   readonly coordinatorSite = null;
   /** What the checks of each host find. */
@@ -51,7 +47,7 @@ class Watched implements Beside {
       const wallMs = state.live.wallMs - (state.live.at - host.handledAt) + (name === "db2" ? this.aheadMs : 0);
       return [name, { ...host, poll: { ...host.poll, protocol: 4, clocks: { ...host.poll.clocks, wallMs } } }];
     });
-    return { ...state, live: { ...state.live, hosts: Object.fromEntries(hosts) } };
+    return { ...state, live: { ...state.live, checks: this.checks, hosts: Object.fromEntries(hosts) } };
   }
 
   get listed(): string[] {
@@ -63,13 +59,13 @@ class Watched implements Beside {
     for (const endMs = this.cluster.atMs + ms; this.cluster.atMs < endMs;) {
       say(this.cluster, "db1", { electorateVersion: this.cluster.state.durable.electorate.version });
       live(this.cluster, 1_000, { silent: this.silent });
+      this.#check();
       const { state } = this;
-      for (const host of Object.keys(state.live.hosts)) this.#check(state, host);
       const { listed, found, unlisted } = problemListOf(state, [], this);
       const { raised, events } = reviewProblems(this.raised, state, found, unlisted);
       this.raised = raised;
       this.story.push(...events.map(({ kind, code }) => `${kind.slice("problem-".length)} ${code}`));
-      const { findings, warnings } = readinessOf(state, [], this.checks);
+      const { findings, warnings } = readinessOf(state);
       const named = new Set([...findings, ...warnings].map(({ code }) => code));
       for (const { code } of listed) {
         if (!named.has(code)) throw new Error(`validate does not name ${code}`);
@@ -79,10 +75,13 @@ class Watched implements Beside {
     return this.listed;
   }
 
-  #check(state: ClusterState, host: string): void {
-    this.checks = scheduleCheck(state, this.checks, host);
-    const id = this.checks.get(host)?.running?.id;
-    if (id !== undefined) this.checks = recordCheck(this.checks, host, { id, results: this.results[host] ?? [] })!;
+  #check(): void {
+    const ctx = newContext(this.state);
+    for (const [host, { poll }] of Object.entries(ctx.live.hosts)) {
+      const id = CHECKS.order(ctx, poll);
+      if (id !== undefined) recordCheck(ctx, host, { ...newRun(id), results: this.results[host] ?? [] });
+    }
+    this.checks = ctx.live.checks;
   }
 
   allowPrimary(isAllowed: boolean, names: readonly string[] = REPLICAS): void {
@@ -170,7 +169,7 @@ describe("the check of a host", () => {
     const it = new Watched();
     it.results = { db1: [HBA], db2: [{ ...HBA, level: "warning" }] };
     it.after(CHECK_SETTLE_MS + 10_000);
-    expect(readinessOf(it.state, [], it.checks).ready).toBe(false);
+    expect(readinessOf(it.state).ready).toBe(false);
     it.results["db1"] = [];
     it.after(CHECK_SETTLE_MS + 10_000);
     expect([[...it.seen], it.story]).toEqual([[], []]);
@@ -180,7 +179,7 @@ describe("the check of a host", () => {
     const it = new Watched();
     it.results = { db1: [HBA], db2: [HBA] };
     expect(it.after(2 * CHECK_SETTLE_MS + 40_000)).toEqual(["host-check warning"]);
-    it.checks = NO_CHECKS;
+    it.checks = new Map();
     expect(it.after(2 * CHECK_SETTLE_MS + 10_000)).toEqual(["host-check warning"]);
     expect(it.story).toEqual(["raised host-check"]);
     it.results = {};

@@ -319,7 +319,7 @@ test.each<[Partial<Settings>, number, string | null, string[], string[]]>([
   [{}, 1, null, ["sync-in-one-site"], []],
   [{ syncSite: "local" }, 1, null, [], ["sync-in-one-site"]],
 ])("validate with %j, sync %d and the coordinator in %j", (settings, k, site, ...expected) => {
-  const { findings, warnings } = readinessOf(inSites(settings, k > 0 ? { k } : undefined).state, [], undefined, site);
+  const { findings, warnings } = readinessOf(inSites(settings, k > 0 ? { k } : undefined).state, [], site);
   expect(
     [findings, warnings].map((list) => list.map(({ code }) => code).filter((code) => code.includes("site"))),
   ).toEqual(expected);

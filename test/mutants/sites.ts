@@ -46,7 +46,7 @@ export const SITE_FAULTS: Fault[] = [
     id: "backup-outlives-switch",
     rule: "BACKUP-2",
     what: "a backup continues during a switch",
-    file: "shared/core/cluster/backups.ts",
+    file: "shared/core/cluster/jobs/records.ts",
     search: 'plan?.kind === "switch" ||',
     replace: "",
   },

@@ -8,7 +8,6 @@
  * does, each transaction also checks that no other instance has started.
  */
 import { DurableObject } from "cloudflare:workers";
-import { recordCheck, requestChecks, scheduleCheck } from "#shared/core/cluster/host-checks.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import { isStandby } from "#shared/core/cluster/identity/installation.ts";
 import { type Measures, measuresOf } from "#shared/core/cluster/measures.ts";
@@ -16,7 +15,7 @@ import { readinessOf } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { statusOf } from "#shared/core/cluster/status.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
-import type { CheckReport } from "#shared/domain/host-check.ts";
+import type { JobRun, ListedKind, ListedRequest } from "#shared/domain/jobs.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type {
   Create,
@@ -83,8 +82,8 @@ import { Samples } from "./samples.ts";
 import { Store } from "./store.ts";
 import { type StoredEvent, withoutOrigin } from "./events.ts";
 import { AgentVersions } from "./versions.ts";
-import type { BackupRequest } from "#shared/core/cluster/backups.ts";
-import { backupList } from "#shared/core/cluster/problems/backups.ts";
+import { listOf } from "#shared/core/cluster/jobs/records.ts";
+import { inItsProtocol, withJobs } from "#shared/protocol/released-jobs.ts";
 import type { Backup } from "#shared/protocol/backups.ts";
 import { isRunning } from "#shared/core/cluster/confirmations.ts";
 
@@ -112,7 +111,7 @@ export type ChangeName =
   | "command"
   | "changeSettings"
   | "changeHosts"
-  | "requestBackup"
+  | "requestJob"
   | "createToken"
   | "revokeToken"
   | "createWebhook"
@@ -223,18 +222,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     // What a member remembers of the cluster's state counts only if this coordinator has signed it.
     const voucher = this.#macs.vouched(poll.dataservice, poll.mac);
     const installation = signedNumber(this.#macs, poll);
-    const done = found.value.step({ kind: "poll", poll, voucher, installation });
+    const done = found.value.step({ kind: "poll", poll: withJobs(poll), voucher, installation });
     if (!done.ok) return done;
     const { answer } = done.value;
     if (answer.kind !== "reply") return refuse("internal", `a poll was answered with '${answer.kind}'`);
     const { state } = done.value;
     this.#observe(state);
     this.#versions.note(poll, userAgent);
-    const { problems } = found.value;
-    problems.checks = scheduleCheck(state, problems.checks, poll.host);
-    const check = problems.checks.get(poll.host)?.running?.id;
-    const reply = check === undefined ? answer.reply : { ...answer.reply, check };
-    return { ok: true, value: signedReply(this.#macs, poll.dataservice, reply) };
+    return { ok: true, value: inItsProtocol(signedReply(this.#macs, poll.dataservice, answer.reply)) };
   }
 
   /** For the charts of the status page. No poll may fail because of them. */
@@ -329,29 +324,27 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
-    const { checks, coordinatorSite } = found.value.problems;
-    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), checks, coordinatorSite) };
+    const { coordinatorSite } = found.value.problems;
+    return { ok: true, value: readinessOf(state, failedRecoveries(this.#store, state), coordinatorSite) };
   }
 
   /** Has every host checked again. `readiness` shows when they have reported. */
   requestChecks(caller: Caller): Answer<null> {
     const found = this.#find(caller, "read");
+    const request = { kind: "check", gapMs: mayManage(caller) ? 0 : VIEWER_CHECK_GAP_MS } as const;
     if (!found.ok) return found;
-    const { state, problems } = found.value;
-    problems.checks = requestChecks(state, problems.checks, mayManage(caller) ? 0 : VIEWER_CHECK_GAP_MS);
-    return { ok: true, value: null };
+    const done = found.value.step({ kind: "job", request, by: this.#rights.nameOf(caller) });
+    return done.ok ? { ok: true, value: null } : done;
   }
 
-  /** Takes what a host's check has found. False if that check is no longer waited for. */
-  reportCheck(caller: Caller, host: string, report: CheckReport): Answer<boolean> {
+  /** Takes what the check of an agent of protocol version 3 has found. False if that check is no longer waited for. */
+  reportCheck(caller: Caller, host: string, run: JobRun): Answer<boolean> {
     const found = this.#find(caller, "poll");
     if (!found.ok) return found;
-    const refused = this.#rights.refuseHost(caller, host);
-    if (refused) return refused;
-    const { problems } = found.value;
-    const recorded = recordCheck(problems.checks, host, report);
-    problems.checks = recorded ?? problems.checks;
-    return { ok: true, value: recorded !== null };
+    const isAwaited = found.value.state.live.checks.get(host)?.running?.id === run.id;
+    const request = { kind: "checked", host, run } as const;
+    const done = this.#rights.refuseHost(caller, host) ?? found.value.step({ kind: "job", request, by: host });
+    return done.ok ? { ok: true, value: isAwaited } : done;
   }
 
   settings(caller: Caller): Answer<SettingsInForce> {
@@ -384,19 +377,19 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return changeHosts(options, change);
   }
 
-  backups(caller: Caller): Answer<Backup[]> {
+  jobs(caller: Caller, kind: ListedKind): Answer<Backup[]> {
     const found = this.#find(caller, "read");
     const done = found.ok ? found.value.step({ kind: "tick" }) : found;
-    return done.ok ? { ok: true, value: backupList(done.value.state) } : done;
+    return done.ok ? { ok: true, value: listOf(done.value.state, kind) } : done;
   }
 
-  /** Begins a backup, or cancels the one under way, and returns it. */
-  requestBackup(caller: Caller, request: BackupRequest): Answer<Backup> {
+  /** Begins a job, or cancels the one of its kind that is under way, and returns it. */
+  requestJob(caller: Caller, request: ListedRequest): Answer<Backup> {
     const found = this.#find(caller, "command");
-    const done = found.ok ? found.value.step({ kind: "backup", request, by: this.#rights.nameOf(caller) }) : found;
+    const done = found.ok ? found.value.step({ kind: "job", request, by: this.#rights.nameOf(caller) }) : found;
     if (!done.ok) return done;
-    const [value] = backupList(done.value.state);
-    return value ? { ok: true, value } : refuse("internal", "a backup was accepted, and is not listed");
+    const [value] = listOf(done.value.state, request.job);
+    return value ? { ok: true, value } : refuse("internal", "a job was accepted, and is not listed");
   }
 
   /** A page of the operations, newest first. */

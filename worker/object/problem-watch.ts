@@ -1,5 +1,4 @@
 /** Reviews the problems of a dataservice, stores which are raised, and writes their events. */
-import { type HostChecks, NO_CHECKS } from "#shared/core/cluster/host-checks.ts";
 import { type Beside, problemListOf } from "#shared/core/cluster/problem-list.ts";
 import { isSilenceRaised, type Raised, REVIEW_EVERY_MS, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
 import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
@@ -12,8 +11,6 @@ import type { Store } from "./store.ts";
 const MIN_REVIEW_GAP_MS = 1_000;
 
 export class ProblemWatch implements Beside {
-  /** Kept in memory only. */
-  checks: HostChecks = NO_CHECKS;
   readonly coordinatorSite: CoordinatorSite;
   readonly #store: Store;
   readonly #transaction: (change: () => void) => void;

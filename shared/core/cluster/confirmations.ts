@@ -5,14 +5,15 @@
  * Spec: COMMAND-2
  */
 import type { Awaited } from "../../domain/commands.ts";
+import type { ListedKind } from "../../domain/jobs.ts";
 import type { Poll } from "../../domain/messages.ts";
 import type { HostName } from "../../domain/names.ts";
-import { backupOrder, backupsOf } from "./backups.ts";
 import { nextOp, newOperation, type StepContext } from "./context.ts";
 import { hasReported, isSilent, livingPrimary, staysFrozen, streamsFrom } from "./datasources.ts";
 import { acknowledgersFor } from "./durability/placement.ts";
 import { KNOWS_BARS } from "./identity/barred-hosts.ts";
 import { counterOf } from "./identity/duplicate-agents.ts";
+import { orderOf, recordsOf } from "./jobs/records.ts";
 import { recentMs } from "./replication.ts";
 import type { Answer } from "./responses.ts";
 import type { ClusterRequest } from "./shell.ts";
@@ -47,9 +48,10 @@ export function awaitChange(ctx: StepContext, request: ClusterRequest): void {
 /** What the hosts must confirm of a request that is no operation, in the state after it; null if nothing. */
 export function awaitedBy(state: ClusterState, request: ClusterRequest): Awaited | null {
   if (request.kind === "settings") return { kind: request.change.syncSite ? "sites" : "settings" };
-  if (request.kind === "backup") {
-    const [last] = backupsOf(state).records;
-    return last && request.request.kind === "cancel" ? { kind: "backup-end", host: last.member } : null;
+  if (request.kind === "job" && request.request.kind === "cancel") {
+    const { job } = request.request;
+    const [last] = recordsOf(state, job);
+    return last ? { kind: "job-end", job, host: last.member } : null;
   }
   if (request.kind !== "hosts") return null;
   const { change } = request;
@@ -148,8 +150,8 @@ function owes(state: ClusterState, host: HostName, { awaited, version }: Wait): 
       return host !== awaited.host && (!hasHeard || poll.protocol < KNOWS_BARS);
     case "connector":
       return host === awaited.host && (!hasHeard || !obeysOrder(state, poll));
-    case "backup-end":
-      return host === awaited.host && (!hasHeard || runsUnordered(state, poll));
+    case "job-end":
+      return host === awaited.host && (!hasHeard || runsUnordered(state, awaited.job, poll));
     case "takeover":
       return durable.installation.standing !== "confirmed" && host in durable.members && !hasChosen(state, host);
   }
@@ -160,9 +162,9 @@ function obeysOrder({ durable }: ClusterState, { host, connector }: Poll): boole
   return (connector?.state === "offline") === (order !== "online");
 }
 
-function runsUnordered(state: ClusterState, poll: Poll): boolean {
-  const run = poll.backup?.run;
-  return run?.state === "running" && run.id !== backupOrder(state, poll)?.backup;
+function runsUnordered(state: ClusterState, job: ListedKind, poll: Poll): boolean {
+  const run = poll.jobs?.[job];
+  return run?.state === "running" && run.id !== orderOf(state, job, poll);
 }
 
 function usesItsSyncSet({ durable: { syncTold }, live }: ClusterState, primary: HostName): boolean {

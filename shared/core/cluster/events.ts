@@ -12,7 +12,7 @@ import type { TransactionFate, Transactions } from "../../domain/transactions.ts
 import type { Awaited } from "../../domain/commands.ts";
 import type { HostChanged } from "../../domain/host-change.ts";
 import type { SettingChanged } from "../../domain/settings-change.ts";
-import type { BackupChanged } from "./backups.ts";
+import type { JobChanged } from "../../domain/jobs.ts";
 
 /** Why a reign is being ended, or has ended by itself. */
 export type FailoverCause =
@@ -124,7 +124,7 @@ export type TakeoverCause = "moved" | "created" | "operator" | "unanswered";
 export type LogEvent =
   | SettingChanged
   | HostChanged
-  | BackupChanged
+  | JobChanged
   | { kind: "coordinator-started"; generation: number }
   /** It has taken a new number, and waits for members to confirm it. */
   | { kind: "coordinator-taking-over"; installation: number; cause: TakeoverCause }

@@ -4,7 +4,6 @@
  * Spec: PROBLEM-5
  */
 import { isOutage, type Problem } from "../../domain/problems/declare.ts";
-import { type HostChecks, NO_CHECKS } from "./host-checks.ts";
 import { problemsOf } from "./problems.ts";
 import { installationProblem, isolationProblem } from "./problems/dataservice.ts";
 import { forecastsOf, isExplained, isOfConfiguration } from "./problems/forecasts.ts";
@@ -17,12 +16,11 @@ import type { ClusterState } from "./state.ts";
 
 /** What the coordinator knows beside the state of its machine. */
 export interface Beside {
-  checks: HostChecks;
   coordinatorSite: CoordinatorSite;
   raised: Raised;
 }
 
-export const NOTHING_BESIDE: Beside = { checks: NO_CHECKS, coordinatorSite: null, raised: NONE_RAISED };
+export const NOTHING_BESIDE: Beside = { coordinatorSite: null, raised: NONE_RAISED };
 
 export interface ProblemList {
   /** What is shown, the most urgent first. */
@@ -35,8 +33,9 @@ export interface ProblemList {
 export function problemListOf(
   state: ClusterState,
   failures: readonly FailedRecovery[],
-  { checks, coordinatorSite, raised }: Beside,
+  { coordinatorSite, raised }: Beside,
 ): ProblemList {
+  const { checks } = state.live;
   const present = problemsOf(state, failures);
   if (installationProblem(state) ?? isolationProblem(state))
     return { listed: present, found: present, unlisted: { problems: [], unchecked: [] } };
@@ -50,7 +49,7 @@ export function problemListOf(
     found: [...present, ...news, ...failed],
     unlisted: {
       problems: [...risks, ...checkedOf(state, checks, []).failures],
-      unchecked: Object.keys(state.durable.identities).filter((host) => awaitsCheck(state, checks, host)),
+      unchecked: Object.keys(state.durable.identities).filter((host) => awaitsCheck(state, host)),
     },
   };
 }

@@ -1,5 +1,4 @@
 /** Whether a failover would succeed now: everything that would stop or hurt it, and what it would do. */
-import { type HostChecks, NO_CHECKS } from "./host-checks.ts";
 import { standbyOf } from "./identity/standby.ts";
 import { type Outlook, outlookOf } from "./outlook.ts";
 import { problemsOf } from "./problems.ts";
@@ -36,7 +35,6 @@ function hurtsFailover({ code, facts }: Problem): boolean {
 export function readinessOf(
   state: ClusterState,
   failures: readonly FailedRecovery[] = [],
-  checks: HostChecks = NO_CHECKS,
   coordinatorSite: CoordinatorSite = null,
 ): ReadinessView {
   const listed = problemsOf(state, failures);
@@ -45,7 +43,7 @@ export function readinessOf(
   const forecasts = forecastsOf(state).filter((forecast) => !problems.some(({ code }) => code === forecast.code));
   const known = [...problems, ...forecasts, ...risksOf(state)];
   const harmless = listed.filter((problem) => !hurtsFailover(problem));
-  const { failures: failed, ...checked } = checkedOf(state, checks, [...known, ...harmless]);
+  const { failures: failed, ...checked } = checkedOf(state, state.live.checks, [...known, ...harmless]);
   const placement = placementOf(state, coordinatorSite);
   const findings = [...known, ...placement.findings, ...failed];
   const standby = standbyOf(state);

@@ -21,7 +21,9 @@ import type { HostsEvent } from "../../domain/host-change.ts";
 import { type FailoverTimes, NO_FAILOVERS } from "../../domain/failover-times.ts";
 import type { SettingsEvent } from "../../domain/settings-change.ts";
 import type { Awaited, DatasourceCommand, ShownLoss } from "../../domain/commands.ts";
-import type { BackupEvent, Backups } from "./backups.ts";
+import type { Backups } from "../../domain/backup.ts";
+import type { HostChecks } from "../../domain/host-check.ts";
+import type { JobEvent } from "../../domain/jobs.ts";
 
 /** The proofs that can end a reign. */
 export type EndProof = Exclude<ProofKind, "founded">;
@@ -569,6 +571,7 @@ export interface LiveState {
   /** The epochs between which the latest switch has handed over everything; null if this instance has seen none. */
   handedOver: { from: Epoch; to: Epoch } | null;
   standby: StandbyWatch;
+  checks: HostChecks;
   /** Obstacles that were already reported, so that each is reported once. */
   reported: string[];
 }
@@ -604,7 +607,7 @@ export type ClusterEvent =
   | { kind: "agent-restart"; at: number; wallMs: number; host: HostName }
   | SettingsEvent
   | HostsEvent
-  | BackupEvent
+  | JobEvent
   /** `by` names who asked, for the event log. `force` overrides those guards that say so. */
   | { kind: "command"; at: number; wallMs: number; command: OperatorRequest; by: string; force: boolean };
 
@@ -844,6 +847,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     rejoins: {},
     switchesBeforeStop: {},
     agentRestart: null,
+    checks: new Map(),
     handedOver: null,
     standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
     reported: [],

@@ -51,7 +51,7 @@ import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
 import { receivedBy } from "./failover/inquiry.ts";
 import { advance } from "./failover/phases.ts";
 import { emit, newContext, identity, setIdentity, type StepContext } from "./context.ts";
-import { advanceBackups, noteBackups, requestBackup } from "./backups.ts";
+import { advanceJobs, noteJobs, requestJob } from "./jobs/jobs.ts";
 import { advanceConfirmations, awaitChange } from "./confirmations.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
@@ -199,10 +199,9 @@ function handle(ctx: StepContext, event: ClusterEvent): ClusterStep["answer"] {
       // A token is revoked also during a takeover.
       if (event.change.kind === "bar-host") return operate(ctx, () => changeHosts(ctx, event));
       return isDeciding(ctx) ? operate(ctx, () => changeHosts(ctx, event)) : notDeciding(ctx);
-    case "backup":
-      if (!isDeciding(ctx)) return notDeciding(ctx);
+    case "job":
       reconcile(ctx);
-      return requestBackup(ctx, event);
+      return requestJob(ctx, event);
     case "command":
       return operate(ctx, () => handleRequest(ctx, event.command, event));
   }
@@ -228,7 +227,7 @@ function reconcile(ctx: StepContext): void {
   const before = ctx.durable;
   advance(ctx);
   if (ctx.durable !== before) observeDatasources(ctx);
-  advanceBackups(ctx);
+  advanceJobs(ctx);
 }
 
 /** A refused poll can reveal a duplicate agent. A single poll of a replaced start may just be a late packet. */
@@ -295,7 +294,7 @@ function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void
   noteVoucher(ctx, poll, voucher);
   emitRefusedLogin(ctx, poll, known?.poll);
   noteRepairs(ctx, poll);
-  if (isDeciding(ctx)) noteBackups(ctx, poll);
+  if (isDeciding(ctx)) noteJobs(ctx, poll);
 }
 
 /** Notes that the coordinator was out of reach: before this poll no agent was heard for longer than any lease. */

@@ -1,6 +1,7 @@
 /** What a host reports in one poll. */
 import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
+import type { JobRuns } from "../../domain/jobs.ts";
 import {
   type ConnectorReport,
   type Endpoint,
@@ -18,7 +19,7 @@ import type { MemberState } from "./state.ts";
 import { isDataInDoubt, isUseless } from "./context.ts";
 import { isSynced } from "./sync.ts";
 
-interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId" | "backup"> {
+interface Sending extends Pick<Poll, "unansweredMs" | "coordinatorsId" | "backup" | "jobs"> {
   seq: number;
   clocks: Clocks;
   connector: ConnectorReport | null;
@@ -73,7 +74,7 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
 
 function headOf(
   { durable, live }: Pick<MemberState, "durable" | "live">,
-  { seq, clocks, connector, peer, unansweredMs, coordinatorsId }: Sending,
+  { seq, clocks, connector, peer, unansweredMs, coordinatorsId, jobs }: Sending,
 ): Omit<Poll, "hasLeaseDoor" | "leaseRemainingMs" | "server" | "results"> {
   return {
     protocol: PROTOCOL_VERSION,
@@ -103,8 +104,14 @@ function headOf(
     promises: promisesOf(durable, { bootId: live.bootId, clocks }),
     ...(unansweredMs !== undefined && { unansweredMs }),
     ...(coordinatorsId !== undefined && { coordinatorsId }),
+    ...(jobs && { jobs: unansweredMs === undefined ? jobs : withoutCheck(jobs) }),
     ...(durable.installation && { installation: { ...durable.installation, electorate: durable.electorate.members } }),
   };
+}
+
+/** The results of a check can be many times larger than the rest. A poor link must not cost the lease because of them. */
+function withoutCheck({ check: _, ...others }: JobRuns): JobRuns {
+  return others;
 }
 
 function promisesOf({ promise }: MemberState["durable"], now: { bootId: string; clocks: Clocks }): Poll["promises"] {

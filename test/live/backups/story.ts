@@ -7,7 +7,7 @@ import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Backup } from "#shared/protocol/backups.ts";
 import { DUE_FILE } from "../../../agent/backup/config.ts";
-import { readRun } from "../../../agent/backup/record.ts";
+import { readRun } from "../../../agent/jobs/record.ts";
 import { agentChecks } from "../../../agent/check/check.ts";
 import { readConfig } from "../../../agent/config.ts";
 import { STATE_DIRECTORY } from "../../../harness/agent-config.ts";
@@ -107,13 +107,13 @@ export function tellStory(plot: Plot): Story {
     await story.cluster.client.beginBackup(DATASERVICE, { member: name });
     await untilSo("the tool's session", () => plot.hasToolSession(story.member(name)));
     return async () => {
-      await untilSo("the end of the backup", () => readRun(story.stateOf(name))?.state !== "running");
+      await untilSo("the end of the backup", () => readRun(story.stateOf(name), "backup")?.state !== "running");
       await untilSo(
         "the end of its session",
         async () => !(await plot.hasToolSession(story.member(name)).catch(() => false)),
       );
       await release();
-      return readRun(story.stateOf(name))?.code;
+      return readRun(story.stateOf(name), "backup")?.code;
     };
   }
 

@@ -44,20 +44,22 @@ const cancelBackup = createRoute({
 export function serveBackups(app: OpenAPIHono<App>): void {
   app.openapi(listBackups, async (c) => {
     const { s } = c.req.valid("param");
-    return c.json({ backups: valueOf(await coordinator(c, s).backups(c.var.caller)) }, 200);
+    return c.json({ backups: valueOf(await coordinator(c, s).jobs(c.var.caller, "backup")) }, 200);
   });
 
   app.openapi(beginBackup, async (c) => {
     const { s } = c.req.valid("param");
-    const request = { kind: "begin", member: c.req.valid("json").member ?? null } as const;
-    return c.json(valueOf(await makeChange(c, coordinator(c, s), "requestBackup", c.var.caller, request)), 202);
+    const request = { kind: "begin", job: "backup", member: c.req.valid("json").member ?? null } as const;
+    return c.json(valueOf(await makeChange(c, coordinator(c, s), "requestJob", c.var.caller, request)), 202);
   });
 
   app.openapi(cancelBackup, async (c) => {
     const { s } = c.req.valid("param");
     const object = coordinator(c, s);
-    const cancelled = valueOf(await makeChange(c, object, "requestBackup", c.var.caller, { kind: "cancel" }));
-    const listed = await object.backups(c.var.caller);
+    const cancelled = valueOf(
+      await makeChange(c, object, "requestJob", c.var.caller, { kind: "cancel", job: "backup" }),
+    );
+    const listed = await object.jobs(c.var.caller, "backup");
     return c.json((listed.ok && listed.value.find(({ id }) => id === cancelled.id)) || cancelled, 202);
   });
 }

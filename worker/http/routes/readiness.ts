@@ -1,5 +1,6 @@
 /** `/v1/dataservices/{s}/readiness`, and the checks of the hosts that it rests on. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
+import { newRun } from "#shared/domain/jobs.ts";
 import { zCheckReport, zReadiness } from "#shared/protocol/readiness.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
@@ -35,7 +36,8 @@ const reportCheck = createRoute({
   method: "put",
   path: "/v1/dataservices/{s}/hosts/{host}/check",
   summary: "What an agent's check of its host has found",
-  description: "Needs the token of that host's agent. `id` is the `check` of the reply to its poll.",
+  description:
+    "Needs the token of that host's agent. `id` is the `check` of the reply to its poll. Since protocol version 4 the polls carry the results.",
   security: SECURITY,
   request: { params: zPath.extend({ host: zName.describe("whom the token speaks for") }), body: body(zCheckReport) },
   responses: { 200: json(z.object({ isTaken: z.boolean() }), "Not taken if it was cancelled, or is late"), ...refused },
@@ -55,7 +57,9 @@ export function serveReadiness(app: OpenAPIHono<App>): void {
 
   app.openapi(reportCheck, async (c) => {
     const { s, host } = c.req.valid("param");
-    const isTaken = valueOf(await coordinator(c, s).reportCheck(c.var.caller, host, c.req.valid("json")));
+    const { id, results } = c.req.valid("json");
+    const run = { ...newRun(id), state: "done", results } as const;
+    const isTaken = valueOf(await coordinator(c, s).reportCheck(c.var.caller, host, run));
     return c.json({ isTaken }, 200);
   });
 }

@@ -1,35 +1,27 @@
 /** What people and monitoring are told of backups. */
-import type { BackupRecord, BackupSummary } from "../../../domain/backup.ts";
+import type { BackupSummary } from "../../../domain/backup.ts";
+import type { JobRecord } from "../../../domain/jobs.ts";
 import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
-import { backupsOf, runOf } from "../backups.ts";
+import { backupsOf, lastGood, running } from "../jobs/records.ts";
 import type { ClusterState } from "../state.ts";
-
-/** Newest first, with the progress of the one under way. */
-export function backupList(state: ClusterState): (BackupRecord & { totalBytes: number | null })[] {
-  const withProgress = (record: BackupRecord) => {
-    const run = record.state === "running" ? runOf(state, record) : null;
-    return { ...record, bytes: run?.bytes ?? record.bytes, totalBytes: run?.totalBytes ?? null };
-  };
-  return backupsOf(state).records.map(withProgress);
-}
 
 /** Nothing for a dataservice whose hosts have no backup tool, and never made a backup. */
 export function backupSummary(state: ClusterState): { backups: BackupSummary } | undefined {
   const { records } = backupsOf(state);
   if (records.length === 0 && !Object.values(state.live.hosts).some(({ poll }) => poll.backup)) return undefined;
-  const good = records.find((record) => record.state === "done");
+  const good = lastGood(state, "backup");
   return {
     backups: {
       ageMs: good ? Math.max(0, state.live.wallMs - good.startedWallMs) : null,
       maxAgeMs: state.durable.settings.maxBackupAgeMs,
-      runningOn: records.find((record) => record.state === "running")?.member ?? null,
+      runningOn: running(state, "backup")?.member ?? null,
       hasFailed: lastFailure(state) !== null,
     },
   };
 }
 
-function lastFailure(state: ClusterState): BackupRecord | null {
+function lastFailure(state: ClusterState): JobRecord | null {
   const last = backupsOf(state).records.find((record) => record.state !== "running" && record.code !== "cancelled");
   return last?.state === "failed" ? last : null;
 }

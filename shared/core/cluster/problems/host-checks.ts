@@ -1,8 +1,8 @@
 /** What the hosts' own checks add to the problems, and whose check is old or missing. */
-import { CHECK_TIMEOUT_MS, type CheckResult } from "../../../domain/host-check.ts";
+import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { isHeard } from "../datasources.ts";
-import { basisOf, canCheck, CHECK_EVERY_MS, isBusy, type HostCheck, type HostChecks } from "../host-checks.ts";
+import { basisOf, canCheck, CHECK_EVERY_MS, isBusy } from "../jobs/checks.ts";
 import type { ClusterState } from "../state.ts";
 import { type Problem, listed, problemOf } from "../../../domain/problems/declare.ts";
 import { RISKS, type Gap } from "../../../domain/problems/dataservice.ts";
@@ -55,9 +55,9 @@ export function confirmedIn(checks: HostChecks): HostChecks {
 }
 
 /** Whether it is unknown what a host's check would find, although it is to be checked. */
-export function awaitsCheck(state: ClusterState, checks: HostChecks, host: HostName): boolean {
+export function awaitsCheck(state: ClusterState, host: HostName): boolean {
   if (!Object.hasOwn(state.durable.identities, host)) return false;
-  return !isHeard(state, host) || (canCheck(state, host) && !checks.get(host)?.last);
+  return !isHeard(state, host) || (canCheck(state, host) && !state.live.checks.get(host)?.last);
 }
 
 /** Something that is said of one host. */

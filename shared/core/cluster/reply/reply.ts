@@ -29,7 +29,7 @@ import { isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
 import { syncFor } from "../durability/sync-sets.ts";
 import { member, setHost, type StepContext } from "../context.ts";
-import { backupOrder } from "../backups.ts";
+import { jobOrders } from "../jobs/jobs.ts";
 
 /** Builds the reply. With a lease or a command in it, it may leave only after a write to the storage. Spec: POLL-8 */
 export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
@@ -67,7 +67,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
     ...(coordinators && { coordinators }),
     routes,
     ...(orders && { connector: orders }),
-    ...backupOrder(ctx, poll),
+    ...jobOrders(ctx, poll),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
     ...reachOrdersFor(ctx, poll.host),
     ...barredFor(ctx, poll),

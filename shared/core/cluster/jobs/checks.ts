@@ -1,11 +1,15 @@
 /**
  * When each host's agent runs `rex agent --check` by itself, and what it found last. For people to read: no decision rests on it, so
- * it is kept in memory beside the machine's state, and a restarted coordinator asks again. Times are in `at`.
+ * it is not stored, and a restarted coordinator asks again. Times are in `at`.
  */
-import { CHECK_TIMEOUT_MS, type CheckReport, type CheckResult } from "../../domain/host-check.ts";
-import type { HostName } from "../../domain/names.ts";
-import { isHeard, isReignChanging, livingPrimary } from "./datasources.ts";
-import type { ClusterState } from "./state.ts";
+import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
+import type { JobRun } from "../../../domain/jobs.ts";
+import type { HostName } from "../../../domain/names.ts";
+import type { StepContext } from "../context.ts";
+import { isHeard, isReignChanging, livingPrimary } from "../datasources.ts";
+import { isDeciding } from "../identity/installation.ts";
+import type { ClusterState } from "../state.ts";
+import type { Kind } from "./kind.ts";
 
 /** A check costs about a second of the processor: as much as five minutes of an agent at rest. */
 export const CHECK_EVERY_MS = 4 * 3_600_000;
@@ -16,41 +20,28 @@ const RETRY_MS = 600_000;
 export const RECHECK_EVERY_MS = 300_000;
 const FIRST_PROTOCOL_WITH_CHECKS = 3;
 
-export interface HostCheck {
-  /** What a check's results depend on, as of the host's last poll, and since when that is so. */
-  basis: string;
-  basisAt: number;
-  /** When something else last went first. */
-  busyAt: number;
-  /** An operator waits for a check that has not begun. */
-  isRequested: boolean;
-  /** The earliest time for that check. */
-  notBeforeAt: number;
-  running: { id: string; at: number; basis: string; isRequested: boolean } | null;
-  /** `at`: when that check began. `confirmed`: its failures that the check before it has found too. */
-  last: { results: CheckResult[]; confirmed: CheckResult[]; at: number; basis: string } | null;
-  /** When a check timed out; null if one has reported since. */
-  timedOutAt: number | null;
-  /** How many checks in a row have timed out. */
-  timeouts: number;
-}
+export const CHECKS: Kind = {
+  take: (ctx, { host, jobs }) => jobs?.check && recordCheck(ctx, host, jobs.check),
+  // Spec: VALIDATE-1
+  order: (ctx, { host }) => {
+    if (!canCheck(ctx, host)) return undefined;
+    const check = scheduled(ctx, ctx.live.checks, host);
+    setCheck(ctx, host, check);
+    return check.running?.id;
+  },
+};
 
-export type HostChecks = ReadonlyMap<HostName, HostCheck>;
-
-export const NO_CHECKS: HostChecks = new Map();
-
-/** Takes in a poll of `host`. Its reply carries the id of `running`; a reply without one cancels the check. Spec: VALIDATE-1 */
-export function scheduleCheck(state: ClusterState, checks: HostChecks, host: HostName): HostChecks {
-  if (!canCheck(state, host)) return checks.has(host) ? new Map([...checks].filter(([name]) => name !== host)) : checks;
-  return new Map(checks).set(host, scheduled(state, checks, host));
+function setCheck(ctx: StepContext, host: HostName, check: HostCheck): void {
+  if (ctx.live.checks.get(host) !== check)
+    ctx.live = { ...ctx.live, checks: new Map(ctx.live.checks).set(host, check) };
 }
 
 function scheduled(state: ClusterState, checks: HostChecks, host: HostName): HostCheck {
   const { at, generation } = state.live;
-  const basis = basisOf(state, host);
   const known = checks.get(host) ?? firstCheck(state, host);
+  if (isBusy(state, host)) return { ...known, busyAt: at, isRequested: false, running: null };
+  const basis = basisOf(state, host);
   const check = known.basis === basis ? known : { ...known, basis, basisAt: at };
-  if (isBusy(state, host)) return { ...check, busyAt: at, isRequested: false, running: null };
   if (check.running !== null)
     return at - check.running.at < CHECK_TIMEOUT_MS
       ? check
@@ -93,27 +84,25 @@ function isAnyRunning(checks: HostChecks, at: number): boolean {
 }
 
 /** An operator asks every host that is heard for a check that begins after now, and at least `gapMs` after its last. */
-export function requestChecks(state: ClusterState, checks: HostChecks, gapMs: number): HostChecks {
-  const requested = new Map(checks);
-  for (const host of Object.keys(state.durable.identities)) {
-    if (!canCheck(state, host) || !isHeard(state, host) || isBusy(state, host)) continue;
-    const check = checks.get(host) ?? firstCheck(state, host);
+export function requestChecks(ctx: StepContext, gapMs: number): void {
+  for (const host of Object.keys(ctx.durable.identities)) {
+    if (!canCheck(ctx, host) || !isHeard(ctx, host) || isBusy(ctx, host)) continue;
+    const check = ctx.live.checks.get(host) ?? firstCheck(ctx, host);
     const earliest = ((check.running ?? check.last)?.at ?? -Infinity) + gapMs;
     const notBeforeAt = check.isRequested ? Math.min(check.notBeforeAt, earliest) : earliest;
-    requested.set(host, { ...check, isRequested: true, notBeforeAt });
+    setCheck(ctx, host, { ...check, isRequested: true, notBeforeAt });
   }
-  return requested;
 }
 
-/** Null if nobody waits for this report: its check was cancelled, or timed out. */
-export function recordCheck(checks: HostChecks, host: HostName, { id, results }: CheckReport): HostChecks | null {
-  const check = checks.get(host);
-  if (check?.running?.id !== id) return null;
+/** A check whose process has failed has found nothing, and times out. */
+export function recordCheck(ctx: StepContext, host: HostName, { id, results }: JobRun): void {
+  const check = ctx.live.checks.get(host);
+  if (check?.running?.id !== id || !results) return;
   const { at, basis } = check.running;
   const before = check.last?.results.filter(isFailure) ?? [];
   const confirmed = results.filter((result) => isFailure(result) && before.some(({ name }) => name === result.name));
   const last = { results, confirmed, at, basis };
-  return new Map(checks).set(host, { ...check, running: null, timedOutAt: null, timeouts: 0, last });
+  setCheck(ctx, host, { ...check, running: null, timedOutAt: null, timeouts: 0, last });
 }
 
 /** Whether the host's agent is of a version that checks. */
@@ -121,11 +110,11 @@ export function canCheck({ live }: ClusterState, host: HostName): boolean {
   return (live.hosts[host]?.poll.protocol ?? 0) >= FIRST_PROTOCOL_WITH_CHECKS;
 }
 
-/** Whether a failover or a switch is under way or may begin, or this host's server is being worked on. */
+/** Whether a takeover, a failover or a switch is under way or may begin, or this host's server is being worked on. */
 export function isBusy(state: ClusterState, host: HostName): boolean {
   const { plan } = state.durable;
   const primary = livingPrimary(state);
-  if (isReignChanging(state) || plan?.kind === "switch") return true;
+  if (!isDeciding(state) || isReignChanging(state) || plan?.kind === "switch") return true;
   return (primary !== null && !isHeard(state, primary)) || (plan?.kind === "recover" && plan.member === host);
 }
 

@@ -1,0 +1,82 @@
+/** What a host with a backup tool reports, and the jobs that it can do. */
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import type { Logger } from "pino";
+import { boundedReport } from "#shared/domain/archive.ts";
+import type { BackupReport } from "#shared/domain/backup.ts";
+import type { ListedKind } from "#shared/domain/jobs.ts";
+import type { AgentConfig } from "../config.ts";
+import type { ArchiveHost, ArchiveWatcher, Restore } from "../engine/backup-driver.ts";
+import type { Rival, Work } from "../jobs/runner.ts";
+import { Backups } from "./backups.ts";
+import { type Abilities, abilitiesOf, DUE_FILE } from "./config.ts";
+
+/** A timer's request outlasts an outage of the coordinator, and not the day. */
+const DUE_FOR_MS = 6 * 3_600_000;
+/** Every other task ends a backup. */
+const HARMLESS: ReadonlySet<Rival> = new Set(["adopt", "ask-upstream", "sync", "reopen", "start"]);
+
+interface Parts {
+  backups: Backups;
+  abilities: Abilities;
+  stateDirectory: string;
+  log: Logger;
+}
+
+export class BackupHost {
+  readonly #parts: Parts;
+  #archive: ArchiveWatcher | undefined;
+
+  private constructor(parts: Parts) {
+    this.#parts = parts;
+  }
+
+  /** Null on a host that makes no backups. */
+  static async open(config: AgentConfig, log: Logger): Promise<BackupHost | null> {
+    const { server, host, state_directory: stateDirectory } = config;
+    const abilities = server && abilitiesOf(server);
+    if (!abilities) return null;
+    return new BackupHost({ backups: await Backups.open(server, host, log), abilities, stateDirectory, log });
+  }
+
+  /** Spec: BACKUP-1, BACKUP-2 */
+  get works(): Record<ListedKind, Work> {
+    const { backups } = this.#parts;
+    return {
+      backup: {
+        run: async (task) => {
+          const { label, bytes } = await backups.make(task.signal, task);
+          return { label, bytes, totalBytes: bytes };
+        },
+        yieldsTo: (rival) => !HARMLESS.has(rival),
+        endSessions: () => backups.endSessions(),
+        discard: () => backups.discard(),
+      },
+    };
+  }
+
+  watchArchive(member: ArchiveHost["member"]): void {
+    this.#archive = this.#parts.backups.watchArchive({ member, log: this.#parts.log });
+  }
+
+  get report(): BackupReport {
+    const { abilities, stateDirectory } = this.#parts;
+    const archive = this.#archive?.report;
+    return { ...abilities, due: dueIn(stateDirectory), archive: archive && boundedReport(archive) };
+  }
+
+  readonly restore: Restore = (place, task) => this.#parts.backups.restore(place, task);
+
+  async close(): Promise<void> {
+    await this.#archive?.close();
+  }
+}
+
+function dueIn(stateDirectory: string): string | undefined {
+  try {
+    const askedMs = statSync(join(stateDirectory, DUE_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+    return Math.abs(Date.now() - askedMs) < DUE_FOR_MS ? String(Math.floor(askedMs)) : undefined;
+  } catch {
+    return undefined;
+  }
+}

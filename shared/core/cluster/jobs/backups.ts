@@ -1,0 +1,63 @@
+/**
+ * When and where a backup is made.
+ * Spec: BACKUP-1
+ */
+import type { Poll } from "../../../domain/messages.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import type { StepContext } from "../context.ts";
+import { isHeard, streamsFrom } from "../datasources.ts";
+import type { ClusterState } from "../state.ts";
+import { backupsOf, begin, bestMember, fail, type Listed, obstacleTo, SCHEDULE, store } from "./records.ts";
+
+/** The timers of several hosts that fire within this time ask for the same backup. */
+const SAME_ROUND_MS = 3_600_000;
+/** A scheduled backup that has given way is begun again after this pause, so many times in all. */
+const RETRY_MS = 30_000;
+const MAX_TRIES = 3;
+/** How long a scheduled backup waits for a member that can make it. */
+const MEMBER_TIMEOUT_MS = 60_000;
+
+export const BACKUPS: Listed = {
+  kind: "backup",
+  deed: "make a backup",
+  obstacle: ownObstacle,
+  take: noteTimer,
+  schedule,
+};
+
+function ownObstacle(state: ClusterState, name: MemberName, primary: MemberName): string | null {
+  const report = state.live.hosts[name]?.poll.backup;
+  if (name === primary) return null;
+  if (report?.needsPrimary)
+    return `${report.tool} backs up only the primary there: type \`datasource ${primary} backup\``;
+  return streamsFrom(state, name, primary) ? null : `it does not replicate from '${primary}', so its data may be old`;
+}
+
+function noteTimer(ctx: StepContext, { host, backup }: Poll): void {
+  const { due, round } = backupsOf(ctx);
+  if (backup?.due === undefined || backup.due === due[host]) return;
+  const { wallMs } = ctx.live;
+  const joins = round && wallMs - round.wallMs < SAME_ROUND_MS && !round.hosts.includes(host);
+  const next = joins ? { ...round, hosts: [...round.hosts, host] } : { wallMs, hosts: [host], tries: 0 };
+  store(ctx, { due: { ...due, [host]: backup.due }, round: next });
+}
+
+function schedule(ctx: StepContext, primary: MemberName): void {
+  const {
+    round,
+    records: [last],
+  } = backupsOf(ctx);
+  if (!round) return;
+  const hasGivenWay = last?.by === SCHEDULE && last.code === "gave-way";
+  const isRetry = hasGivenWay && round.tries < MAX_TRIES && ctx.live.wallMs - (last.endedWallMs ?? 0) >= RETRY_MS;
+  if (round.tries > 0 && !isRetry) return;
+  const name = bestMember(ctx, BACKUPS, primary);
+  const waitedMs = Math.min(ctx.live.wallMs - round.wallMs, ctx.live.at - ctx.live.phaseAt);
+  if (name === undefined && (waitedMs < MEMBER_TIMEOUT_MS || ctx.durable.plan !== null || !isHeard(ctx, primary)))
+    return;
+  store(ctx, { round: { ...round, tries: round.tries + 1 } });
+  const begun = begin(ctx, "backup", name ?? primary, SCHEDULE);
+  if (name !== undefined) return;
+  const detail = `no replica can make it, nor the primary: ${obstacleTo(ctx, BACKUPS, primary, primary)}`;
+  fail(ctx, "backup", { ...begun, code: "no-member", detail });
+}

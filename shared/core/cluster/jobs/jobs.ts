@@ -1,0 +1,38 @@
+/** The table of jobs, and the places at which a step turns to them. Spec: JOB-1 */
+import { JOB_KINDS, type JobEvent, type JobKind, type JobOrders } from "../../../domain/jobs.ts";
+import type { Poll } from "../../../domain/messages.ts";
+import type { StepContext } from "../context.ts";
+import { isDeciding, notDeciding } from "../identity/installation.ts";
+import type { Answer } from "../responses.ts";
+import { BACKUPS } from "./backups.ts";
+import { CHECKS, recordCheck, requestChecks } from "./checks.ts";
+import type { Kind } from "./kind.ts";
+import { listedKind, requestListed } from "./records.ts";
+
+const LISTED = { backup: BACKUPS };
+const KINDS: Record<JobKind, Kind> = { check: CHECKS, backup: listedKind(BACKUPS) };
+
+export function noteJobs(ctx: StepContext, poll: Poll): void {
+  for (const kind of JOB_KINDS) KINDS[kind].take(ctx, poll);
+}
+
+export function advanceJobs(ctx: StepContext): void {
+  for (const kind of JOB_KINDS) KINDS[kind].advance?.(ctx);
+}
+
+/** The field of the reply. */
+export function jobOrders(ctx: StepContext, poll: Poll): { jobs: JobOrders } | undefined {
+  let jobs: JobOrders | undefined;
+  for (const kind of JOB_KINDS) {
+    const id = KINDS[kind].order(ctx, poll);
+    if (id !== undefined) jobs = { ...jobs, [kind]: id };
+  }
+  return jobs && { jobs };
+}
+
+export function requestJob(ctx: StepContext, { request, by }: JobEvent): Answer {
+  if (request.kind === "check") requestChecks(ctx, request.gapMs);
+  else if (request.kind === "checked") recordCheck(ctx, request.host, request.run);
+  else return isDeciding(ctx) ? requestListed(ctx, LISTED[request.job], { request, by }) : notDeciding(ctx);
+  return { kind: "none" };
+}

@@ -1,0 +1,243 @@
+/**
+ * The jobs that are listed: where one runs, and what became of it. They can take hours, and must not lock the dataservice, so they
+ * are no operations. One of each kind runs at a time.
+ * Spec: JOB-1, BACKUP-1, BACKUP-2
+ */
+import type { Backups } from "../../../domain/backup.ts";
+import {
+  JOB_NOUNS,
+  type JobChanged,
+  type JobRecord,
+  type JobRun,
+  type ListedKind,
+  type ListedRequest,
+} from "../../../domain/jobs.ts";
+import type { Poll } from "../../../domain/messages.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { emit, type StepContext } from "../context.ts";
+import { isHeard, isOnline, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import { dataAgeMs } from "../replication.ts";
+import { type Answer, noPrimary, refused, restoring, unknownMember } from "../responses.ts";
+import { silentSince } from "../silence.ts";
+import type { ClusterState } from "../state.ts";
+import { isRestoring } from "../voucher.ts";
+import type { Kind } from "./kind.ts";
+
+/** Besides these, the last good one is always kept. */
+const MAX_RECORDS = 20;
+/** Hours of work are not given up for a short silence. */
+const SILENCE_TIMEOUT_MS = 120_000;
+export const SCHEDULE = "schedule";
+
+/** Where the records of each kind are stored. */
+const FIELDS = { backup: "records" } as const;
+
+/** What is special about one kind. */
+export interface Listed {
+  kind: ListedKind;
+  /** Follows "cannot". */
+  deed: string;
+  /** Why this member cannot do it, although it is heard, has a tool and is not busy. */
+  obstacle: (state: ClusterState, name: MemberName, primary: MemberName) => string | null;
+  /** Takes in what else a member's poll says. */
+  take?: (ctx: StepContext, poll: Poll) => void;
+  /** Begins one if that is due. Called while none runs. */
+  schedule: (ctx: StepContext, primary: MemberName) => void;
+}
+
+const NO_BACKUPS: Backups = { records: [], due: {} };
+
+export function backupsOf({ durable }: ClusterState): Backups {
+  return durable.backups ?? NO_BACKUPS;
+}
+
+/** Newest first. */
+export function recordsOf(state: ClusterState, kind: ListedKind): readonly JobRecord[] {
+  return backupsOf(state)[FIELDS[kind]] ?? NO_BACKUPS.records;
+}
+
+export function running(state: ClusterState, kind: ListedKind): JobRecord | undefined {
+  return recordsOf(state, kind).find((record) => record.state === "running");
+}
+
+export function lastGood(state: ClusterState, kind: ListedKind): JobRecord | undefined {
+  return recordsOf(state, kind).find((record) => record.state === "done");
+}
+
+/** Newest first, with the progress of the one under way. */
+export function listOf(state: ClusterState, kind: ListedKind): (JobRecord & Pick<JobRun, "totalBytes">)[] {
+  const withProgress = (record: JobRecord) => {
+    const run = record.state === "running" ? runOf(state, kind, record) : null;
+    return { ...(run ? reported(record, run) : record), state: record.state, totalBytes: run?.totalBytes ?? null };
+  };
+  return recordsOf(state, kind).map(withProgress);
+}
+
+/** With the time, because a restored coordinator uses numbers again. */
+function orderId({ id, startedWallMs }: JobRecord): string {
+  return `${id}-${Math.floor(startedWallMs)}`;
+}
+
+/** What the member's agent last said of this job. */
+function runOf({ live }: ClusterState, kind: ListedKind, record: JobRecord): JobRun | null {
+  const run = live.hosts[record.member]?.poll.jobs?.[kind];
+  return run?.id === orderId(record) ? run : null;
+}
+
+function reported(record: JobRecord, { state, bytes, label, code, detail, warnings }: JobRun): JobRecord {
+  return { ...record, state, bytes, label, code, detail, ...(warnings && { warnings }) };
+}
+
+export function orderOf(state: ClusterState, kind: ListedKind, { host, backup }: Poll): string | undefined {
+  const record = backup && running(state, kind);
+  return record?.member === host ? orderId(record) : undefined;
+}
+
+export function listedKind(row: Listed): Kind {
+  return {
+    take: (ctx, poll) => {
+      if (!poll.backup || !Object.hasOwn(ctx.durable.members, poll.host)) return;
+      noteRuns(ctx, row, poll);
+      row.take?.(ctx, poll);
+    },
+    advance: (ctx) => {
+      const record = running(ctx, row.kind);
+      if (record) return watch(ctx, row.kind, record);
+      const primary = livingPrimary(ctx);
+      // A coordinator that has just started has not heard all that could do it.
+      if (primary !== null && ctx.live.at >= 2 * ctx.durable.settings.pollMs) row.schedule(ctx, primary);
+    },
+    order: (ctx, poll) => orderOf(ctx, row.kind, poll),
+  };
+}
+
+export function requestListed(ctx: StepContext, row: Listed, asked: { request: ListedRequest; by: string }): Answer {
+  if (isRestoring(ctx)) return restoring(ctx);
+  const { request, by } = asked;
+  const { dataservice, members } = ctx.durable;
+  const { kind } = row;
+  const [record, noun] = [running(ctx, kind), JOB_NOUNS[kind]];
+  if (request.kind === "cancel") {
+    if (!record)
+      return refused("wrong-state", `no ${noun} of '${dataservice}' is under way: \`backups\` lists the last ones`);
+    fail(ctx, kind, { ...record, code: "cancelled", detail: "an operator has cancelled it" });
+    return { kind: "none" };
+  }
+  if (record)
+    return refused(
+      "wrong-state",
+      `${noun} ${record.id} is under way on '${record.member}': wait for its end, or type \`cancel ${kind}\``,
+    );
+  const primary = livingPrimary(ctx);
+  if (primary === null) return noPrimary(ctx);
+  const name = request.member ?? bestMember(ctx, row, primary) ?? primary;
+  if (!Object.hasOwn(members, name)) return unknownMember(ctx, name);
+  const obstacle = obstacleTo(ctx, row, name, primary);
+  if (obstacle !== null) return refused("wrong-state", `'${name}@${dataservice}' cannot ${row.deed}: ${obstacle}`);
+  begin(ctx, kind, name, by);
+  return { kind: "none" };
+}
+
+export function obstacleTo(state: ClusterState, row: Listed, name: MemberName, primary: MemberName): string | null {
+  if (!isHeard(state, name)) return "its agent is not reporting";
+  if (!state.live.hosts[name]?.poll.backup)
+    return "its `agent.toml` names no backup tool. Add one as docs/operate/backups.md shows, and run `rex agent setup --apply` there";
+  if (mustGiveWay(state, name)) return "a switch, or work on its server, is under way";
+  return row.obstacle(state, name, primary);
+}
+
+function mustGiveWay(state: ClusterState, name: MemberName): boolean {
+  const { plan } = state.durable;
+  return (
+    livingPrimary(state) === null || plan?.kind === "switch" || plan?.member === name || isStoppedByHost(state, name)
+  );
+}
+
+/** Whether a job has ended for a reason that has nothing to do with it. */
+export function wasCalledOff({ code }: JobRecord): boolean {
+  return code === "gave-way" || code === "cancelled";
+}
+
+/** A member whose last job of this kind has not failed comes first, then a replica, then the one that did the last good one. */
+export function bestMember(state: ClusterState, row: Listed, primary: MemberName): MemberName | undefined {
+  const { members, settings } = state.durable;
+  const isFresh = (name: MemberName) =>
+    name === primary || (dataAgeMs(state, name) ?? Infinity) <= settings.maxLatencyMs;
+  const rank = (name: MemberName): number => {
+    const last = recordsOf(state, row.kind).find((record) => record.member === name && !wasCalledOff(record));
+    if (last?.state === "failed") return last.id + 1;
+    return name === primary ? 1 : -(last?.id ?? 0);
+  };
+  return Object.keys(members)
+    .filter((name) => isOnline(state, name) && isFresh(name) && obstacleTo(state, row, name, primary) === null)
+    .toSorted((a, b) => rank(a) - rank(b))[0];
+}
+
+/** A job that was complete before its cancellation arrived is good. */
+function noteRuns(ctx: StepContext, { kind }: Listed, { host }: Poll): void {
+  for (const record of recordsOf(ctx, kind)) {
+    const run = record.member === host && record.state !== "done" ? runOf(ctx, kind, record) : null;
+    if (run?.state === "failed" && record.state === "running")
+      fail(ctx, kind, { ...reported(record, run), bytes: null });
+    if (run?.state !== "done") continue;
+    end(ctx, kind, reported(record, run));
+    tell(ctx, kind, record, { kind: `${kind}-completed`, label: run.label });
+  }
+}
+
+function watch(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
+  const { member: name } = record;
+  const host = ctx.live.hosts[name];
+  const giveUp = (code: string, detail: string) => fail(ctx, kind, { ...record, code, detail });
+  if (mustGiveWay(ctx, name)) giveUp("gave-way", "a failover, a switch or work on its server went first");
+  else if (!Object.hasOwn(ctx.durable.members, name) || ctx.live.at - silentSince(ctx, name) >= SILENCE_TIMEOUT_MS)
+    giveUp("manager-stopped", "its agent has stopped reporting");
+  else if (host && !host.poll.backup) giveUp("interrupted", "its agent no longer has a backup tool");
+}
+
+export function begin(ctx: StepContext, kind: ListedKind, member: MemberName, by: string): JobRecord {
+  const records = recordsOf(ctx, kind);
+  const record: JobRecord = {
+    id: (records[0]?.id ?? 0) + 1,
+    member,
+    epoch: ctx.durable.epoch,
+    tool: ctx.live.hosts[member]?.poll.backup?.tool ?? "command",
+    by,
+    state: "running",
+    startedWallMs: ctx.live.wallMs,
+    endedWallMs: null,
+    bytes: null,
+    label: "",
+    code: "",
+    detail: "",
+  };
+  const good = lastGood(ctx, kind);
+  store(ctx, { [FIELDS[kind]]: [record, ...records].filter((each, index) => index < MAX_RECORDS || each === good) });
+  tell(ctx, kind, record, { kind: `${kind}-started`, by });
+  return record;
+}
+
+/** `record` has the code and the detail. */
+export function fail(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
+  end(ctx, kind, { ...record, state: "failed" });
+  tell(ctx, kind, record, { kind: `${kind}-failed`, code: record.code, detail: record.detail });
+}
+
+function end(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
+  replace(ctx, kind, { ...record, endedWallMs: ctx.live.wallMs });
+}
+
+function replace(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
+  store(ctx, { [FIELDS[kind]]: recordsOf(ctx, kind).map((each) => (each.id === record.id ? record : each)) });
+}
+
+type Change<Event = JobChanged> = Event extends unknown ? Omit<Event, ListedKind | "member"> : never;
+
+function tell(ctx: StepContext, kind: ListedKind, { id, member }: JobRecord, { kind: what, ...more }: Change): void {
+  // The compiler cannot connect the name of the field with the kind of the event.
+  emit(ctx, { kind: what, [kind]: id, member, ...more } as JobChanged);
+}
+
+export function store(ctx: StepContext, change: Partial<Backups>): void {
+  ctx.durable = { ...ctx.durable, backups: { ...backupsOf(ctx), ...change } };
+}

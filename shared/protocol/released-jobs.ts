@@ -1,0 +1,14 @@
+/** Agents of protocol version 3 have a field for each kind of job. The coordinator translates, so its machine knows only `jobs`. */
+import type { Poll, Reply } from "../domain/messages.ts";
+import { KNOWS_JOBS } from "../domain/jobs.ts";
+
+export function withJobs(poll: Poll): Poll {
+  const run = poll.backup?.run;
+  return run && poll.protocol < KNOWS_JOBS ? { ...poll, jobs: { backup: run } } : poll;
+}
+
+export function inItsProtocol(reply: Reply): Reply {
+  if (!reply.jobs || reply.protocol >= KNOWS_JOBS) return reply;
+  const { jobs, ...rest } = reply;
+  return { ...rest, ...(jobs.check && { check: jobs.check }), ...(jobs.backup && { backup: jobs.backup }) };
+}

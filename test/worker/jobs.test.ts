@@ -1,0 +1,44 @@
+/** Jobs through the API, with agents of this protocol version and of the one before. Spec: JOB-1 */
+import { describe, expect } from "vitest";
+import { newRun } from "#shared/domain/jobs.ts";
+import { zBackups } from "#shared/protocol/backups.ts";
+import { zReadiness } from "#shared/protocol/readiness.ts";
+import { it } from "./fixtures.ts";
+import { ask, send } from "./service.ts";
+
+const ALPHA = "/v1/dataservices/alpha";
+const TOOL = { tool: "command", needsPrimary: false, canRestore: true } as const;
+const results = [{ name: "fsync", level: "fail" as const, found: "off", remedy: "turn it on" }];
+
+describe.for([3, 4])("an agent of protocol %i", (protocol) => {
+  it("is given a check and a backup, and reports both", async ({ service }) => {
+    const { db2 } = service.members;
+    db2.poll = { ...db2.poll, protocol, backup: TOOL };
+    await db2.speak(send);
+    expect((await ask(`${ALPHA}/checks`, { body: {} })).status).toBe(202);
+    expect((await ask(`${ALPHA}/backups`, { body: { member: "db2" } })).status).toBe(202);
+    await db2.speak(send);
+    const { jobs, check, backup } = db2.reply!;
+    const [given, unknown] = protocol === 3 ? [{ check, backup }, jobs] : [jobs, check ?? backup];
+    expect([given, unknown]).toEqual([{ check: expect.any(String), backup: expect.any(String) }, undefined]);
+
+    const made = { ...newRun(given!.backup!), state: "done", label: "first" } as const;
+    const report = () =>
+      ask(`${ALPHA}/hosts/db2/check`, { method: "PUT", token: db2.token, body: { id: given!.check, results } });
+    const checked = { ...newRun(given!.check!), state: "done", results } as const;
+    db2.poll = {
+      ...db2.poll,
+      ...(protocol === 3 ? { backup: { ...TOOL, run: made } } : { jobs: { backup: made, check: checked } }),
+    };
+    await db2.speak(send);
+    expect(await (await report()).json()).toEqual({ isTaken: protocol === 3 });
+    await db2.speak(send);
+
+    expect(Object.keys(db2.reply!).filter((key) => ["jobs", "check", "backup"].includes(key))).toEqual([]);
+    expect(zBackups.parse(await (await ask(`${ALPHA}/backups`)).json()).backups).toMatchObject([
+      { state: "done", label: "first" },
+    ]);
+    const { findings } = zReadiness.parse(await (await ask(`${ALPHA}/readiness`)).json());
+    expect(findings).toContainEqual(expect.objectContaining({ member: "db2", check: "fsync" }));
+  });
+});
