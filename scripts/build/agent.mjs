@@ -15,6 +15,7 @@ const ENTRY_POINTS = {
   check: "agent/check/main.ts",
   carrier: "agent/connector/carrier/thread.ts",
   binlog: "agent/engine/binlog-engines.ts",
+  archive: "agent/engine/archive-main.ts",
 };
 /** Other files that shape the bundle. The last one changes with whatever npm installs. */
 const BESIDE = [

@@ -24,8 +24,8 @@ import { logFiles } from "../binlog/log/files.ts";
 /** Event types, as in MariaDB's `log_event.h`. */
 const ROTATE = 4;
 const XA_PREPARE = 38;
-const GTID = 162;
-const GTID_LIST = 163;
+export const GTID = 162;
+export const GTID_LIST = 163;
 const START_ENCRYPTION = 164;
 const QUERY_COMPRESSED = 165;
 
@@ -130,7 +130,7 @@ async function walk(
   return { ...end, isClosed: end.isClosed && wasClosed };
 }
 
-function gtidOf({ server, bytes }: Event): { gtid: Gtid; isStandalone: boolean } {
+export function gtidOf({ server, bytes }: Event): { gtid: Gtid; isStandalone: boolean } {
   const sequence = Number(bytes.readBigUInt64LE(HEADER_BYTES));
   const domain = bytes.readUInt32LE(HEADER_BYTES + 8);
   return { gtid: { domain, server, sequence }, isStandalone: (bytes.readUInt8(HEADER_BYTES + 12) & STANDALONE) !== 0 };
@@ -139,7 +139,7 @@ function gtidOf({ server, bytes }: Event): { gtid: Gtid; isStandalone: boolean }
 const LIST_COUNT_MASK = 0x0fff_ffff;
 const LIST_ENTRY_BYTES = 16;
 
-function gtidList(bytes: Buffer): Gtid[] {
+export function gtidList(bytes: Buffer): Gtid[] {
   const count = bytes.readUInt32LE(HEADER_BYTES) & LIST_COUNT_MASK;
   return Array.from({ length: count }, (_, index) => {
     const at = HEADER_BYTES + 4 + index * LIST_ENTRY_BYTES;
@@ -148,8 +148,18 @@ function gtidList(bytes: Buffer): Gtid[] {
   });
 }
 
+/** What `gtidList` reads, behind the event's header. */
+export function gtidListBody(gtids: readonly Gtid[]): Buffer {
+  // The server pads an empty list.
+  const body = Buffer.alloc(Math.max(6, 4 + gtids.length * LIST_ENTRY_BYTES));
+  let at = body.writeUInt32LE(gtids.length);
+  for (const { domain, server, sequence } of gtids)
+    at = body.writeBigUInt64LE(BigInt(sequence), body.writeUInt32LE(server, body.writeUInt32LE(domain, at)));
+  return body;
+}
+
 /** A transaction ends with its commit; a statement that stands alone, such as DDL, with itself. */
-function endsGroup(event: Event, isStandalone: boolean, hasChecksums: boolean): boolean {
+export function endsGroup(event: Event, isStandalone: boolean, hasChecksums: boolean): boolean {
   if (event.type === XID || event.type === XA_PREPARE) return true;
   // A commit is too short to be compressed.
   if (event.type === QUERY_COMPRESSED) return isStandalone;

@@ -7,7 +7,7 @@ import { countOf, type GtidSet, type Interval, NONE, union } from "./gtid.ts";
 
 /** Event types, as MySQL's documentation of its binary log numbers them. */
 const GTID = 33;
-const PREVIOUS_GTIDS = 35;
+export const PREVIOUS_GTIDS = 35;
 const TAGGED_GTID = 42;
 
 export interface BinlogFile extends Reading<GtidSet> {
@@ -70,14 +70,12 @@ async function walk(
     const event = events.loaded(place) ?? (await events.at(place));
     if (event === null) break;
     const next = place + event.bytes.length;
-    if (event.type === TAGGED_GTID) throw new Error("it has GTIDs with tags, which Interrex does not read");
+    const begin = beginOf(event);
     if (event.type === PREVIOUS_GTIDS) {
       before = union(previousGtids(event.bytes), purged);
       sequence = countOf(before);
-    } else if (event.type === GTID) {
-      const begin = beginOf(event);
-      transaction = { ...begin, from: place, to: place + begin.length };
-    } else if (event.type === STOP) isClosed = true;
+    } else if (begin !== null) transaction = { ...begin, from: place, to: place + begin.length };
+    else if (event.type === STOP) isClosed = true;
     if (transaction !== null && next >= transaction.to) {
       sequence += 1;
       onTransaction({ sequence, from: transaction.from, to: next }, transaction);
@@ -101,8 +99,11 @@ function add(set: Map<string, Interval[]>, { uuid, number }: Begin): void {
 }
 
 interface Begin {
+  /** With its tag, if it has one. */
   uuid: string;
   number: number;
+  /** When it was committed on the first server. */
+  wallMs: number;
   /** The size of the whole transaction, this event included. */
   length: number;
 }
@@ -114,14 +115,49 @@ const TIME_BYTES = 7;
 /** The highest bit of the time of the commit says that the time on the first server follows. */
 const HAS_ORIGINAL_TIME = 0x80;
 
-function beginOf({ bytes }: Event): Begin {
+/** Null for an event that begins no transaction. */
+export function beginOf({ type, bytes }: Event): Begin | null {
+  if (type !== GTID) return type === TAGGED_GTID ? taggedBeginOf(bytes) : null;
   const at = HEADER_BYTES + 1;
   const hasOriginal = (bytes.readUInt8(COMMIT_TIME + TIME_BYTES - 1) & HAS_ORIGINAL_TIME) !== 0;
+  const time = COMMIT_TIME + (hasOriginal ? TIME_BYTES : 0);
   return {
     uuid: uuidAt(bytes, at),
+    wallMs: (bytes.readUIntLE(time, 6) + bytes.readUInt8(time + 6) * 2 ** 48) / 1_000,
     number: Number(bytes.readBigUInt64LE(at + UUID_BYTES)),
     length: lengthAt(bytes, COMMIT_TIME + TIME_BYTES * (hasOriginal ? 2 : 1)),
   };
+}
+
+/** The numbers of the fields of a GTID with a tag. Those between them are numbers too, and some may be left out. */
+const FIELDS = { uuid: 1, number: 2, tag: 3, commitTime: 6, originalTime: 7, length: 8 };
+
+/** Behind a version, a size and the last field that readers must know, each field follows its number. */
+function taggedBeginOf(bytes: Buffer): Begin {
+  let at = HEADER_BYTES;
+  // The ones at the low end of the first byte say how many more bytes a number has.
+  const next = (): bigint => {
+    let size = 1;
+    for (let first = bytes.readUInt8(at); first & 1; first >>= 1) size += 1;
+    const whole = BigInt(`0x${Buffer.from(bytes.subarray(at, (at += size)).toReversed()).toString("hex")}`);
+    return whole >> BigInt(Math.min(size, 8));
+  };
+  const begin = { uuid: "", number: 0, wallMs: 0, length: 0 };
+  for (let skipped = 0; skipped < 3; skipped += 1) next();
+  while (begin.length === 0) {
+    const field = Number(next());
+    if (field === FIELDS.uuid) {
+      begin.uuid = uuidAt(Buffer.from(Array.from({ length: UUID_BYTES }, () => Number(next()))), 0);
+      continue;
+    }
+    const value = next();
+    // Its lowest bit is the sign.
+    if (field === FIELDS.number) begin.number = Number(value >> 1n);
+    else if (field === FIELDS.tag && value > 0) begin.uuid += `:${bytes.toString("latin1", at, (at += Number(value)))}`;
+    else if (field === FIELDS.commitTime || field === FIELDS.originalTime) begin.wallMs = Number(value) / 1_000;
+    else if (field === FIELDS.length) begin.length = Number(value);
+  }
+  return begin;
 }
 
 /** A number as in MySQL's protocol: small ones are one byte, and others begin with one that tells their size. */
@@ -137,24 +173,48 @@ function uuidAt(bytes: Buffer, at: number): string {
   return hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
 }
 
+/** A set with tags has this byte before and behind the count of its UUIDs, and a tag behind each UUID. */
+const WITH_TAGS = 1;
+
 /** For each server its UUID, and its intervals with the number behind each. */
-function previousGtids(bytes: Buffer): GtidSet {
+export function previousGtids(bytes: Buffer): GtidSet {
   let at = HEADER_BYTES;
   const count = () => {
     at += 8;
     return Number(bytes.readBigUInt64LE(at - 8));
   };
   const set = new Map<string, Interval[]>();
-  const servers = count();
-  // With tags the set is written in another way, which this byte tells.
-  if (bytes.readUInt8(at - 1) !== 0) throw new Error("it has GTIDs with tags, which Interrex does not read");
+  const hasTags = bytes.readUInt8(at + 7) === WITH_TAGS;
+  const servers = bytes.readUIntLE(at + Number(hasTags), 6);
+  at += 8;
   for (let server = 0; server < servers; server += 1) {
     const uuid = uuidAt(bytes, at);
     at += UUID_BYTES;
+    const tagBytes = hasTags ? bytes.readUInt8(at++) >> 1 : 0;
     set.set(
-      uuid,
+      tagBytes === 0 ? uuid : `${uuid}:${bytes.toString("latin1", at, (at += tagBytes))}`,
       Array.from({ length: count() }, () => ({ first: count(), last: count() - 1 })),
     );
   }
   return set;
+}
+
+/** What `previousGtids` reads, behind the event's header. */
+export function previousGtidsBody(set: GtidSet): Buffer {
+  const count = (value: number): Buffer => {
+    const bytes = Buffer.alloc(8);
+    bytes.writeBigUInt64LE(BigInt(value));
+    return bytes;
+  };
+  const hasTags = [...set.keys()].some((source) => source.includes(":"));
+  const parts: Buffer[] = [];
+  for (const [source, intervals] of set) {
+    const [uuid = "", tag = ""] = source.split(":");
+    parts.push(Buffer.from(uuid.replaceAll("-", ""), "hex"));
+    if (hasTags) parts.push(Buffer.of(tag.length << 1), Buffer.from(tag, "latin1"));
+    parts.push(count(intervals.length));
+    for (const { first, last } of intervals) parts.push(count(first), count(last + 1));
+  }
+  const size = hasTags ? Buffer.of(WITH_TAGS, ...count(set.size).subarray(0, 6), WITH_TAGS) : count(set.size);
+  return Buffer.concat([size, ...parts]);
 }

@@ -100,7 +100,7 @@ export function markerOf(systemId: string, timeline: number): string {
 }
 
 /** The timeline that a marker begins; null for any other UUID. */
-function timelineOf(systemId: string, uuid: string): number | null {
+export function timelineOf(systemId: string, uuid: string): number | null {
   const timeline = Number.parseInt(uuid.slice(-8), 16);
   return uuid === markerOf(systemId, timeline) ? timeline : null;
 }

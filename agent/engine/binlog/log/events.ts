@@ -4,7 +4,8 @@ import zlib from "node:zlib";
 
 export const MAGIC_BYTES = 4;
 export const HEADER_BYTES = 19;
-const FLAGS_AT = 17;
+export const LENGTH_AT = 9;
+export const FLAGS_AT = 17;
 export const CHECKSUM_BYTES = 4;
 const CHUNK_BYTES = 1_048_576;
 
@@ -15,7 +16,7 @@ export const FORMAT_DESCRIPTION = 15;
 export const XID = 16;
 
 /** The first byte of a file that MySQL has encrypted. */
-const ENCRYPTED = 0xfd;
+export const ENCRYPTED = 0xfd;
 
 /** The flag of a format description that is cleared when the file is closed in good order. */
 export const IN_USE = 1;
@@ -36,6 +37,10 @@ export interface Event {
   server: number;
   flags: number;
   bytes: Buffer;
+}
+
+export function eventOf(bytes: Buffer): Event {
+  return { type: bytes.readUInt8(4), server: bytes.readUInt32LE(5), flags: bytes.readUInt16LE(FLAGS_AT), bytes };
 }
 
 /** Reads events through a window on the file, because there are many and most are small. */
@@ -72,17 +77,12 @@ export class Events {
     const length = this.#lengthAt(place);
     const bytes = length === null || length < HEADER_BYTES ? null : this.#part(place, length);
     if (bytes === null) return null;
-    const event = {
-      type: bytes.readUInt8(4),
-      server: bytes.readUInt32LE(5),
-      flags: bytes.readUInt16LE(FLAGS_AT),
-      bytes,
-    };
+    const event = eventOf(bytes);
     return this.hasChecksums && event.type !== FORMAT_DESCRIPTION && !isSound(bytes) ? null : event;
   }
 
   #lengthAt(place: number): number | null {
-    return this.#part(place, HEADER_BYTES)?.readUInt32LE(9) ?? null;
+    return this.#part(place, HEADER_BYTES)?.readUInt32LE(LENGTH_AT) ?? null;
   }
 
   #part(place: number, length: number): Buffer | null {
@@ -111,7 +111,7 @@ export function statementOf(bytes: Buffer, hasChecksums: boolean): string {
   return bytes.toString("utf8", from, bytes.length - (hasChecksums ? CHECKSUM_BYTES : 0));
 }
 
-function isSound(bytes: Buffer): boolean {
+export function isSound(bytes: Buffer): boolean {
   const end = bytes.length - CHECKSUM_BYTES;
   return crc32(bytes.subarray(0, end)) === bytes.readUInt32LE(end);
 }
@@ -124,10 +124,11 @@ const TABLE = Int32Array.from({ length: 256 }, (_, byte) => {
   return sum;
 });
 
-export function crc32ByTable(bytes: Uint8Array): number {
-  let sum = -1;
+/** `before`: the sum of the bytes before these. */
+export function crc32ByTable(bytes: Uint8Array, before = 0): number {
+  let sum = ~before;
   for (let at = 0; at < bytes.length; at += 1) sum = (TABLE[(sum ^ (bytes[at] ?? 0)) & 0xff] ?? 0) ^ (sum >>> 8);
   return ~sum >>> 0;
 }
 
-export const crc32: (bytes: Uint8Array) => number = (zlib as Partial<typeof zlib>).crc32 ?? crc32ByTable;
+export const crc32: typeof crc32ByTable = (zlib as Partial<typeof zlib>).crc32 ?? crc32ByTable;

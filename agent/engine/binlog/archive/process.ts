@@ -1,0 +1,100 @@
+/** The process that works in the archive (`serve.ts`), as its parent sees it. They exchange lines of JSON. */
+import { createInterface } from "node:readline";
+import { PassThrough } from "node:stream";
+import { fileURLToPath } from "node:url";
+import { commandAs, type RunAs } from "../../../os/account.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { lastOutput, run } from "../../../os/programs.ts";
+import type { Round, RoundResult } from "./archiver.ts";
+import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./read.ts";
+
+const PROGRAM = fileURLToPath(
+  new URL(import.meta.url.endsWith(".ts") ? "../../archive-main.ts" : "archive.cjs", import.meta.url),
+);
+
+export interface ArchivePlace {
+  engine: "mariadb" | "mysql";
+  backupDirectory: string;
+  runAs: RunAs | null;
+}
+
+export type Request =
+  | { kind: "round"; round: Round; host: string; isCompressed: boolean }
+  | { kind: "plan"; start: Start }
+  | { kind: "fetch"; file: ArchivedFile; how: Fetching }
+  | { kind: "prune"; kept: Start[] };
+
+export interface Answers {
+  round: RoundResult;
+  plan: Replay;
+  fetch: Fetched;
+  prune: Pruned;
+}
+
+/** An empty one says that the work makes progress. */
+export interface Reply {
+  answer?: unknown;
+  error?: string;
+}
+
+export class ArchiveProcess {
+  /** When it last got a request, or said anything. */
+  heardMs = performance.now();
+  hasEnded = false;
+  readonly #stdin = new PassThrough();
+  readonly #ending = new AbortController();
+  readonly #ended: Promise<Reply>;
+  #onReply: (reply: Reply) => void = () => {};
+
+  constructor(place: ArchivePlace, signal: AbortSignal) {
+    const stdout = new PassThrough();
+    createInterface({ input: stdout }).on("line", (line) => {
+      this.heardMs = performance.now();
+      if (line !== "{}") this.#onReply(replyOf(line));
+    });
+    this.#stdin.write(`${JSON.stringify(place)}\n`);
+    const end = () => this.#ending.abort();
+    signal.addEventListener("abort", end, { once: true });
+    // It takes the server's account itself, which may not be able to read the program.
+    const args = ["--max-semi-space-size=2", PROGRAM];
+    this.#ended = run({
+      command: () => commandAs(null, { path: process.execPath, args, usual: {}, given: {}, own: {} }),
+      workingDirectory: "/",
+      stdin: this.#stdin,
+      stdout,
+      signal: this.#ending.signal,
+      deadline: new Deadline(Number.POSITIVE_INFINITY),
+    }).then((how) => {
+      signal.removeEventListener("abort", end);
+      this.hasEnded = true;
+      const reply = { error: `the process that works in ${place.backupDirectory} has ended: ${lastOutput(how)}` };
+      this.#onReply(reply);
+      return reply;
+    });
+  }
+
+  /** One at a time. */
+  async ask<R extends Request>(request: R): Promise<Answers[R["kind"]]> {
+    this.heardMs = performance.now();
+    this.#stdin.write(`${JSON.stringify(request)}\n`);
+    const { answer, error } = await (this.hasEnded
+      ? this.#ended
+      : new Promise<Reply>((resolve) => (this.#onReply = resolve)));
+    if (error !== undefined) throw new Error(error);
+    return answer as Answers[R["kind"]];
+  }
+
+  async close(): Promise<void> {
+    this.#ending.abort();
+    await this.#ended;
+  }
+}
+
+/** A process that is killed may leave half a line. */
+function replyOf(line: string): Reply {
+  try {
+    return JSON.parse(line) as Reply;
+  } catch {
+    return { error: "the archive's process was interrupted" };
+  }
+}

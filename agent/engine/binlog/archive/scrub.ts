@@ -1,0 +1,88 @@
+/** Finds damaged files while members still have the log to replace them. A damaged file gets a name that says so. */
+import { truncate } from "node:fs/promises";
+import type { Segment } from "./names.ts";
+import { Damaged, type Store } from "./store.ts";
+
+/** In one round this many sizes are checked, and on average this much is read. */
+const FILES_A_ROUND = 1_000;
+const BYTES_A_ROUND = 2 * 1_048_576;
+/** How soon a file is read again, and one that has grown. */
+const AGAIN_MS = { unchanged: 86_400_000, grown: 20_000 };
+/** What a killed agent has appended and not published is cut off after this long. */
+const ABANDONED_MS = 600_000;
+
+interface Seen {
+  bytes: number;
+  mtimeMs: number;
+  read: { atMs: number; bytes: number } | null;
+}
+
+export class Scrub {
+  readonly #store: Store;
+  readonly #seen = new Map<string, Seen>();
+  #next = 0;
+  #credit = 0;
+
+  constructor(store: Store) {
+    this.#store = store;
+  }
+
+  /** Returns a sentence for each file that it has found damaged. */
+  async round(segments: readonly Segment[]): Promise<string[]> {
+    const sound = segments.filter(({ isDamaged }) => !isDamaged).toSorted((a, b) => b.last - a.last);
+    const ids = new Set(sound.map(({ id }) => id));
+    for (const id of this.#seen.keys()) if (!ids.has(id)) this.#seen.delete(id);
+    if (this.#next >= sound.length) this.#next = 0;
+    const toRead = new Set<Segment>();
+    for (const segment of sound.slice(this.#next, (this.#next += FILES_A_ROUND)))
+      if (await this.#isSuspect(segment)) toRead.add(segment);
+    this.#credit = Math.min(this.#credit, 0) + BYTES_A_ROUND;
+    for (const segment of sound
+      .filter((each) => this.#isDue(each))
+      .toSorted((a, b) => this.#readAt(a) - this.#readAt(b))) {
+      if (this.#credit <= 0) break;
+      this.#credit -= segment.bytes;
+      toRead.add(segment);
+    }
+    const found: string[] = [];
+    for (const segment of toRead) found.push(...(await this.#read(segment)));
+    return found;
+  }
+
+  async #isSuspect(segment: Segment): Promise<boolean> {
+    const stat = await this.#store.stat(segment);
+    this.#store.reading.onProgress();
+    if (stat === null) return false;
+    const seen = this.#seen.get(segment.id);
+    this.#seen.set(segment.id, { bytes: segment.bytes, mtimeMs: stat.mtimeMs, read: seen?.read ?? null });
+    if (stat.size <= segment.bytes)
+      return stat.size < segment.bytes || (seen?.bytes === segment.bytes && seen.mtimeMs !== stat.mtimeMs);
+    if (Date.now() - stat.mtimeMs > ABANDONED_MS) await truncate(this.#store.pathOf(segment), segment.bytes);
+    return false;
+  }
+
+  #isDue({ id, bytes }: Segment): boolean {
+    const read = this.#seen.get(id)?.read;
+    if (read === undefined) return false;
+    return read === null || performance.now() - read.atMs > AGAIN_MS[read.bytes === bytes ? "unchanged" : "grown"];
+  }
+
+  #readAt({ id }: Segment): number {
+    return this.#seen.get(id)?.read?.atMs ?? 0;
+  }
+
+  async #read(segment: Segment): Promise<string[]> {
+    const seen = this.#seen.get(segment.id);
+    if (seen) seen.read = { atMs: performance.now(), bytes: segment.bytes };
+    try {
+      for await (const _ of this.#store.stored(segment));
+      return [];
+    } catch (error) {
+      // Retention may have deleted it.
+      if ((await this.#store.stat(segment)) === null) return [];
+      if (!(error instanceof Damaged)) throw error;
+      const damaged = await this.#store.rename(segment, { isDamaged: true });
+      return [`${this.#store.pathOf(damaged)} is damaged: ${error.message}`];
+    }
+  }
+}
