@@ -194,6 +194,8 @@ export interface ServerHealth {
   unlogged?: number | undefined;
   /** How long the server has been starting, and how much it has read and written meanwhile. Protocol version 4. */
   start?: { forMs: number; bytes: number } | undefined;
+  /** The highest timeline above the server's own that its agent has found in the WAL archive. Protocol version 4. */
+  archivedTimeline?: number | undefined;
 }
 
 export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;

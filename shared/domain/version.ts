@@ -24,6 +24,7 @@
  *   A poll says that MAINTENANCE has not reached the lease firewall yet (`awaitsFirewall`).
  *   A poll says which sessions a switch would cut (`CutForecast`).
  *   A reply names servers to connect to (`ReachOrder`) and hosts that are shut out (`barred`), and a poll what has answered (`Reach`).
+ *   A poll names the highest timeline in the WAL archive (`archivedTimeline`).
  *   A poll says which moments can be recovered from the backups and the archive (`ArchiveReport`).
  *   A reply orders checks and backups as jobs (`JobOrders`), and a poll reports them, with their tools' warnings (`JobRuns`).
  */

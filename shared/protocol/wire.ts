@@ -182,6 +182,7 @@ export const zHealth = z.strictObject({
   paddingEnd: zLsn.optional(),
   partialBytes: zCount.optional(),
   unlogged: zCount.optional(),
+  archivedTimeline: zCount.optional(),
   start: z.strictObject({ forMs: zCount, bytes: zCount }).optional(),
   repairs: z
     .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))

@@ -617,6 +617,12 @@ const CASES: Case[] = [
     provoke: ({ cluster }) => trouble(cluster, "db1", "own-standby-names", "replica1"),
   },
   {
+    code: "archive-foreign-timeline",
+    typed: ["switch"],
+    provoke: ({ cluster }) => trouble(cluster, "db1", "archive-foreign-timeline", "2"),
+    first: endsWithRestart,
+  },
+  {
     code: "slot-let-go",
     typed: ["recover"],
     provoke: (scene) => {

@@ -24,7 +24,13 @@ export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedVi
   findings: CheckedProblem[];
 }
 
-const HARMLESS = new Set([...Object.keys(BACKUP_WARNINGS), "archive-failing", "replica-behind"]);
+const HARMLESS = new Set([
+  ...Object.keys(BACKUP_WARNINGS),
+  "archive-failing",
+  "archive-lacks-wal",
+  "archive-foreign-timeline",
+  "replica-behind",
+]);
 
 /** Of the other problems `validate` only warns. A loss that an automatic rebuild holds counts towards the limit on such rebuilds. */
 function hurtsFailover({ code, facts }: Problem): boolean {

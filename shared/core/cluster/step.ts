@@ -133,16 +133,17 @@ function answerAgain(state: ClusterState, event: ClusterEvent): ClusterStep | nu
 
 /**
  * Notes a reported timeline, even if the poll is refused. It may be all that is left of a reign that a restored
- * coordinator has forgotten, so its number is not given out again (Spec: OPEN-9).
+ * coordinator has forgotten, so its number is not given out again. Nor is one that the WAL archive has (Spec: OPEN-9).
  */
 function noteTimeline(state: ClusterState, event: ClusterEvent): ClusterState {
   if (event.kind !== "poll") return state;
   const { host, server } = event.poll;
   const known = Object.hasOwn(state.durable.identities, host) ? state.durable.identities[host] : undefined;
   const position = server?.position;
-  if (!known || !position || position.timeline <= state.live.timelineSeen) return state;
+  const timeline = Math.max(position?.timeline ?? 0, server?.health.archivedTimeline ?? 0);
+  if (!known || !position || timeline <= state.live.timelineSeen) return state;
   const isOfThisSystem = known.systemId === null || known.systemId === position.systemId;
-  return isOfThisSystem ? { ...state, live: { ...state.live, timelineSeen: position.timeline } } : state;
+  return isOfThisSystem ? { ...state, live: { ...state.live, timelineSeen: timeline } } : state;
 }
 
 function noteReply(result: ClusterStep, { host: name }: Poll): ClusterStep {

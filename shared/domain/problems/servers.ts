@@ -53,7 +53,23 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) => `${member} does not archive its WAL: ${said}.`,
     remedy: () => "Its server's error log says why archive_command fails. Run it by hand as the server's account.",
     severity: "warning",
-    note: "pg_wal grows, and no backup can be restored beyond that segment. It is reported after a minute.",
+    note: "pg_wal grows, and no backup can be restored beyond that segment. It is reported after 45 seconds. If it names a file in keep_directory, the agent has run the command.",
+  }),
+  "archive-lacks-wal": server({
+    detail: ({ member, said }) =>
+      `The WAL archive has a gap: restore_command on ${member} does not find ${said}. A recovery from an earlier backup ends there.`,
+    remedy: () =>
+      "If a former primary is down, start its agent, which archives what it still has. Otherwise check archive_command and restore_command, and make a backup.",
+    severity: "warning",
+    note: 'Without backup_tool = "pgbackrest" the agent can only ask for samples. The problem ends when the segment is found, with the next good backup, or after 26 hours.',
+  }),
+  "archive-foreign-timeline": server({
+    detail: ({ member, said }) =>
+      `The WAL archive holds timeline ${said}, which is newer than that of the primary ${member}. A restore of the latest timeline follows it, and lacks what the dataservice has written since.`,
+    remedy: () =>
+      say`Stop the server that archives it, usually a test restore. Then ${rex("switch")} moves the dataservice to a higher timeline. Restore tests with archive_mode = off.`,
+    severity: "warning",
+    note: "No failover or switch takes that number.",
   }),
   "certificate-ends": server({
     detail: ({ member, said }) =>

@@ -75,6 +75,7 @@ function matters(state: ClusterState, member: MemberName, trouble: ProblemReport
   const { code } = trouble;
   if (isOnlyOfDurability(trouble)) return askedFor(state.durable) !== null;
   if (code === "own-standby-names") return state.durable.durability === "async" && waitsForNobody(state, member);
+  if (code === "archive-lacks-wal") return !hasBackupSince(state, Number(trouble.names?.[0]));
   // MariaDB stops replicating at an errant transaction, which has its own remedy.
   if (code === "replay-failed") return errantOf(state, member)?.isRepairable !== true;
   // The bootstrap names it with another remedy.
@@ -84,6 +85,12 @@ function matters(state: ClusterState, member: MemberName, trouble: ProblemReport
   if (code === "several-domains") return primary === null || primary === member || !hasSeveralDomains(state, primary);
   // Without a primary no replica can stream, and its server is not to blame.
   return code !== "not-streaming" || primary !== null;
+}
+
+function hasBackupSince({ durable }: ClusterState, wallMs: number): boolean {
+  return (durable.backups?.records ?? []).some(
+    ({ state, startedWallMs }) => state === "done" && startedWallMs > wallMs,
+  );
 }
 
 /** A code without a row is that of a condition, which the agent words. */
