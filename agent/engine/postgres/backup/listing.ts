@@ -4,8 +4,8 @@
  */
 import * as z from "zod";
 import type { Job } from "../../backup-driver.ts";
-import { type Repository, runPgbackrest } from "../backup/repository.ts";
-import { clipped, joined, type Line, type Run, stretchesOf } from "./line.ts";
+import { type Repository, runPgbackrest } from "./repository.ts";
+import { clipped, holesIn, joined, type Line, type Run, stretchesOf } from "../archive/line.ts";
 
 const DIRECTORY = /^[0-9A-F]{16}$/;
 const HISTORY = /^[0-9A-F]{8}\.history$/;
@@ -41,14 +41,17 @@ export class Listing {
     this.archiveId = archiveId;
   }
 
-  /** Lists the histories, the directories that are new, and those of the known ones that `again` chooses. */
-  async refresh(job: Job, again: (known: string[]) => Iterable<string> = () => []): Promise<void> {
+  /**
+   * Lists the histories, the directories that are new, those of `again`, and one more in turn, in which somebody may have
+   * deleted a file. So the cost does not grow with the archive.
+   */
+  async refresh(job: Job, again: readonly string[] = []): Promise<void> {
     const top = await this.#list(job, "");
     const histories = top.filter(({ name, size }) => HISTORY.test(name) && size > 0);
     this.histories = new Map(histories.map((entry) => [Number.parseInt(entry.name, 16), entry]));
     const names = new Set(top.map(({ name }) => name).filter((name) => DIRECTORY.test(name)));
     for (const name of this.#directories.keys()) if (!names.has(name)) this.#directories.delete(name);
-    const chosen = new Set(again([...this.#directories.keys()]));
+    const chosen = new Set([...again, [...this.#directories.keys()].find((name) => !again.includes(name))]);
     for (const name of names) {
       if (this.#directories.has(name) && !chosen.has(name)) continue;
       const segments = await this.#segmentsIn(job, name);
@@ -62,18 +65,30 @@ export class Listing {
   /** The segments of the line that are here. Without its history no recovery finds those of the line's own timeline. */
   held(line: Line): Run[] {
     const isFound = (timeline: number) => timeline !== line.timeline || timeline === 1 || this.histories.has(timeline);
-    const stretches = new Map(stretchesOf(line).map((stretch) => [stretch.timeline, stretch]));
     return joined(
-      [...this.#directories].flatMap(([name, { runs }]) => {
-        const stretch = stretches.get(Number.parseInt(name.slice(0, 8), 16));
-        if (!stretch || !isFound(stretch.timeline)) return [];
-        const base = Number.parseInt(name.slice(8), 16) * (2 ** 32 / line.segmentBytes);
-        return clipped(
-          runs.map(({ first, last }) => ({ first: base + first, last: base + last })),
-          stretch,
-        );
+      this.#on(line).flatMap(({ timeline, base, range, runs }) => {
+        const numbers = runs.map(({ first, last }) => ({ first: base + first, last: base + last }));
+        return isFound(timeline) ? clipped(numbers, range) : [];
       }),
     );
+  }
+
+  /** The known directories that lack a segment of the line from `first` on, as the one that is being filled does. */
+  withHoles(line: Line, first: number): string[] {
+    const holes = holesIn(this.held(line), { first, last: Infinity });
+    return this.#on(line).flatMap(({ name, range }) => (clipped(holes, range).length > 0 ? name : []));
+  }
+
+  /** `range`: the segments of the line that belong into a directory. */
+  #on(line: Line): { name: string; timeline: number; base: number; range: Run; runs: Run[] }[] {
+    const stretches = new Map(stretchesOf(line).map((stretch) => [stretch.timeline, stretch]));
+    const count = 2 ** 32 / line.segmentBytes;
+    return [...this.#directories].flatMap(([name, { runs }]) => {
+      const [timeline, base] = [Number.parseInt(name.slice(0, 8), 16), Number.parseInt(name.slice(8), 16) * count];
+      const stretch = stretches.get(timeline);
+      const [range] = stretch ? clipped([stretch], { first: base, last: base + count - 1 }) : [];
+      return range ? { name, timeline, base, range, runs } : [];
+    });
   }
 
   /** The last segment of each directory. */

@@ -11,15 +11,15 @@ import {
   type Repository,
   runPgbackrest,
   type StoredBackup,
-} from "../backup/repository.ts";
+} from "./repository.ts";
 import { parseHistory } from "../wal/history.ts";
-import { lastCommitIn } from "./last-commit.ts";
-import { fileOn, isOn, joined, type Line, neededBy, type Run, runWith } from "./line.ts";
+import { lastCommitIn } from "../archive/last-commit.ts";
+import { fileOn, isOn, joined, type Line, neededBy, type Run, runWith } from "../archive/line.ts";
 import { type Listed, Listing } from "./listing.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
 
 /** How many segments before the end of a run are searched for a commit. */
-const MAX_SEARCHED = 64;
+export const MAX_SEARCHED = 64;
 const UNPACKERS: Record<string, string> = { "": "cat", ".gz": "gzip", ".lz4": "lz4", ".zst": "zstd", ".bz2": "bzip2" };
 /** Without `pipefail`: a file that is cut short does not unpack, or has the wrong size. */
 const UNPACK = `command -v "$UNPACKER" >/dev/null || { echo "install $UNPACKER, which unpacks the archive's WAL" >&2; exit 1; }
