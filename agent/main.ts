@@ -2,7 +2,6 @@
 import { randomUUID } from "node:crypto";
 import type { LookupFunction } from "node:net";
 import { resolve as resolvePath } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 import { pino, type Logger } from "pino";
 import { begin } from "#shared/core/member/step.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
@@ -20,6 +19,7 @@ import { mayGiveTail } from "#shared/core/member/tail.ts";
 import { isAhead } from "./process/preload.ts";
 import { breakDown } from "./process/break-down.ts";
 import { BackupHost } from "./backup/host.ts";
+import { pause } from "./os/wait.ts";
 import { checkAgent } from "./check/check.ts";
 import { checkWork } from "./check/on-request.ts";
 import { bootNowMs, readBootId, readClocks, readStateLocation } from "./os/clocks.ts";

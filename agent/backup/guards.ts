@@ -1,7 +1,7 @@
 /** What is watched while a tool runs. */
-import { setTimeout as pause } from "node:timers/promises";
 import { Refusal } from "../engine/refusal.ts";
 import { Deadline } from "../os/deadline.ts";
+import { pause, repeat } from "../os/wait.ts";
 
 /** Ends the work by throwing a Refusal. Any other error only means that it could not look this time. */
 export type Guard = (signal: AbortSignal) => Promise<void>;
@@ -16,17 +16,13 @@ export async function guarded<T>(
 ): Promise<T> {
   const ending = new AbortController();
   const signal = AbortSignal.any([outer, ending.signal]);
-  const repeat = async (guard: Guard): Promise<void> => {
-    while (!signal.aborted) {
-      try {
-        await pause(CHECK_EVERY_MS, undefined, { signal });
-        await guard(signal);
-      } catch (error) {
-        if (error instanceof Refusal) ending.abort(error);
-      }
-    }
+  const watch = async (guard: Guard): Promise<void> => {
+    await pause(CHECK_EVERY_MS, { signal });
+    await repeat({ everyMs: CHECK_EVERY_MS, signal }, () =>
+      guard(signal).catch((error: unknown) => error instanceof Refusal && ending.abort(error)),
+    );
   };
-  for (const guard of guards) void repeat(guard);
+  for (const guard of guards) void watch(guard);
   try {
     return await work(signal);
   } catch (error) {
