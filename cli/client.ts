@@ -62,7 +62,7 @@ import { addressOf, wayTo, type Way } from "#shared/net/way.ts";
 import { Failure, failure, REMEDIES } from "./failure.ts";
 import { fetchDeciding } from "./reach.ts";
 import type { Settings } from "./settings.ts";
-import { type Backup, zBackup, zBackups } from "#shared/protocol/backups.ts";
+import { type Backup, type BackupList, zBackup, zBackups } from "#shared/protocol/backups.ts";
 
 /** The settings that a request needs. */
 export type Access = Pick<Settings, "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs">;
@@ -94,6 +94,8 @@ export interface Client {
   changeSettings(service: string, change: SettingsChange): Promise<SettingsInForce>;
   /** Newest first. */
   backups(service: string): Promise<Backup[]>;
+  /** The same, and what can be recovered. */
+  backupList(service: string): Promise<BackupList>;
   beginBackup(service: string, spec: { member?: string }): Promise<Backup>;
   cancelBackup(service: string): Promise<Backup>;
   hosts(service: string): Promise<Hosts>;
@@ -154,6 +156,7 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
       checked(zSettingsInForce, await ask({ method: "PATCH", path: `${service(name)}/settings`, body })),
     create: async (dataservice) => checked(zCreated, await post("/v1/dataservices", dataservice)),
     backups: async (name) => checked(zBackups, await get(`${service(name)}/backups`)).backups,
+    backupList: async (name) => checked(zBackups, await get(`${service(name)}/backups`)),
     beginBackup: async (name, spec) => checked(zBackup, await post(`${service(name)}/backups`, spec)),
     cancelBackup: async (name) => checked(zBackup, await post(`${service(name)}/backups/cancel`, {})),
     hosts: async (name) => checked(zHosts, await get(`${service(name)}/hosts`)),

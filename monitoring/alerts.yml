@@ -156,6 +156,22 @@ groups:
           summary: "The last backup of {{ $labels.dataservice }} has failed"
           description: "`backups` says why."
 
+      - alert: InterrexArchiveFailing
+        expr: interrex_problem{code=~"archive-failing|archive-unavailable"} == 1
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "Archiving of {{ $labels.dataservice }} fails on {{ $labels.member }}"
+          description: "`ls` says why, and `backups` which moments can still be recovered."
+
+      - alert: InterrexArchiveGap
+        expr: interrex_problem{code="archive-gap"} == 1
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "No backup of {{ $labels.dataservice }} can be recovered up to the present"
+          description: "`backups` says what is missing, and `backup` makes a new one."
+
       - alert: InterrexWebhooksWait
         expr: time() - interrex_webhook_oldest_pending_timestamp_seconds > 900
         labels: { severity: warning }
@@ -166,7 +182,7 @@ groups:
       - alert: InterrexProblem
         # A member that is out has an alert of its own, InterrexMemberOut. So has the policy, InterrexNotAutomatic.
         expr: |
-          interrex_problem{code!~"commits-wait|commit-stalled|disk-full|standby-missing|writes-lost|replica-behind|backup-old|backup-failed|not-automatic"} == 1
+          interrex_problem{code!~"commits-wait|commit-stalled|disk-full|standby-missing|writes-lost|replica-behind|archive-failing|archive-unavailable|archive-gap|backup-old|backup-failed|not-automatic"} == 1
             unless on (dataservice, member, code) interrex_problem_info{severity="critical"}
             unless on (dataservice, member) interrex_member_state{state=~"failed|shunned"} == 1
             unless (interrex_problem{code="no-candidate"} and on (dataservice) ALERTS{alertname="InterrexNobodyCanTakeOver"})

@@ -204,7 +204,9 @@ export class Agent {
       },
       aboutHost: () => ({
         connector: this.connector?.report ?? null,
-        ...(this.connector && { backup: BACKUP_TOOL }),
+        ...(this.connector && {
+          backup: { ...BACKUP_TOOL, ...checkers.archive.reportOf(newest.state, this.#ports.world.nowMs) },
+        }),
         jobs: this.#host.jobs.runs,
         peer: { host: `${name}.example`, port: 7_432 },
         hostOrder: this.#host.service?.order,

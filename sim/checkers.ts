@@ -16,12 +16,15 @@ import type { Server, Write } from "./server.ts";
 import { UndoneSwitches } from "./undone-switches.ts";
 import type { World } from "./world.ts";
 import { SiteChecker } from "./site-checker.ts";
+import { Archive } from "./archive.ts";
+import { seededRandom } from "./random.ts";
 import { CommandChecker } from "./command-checker.ts";
 
 export interface Violation {
   rule:
     | "command"
     | "tail"
+    | "archive"
     | "site"
     | "policy"
     | "switch"
@@ -76,6 +79,7 @@ export class Checkers {
   readonly #undone = new UndoneSwitches((what) => this.fail("switch", what));
   readonly gaps = new ReportedGaps(this.#servers, (what) => this.fail("G2", what));
   readonly commands: CommandChecker;
+  readonly archive: Archive;
   readonly #sites = new SiteChecker(this.#servers, (what) => this.fail("site", what));
   #answered = new WeakSet<ReplyBody>();
   /** The furthest log position that each agent had stored when its data directory was replaced by an older copy. */
@@ -94,8 +98,12 @@ export class Checkers {
   /** The last acknowledged write before all hosts lost their power; null once a server accepts writes again. */
   #beforeTheDark: Write | null = null;
 
-  constructor(world: World, scenario: Pick<Scenario, "durability" | "faults" | "isUntimely" | "reignStays">) {
+  constructor(
+    world: World,
+    scenario: Pick<Scenario, "durability" | "faults" | "isUntimely" | "reignStays"> & { seed?: number },
+  ) {
     this.#world = world;
+    this.archive = new Archive(world, seededRandom(scenario.seed ?? 0).fork("archive"));
     this.commands = new CommandChecker(world, (what) => this.fail("command", what));
     this.#promised = scenario.durability;
     const isChanged = scenario.faults.includes("operator-durability");

@@ -21,6 +21,7 @@ import { leaveLostSite, withSites } from "./sites.ts";
 import { attackTakeover, withTakeover } from "./takeover.ts";
 
 /** How long the world may take to come to rest after the last fault. */
+const GAP_BACKUP_MS = 100_000;
 const HEALING_MS = 180_000;
 /** How long it must stay at rest until that counts. */
 const RESTING_MS = 2_500;
@@ -71,13 +72,29 @@ export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: alte
   world.runUntil(scenario.chaosFromMs, isBroken);
   world.chaos = true;
   new Freshness(stage).watch();
+  watchArchive(stage);
   unleash({ ...stage, random: seededRandom(seed).fork("faults") });
   attackTakeover({ ...stage, random: seededRandom(seed).fork("strikes") });
   world.runUntil(scenario.chaosUntilMs, isBroken);
   if (!isBroken()) calm(stage);
   const calmFromMs = world.nowMs;
   const rest = isBroken() ? ({ kind: "unsettled", why: "a rule was broken" } as const) : heal(stage);
-  return { ...summary(stage), seed, rest, healedMs: world.nowMs - calmFromMs };
+  const healedMs = world.nowMs - calmFromMs;
+  if (!isBroken()) awaitBackupForGap(stage);
+  return { ...summary(stage), seed, rest, healedMs };
+}
+
+function watchArchive(stage: Stage): void {
+  const state = stage.coordinator.stateNow;
+  const flaw = state && stage.checkers.archive.flawIn(state);
+  if (flaw) stage.checkers.fail("archive", flaw);
+  stage.world.after(POLL_EVERY_MS, () => watchArchive(stage));
+}
+
+function awaitBackupForGap({ world, checkers, coordinator }: Stage): void {
+  const isOwed = () => coordinator.stateNow !== null && checkers.archive.owesBackup(coordinator.stateNow);
+  if (isOwed()) world.runUntil(world.nowMs + GAP_BACKUP_MS, () => checkers.violation !== null || !isOwed());
+  if (isOwed()) checkers.fail("archive", "a gap has brought no backup");
 }
 
 function setStage(scenario: Scenario, machines: Machines): Stage {

@@ -20,6 +20,7 @@ const KEYS: Record<BackupTool, [Key, ...Key[]]> = {
   command: ["backup_command", "backup_restore_command", "backup_directory", "backup_on", ...OF_DIRECTORY],
 };
 
+export const BACKUP_TIMER = "interrex-backup.timer";
 /** The host's timer touches this file in the state directory. */
 export const DUE_FILE = "backup-due";
 

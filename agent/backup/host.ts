@@ -2,7 +2,6 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import type { Logger } from "pino";
-import { boundedReport } from "#shared/domain/archive.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import type { ListedKind } from "#shared/domain/jobs.ts";
 import type { AgentConfig } from "../config.ts";
@@ -10,6 +9,7 @@ import type { ArchiveHost, ArchiveWatcher, Restore } from "../engine/backup-driv
 import type { Rival, Work } from "../jobs/runner.ts";
 import { Backups } from "./backups.ts";
 import { type Abilities, abilitiesOf, DUE_FILE } from "./config.ts";
+import { watchInReigns, watchTimer } from "./watches.ts";
 
 /** A timer's request outlasts an outage of the coordinator, and not the day. */
 const DUE_FOR_MS = 6 * 3_600_000;
@@ -25,10 +25,13 @@ interface Parts {
 
 export class BackupHost {
   readonly #parts: Parts;
+  readonly #closing = new AbortController();
   #archive: ArchiveWatcher | undefined;
+  #hasTimer: boolean | undefined;
 
   private constructor(parts: Parts) {
     this.#parts = parts;
+    watchTimer(this.#closing.signal, (isOn) => (this.#hasTimer = isOn));
   }
 
   /** Null on a host that makes no backups. */
@@ -56,18 +59,19 @@ export class BackupHost {
   }
 
   watchArchive(member: ArchiveHost["member"]): void {
-    this.#archive = this.#parts.backups.watchArchive({ member, log: this.#parts.log });
+    const { backups, log } = this.#parts;
+    this.#archive = watchInReigns(member, (noted) => backups.watchArchive({ member: noted, log }));
   }
 
   get report(): BackupReport {
     const { abilities, stateDirectory } = this.#parts;
-    const archive = this.#archive?.report;
-    return { ...abilities, due: dueIn(stateDirectory), archive: archive && boundedReport(archive) };
+    return { ...abilities, due: dueIn(stateDirectory), archive: this.#archive?.report, hasTimer: this.#hasTimer };
   }
 
   readonly restore: Restore = (place, task) => this.#parts.backups.restore(place, task);
 
   async close(): Promise<void> {
+    this.#closing.abort();
     await this.#archive?.close();
   }
 }

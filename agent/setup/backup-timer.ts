@@ -1,10 +1,10 @@
 /** Writes or deletes the timer that asks for a daily backup. Only its operator enables it. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { DUE_FILE } from "../backup/config.ts";
+import { BACKUP_TIMER, DUE_FILE } from "../backup/config.ts";
 import { type Change, deleteFile, systemctl, writeFile } from "./changes.ts";
 import type { Host } from "./host.ts";
-import { BACKUP_TIMER, BACKUP_UNIT, backupTimer, backupUnit } from "./units.ts";
+import { BACKUP_UNIT, backupTimer, backupUnit } from "./units.ts";
 
 /** `stateDirectory`: null on a host that makes no backups. */
 export function backupTimerChanges(host: Host, stateDirectory: string | null): Change[] {

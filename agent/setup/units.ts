@@ -12,7 +12,6 @@ export const SHUTDOWN_UNIT = "interrex-shutdown.service";
 /** Passes the server's start to the agent when the dataservice is founded. */
 export const TAKEOVER_PATH = "interrex-takeover.path";
 export const TAKEOVER_UNIT = "interrex-takeover.service";
-export const BACKUP_TIMER = "interrex-backup.timer";
 export const BACKUP_UNIT = "interrex-backup.service";
 
 const HEAD = [

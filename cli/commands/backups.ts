@@ -4,6 +4,7 @@ import { copyText } from "#shared/domain/copy-progress.ts";
 import type { Backup } from "#shared/protocol/backups.ts";
 import { Failure, failure } from "../failure.ts";
 import { startProgress, withProgress } from "../progress.ts";
+import { renderArchive } from "../render/archive.ts";
 import { logTime, plain, seconds } from "../render/text.ts";
 import { clientOf, serviceOf, type Session, writeJson } from "../session.ts";
 import { type Call, type CommandSpec, type OptionSpec, ORDINARY } from "./command.ts";
@@ -39,19 +40,22 @@ export const BACKUP: CommandSpec = {
 export const BACKUPS: CommandSpec = {
   ...ORDINARY,
   name: "backups",
-  summary: "list the last backups, newest first",
-  details: ["It shows what was made. What the repository still holds, only the backup tool knows."],
+  summary: "list the last backups, and the times that can be recovered",
+  details: [
+    "The list, newest first, shows what was made. RECOVERABLE is what the primary has found in backups and archive.",
+  ],
   example: "backups",
   run: async (call, session) => {
     expectNoOperands(call, BACKUPS);
-    const backups = await withProgress(
+    const list = await withProgress(
       session,
       "asking the coordinator",
-      clientOf(session).backups(serviceOf(session)),
+      clientOf(session).backupList(serviceOf(session)),
     );
-    if (session.json) return writeJson(session, { backups });
+    if (session.json) return writeJson(session, list);
+    const { backups, archive } = list;
     if (backups.length === 0) session.screen.note("There is no backup yet: `backup` makes one.\n");
-    session.screen.write(backups.map(renderBackup).join(""));
+    session.screen.write(backups.map(renderBackup).join("") + (archive ? renderArchive(archive) : ""));
   },
 };
 

@@ -1,4 +1,6 @@
 /** The archive of the log, from which a backup is recovered to a later moment; protocol version 4. */
+import type { MemberName } from "./names.ts";
+import { utcDateAndTime } from "./utc.ts";
 
 export const MAX_ARCHIVE_REPORT = { windows: 8, detail: 1_000 } as const;
 
@@ -18,6 +20,41 @@ export interface ArchiveReport {
   gap: { detail: string } | null;
   /** Since the host observed the windows and the gap. */
   ageMs: number;
+  /** The epoch of which the host was the primary then; absent if it was not. Watchers leave it to their agent. */
+  epoch?: number | undefined;
+}
+
+/** What an instance of the coordinator has heard of the archive. Times that end with `At` are its own. */
+export interface ArchiveWatch {
+  /** The last observation that a primary made in its own reign. */
+  seen: {
+    member: MemberName;
+    epoch: number;
+    windows: RecoveryWindow[];
+    gap: { detail: string; sinceAt: number } | null;
+    observedAt: number;
+  } | null;
+  /** The failures that have lasted, and when each was last reported. */
+  failures: Record<MemberName, { detail: string; at: number }>;
+}
+
+/** What people and monitoring are told. */
+export interface ArchiveSummary {
+  /** Oldest first. */
+  windows: RecoveryWindow[];
+  /** The primary that has observed them, and how long ago. */
+  member: MemberName;
+  ageMs: number;
+  /** Whether it is still the primary, is heard, and has observed them lately. */
+  isCurrent: boolean;
+  gap: string | null;
+  failingOn: MemberName[];
+}
+
+/** In whole seconds, rounded inwards: both ends can be typed as a recovery's target. */
+export function windowText({ fromWallMs, toWallMs }: RecoveryWindow): string {
+  const fromMs = Math.min(Math.ceil(fromWallMs / 1_000) * 1_000, toWallMs);
+  return `from ${utcDateAndTime(fromMs)} to ${utcDateAndTime(toWallMs)} UTC`;
 }
 
 /** The report in the form that a poll can carry: with anything else the whole poll would be refused. */

@@ -2,7 +2,7 @@
  * Backups, as agents and coordinator speak of them; protocol version 3. The coordinator says only when and where one is made. The
  * program that makes it is named in the host's own configuration.
  */
-import type { ArchiveReport } from "./archive.ts";
+import type { ArchiveReport, ArchiveSummary } from "./archive.ts";
 import type { JobRecord, JobRun } from "./jobs.ts";
 import type { MemberName } from "./names.ts";
 
@@ -22,6 +22,8 @@ export interface BackupReport {
   run?: JobRun | undefined;
   /** Absent where no archive is watched, and until it was first read. Protocol version 4. */
   archive?: ArchiveReport | undefined;
+  /** Whether systemd runs the timer for backups; absent if it has none, or does not say. Protocol version 4. */
+  hasTimer?: boolean | undefined;
 }
 
 /** What the coordinator stores of backups. */
@@ -30,8 +32,14 @@ export interface Backups {
   records: JobRecord[];
   /** The last request of each host's timer. */
   due: Record<MemberName, string>;
-  /** The newest scheduled backup: whose timers have asked for it, and how often it was begun. */
-  round?: { wallMs: number; hosts: MemberName[]; tries: number };
+  /** The newest scheduled backup: whose timers have asked for it, and how often it was begun. `isByTimer`: not by cron. */
+  round?: { wallMs: number; hosts: MemberName[]; tries: number; isByTimer?: boolean };
+  /** A gap in the archive that has lasted. `isAnswered`: a backup was ordered for it. */
+  gap?: { detail: string; sinceWallMs: number; isAnswered: boolean } | undefined;
+  /** When the last backups were ordered for gaps. */
+  forGapsWallMs?: number[];
+  /** When a major upgrade was accepted. Earlier backups are of the old cluster. */
+  upgradedWallMs?: number;
 }
 
 export interface BackupSummary {
@@ -41,4 +49,5 @@ export interface BackupSummary {
   runningOn: string | null;
   /** Whether the last one has failed. One that an operator has cancelled is left out. */
   hasFailed: boolean;
+  archive?: ArchiveSummary | undefined;
 }

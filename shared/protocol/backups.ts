@@ -24,14 +24,30 @@ export const zBackup = z.strictObject({
   warnings: z.array(z.string()).optional().describe("what its tool has warned of"),
 });
 
+const zArchive = z
+  .strictObject({
+    windows: z
+      .array(z.strictObject({ fromWallMs: z.number(), toWallMs: z.number() }))
+      .describe("every moment in them can be recovered; oldest first"),
+    member: zName.describe("the primary that has observed them"),
+    ageMs: z.number().describe("since it did"),
+    isCurrent: z.boolean().describe("whether it is still the primary, is heard, and has observed them lately"),
+    gap: z.string().nullable().describe("what is missing after the newest backup"),
+    failingOn: z.array(zName),
+  })
+  .optional()
+  .describe("absent until a primary has reported on its archive");
+
 /** Newest first. */
-export const zBackups = z.strictObject({ backups: z.array(zBackup) });
+export const zBackups = z.strictObject({ backups: z.array(zBackup), archive: zArchive });
 
 export const zBackupSummary = z.strictObject({
   ageMs: z.number().nullable().describe("since the last good backup began"),
   maxAgeMs: z.number(),
   runningOn: zName.nullable(),
   hasFailed: z.boolean(),
+  archive: zArchive,
 });
 
 export type Backup = z.infer<typeof zBackup>;
+export type BackupList = z.infer<typeof zBackups>;

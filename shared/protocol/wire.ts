@@ -231,6 +231,7 @@ const zArchiveReport = z.strictObject({
   failing: z.strictObject({ forMs: zCount, detail: zArchiveDetail }).nullable(),
   gap: z.strictObject({ detail: zArchiveDetail }).nullable(),
   ageMs: zCount,
+  epoch: zCount.optional(),
 });
 
 export const zCheckResults = z
@@ -265,6 +266,7 @@ const zBackupReport = z.strictObject({
   run: zJobRun.optional(),
   /** Protocol version 4. */
   archive: zArchiveReport.optional(),
+  hasTimer: z.boolean().optional(),
 });
 
 export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });

@@ -66,7 +66,7 @@ test.each(LAYERS)("%s %s", (folder, row) => {
 test("no file of shared/ imports itself by way of others, not even a type", () => {
   let left = IMPORTS.filter(({ file }) => file.startsWith("shared/"));
   // An import is in no ring if its file is not imported, or the imported file imports nothing.
-  for (let before = Infinity; left.length < before; ) {
+  for (let before = Infinity; left.length < before;) {
     before = left.length;
     const [importing, imported] = [new Set(left.map(({ file }) => file)), new Set(left.map((each) => each.imported))];
     left = left.filter((each) => imported.has(each.file) && importing.has(each.imported));

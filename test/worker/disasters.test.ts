@@ -32,6 +32,21 @@ it("sites are stored and measured, and a viewer sets none", async () => {
   ]);
 });
 
+it("the recovery windows that the primary reports are listed and measured", async () => {
+  const { members } = await foundedService();
+  const windows = [{ fromWallMs: 1_000_000, toWallMs: 2_000_000 }];
+  const archive = { windows, failing: { forMs: 20_000, detail: "Permission denied" }, gap: null, ageMs: 0, epoch: 1 };
+  const backup = { tool: "command", needsPrimary: false, canRestore: false, hasTimer: true, archive } as const;
+  await members["db1"]?.speak((poll, token) => send({ ...poll, protocol: 4, backup }, token));
+  const listed = zBackups.parse(await (await ask(`${ALPHA}/backups`, { token: await viewer() })).json());
+  expect(listed.archive).toMatchObject({ windows, member: "db1", isCurrent: true, failingOn: ["db1"] });
+  const measured = await metrics();
+  expect(measured).toMatch(
+    /recoverable_from_timestamp_seconds\S+ 1000\n[^]*recoverable_to_timestamp_seconds\S+ 2000\n/,
+  );
+  expect(measured).toContain('code="archive-unavailable",member="db1"');
+});
+
 it("a backup is stored and measured, and a viewer only lists it", async () => {
   const { members } = await foundedService();
   const backup = { tool: "command", needsPrimary: false, canRestore: false } as const;

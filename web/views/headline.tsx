@@ -1,4 +1,5 @@
 /** Whether clients can write, also in the tab's title and icon. */
+import { type ArchiveSummary, windowText } from "#shared/domain/archive.ts";
 import { useEffect } from "hono/jsx/dom";
 import type { Status } from "#shared/protocol/api.ts";
 import { duration } from "../format.ts";
@@ -46,6 +47,11 @@ const POLICY_WORDS: Record<Status["policy"], string> = {
 
 const DOUBT_WORDS = { broken: "not synchronous as promised", unseen: "ordered synchronous, not observed now" };
 
+function recoverable({ windows, isCurrent, ageMs }: ArchiveSummary): string {
+  const newest = windows.at(-1);
+  return (newest ? windowText(newest) : "no moment") + (isCurrent ? "" : `, as seen ${duration(ageMs)} ago`);
+}
+
 function factsOf({ policy, durability, epoch, coordinator, sites = [], backups }: Status): [string, string][] {
   const { mode, k, members, doubt } = durability;
   const synchronous = doubt ? DOUBT_WORDS[doubt.kind] : `synchronous: ${k} of ${members.join(", ")}`;
@@ -56,6 +62,7 @@ function factsOf({ policy, durability, epoch, coordinator, sites = [], backups }
     ...(backups
       ? [["Last good backup", backups.ageMs === null ? "none" : `${duration(backups.ageMs)} old`] as [string, string]]
       : []),
+    ...(backups?.archive ? [["Recoverable", recoverable(backups.archive)] as [string, string]] : []),
     ["Epoch", String(epoch)],
     ["Coordinator", coordinator.standing ?? coordinator.state],
     ...(coordinator.standby ? [["Standby", coordinator.standby.state] as [string, string]] : []),

@@ -199,6 +199,18 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     ],
     ["running", "Whether a backup is under way.", ({ runningOn }) => runningOn !== null],
     ["failed", "Whether the last backup has failed.", ({ hasFailed }) => hasFailed],
+    [
+      "recoverable_from_timestamp_seconds",
+      "The beginning of the newest window in which every moment can be recovered.",
+      ({ archive }) => inSeconds(archive?.windows.at(-1)?.fromWallMs ?? null),
+    ],
+    [
+      "recoverable_to_timestamp_seconds",
+      "The end of that window.",
+      ({ archive }) => inSeconds(archive?.windows.at(-1)?.toWallMs ?? null),
+    ],
+    ["recovery_windows", "How many such windows are known.", ({ archive }) => archive?.windows.length ?? null],
+    ["archive_current", "Whether the primary has lately read them.", ({ archive }) => archive?.isCurrent ?? null],
   ]),
   gauge("webhook_deliveries", "Events that wait for webhooks, and those that were given up.", ({ webhooks }) => [
     { labels: { state: "pending" }, value: webhooks.pending },
@@ -215,7 +227,7 @@ function gauge(name: string, help: string, read: Read): Metric<MeasuredDataservi
 
 /** Missing until a host names a backup tool. */
 function ofBackups(
-  rows: [name: string, help: string, read: (backups: BackupSummary) => number | boolean][],
+  rows: [name: string, help: string, read: (backups: BackupSummary) => number | boolean | null][],
 ): Metric<MeasuredDataservice>[] {
   return rows.map(([name, help, read]) =>
     gauge(`backup_${name}`, help, ({ status }) => (status.backups ? one(read(status.backups)) : [])),

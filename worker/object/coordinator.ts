@@ -82,9 +82,10 @@ import { Samples } from "./samples.ts";
 import { Store } from "./store.ts";
 import { type StoredEvent, withoutOrigin } from "./events.ts";
 import { AgentVersions } from "./versions.ts";
+import { archiveSummary } from "#shared/core/cluster/archive.ts";
 import { listOf } from "#shared/core/cluster/jobs/records.ts";
 import { inItsProtocol, withJobs } from "#shared/protocol/released-jobs.ts";
-import type { Backup } from "#shared/protocol/backups.ts";
+import type { Backup, BackupList } from "#shared/protocol/backups.ts";
 import { isRunning } from "#shared/core/cluster/confirmations.ts";
 
 export interface CoordinatorEnv {
@@ -381,6 +382,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const found = this.#find(caller, "read");
     const done = found.ok ? found.value.step({ kind: "tick" }) : found;
     return done.ok ? { ok: true, value: listOf(done.value.state, kind) } : done;
+  }
+
+  backups(caller: Caller): Answer<BackupList> {
+    const found = this.#find(caller, "read");
+    const done = found.ok ? found.value.step({ kind: "tick" }) : found;
+    if (!done.ok) return done;
+    const { state } = done.value;
+    return { ok: true, value: { backups: listOf(state, "backup"), ...archiveSummary(state) } };
   }
 
   /** Begins a job, or cancels the one of its kind that is under way, and returns it. */

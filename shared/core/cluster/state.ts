@@ -5,6 +5,7 @@
  * because it is the only thing that is written at rest. `live` is what this coordinator instance has seen and heard. A
  * new instance begins without it, and waits accordingly.
  */
+import type { ArchiveWatch } from "../../domain/archive.ts";
 import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
@@ -571,6 +572,7 @@ export interface LiveState {
   /** The epochs between which the latest switch has handed over everything; null if this instance has seen none. */
   handedOver: { from: Epoch; to: Epoch } | null;
   standby: StandbyWatch;
+  archive: ArchiveWatch;
   checks: HostChecks;
   /** Obstacles that were already reported, so that each is reported once. */
   reported: string[];
@@ -850,6 +852,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     checks: new Map(),
     handedOver: null,
     standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
+    archive: { seen: null, failures: {} },
     reported: [],
   };
 }

@@ -78,6 +78,31 @@ export const SITE_PROBLEMS = {
 const BACKUP = rex("backup");
 
 export const BACKUP_WARNINGS = {
+  "archive-unavailable": rowsWith({ member: "db2", said: "No space left on device" })({
+    detail: ({ member, said }) => `${member} cannot use the archive: ${said.replace(/\.$/, "")}.`,
+    remedy: () =>
+      "Check that the archive's storage is mounted there, has room, and belongs to the server's account. Its agent keeps trying.",
+    severity: "warning",
+    note: "A warning, after 15 s. While the member is the primary, the newest writes may be in no archive.",
+  }),
+  "archive-gap": rowsWith<{ said: string; isAutomatic: boolean }>({
+    said: "000000020000000000000007 is missing",
+    isAutomatic: false,
+  })({
+    detail: ({ said }) => `No backup can be recovered up to the present: ${said.replace(/\.$/, "")}.`,
+    remedy: ({ isAutomatic }) =>
+      isAutomatic
+        ? say`Start any member that is down: it may have what is missing. Otherwise a new backup follows, as ${rex("backups")} shows.`
+        : say`Start any member that is down: it may have what is missing. Otherwise type ${BACKUP}.`,
+    severity: "warning",
+    note: "A warning, after 20 s. A new backup ends it, but the moments in the gap stay lost.",
+  }),
+  "backup-unscheduled": rowsWith({})({
+    detail: () => "No backup is scheduled: interrex-backup.timer runs on no member.",
+    remedy: () => "Run `systemctl enable --now interrex-backup.timer` on every member.",
+    severity: "warning",
+    note: "A warning, unless cron asks for backups, or `backup` is typed regularly. `set max_backup_age_ms 0` switches it off.",
+  }),
   "backup-old": rowsWith<{ ageMs: number | null; maxAgeMs: number }>({ ageMs: 180_000_000, maxAgeMs: 93_600_000 })({
     detail: ({ ageMs, maxAgeMs }) =>
       ageMs === null

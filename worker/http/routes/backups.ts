@@ -13,7 +13,8 @@ const listBackups = createRoute({
   method: "get",
   path,
   summary: "The last backups",
-  description: "What was made, not what the tool's repository still holds.",
+  description:
+    "`backups` is what was made, not what the tool's repository still holds. `archive` is what can be recovered.",
   security: SECURITY,
   request: { params: zPath },
   responses: { 200: json(zBackups, "Newest first"), ...refused },
@@ -44,7 +45,7 @@ const cancelBackup = createRoute({
 export function serveBackups(app: OpenAPIHono<App>): void {
   app.openapi(listBackups, async (c) => {
     const { s } = c.req.valid("param");
-    return c.json({ backups: valueOf(await coordinator(c, s).jobs(c.var.caller, "backup")) }, 200);
+    return c.json(valueOf(await coordinator(c, s).backups(c.var.caller)), 200);
   });
 
   app.openapi(beginBackup, async (c) => {

@@ -6,6 +6,7 @@ import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
 import { isHeard, streamsFrom } from "../datasources.ts";
+import { isGapBackupDue, recentGapBackups } from "../schedule.ts";
 import type { ClusterState } from "../state.ts";
 import { backupsOf, begin, bestMember, fail, type Listed, obstacleTo, SCHEDULE, store } from "./records.ts";
 
@@ -37,12 +38,27 @@ function noteTimer(ctx: StepContext, { host, backup }: Poll): void {
   const { due, round } = backupsOf(ctx);
   if (backup?.due === undefined || backup.due === due[host]) return;
   const { wallMs } = ctx.live;
-  const joins = round && wallMs - round.wallMs < SAME_ROUND_MS && !round.hosts.includes(host);
-  const next = joins ? { ...round, hosts: [...round.hosts, host] } : { wallMs, hosts: [host], tries: 0 };
+  const joins = round && round.hosts.length > 0 && wallMs - round.wallMs < SAME_ROUND_MS && !round.hosts.includes(host);
+  const next = joins
+    ? { ...round, hosts: [...round.hosts, host] }
+    : { wallMs, hosts: [host], tries: 0, ...(backup.hasTimer && { isByTimer: true }) };
   store(ctx, { due: { ...due, [host]: backup.due }, round: next });
 }
 
+/** The last round begins again, so that a timer that fires soon still gets a backup of its own. Spec: WINDOW-3 */
+function answerGap(ctx: StepContext, primary: MemberName): void {
+  const { gap, round } = backupsOf(ctx);
+  if (!gap || !isGapBackupDue(ctx, primary) || bestMember(ctx, BACKUPS, primary) === undefined) return;
+  const { wallMs } = ctx.live;
+  store(ctx, {
+    gap: { ...gap, isAnswered: true },
+    forGapsWallMs: [...recentGapBackups(ctx), wallMs],
+    round: { wallMs, hosts: [], ...round, tries: 0 },
+  });
+}
+
 function schedule(ctx: StepContext, primary: MemberName): void {
+  answerGap(ctx, primary);
   const {
     round,
     records: [last],

@@ -1,6 +1,7 @@
 /** The table of jobs, and the places at which a step turns to them. Spec: JOB-1 */
 import { JOB_KINDS, type JobEvent, type JobKind, type JobOrders } from "../../../domain/jobs.ts";
 import type { Poll } from "../../../domain/messages.ts";
+import { noteArchive } from "../archive.ts";
 import type { StepContext } from "../context.ts";
 import { isDeciding, notDeciding } from "../identity/installation.ts";
 import type { Answer } from "../responses.ts";
@@ -14,6 +15,7 @@ const KINDS: Record<JobKind, Kind> = { check: CHECKS, backup: listedKind(BACKUPS
 
 export function noteJobs(ctx: StepContext, poll: Poll): void {
   for (const kind of JOB_KINDS) KINDS[kind].take(ctx, poll);
+  noteArchive(ctx, poll);
 }
 
 export function advanceJobs(ctx: StepContext): void {
@@ -25,7 +27,7 @@ export function jobOrders(ctx: StepContext, poll: Poll): { jobs: JobOrders } | u
   let jobs: JobOrders | undefined;
   for (const kind of JOB_KINDS) {
     const id = KINDS[kind].order(ctx, poll);
-    if (id !== undefined) jobs = { ...jobs, [kind]: id };
+    if (id !== undefined) (jobs ??= {})[kind] = id;
   }
   return jobs && { jobs };
 }

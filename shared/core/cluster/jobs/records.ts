@@ -61,7 +61,8 @@ export function running(state: ClusterState, kind: ListedKind): JobRecord | unde
 }
 
 export function lastGood(state: ClusterState, kind: ListedKind): JobRecord | undefined {
-  return recordsOf(state, kind).find((record) => record.state === "done");
+  const { upgradedWallMs = -Infinity } = backupsOf(state);
+  return recordsOf(state, kind).find((record) => record.state === "done" && record.startedWallMs > upgradedWallMs);
 }
 
 /** Newest first, with the progress of the one under way. */

@@ -4,6 +4,8 @@ import type { JobRecord } from "../../../domain/jobs.ts";
 import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { backupsOf, lastGood, running } from "../jobs/records.ts";
+import { archiveFailure, archiveGap, archiveSummary } from "../archive.ts";
+import { bringsBackup, isUnscheduled } from "../schedule.ts";
 import type { ClusterState } from "../state.ts";
 
 /** Nothing for a dataservice whose hosts have no backup tool, and never made a backup. */
@@ -17,6 +19,7 @@ export function backupSummary(state: ClusterState): { backups: BackupSummary } |
       maxAgeMs: state.durable.settings.maxBackupAgeMs,
       runningOn: running(state, "backup")?.member ?? null,
       hasFailed: lastFailure(state) !== null,
+      ...archiveSummary(state),
     },
   };
 }
@@ -34,12 +37,25 @@ function withoutTool({ durable, live }: ClusterState): string[] {
   return polls.filter(({ host, backup }) => !backup && !durable.members[host]?.neverPrimary).map(({ host }) => host);
 }
 
+function archiveWarnings(state: ClusterState): Problem[] {
+  const failures = Object.keys(state.durable.members).flatMap((member) => {
+    const said = archiveFailure(state, member);
+    return said === null ? [] : problemOf(BACKUP_WARNINGS, "archive-unavailable", { member, said });
+  });
+  const said = archiveGap(state);
+  if (said === null) return failures;
+  const isAutomatic = bringsBackup(state) || running(state, "backup") !== undefined;
+  return [...failures, problemOf(BACKUP_WARNINGS, "archive-gap", { said, isAutomatic })];
+}
+
 /** They would not hurt a failover, so `validate` only warns. */
 export function backupWarnings(state: ClusterState): Problem[] {
   const { ageMs = null, maxAgeMs = 0 } = backupSummary(state)?.backups ?? {};
   const members = withoutTool(state);
   const failed = lastFailure(state);
   return [
+    ...archiveWarnings(state),
+    ...(isUnscheduled(state) ? [problemOf(BACKUP_WARNINGS, "backup-unscheduled", {})] : []),
     ...(members.length > 0 ? [problemOf(BACKUP_WARNINGS, "backup-tool-missing", { members })] : []),
     ...(failed ? [problemOf(BACKUP_WARNINGS, "backup-failed", { member: failed.member, said: failed.detail })] : []),
     ...(maxAgeMs > 0 && (ageMs ?? Infinity) > maxAgeMs

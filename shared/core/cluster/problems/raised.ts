@@ -88,7 +88,7 @@ export const OF_SERVICE: ReadonlySet<string> = new Set([
 ]);
 
 /** Found in the reports of the member's agent. So is every problem for which an agent gives advice. */
-const MEASURED: ReadonlySet<string> = new Set(["clock-differs", "replay-late"]);
+const MEASURED: ReadonlySet<string> = new Set(["clock-differs", "replay-late", "archive-unavailable"]);
 
 function causeOf(problem: Problem): string {
   const { code, member, facts } = problem;

@@ -9,6 +9,7 @@ import { type Answer, refused } from "../responses.ts";
 import { refusedNow } from "../identity/refused-polls.ts";
 import type { MemberRecord } from "../state.ts";
 import { type StepContext, emit, setIdentity, setState } from "../context.ts";
+import { backupsOf, store } from "../jobs/records.ts";
 import { reopen } from "./recovery-commands.ts";
 
 /**
@@ -53,6 +54,7 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
   const others = Object.entries(ctx.live.hosts).filter(([, { poll }]) => poll.server === null);
   ctx.live = { ...ctx.live, hosts: Object.fromEntries(others) };
   ctx.durable = { ...ctx.durable, syncSets: [] };
+  if (backupsOf(ctx).records.length > 0) store(ctx, { upgradedWallMs: ctx.live.wallMs });
   setState(ctx, name, "offline", { kind: "none" });
   const attempt = {
     kind: "datasource-upgraded",

@@ -1,0 +1,49 @@
+/** What a host with a backup tool keeps an eye on between backups: its archive, and its timer. */
+import { type ArchiveReport, boundedReport } from "#shared/domain/archive.ts";
+import type { ArchiveHost, ArchiveWatcher } from "../engine/backup-driver.ts";
+import { askProgram } from "../os/programs.ts";
+import { repeat } from "../os/wait.ts";
+import { BACKUP_TIMER } from "./config.ts";
+
+/** Whoever has just enabled the timer wants to see the warning end. */
+const TIMER_EVERY_MS = { off: 30_000, otherwise: 600_000 };
+const SYSTEMCTL_MS = 10_000;
+/** A watcher may round the age of its report. */
+const ROUNDING_MS = 5;
+
+/** Adds the epoch to a watcher's report, if it was observed since this member became the primary. Spec: WINDOW-1 */
+export function watchInReigns(
+  member: ArchiveHost["member"],
+  watch: (member: ArchiveHost["member"]) => ArchiveWatcher | undefined,
+): ArchiveWatcher {
+  let reign: { epoch: number; sinceMs: number } | null = null;
+  const noted: typeof member = () => {
+    const state = member();
+    if (state?.phase.kind !== "open") reign = null;
+    else if (reign?.epoch !== state.phase.epoch) reign = { epoch: state.phase.epoch, sinceMs: performance.now() };
+    return state;
+  };
+  const watcher = watch(noted);
+  return {
+    get report(): ArchiveReport | undefined {
+      noted();
+      const report = watcher?.report;
+      if (!report) return undefined;
+      const isOfReign = reign !== null && performance.now() - report.ageMs + ROUNDING_MS >= reign.sinceMs;
+      return { ...boundedReport(report), epoch: isOfReign ? reign?.epoch : undefined };
+    },
+    close: () => watcher?.close(),
+  };
+}
+
+/** Calls `onState` with whether systemd runs the timer; with undefined if it has no such timer, or does not answer. */
+export function watchTimer(signal: AbortSignal, onState: (isOn: boolean | undefined) => void): void {
+  const command = { file: "systemctl", args: ["show", "--property=LoadState,ActiveState", BACKUP_TIMER] };
+  let isOn: boolean | undefined;
+  const everyMs = () => (isOn === false ? TIMER_EVERY_MS.off : TIMER_EVERY_MS.otherwise);
+  void repeat({ everyMs, signal, ref: false }, async () => {
+    const { stdout } = await askProgram(command, { timeoutMs: SYSTEMCTL_MS, signal });
+    isOn = /^LoadState=loaded$/m.test(stdout) ? /^ActiveState=active$/m.test(stdout) : undefined;
+    onState(isOn);
+  });
+}

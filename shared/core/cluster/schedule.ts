@@ -1,0 +1,67 @@
+/**
+ * Whether backups are made without an operator, and whether a gap in the archive calls for one.
+ * Spec: WINDOW-3, WINDOW-4
+ */
+import { cannotArchive, isArchiveCurrent } from "./archive.ts";
+import { backupsOf, lastGood, SCHEDULE } from "./jobs/records.ts";
+import type { ClusterState } from "./state.ts";
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+/** A weekly request of cron still counts. */
+const SCHEDULE_LASTS_MS = 8 * DAY_MS;
+/** The time that agents get to close a gap, and the primary to see a new backup. */
+const CLOSING_MS = 60_000;
+/** An archive that loses log again and again must not keep the members making backups. */
+const MAX_FOR_GAPS_A_DAY = 3;
+
+/** What each member with a backup tool has last said of its timer. */
+function timersOf({ durable, live }: ClusterState): (boolean | undefined)[] {
+  return Object.keys(durable.members)
+    .flatMap((name) => live.hosts[name]?.poll.backup ?? [])
+    .map(({ hasTimer }) => hasTimer);
+}
+
+/** A timer runs, or something else has lately asked as a timer does. */
+function isScheduled(state: ClusterState): boolean {
+  if (timersOf(state).includes(true)) return true;
+  const { round } = backupsOf(state);
+  if (!round || round.isByTimer || round.hosts.length === 0) return false;
+  return state.live.wallMs - round.wallMs <= Math.max(SCHEDULE_LASTS_MS, state.durable.settings.maxBackupAgeMs);
+}
+
+/** Whether every member's timer is seen to be off, and nothing takes its place. */
+export function isUnscheduled(state: ClusterState): boolean {
+  const { maxBackupAgeMs, pollMs } = state.durable.settings;
+  const timers = timersOf(state);
+  if (maxBackupAgeMs === 0 || state.live.at < 2 * pollMs || isScheduled(state)) return false;
+  if (timers.length === 0 || timers.includes(undefined)) return false;
+  // The operator's own schedule may type `backup`.
+  const agesMs = backupsOf(state)
+    .records.filter((record) => record.state === "done" && record.by !== SCHEDULE)
+    .map(({ startedWallMs }) => state.live.wallMs - startedWallMs);
+  const [newest = Infinity] = agesMs;
+  const isRegular = agesMs.some((ageMs) => ageMs - newest >= HOUR_MS && ageMs - newest <= maxBackupAgeMs);
+  return newest > maxBackupAgeMs || !isRegular;
+}
+
+/** When backups were ordered for gaps within the last day. */
+export function recentGapBackups(state: ClusterState): number[] {
+  return (backupsOf(state).forGapsWallMs ?? []).filter((wallMs) => state.live.wallMs - wallMs < DAY_MS);
+}
+
+/** Whether the gap is still to bring a backup. */
+export function bringsBackup(state: ClusterState): boolean {
+  if (backupsOf(state).gap?.isAnswered !== false) return false;
+  return isScheduled(state) && recentGapBackups(state).length < MAX_FOR_GAPS_A_DAY;
+}
+
+/** While the primary cannot archive, no log would follow the new backup either. */
+export function isGapBackupDue(state: ClusterState, primary: string): boolean {
+  const { gap } = backupsOf(state);
+  if (!gap || !bringsBackup(state) || !isArchiveCurrent(state) || cannotArchive(state, primary)) return false;
+  const { at, wallMs, archive } = state.live;
+  if (!archive.seen?.gap || wallMs - gap.sinceWallMs < CLOSING_MS) return false;
+  const sinceBackupMs = wallMs - (lastGood(state, "backup")?.endedWallMs ?? -Infinity);
+  return sinceBackupMs >= CLOSING_MS && at - archive.seen.observedAt < sinceBackupMs;
+}
