@@ -41,7 +41,7 @@ function deb({ name, summary, description, prefix, glibc }: Staged, { work, isFa
     glibc === null
       ? [`Depends: interrex (= ${VERSION}), libc6`, "Suggests: ca-certificates"]
       : // The package `rex`, a deployment tool, has a /usr/bin/rex too.
-        [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Suggests: nftables", "Conflicts: rex"];
+        [`Depends: libc6 (>= ${glibc}), libstdc++6`, "Suggests: nftables, zstd", "Conflicts: rex"];
   const { installed, removing } = scriptsOf(name);
   const control = {
     control: lines([
@@ -78,6 +78,8 @@ function rpm({ name, summary, description, prefix, glibc }: Staged, { work, isFa
           "Requires: libstdc++.so.6()(64bit)",
           "Requires: /usr/bin/flock",
           "Suggests: nftables",
+          "Suggests: tar",
+          "Suggests: zstd",
         ];
   // Directories of the system belong to its own packages.
   const listed = pathsIn(prefix).flatMap((path) => {

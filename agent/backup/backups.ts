@@ -1,5 +1,4 @@
 /** Makes, restores and checks this host's backups, with the tool that its configuration names. */
-import { join } from "node:path";
 import type { Logger } from "pino";
 import type { JobRun } from "#shared/domain/jobs.ts";
 import { warningsIn } from "#shared/domain/warnings.ts";
@@ -13,15 +12,17 @@ import {
   NOT_COPIED,
   type Restore,
   type RestorePlace,
+  type ServerFacts,
 } from "../engine/backup-driver.ts";
 import { warning, well } from "../engine/check-result.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { makeBackupDriver } from "../engine/registry.ts";
 import { Deadline } from "../os/deadline.ts";
 import { sizeOf } from "../os/files.ts";
-import { BackupDirectory, bytesIn } from "./directory.ts";
+import { assertZstd, BackupDirectory, bytesIn, runRestoreCommand } from "./directory.ts";
 import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
 import { jobOf, runScript } from "./job.ts";
+import { deleteExpired } from "./retention.ts";
 import { assertRoom, watchDataDisk } from "./space.ts";
 
 /** Where a backup reports while it runs. */
@@ -32,6 +33,8 @@ interface Reporting {
 
 const DISCARD_TIMEOUT_MS = 60_000;
 const CHECK_TIMEOUT_MS = 6_000;
+/** At least so fast the files of a backup are read for their checksums. */
+const MIN_CHECKED_BYTES_PER_MS = 10_000;
 const CREATE_DIRECTORY = "mount or create it, and give it to that account";
 
 export class Backups {
@@ -83,7 +86,10 @@ export class Backups {
   async restore(place: RestorePlace, task: Parameters<Restore>[1]): Promise<string> {
     const beganMs = performance.now();
     let copiedBytes = 0;
+    let checking = new Deadline(0);
+    const onCheck = (bytes: number) => void (checking = new Deadline(bytes / MIN_CHECKED_BYTES_PER_MS));
     const progress: Guard = async (signal) => {
+      if (!checking.isOver) task.deadline.beginAgain();
       const bytes = await bytesIn(this.#job(signal), [place.directory, ...(place.tablespaces?.values() ?? [])]);
       if (bytes <= copiedBytes || signal.aborted) return;
       copiedBytes = bytes;
@@ -92,7 +98,7 @@ export class Backups {
     };
     const inTime = timeGuard(task.deadline, "the restore has stopped: check the backups' storage");
     const fetch = async (signal: AbortSignal): Promise<string> => {
-      const label = await this.#fetch(this.#job(signal, task.warn), place);
+      const label = await this.#fetch(this.#job(signal, task.warn), place, onCheck);
       await progress(signal);
       await this.#job(signal).run(["find", place.directory, "!", "-type", "l", "-exec", "sync", "{}", "+"]);
       return label;
@@ -109,7 +115,8 @@ export class Backups {
     const job = this.#job(AbortSignal.timeout(CHECK_TIMEOUT_MS));
     const { backup_command: command } = this.#server;
     const tool = command === undefined ? this.#driver.tool.check(job) : this.#checkCommands(job, command);
-    return (await Promise.all([tool, this.#directory ? this.#checkDirectory(job, this.#directory) : []])).flat();
+    const directory = this.#directory ? this.#checkDirectory(job, this.#directory) : [];
+    return (await Promise.all([tool, directory, this.#checkCompression(job)])).flat();
   }
 
   async #makeIn(directory: BackupDirectory, outer: AbortSignal, { onProgress, warn }: Reporting): Promise<MadeBackup> {
@@ -117,19 +124,51 @@ export class Backups {
     await directory.assertWritable(job).catch((error: Error) => {
       throw new Error(`${error.message}: ${CREATE_DIRECTORY}`);
     });
+    // What a restore command unpacks has a format of its own.
+    const isCompressed =
+      this.#server.backup_compression === "zstd" && this.#server.backup_restore_command === undefined;
+    if (isCompressed) await assertZstd(job);
     await directory.begin(job);
     // A command may compress.
     const isPlain = this.#server.backup_command === undefined;
     const expected = isPlain ? await sizeOf(this.#server.data_directory, NOT_COPIED) : null;
     assertRoom(directory.path, await directory.space(job), expected ?? 0);
+    const room: Guard = async (signal) => assertRoom(directory.path, await directory.space(this.#job(signal)), 0);
     const progress: Guard = async (signal) => {
-      assertRoom(directory.path, await directory.space(this.#job(signal)), 0);
       const bytes = await bytesIn(this.#job(signal), [directory.target]);
       if (!signal.aborted) onProgress({ bytes, totalBytes: expected === null ? null : Math.max(expected, bytes) });
     };
-    await guarded(outer, [progress], (signal) => this.#runTool(signal, directory.target, warn));
-    const bytes = await bytesIn(job, [directory.target]);
-    return { label: await directory.complete(job), bytes };
+    const facts = await this.#describe(job);
+    await guarded(outer, [room, progress], (signal) => this.#runTool(signal, directory.target, warn));
+    const manifest = { engine: this.#server.engine, consistentWallMs: Date.now(), ...facts };
+    const label = await guarded(outer, [room], (signal) =>
+      directory.complete(jobOf(this.#driver.runAs, signal, { isBackground: true }), { manifest, isCompressed }),
+    );
+    // The backup is good, whatever happens from here on.
+    const bytes = await bytesIn(job, [label]).catch(() => null);
+    await this.#applyRetention(job, directory, label).catch((error: Error) =>
+      warn(`server.backup_retention_ms was not applied: ${error.message}`),
+    );
+    return { label, bytes };
+  }
+
+  /** A command may back up a server that cannot be asked. */
+  async #describe(job: Job): Promise<ServerFacts> {
+    const unknown = { version: null, systemId: null, gtids: null, serverOptions: [], keyPlugins: [] };
+    const facts = await this.#driver.describe?.(job).catch((error: Error) => {
+      if (!job.signal.aborted)
+        job.warn(`the backup does not record the server's version and settings: ${error.message}`);
+    });
+    return facts ?? unknown;
+  }
+
+  async #applyRetention(job: Job, directory: BackupDirectory, made: string): Promise<void> {
+    const { backup_retention_ms: retentionMs } = this.#server;
+    if (retentionMs === undefined) return;
+    const kept = await deleteExpired(job, directory, { made, fromWallMs: Date.now() - retentionMs });
+    const starts = kept.flatMap(({ gtids, systemId }) => (gtids === null ? [] : [{ gtids, systemId }]));
+    // A backup that does not say where it stands may need all of the archive.
+    if (starts.length === kept.length) await this.#driver.pruneArchive?.(job, directory.path, starts);
   }
 
   async #runTool(signal: AbortSignal, target: string, warn: Job["warn"]): Promise<MadeBackup | void> {
@@ -146,21 +185,20 @@ export class Backups {
     }
   }
 
-  async #fetch(job: Job, place: RestorePlace): Promise<string> {
+  async #fetch(job: Job, place: RestorePlace, onCheck: (bytes: number) => void): Promise<string> {
     const { backup_restore_command: command, backup_tool: name } = this.#server;
     const { restore } = this.#driver.tool;
-    const backup = await this.#directory?.newestWhole(job);
-    if (command !== undefined) {
-      const variables = { PATH: this.#path, ...place.variables, INTERREX_TARGET_DIRECTORY: place.directory };
-      await runScript(job, command, backup === undefined ? [] : [join(backup, "data")], variables, ({ output }) =>
-        warningsIn(output).forEach((line) => job.warn(line)),
-      );
-      return backup ?? "of backup_restore_command";
+    const variables = { PATH: this.#path, ...place.variables, INTERREX_TARGET_DIRECTORY: place.directory };
+    if (this.#directory) {
+      const backup = await this.#directory.latest(job);
+      this.#directory.hold(job, backup);
+      const own = command === undefined ? undefined : { script: command, variables };
+      await this.#directory.unpack(job, backup, place.directory, own, () => onCheck(backup.bytes));
+      return backup.path;
     }
-    if (backup !== undefined) {
-      // A link would let the server write into the backup.
-      await job.run(["cp", "-RLT", "--reflink=auto", join(backup, "data"), place.directory]);
-      return backup;
+    if (command !== undefined) {
+      await runRestoreCommand(job, command, [], variables);
+      return "of backup_restore_command";
     }
     if (name !== "command" && restore) return restore(job, place);
     throw new Error("this host cannot restore its backups: set server.backup_restore_command");
@@ -176,6 +214,15 @@ export class Backups {
     }
     if (this.#directory || this.#server.backup_restore_command !== undefined) return [well(name, `runs ${program}`)];
     return [warning(name, "`datasource M restore` cannot use its backups", "set server.backup_restore_command")];
+  }
+
+  async #checkCompression(job: Job): Promise<EngineCheck[]> {
+    const name = "backup_compression";
+    if (this.#server.backup_compression !== "zstd") return [];
+    return assertZstd(job).then(
+      () => [well(name, "zstd")],
+      () => [warning(name, "zstd or tar is missing, so backups fail", "install the packages zstd and tar")],
+    );
   }
 
   async #checkDirectory(job: Job, directory: BackupDirectory): Promise<EngineCheck> {

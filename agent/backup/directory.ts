@@ -10,6 +10,7 @@
  * Programs do all the work there, as the server's account: a network file system may hang, and may refuse root.
  */
 import { basename, join } from "node:path";
+import { warningsIn } from "#shared/domain/warnings.ts";
 import type { Job } from "../engine/backup-driver.ts";
 import { runScript } from "./job.ts";
 import { type Manifest, parseManifest } from "./manifest.ts";
@@ -83,7 +84,7 @@ export class BackupDirectory {
   /** Returns the backup's path. */
   async complete(job: Job, how: { manifest?: Manifest; isCompressed?: boolean } = {}): Promise<string> {
     const seal = how.isCompressed
-      ? `find data -maxdepth 1 -name '*_binlog_info' -exec cp {} . ';'
+      ? `find data -maxdepth 1 -type f -name '*_binlog_info' -exec cp {} . ';'
         tar -c --sparse --dereference -I 'zstd -q --check -T2' -f ${PACKED} data; rm -rf data; zstd -qt ${PACKED}`
       : `(cd data; ${SYNC}) & flushed=$!; (cd data; ${CHECKSUMS}) >checksums; wait $flushed`;
     const script = `set -e; cd "$1"; ${LIST_FILES} >files
@@ -134,14 +135,6 @@ export class BackupDirectory {
     return backup;
   }
 
-  async newestWhole(job: Job): Promise<string> {
-    const { path } = await this.latest(job);
-    await runScript(job, `cd "$1" && test "$(${LIST_FILES})" = "$(cat files)"`, [path]).catch(() => {
-      throw damaged(path);
-    });
-    return path;
-  }
-
   /** Until the job's signal is aborted, no host's retention deletes the backup, nor the archive behind it. */
   hold(job: Job, backup: StoredBackup): void {
     // Storage without locks still serves a restore, and there `remove` deletes nothing.
@@ -150,13 +143,15 @@ export class BackupDirectory {
 
   /**
    * Fills the empty `directory`, and rejects unless every file is as it was written. `command`: `backup_restore_command`, which
-   * does the copying, with its variables. Spec: BACKUP-3
+   * does the copying, with its variables. `onCheck` is called before the files are read again, when `directory` does not grow.
+   * Spec: BACKUP-3
    */
   async unpack(
     job: Job,
     backup: StoredBackup,
     directory: string,
     command?: { script: string; variables: Record<string, string> },
+    onCheck?: () => void,
   ): Promise<void> {
     const { path } = backup;
     const data = join(path, "data");
@@ -170,14 +165,19 @@ export class BackupDirectory {
       return;
     }
     await runScript(job, `cd "$1" && test "$(${LIST_FILES})" = "$(cat files)"`, [path]).catch(() => {
+      job.signal.throwIfAborted();
       throw damaged(path);
     });
     // A link would let the server write into the backup.
     if (!command) await job.run(["cp", "-RLT", "--reflink=auto", data, directory]);
+    onCheck?.();
     const changed = (await runScript(job, DIFFERENCES, [path, command ? data : directory])).trim();
     if (changed !== "") throw damaged(path, changed.replaceAll("\n", ", "));
     if (command)
-      await runScript(job, command.script, [data], { ...command.variables, INTERREX_TARGET_DIRECTORY: directory });
+      await runRestoreCommand(job, command.script, [data], {
+        ...command.variables,
+        INTERREX_TARGET_DIRECTORY: directory,
+      });
   }
 
   /** Retention keeps the newest backup that has this mark. */
@@ -202,6 +202,15 @@ export class BackupDirectory {
     const [free = 0, all = 0, block = 0] = told.split(" ").map(Number);
     return { freeBytes: free * block, sizeBytes: all * block };
   }
+}
+
+export async function runRestoreCommand(
+  job: Job,
+  script: string,
+  args: readonly string[],
+  variables: Record<string, string>,
+): Promise<void> {
+  await runScript(job, script, args, variables, ({ output }) => warningsIn(output).forEach((line) => job.warn(line)));
 }
 
 function damaged(path: string, which?: string): Error {

@@ -2,6 +2,7 @@
 import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
+import type { Manifest } from "../backup/manifest.ts";
 import type { RunAs } from "../os/account.ts";
 import type { ProgramEnd } from "../os/programs.ts";
 import type { CopyTask } from "./driver.ts";
@@ -73,6 +74,8 @@ export interface ArchiveWatcher {
   close: () => void | Promise<void>;
 }
 
+export type ServerFacts = Omit<Manifest, "engine" | "consistentWallMs">;
+
 export interface BackupDriver {
   tool: Tool;
   runAs: RunAs | null;
@@ -85,6 +88,14 @@ export interface BackupDriver {
    * throws a Refusal with the names of the tables that the output calls damaged.
    */
   examine?: (job: Job, output: string) => Promise<void>;
+  /** For the manifest of a backup in `backup_directory`. Called before the tool runs. */
+  describe?: (job: Job) => Promise<ServerFacts>;
+  /** Deletes the part of the archive that none of these backups needs. */
+  pruneArchive?: (
+    job: Job,
+    backupDirectory: string,
+    kept: { gtids: string; systemId: string | null }[],
+  ) => Promise<unknown>;
   /** Terminates the sessions of a killed tool: a server notices a lost client only after its statement. */
   endSessions: () => Promise<void>;
   /** Whether statements wait for a backup's lock. Absent where a backup blocks no writes. */

@@ -3,4 +3,4 @@ export { mariadbEngine } from "./mariadb/engine.ts";
 export { mariadbCopySource } from "./mariadb/copy-source.ts";
 export { mysqlEngine } from "./mysql/engine.ts";
 export { mariadbBackups } from "./mariadb/backup-driver.ts";
-export { mysqlBackups } from "./mysql/backup-driver.ts";
+export { mysqlBackups, mysqlCopySource } from "./mysql/backup-driver.ts";

@@ -125,7 +125,17 @@ export interface Copying {
   fetchCopy?: (request: CopyRequest) => Promise<void>;
 }
 
-export interface CopyRequest {
+export type CopyRequest = CopyOrder | CopyQuestion;
+
+/** Only asks whether a copy would be whole. */
+export interface CopyQuestion {
+  into: null;
+  signal: AbortSignal;
+  /** Called if the source's agent says why it would not be. */
+  onObstacle: (why: string) => void;
+}
+
+export interface CopyOrder {
   /** The replication account's. Both ends prove that they know it. */
   password: string;
   /** Ended only when the copy is whole. */
@@ -135,16 +145,20 @@ export interface CopyRequest {
   onWait: () => void;
   /** Called for each piece, with all bytes so far and the source's estimate of the whole. */
   onBytes: (copiedBytes: number, totalBytes: number) => void;
+  /** Called for what the source's tool has warned of. */
+  onWarning?: ((text: string) => void) | undefined;
 }
 
 /** Makes copies of this host's server, for an engine whose servers cannot send them by themselves. */
 export interface CopySource {
+  /** Why no copy would be whole, whoever sends it; null if it would. */
+  obstacle: () => Promise<string | null>;
   /** The replication account's; empty where it has none. */
   password: () => Promise<string>;
   /** Estimates the size of a copy. Rejects, with a sentence for people, if none can be made. */
   prepare: () => Promise<number>;
-  /** Writes a copy for the host `asker`, and leaves `into` open. Rejects, with a sentence for people, unless it is whole. */
-  write: (asker: string, into: Writable, signal: AbortSignal) => Promise<void>;
+  /** Writes a copy for the host `asker`, and leaves `into` open. Returns its tool's warnings, or rejects unless it is whole. */
+  write: (asker: string, into: Writable, signal: AbortSignal) => Promise<string[] | void>;
 }
 
 /** For a copy that nobody watches. */

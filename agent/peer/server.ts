@@ -2,7 +2,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo, Socket } from "node:net";
 import { TUNNEL } from "./asking.ts";
-import { COPY, type CopyGiver } from "./copy.ts";
+import { COPY, COPY_QUESTION, type CopyGiver } from "./copy.ts";
 import { answerPeer, type PeerHandlers } from "./requests.ts";
 import { ANSWER_HEADER, isSigned, isTimely, readClaim, signAnswer, SIGNATURE_HEADER, type Claim } from "./signature.ts";
 import { acceptBoth } from "./tls.ts";
@@ -116,6 +116,7 @@ async function answer(
   const held = key();
   if (held === null || !isSigned(held, claim, { method, path, body })) return refuse(request, response, 401);
   if (method === COPY.method && path === COPY.path) return copies.give({ from: claim.from, body }, response);
+  if (method === COPY_QUESTION.method && path === COPY_QUESTION.path) return copies.answer(response);
   const { status, body: text = "" } = await answerPeer({ method, path, from: claim.from, body }, handlers).catch(
     () => ({
       status: 503,

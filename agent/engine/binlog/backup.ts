@@ -1,9 +1,15 @@
 /** What the backups of MariaDB and MySQL servers have in common. */
 import { Deadline } from "../../os/deadline.ts";
-import type { BackupDriver } from "../backup-driver.ts";
+import type { BackupDriver, Job } from "../backup-driver.ts";
+import { Refusal } from "../refusal.ts";
+import { Archive } from "./archive/read.ts";
+import type { Ask } from "./conditions/table.ts";
 import { type Row, ServerConnection } from "./connection/connection.ts";
 import { literalPasswordOf, passwordOf } from "./connection/option-file.ts";
+import { describeServer } from "./describe.ts";
+import type { Dialect } from "./dialect.ts";
 import { type BinlogOptions, socketPathOf } from "./options.ts";
+import { TABLES_TIMEOUT_MS, whyNotWhole } from "./rebuild/tables.ts";
 import { until } from "../../os/wait.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
@@ -29,8 +35,35 @@ export async function withSession<T>(
   }
 }
 
+/** Lends a way to ask the server, whose session ends when `signal` is aborted. */
+function asking<T>(options: BinlogOptions, signal: AbortSignal, use: (ask: Ask) => Promise<T>): Promise<T> {
+  return withSession(options, (connection) => {
+    const end = () => connection.discard();
+    signal.addEventListener("abort", end);
+    const ask: Ask = async (sql) => {
+      signal.throwIfAborted();
+      return connection.ask(sql, TABLES_TIMEOUT_MS);
+    };
+    return use(ask).finally(() => signal.removeEventListener("abort", end));
+  });
+}
+
+export function copyObstacle(options: BinlogOptions, engine: Dialect["engine"]): Promise<string | null> {
+  return withSession(options, (connection) => whyNotWhole((sql) => connection.ask(sql, TABLES_TIMEOUT_MS), engine));
+}
+
+/** Throws a Refusal that names the tables whose rows the engine's own tool leaves out. Spec: PROVISION-1 */
+export async function assertCopiesAll(job: Job, options: BinlogOptions, engine: Dialect["engine"]): Promise<void> {
+  const why = await asking(options, job.signal, (ask) => whyNotWhole(ask, engine));
+  if (why !== null) throw new Refusal("not-whole", why);
+}
+
 /** `isTools`: the condition on the process list that finds a statement of the tool. */
-export function binlogBackups(options: BinlogOptions, isTools: string): Omit<BackupDriver, "tool"> {
+export function binlogBackups(
+  options: BinlogOptions,
+  engine: Dialect["engine"],
+  isTools: string,
+): Omit<BackupDriver, "tool"> {
   const endSessions = async (connection: ServerConnection): Promise<void> => {
     const deadline = new Deadline(KILL_TIMEOUT_MS);
     const ids = (await sessions(connection, isTools)).map(({ id }) => Number(id));
@@ -44,6 +77,9 @@ export function binlogBackups(options: BinlogOptions, isTools: string): Omit<Bac
   return {
     runAs: options.runAs,
     variables: { MYSQL_UNIX_PORT: socketPathOf(options) },
+    describe: ({ signal }) => asking(options, signal, (ask) => describeServer(ask, engine)),
+    pruneArchive: ({ signal }, backupDirectory, kept) =>
+      new Archive({ engine, backupDirectory, runAs: options.runAs }, signal).prune(kept),
     endSessions: () => withSession(options, endSessions),
     isBlocking: () => withSession(options, async (connection) => (await sessions(connection, isBlocked)).length > 0),
   };

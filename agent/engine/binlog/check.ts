@@ -10,6 +10,7 @@ import { tlsIn } from "./connection/tls.ts";
 import type { CheckTargets, Dialect } from "./dialect.ts";
 import type { BinlogOptions } from "./options.ts";
 import { checkFilesOutside } from "./rebuild/outside.ts";
+import { emptiedTables, MAY_BE_EMPTY, named } from "./rebuild/tables.ts";
 import { checkConnections } from "./replication/named-connections.ts";
 import { replicaStatus } from "./replication/status.ts";
 import { linesOfReplica } from "./replication/tls-clause.ts";
@@ -74,7 +75,7 @@ export async function checkServer(
       ...(await checkConditions(ask, dialect, options)),
       checkTls(replica, version, options),
       await checkReplicator(targets.replicator, own.copyRights),
-      await checkTables((sql) => connection.ask(sql, TABLES_MS)).catch(tablesUnknown),
+      await checkTables((sql) => connection.ask(sql, TABLES_MS), dialect.engine).catch(tablesUnknown),
     ];
   } catch (error) {
     // The other queries need that version, and these rights.
@@ -148,17 +149,19 @@ async function checkRights(ask: Ask, rights: readonly string[]): Promise<EngineC
  * somebody reads such a table. If the agent opened them first without logging that, the next DELETE of a lost row would
  * still end replication.
  */
-async function checkTables(ask: Ask): Promise<EngineCheck> {
+async function checkTables(ask: Ask, engine: Dialect["engine"]): Promise<EngineCheck> {
   const name = "tables without transactions";
   const rows = await ask(
     `SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables
-     WHERE table_type = 'BASE TABLE' AND engine <> 'InnoDB'
+     WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND engine <> 'InnoDB'
        AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') LIMIT ${MAX_NAMED}`,
   );
   if (rows.length === 0) return well(name, "none");
   const names = rows.map((row) => String(row["name"]));
   const found = `after a crash, and MEMORY tables after each restart, they can differ on each member: ${names.join(", ")}`;
-  return warning(name, found, "ALTER TABLE ... ENGINE=InnoDB");
+  const emptied = await emptiedTables(ask, engine, true);
+  const refused = `. Backups and copies are refused, as they would lack the rows of ${named(emptied)}, unless a table's comment says '${MAY_BE_EMPTY}'`;
+  return warning(name, emptied.length === 0 ? found : found + refused, "ALTER TABLE ... ENGINE=InnoDB");
 }
 
 function tablesUnknown(error: unknown): EngineCheck {

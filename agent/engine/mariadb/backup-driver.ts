@@ -1,20 +1,29 @@
 /** Backs this host's server up with `mariadb-backup`. */
+import type { ProgramEnd } from "../../os/programs.ts";
 import type { BackupDriver, Job } from "../backup-driver.ts";
-import { binlogBackups } from "../binlog/backup.ts";
+import { assertCopiesAll, binlogBackups } from "../binlog/backup.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { warning, well } from "../check-result.ts";
+import { Refusal } from "../refusal.ts";
+import { assertComplete, forgetSecrets, prepareCall } from "./backup-files.ts";
+import { damageIn, failureOf, warningsOf } from "./backup-output.ts";
 import { backupCall, backupProgram, loginsOf } from "./copy-source.ts";
 
 const NAME = "mariadb-backup";
 
 export function mariadbBackups(options: BinlogOptions): BackupDriver {
   return {
-    ...binlogBackups(options, "info LIKE 'BACKUP STAGE %'"),
+    ...binlogBackups(options, "mariadb", "info LIKE 'BACKUP STAGE %'"),
     tool: {
       backUp: async (job, directory) => {
+        await assertCopiesAll(job, options, "mariadb");
         await copy(job, options, directory);
+        // A table may have been created meanwhile.
+        await assertCopiesAll(job, options, "mariadb");
         // Now, because that needs this version of the program, and proves that the copy can be recovered.
-        await job.run([backupProgram(options, NAME), "--no-defaults", "--prepare", `--target-dir=${directory}`]);
+        await runTool(job, prepareCall(options, directory));
+        await forgetSecrets(job, directory);
+        await assertComplete(job, directory, options.dataDirectory);
       },
       check: async () => {
         try {
@@ -27,13 +36,26 @@ export function mariadbBackups(options: BinlogOptions): BackupDriver {
   };
 }
 
+async function runTool(job: Job, words: [string, ...string[]], variables?: Record<string, string>): Promise<void> {
+  const ends: ProgramEnd[] = [];
+  await job.run(words, variables, (end) => ends.push(end)).catch(() => job.signal.throwIfAborted());
+  for (const end of ends) {
+    for (const line of warningsOf(end)) job.warn(line);
+    const damage = damageIn(end);
+    if (damage !== null) throw new Refusal("damaged-pages", damage);
+    if (end.ok) return;
+  }
+  throw new Error(`${NAME}: ${ends.map(failureOf).join()}`);
+}
+
 async function copy(job: Job, options: BinlogOptions, directory: string): Promise<void> {
   const failures: string[] = [];
   for (const login of await loginsOf(options)) {
     const { path, args, own } = backupCall(options, login, `--target-dir=${directory}`);
     try {
-      return void (await job.run([path, ...args], own));
+      return await runTool(job, [path, ...args], own);
     } catch (error) {
+      if (error instanceof Refusal) throw error;
       failures.push(`as ${login.user}: ${(error as Error).message}`);
       // A refused login has copied nothing.
       const copied = await job.run(["ls", "-A", directory]).catch(() => "");

@@ -5,11 +5,14 @@ import { PassThrough } from "node:stream";
 import { Deadline } from "../../os/deadline.ts";
 import { commandAs } from "../../os/account.ts";
 import { Refusal } from "../refusal.ts";
-import { lastOutput, run, type Run } from "../../os/programs.ts";
+import { run, type Run } from "../../os/programs.ts";
 import { type Gtid, gtidText, lastOf, parseGtids } from "./gtid.ts";
 import { isEnabled, quoted, ServerConnection } from "../binlog/connection/connection.ts";
 import { ask } from "../binlog/control.ts";
 import { logsNothing, readDefaults } from "../binlog/server/defaults.ts";
+import { jobOf } from "../../backup/job.ts";
+import { assertComplete, forgetSecrets, prepareCall, useOwnKeys } from "./backup-files.ts";
+import { damageIn, failureOf, warningsOf } from "./backup-output.ts";
 import { backupProgram, NO_PASSWORD } from "./copy-source.ts";
 import { MARIADBD } from "./start.ts";
 import { removeTableLinks } from "../binlog/rebuild/outside.ts";
@@ -21,6 +24,7 @@ const REPORT_EVERY_MS = 1_000;
 
 export const MARIADB_BACKUP: Copier = {
   name: "mariadb-backup",
+  engine: "mariadb",
   permission: 'server.rebuild = "clone"',
   program: MARIADBD,
   copy: async (control, fresh) => {
@@ -45,7 +49,14 @@ export const MARIADB_BACKUP: Copier = {
 };
 
 async function finish(control: Rebuilding, fresh: string, beganMs: number): Promise<Copy> {
-  if (!isPrepared(fresh)) await prepare(control, fresh, beganMs);
+  const { options, signal, warn } = control;
+  const job = jobOf(options.runAs, signal, { warn });
+  if (!isPrepared(fresh)) {
+    await useOwnKeys(job, fresh, await readDefaults(options, new Deadline(ANSWER_MS)));
+    await prepare(control, fresh, beganMs);
+  }
+  await forgetSecrets(job, fresh);
+  await assertComplete(job, fresh, options.dataDirectory);
   await removeTableLinks(fresh);
   const start = await whereItBegins(control, fresh);
   return { directory: fresh, complete: (running) => tellStart(running, start) };
@@ -53,7 +64,7 @@ async function finish(control: Rebuilding, fresh: string, beganMs: number): Prom
 
 /** Runs a program in the copy's directory, as the server's account. */
 async function step(
-  { options, upstream, deadline, signal }: Rebuilding,
+  { options, upstream, deadline, signal, warn }: Rebuilding,
   { what, fresh, words: [path, ...args] }: { what: string; fresh: string; words: [string, ...string[]] },
   streams: Pick<Run, "stdin" | "onOutput"> = {},
 ): Promise<void> {
@@ -67,7 +78,8 @@ async function step(
   const command = () => commandAs(options.runAs, { path, args, usual: {}, given: {}, own });
   const end = signal.aborted ? null : await run({ command, workingDirectory: fresh, deadline, signal, ...streams });
   if (end === null || signal.aborted) throw new Refusal("called-off", "the copy was cancelled");
-  if (!end.ok) throw new Refusal(FAILED, `${what}: ${lastOutput(end)}`);
+  for (const line of warningsOf(end)) warn?.(line);
+  if (!end.ok || damageIn(end) !== null) throw new Refusal(FAILED, `${what}: ${failureOf(end)}`);
 }
 
 async function runCommand(control: Rebuilding, fresh: string, command: string): Promise<void> {
@@ -81,7 +93,7 @@ async function runCommand(control: Rebuilding, fresh: string, command: string): 
 
 /** Unpacks what the primary's agent sends. Spec: PEER-5 */
 async function fetchFromAgent(control: Rebuilding, fresh: string, password: string): Promise<void> {
-  const { options, deadline, fetchCopy, onProgress } = control;
+  const { options, deadline, fetchCopy, onProgress, warn } = control;
   if (!fetchCopy) throw new Refusal(FAILED, "this agent has no peer channel, over which the copy would come");
   if (password === "")
     throw new Refusal(FAILED, `${options.replicationUser} ${NO_PASSWORD.found}: ${NO_PASSWORD.remedy}`);
@@ -107,7 +119,7 @@ async function fetchFromAgent(control: Rebuilding, fresh: string, password: stri
     await step({ ...control, signal }, { what: "mbstream", fresh, words }, { stdin: stream });
     if (!stream.writableEnded) throw new Refusal(FAILED, "mbstream has exited before the end of the copy");
   };
-  const both = [unpack(), fetchCopy({ password, into: stream, signal, onWait, onBytes })];
+  const both = [unpack(), fetchCopy({ password, into: stream, signal, onWait, onBytes, onWarning: warn })];
   try {
     await Promise.all(both);
   } finally {
@@ -126,9 +138,8 @@ async function prepare(control: Rebuilding, fresh: string, beganMs: number): Pro
     nextReport = new Deadline(REPORT_EVERY_MS);
     control.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
   };
-  const program = backupProgram(control.options, "mariadb-backup");
   const what = "mariadb-backup --prepare";
-  await step(control, { what, fresh, words: [program, "--prepare", `--target-dir=${fresh}`] }, { onOutput });
+  await step(control, { what, fresh, words: prepareCall(control.options, fresh) }, { onOutput });
 }
 
 /** Throws if it is no backup at all. */

@@ -6,7 +6,8 @@ import { PassThrough, type Writable } from "node:stream";
 import { finished } from "node:stream/promises";
 import { type AccountCommand, commandAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { lastOutput, run, type ProgramEnd } from "../../os/programs.ts";
+import { run, type ProgramEnd } from "../../os/programs.ts";
+import { copyObstacle } from "../binlog/backup.ts";
 import { ServerConnection, type ConnectionTarget } from "../binlog/connection/connection.ts";
 import { literalPasswordOf, optionsOf, passwordOf } from "../binlog/connection/option-file.ts";
 import { tlsIn } from "../binlog/connection/tls.ts";
@@ -17,6 +18,7 @@ import { NOT_COPIED } from "../backup-driver.ts";
 import { warning, well } from "../check-result.ts";
 import type { CopySource, EngineCheck } from "../engine.ts";
 import { Refusal } from "../refusal.ts";
+import { damageIn, failureOf, warningsOf } from "./backup-output.ts";
 
 const PROGRAMS = ["mariadb-backup", "mbstream"] as const;
 const INSTALL = "install the package mariadb-backup (on Red Hat: MariaDB-backup)";
@@ -66,6 +68,7 @@ export function mariadbCopySource(options: BinlogOptions): CopySource {
   const { passwordFile, replicationUser, listenHost: host, port, dataDirectory, log } = options;
   const tls = () => tlsIn(optionsOf(passwordFile, replicationUser));
   return {
+    obstacle: () => copyObstacle(options, "mariadb"),
     password: () => acceptedPassword(passwordFile, { at: { host, port }, user: replicationUser, tls }),
     prepare: async () => {
       backupProgram(options, "mariadb-backup");
@@ -74,8 +77,9 @@ export function mariadbCopySource(options: BinlogOptions): CopySource {
     write: async (asker, into, signal) => {
       log.info({ asker }, "sending a copy of the server");
       try {
-        await backUp(options, into, signal);
-        log.info({ asker }, "the copy was sent");
+        const warnings = await backUp(options, into, signal);
+        log.info({ asker, warnings }, "the copy was sent");
+        return warnings;
       } catch (error) {
         const why = signal.aborted ? "the asker has gone, or has stopped reading" : (error as Error).message;
         log.warn({ asker, why }, "the copy was not sent whole");
@@ -116,7 +120,8 @@ export async function loginsOf(options: BinlogOptions): Promise<Login[]> {
   return password === "" ? [servers, agents] : [agents, servers];
 }
 
-async function backUp(options: BinlogOptions, into: Writable, signal: AbortSignal): Promise<void> {
+/** Returns what the tool has warned of. */
+async function backUp(options: BinlogOptions, into: Writable, signal: AbortSignal): Promise<string[]> {
   const failures: string[] = [];
   let hasBegun = false;
   const stdout = new PassThrough().once("data", () => (hasBegun = true));
@@ -124,8 +129,8 @@ async function backUp(options: BinlogOptions, into: Writable, signal: AbortSigna
   for (const login of await loginsOf(options)) {
     signal.throwIfAborted();
     const end = await runBackup(options, login, { stdout, signal });
-    if (end.ok) return finished(stdout.end(), { signal });
-    failures.push(`mariadb-backup as ${login.user}: ${lastOutput(end)}`);
+    if (end.ok && damageIn(end) === null) return finished(stdout.end(), { signal }).then(() => warningsOf(end));
+    failures.push(`mariadb-backup as ${login.user}: ${failureOf(end)}`);
     if (hasBegun) break;
   }
   stdout.unpipe(into);

@@ -1,26 +1,49 @@
-/** Backs this host's server up with its clone plugin. The server itself writes the copy. */
+/** Backs this host's server up with its clone plugin. The server itself writes the copy, for a backup as for another host. */
 import type { BackupDriver } from "../backup-driver.ts";
-import { binlogBackups, withSession } from "../binlog/backup.ts";
-import { quoted } from "../binlog/connection/connection.ts";
+import { assertCopiesAll, binlogBackups, copyObstacle, withSession } from "../binlog/backup.ts";
+import { quoted, textOf } from "../binlog/connection/connection.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
+import { TABLES_TIMEOUT_MS } from "../binlog/rebuild/tables.ts";
 import { warning, well } from "../check-result.ts";
+import type { CopySource } from "../engine.ts";
+import { Refusal } from "../refusal.ts";
 import { ENDLESS_MS, PLUGIN_SQL } from "./clone.ts";
+import { MOVE_INSIDE, tablespacesOutside } from "./tablespaces.ts";
 
 const NAME = "clone plugin";
 /** By the comment a later agent tells this statement from an operator's. */
 const CLONE = "CLONE LOCAL /* interrex */";
+const ENCRYPTED_SQL = `SELECT 1 FROM DUAL WHERE @@global.innodb_redo_log_encrypt
+  OR EXISTS (SELECT * FROM information_schema.innodb_tablespaces WHERE encryption = 'Y')`;
+const NEEDS_KEYRING = "the backup has encrypted data, and can be restored only with the keyring";
+
+/** The agent only says whether a copy would be whole. */
+export function mysqlCopySource(options: BinlogOptions): CopySource {
+  const refuse = () => Promise.reject(new Error("it has no MariaDB server"));
+  return { obstacle: () => copyObstacle(options, "mysql"), password: refuse, prepare: refuse, write: refuse };
+}
 
 export function mysqlBackups(options: BinlogOptions): BackupDriver {
   const remedy = `rex datasource ${options.applicationName} restart`;
   return {
-    ...binlogBackups(options, `info LIKE '${CLONE}%'`),
+    ...binlogBackups(options, "mysql", `info LIKE '${CLONE}%'`),
     tool: {
-      backUp: ({ signal }, directory) =>
+      backUp: (job, directory) =>
         withSession(options, async (connection) => {
+          const { signal } = job;
+          const ask = (sql: string) => connection.ask(sql, TABLES_TIMEOUT_MS);
           signal.addEventListener("abort", () => connection.discard(), { once: true });
           if ((await connection.ask(PLUGIN_SQL)).length === 0) throw new Error(`the ${NAME} is not loaded: ${remedy}`);
+          await assertCopiesAll(job, options, "mysql");
+          const outside = await tablespacesOutside(ask);
+          if (outside !== null) throw new Refusal("not-whole", `${outside}: ${MOVE_INSIDE}`);
           signal.throwIfAborted();
           await connection.ask(`${CLONE} DATA DIRECTORY = ${quoted(directory)}`, ENDLESS_MS);
+          for (const row of await ask("SHOW WARNINGS")) job.warn(`CLONE: ${textOf(row["Message"])}`);
+          // A table may have been created meanwhile.
+          await assertCopiesAll(job, options, "mysql");
+          if ((await ask(ENCRYPTED_SQL)).length > 0)
+            job.warn(`${NEEDS_KEYRING} of '${options.applicationName}': keep a copy of that`);
         }),
       check: () =>
         withSession(options, (connection) => connection.ask(PLUGIN_SQL)).then(

@@ -7,6 +7,7 @@ import { type ConnectionTarget, isEnabled, type Row, ServerConnection } from "..
 import { isOn } from "../binlog/server/defaults.ts";
 import { SERVICE_TABLE_SQL } from "./conditions.ts";
 import { checkEncryption } from "./encryption.ts";
+import { checkTablespaces } from "./tablespaces.ts";
 
 /** Older servers know `log_replica_updates` and `skip_replica_start` by other names. */
 const OLDEST = "8.0.26";
@@ -43,6 +44,7 @@ export const MYSQL_CHECKS: OwnChecks = {
     ...(await checkIds(server)),
     await checkXProtocol(server.ask),
     ...(await checkEncryption(server.ask)),
+    ...(await checkTablespaces(server.ask)),
   ],
 };
 

@@ -12,6 +12,7 @@ import { startServer } from "../binlog/server/start.ts";
 import { isWithoutTables } from "../binlog/server/metadata.ts";
 import { withFetcher } from "./fetcher.ts";
 import { MYSQLD } from "./start.ts";
+import { MOVE_INSIDE } from "./tablespaces.ts";
 import { meanwhile, retry } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 100;
@@ -24,6 +25,7 @@ export const PLUGIN_SQL =
 
 export const CLONE_PLUGIN: Copier = {
   name: "CLONE",
+  engine: "mysql",
   permission: 'server.rebuild = "clone"',
   program: MYSQLD,
   copy: async (control, fresh) => {
@@ -127,6 +129,12 @@ function isSourceBusy(error: unknown): boolean {
   return codeOf(error) === 3_862 && /\b3634\b/.test(String(error));
 }
 
+function remedyOf({ message }: Error): string | null {
+  if (/\.ibd' already exists/.test(message))
+    return `the clone plugin overwrites no tablespace outside the data directory, so ${MOVE_INSIDE}`;
+  return /keyring|master key/i.test(message) ? "the source has encrypted data, so give this server a keyring" : null;
+}
+
 /** A server sends one copy at a time, and hosts may be set up all at once. */
 async function inTurn(control: Rebuilding, directory: string): Promise<void> {
   const fetch = (before: number) => {
@@ -134,6 +142,8 @@ async function inTurn(control: Rebuilding, directory: string): Promise<void> {
     return fetchInto(control, directory);
   };
   await retry({ everyMs: BUSY_RETRY_MS }, fetch, async (error) => {
+    const remedy = remedyOf(error);
+    if (remedy !== null) throw new Refusal(FAILED, `${error.message}: ${remedy}`);
     if (!isSourceBusy(error)) return false;
     if (control.deadline.remainingMs <= BUSY_RETRY_MS)
       throw new Refusal(FAILED, "the source is sending another copy: try again when that is done");

@@ -2,7 +2,7 @@
  * Rebuilds a data directory: another server is copied into a fresh directory beside it. The old directory, with its logs, is kept under
  * another name.
  */
-import { chownSync, mkdirSync, readdirSync, statSync } from "node:fs";
+import { chownSync, existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { basename, dirname, join, relative } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -18,12 +18,14 @@ import { orStuck, STUCK } from "../../exchange.ts";
 import type { FenceLimits } from "../server/stop.ts";
 import { type ConnectionTarget, ServerConnection } from "../connection/connection.ts";
 import { ask, type Control, isReadOnly } from "../control.ts";
+import type { Dialect } from "../dialect.ts";
 import type { Found } from "../errant/find.ts";
 import type { RebuildOptions } from "../options.ts";
 import { readDefaults } from "../server/defaults.ts";
 import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
 import { filesOutside, LogOutside } from "./outside.ts";
+import { emptiedTables, emptiedText, TABLES_TIMEOUT_MS, whyUnreadable } from "./tables.ts";
 
 export const FAILED = "clone-failed";
 const OWN_CODES = new Set([FAILED, STUCK, "called-off"]);
@@ -50,6 +52,7 @@ export interface Rebuilding extends Control, Copying {
 export interface Copier {
   /** For people. */
   name: string;
+  engine: Dialect["engine"];
   /** What an operator has to write down to allow it. */
   permission: string;
   program: Program;
@@ -98,6 +101,7 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     if (elsewhere !== null) throw new Refusal(FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
       throw new Refusal(FAILED, "the server accepts writes: fence it first");
+    if (!control.restore) await askSource(control);
     await removeForsaken(data);
     await control.saving?.makeRoom(data);
     for (const path of [places.old, join(allowed.keepDirectory, moment)]) await control.saving?.enter(path);
@@ -112,7 +116,7 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
     const outside = await LogOutside.keep(data, join(allowed.keepDirectory, moment));
     await assertOk(control.mayReplace());
     await exchange(places);
-    await tryOut(control, places, { program: copier.program, complete, outside });
+    await tryOut(control, places, { copier, complete, outside });
   } catch (error) {
     if (!(error instanceof Refusal && error.code === STUCK))
       await rm(fresh, { recursive: true, force: true, maxRetries: 5 });
@@ -128,6 +132,33 @@ export async function rebuild(control: Rebuilding, copier: Copier): Promise<stri
   }
   const done = `${how}; the data directory before it is ${places.old}`;
   return control.found ? `${done}. ${whereErrant(control.found, places, join(allowed.keepDirectory, moment))}` : done;
+}
+
+/** Spares a copy that `assertWhole` would refuse. The account of replicas may not list tables, so the source's agent is asked. */
+async function askSource({ fetchCopy, signal, deadline }: Rebuilding): Promise<void> {
+  const obstacles: string[] = [];
+  // Without an answer the copy itself is judged.
+  await fetchCopy?.({ into: null, signal, onObstacle: (why) => obstacles.push(why) }).catch(() => {});
+  if (obstacles.length > 0) throw new Refusal(FAILED, obstacles.join());
+  deadline.beginAgain();
+}
+
+/** Whether MySQL's clone plugin has made a directory, and no server has started in it since. */
+function isFreshClone(directory: string): boolean {
+  return existsSync(join(directory, "#clone", "#status_fix"));
+}
+
+/** Asks the server that was started in the copy, which also has the tables that were created while it was made. Spec: PROVISION-1 */
+async function assertWhole(control: Rebuilding, engine: Dialect["engine"], isClone: boolean): Promise<void> {
+  const askCopy = async (sql: string) => {
+    assertNotCancelled(control);
+    return control.connection.ask(sql, TABLES_TIMEOUT_MS).finally(() => control.deadline.beginAgain());
+  };
+  const emptied = await emptiedTables(askCopy, engine, isClone);
+  const why = emptied.length > 0 ? emptiedText(emptied) : await whyUnreadable(askCopy);
+  assertNotCancelled(control);
+  if (why !== null)
+    throw new Refusal(FAILED, control.restore ? `${why}. Then make a new backup, or use \`provision\`` : why);
 }
 
 /** Only a running server tells whose data it has. On a host that had none, the coordinator compares it. Spec: BACKUP-3 */
@@ -221,13 +252,15 @@ async function exchange({ data, copy, old }: Places): Promise<void> {
 async function tryOut(
   control: Rebuilding,
   places: Places,
-  { program, complete, outside }: Pick<Copier, "program"> & Pick<Copy, "complete"> & { outside: LogOutside | null },
+  { copier, complete, outside }: Pick<Copy, "complete"> & { copier: Copier; outside: LogOutside | null },
 ): Promise<void> {
   try {
     await outside?.clear();
-    await startServer(control, program);
+    const isClone = isFreshClone(places.data);
+    await startServer(control, copier.program);
     if (!(await isReadOnly(control))) throw new Refusal(FAILED, "the server accepts writes after the clone");
     await ask(control, "RESET REPLICA ALL");
+    await assertWhole(control, copier.engine, isClone);
     await complete(control);
     await stop(control);
   } catch (error) {

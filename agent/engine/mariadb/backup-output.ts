@@ -1,0 +1,42 @@
+/** What `mariadb-backup` says, among a line for each file and the dump of a damaged page. */
+import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { warningsIn } from "#shared/domain/warnings.ts";
+import { lastOutput, type ProgramEnd } from "../../os/programs.ts";
+import { named, tableOfFile } from "../binlog/rebuild/tables.ts";
+
+/** Rows of a table, or the password of the keys. */
+const PRIVATE = /^ ?len \d+; hex |Encryption plugin parameter/;
+/** About the tool's own process, and written by every run on some hosts. */
+const NOISE = /streams is left open|io_uring|liburing|native[ _]aio|O_DIRECT|memory pressure/i;
+
+const SAME_KEYS = "check that all members have the same encryption keys";
+
+export const REPAIR = "switch to a member that can read them, and provision this one";
+
+/** The tables in which it has found a damaged page, and what to do; null if there is none. */
+export function damageIn({ output }: Pick<ProgramEnd, "output">): string | null {
+  const tablesOf = (pattern: RegExp) => [
+    ...new Set([...output.matchAll(pattern)].map(([, file = ""]) => tableOfFile(file))),
+  ];
+  const innodb = tablesOf(/File (.+) seems to be corrupted/g);
+  if (innodb.length > 0) return `the server that is copied has damaged pages in ${named(innodb)}: ${REPAIR}`;
+  const aria = tablesOf(/aria_read \w+ from (.+) failed with error/g);
+  if (aria.length === 0) return null;
+  const remedy = "on the primary run ALTER TABLE ... ENGINE=InnoDB, or CHECK TABLE if it is neither of the latter";
+  return `mariadb-backup cannot read the Aria table ${named(aria)}, which is damaged, encrypted or has a DATA DIRECTORY: ${remedy}`;
+}
+
+/** Its errors, where it has written some: its last lines tell only of its shutdown. */
+export function failureOf(end: ProgramEnd): string {
+  const lines = end.output.split("\n").filter((line) => !PRIVATE.test(line));
+  const errors = lines.filter((line) => /\berror\b|\bfailed\b/i.test(line) && !line.includes("my_thread_global_end"));
+  const said = lastOutput({ ...end, output: (errors.length > 0 ? errors.slice(0, 5) : lines).join("\n") });
+  const hasKeys = end.output.includes("Loading encryption plugin");
+  return damageIn(end) ?? (hasKeys && /crypt|key|checkpoint|corrupt/i.test(said) ? `${said}: ${SAME_KEYS}` : said);
+}
+
+export function warningsOf({ output }: Pick<ProgramEnd, "output">): string[] {
+  return warningsIn(output)
+    .filter((line) => !NOISE.test(line) && !PRIVATE.test(line))
+    .map((line) => withoutPasswords(`mariadb-backup: ${line.replace(/^(?:\[\d+\] )?[\d-]+ +[\d:]+ (?:\d+ )?/, "")}`));
+}

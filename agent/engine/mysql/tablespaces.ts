@@ -1,0 +1,30 @@
+/** The clone plugin writes a tablespace that is outside the data directory to the same path, and fails where that file exists. */
+import type { Ask } from "../binlog/conditions/table.ts";
+import { textOf } from "../binlog/connection/connection.ts";
+import { named } from "../binlog/rebuild/tables.ts";
+import { warning } from "../check-result.ts";
+import type { EngineCheck } from "../engine.ts";
+
+export const MOVE_INSIDE =
+  "on the primary run ALTER TABLE ... TABLESPACE = innodb_system and then TABLESPACE = innodb_file_per_table for each table there, and DROP TABLESPACE for a general one";
+
+/** Undo tablespaces are copied into the data directory. */
+const OUTSIDE_SQL = `SELECT t.name AS name, f.path AS path
+  FROM information_schema.innodb_datafiles f JOIN information_schema.innodb_tablespaces_brief t ON t.space = f.space
+  WHERE f.path LIKE '/%.ibd' AND LEFT(f.path, CHAR_LENGTH(@@datadir)) <> @@datadir ORDER BY 1 LIMIT 1000`;
+
+/** Null if there is none. */
+export async function tablespacesOutside(ask: Ask): Promise<string | null> {
+  const names = (await ask(OUTSIDE_SQL)).map(
+    (row) => `${textOf(row["name"]).replace("/", ".")} (${textOf(row["path"])})`,
+  );
+  return names.length === 0
+    ? null
+    : `the clone plugin cannot copy ${named(names)}, outside the data directory, on a host that has these files`;
+}
+
+/** No line where there is none, or where the server has too many tables to say so in time. */
+export async function checkTablespaces(ask: Ask): Promise<EngineCheck[]> {
+  const found = await tablespacesOutside(ask).catch(() => null);
+  return found === null ? [] : [warning("tablespaces", `backups and rebuilds are refused: ${found}`, MOVE_INSIDE)];
+}

@@ -1,0 +1,130 @@
+/**
+ * Backups and copies of a MariaDB server with every kind of table, and with encryption.
+ * Spec: PROVISION-1
+ */
+import { execFileSync } from "node:child_process";
+import {
+  appendFileSync,
+  closeSync,
+  existsSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { NotInstalled } from "../../../harness/binaries.ts";
+import { MARIADB, optionFileOf } from "../../../harness/mariadb.ts";
+import { asReleased, ROWS, sql, withCopies } from "./copies.ts";
+
+const PLUGINS = ["/usr/lib/mysql/plugin", "/opt/interrex-mariadb-plugins"].find((path) =>
+  existsSync(join(path, "file_key_management.so")),
+);
+if (PLUGINS === undefined) throw new NotInstalled("MariaDB's plugins are not installed: `sudo .ci/install`");
+
+const SECRET = "open-sesame";
+
+function writeKeys(path: string, digit: string): string {
+  const words = ["enc", "-aes-256-cbc", "-md", "sha1", "-k", SECRET];
+  writeFileSync(path, execFileSync("openssl", words, { input: `1;${digit.repeat(64)}\n`, stdio: "pipe" }));
+  return path;
+}
+
+const copies = withCopies(MARIADB, "mariadb-backup", (own, name) => [
+  `plugin-dir = ${PLUGINS}`,
+  "plugin-load-add = file_key_management",
+  "plugin-load-add = ha_archive",
+  `file-key-management-filename = ${writeKeys(join(own.place("keys"), name), "a")}`,
+  `file-key-management-filekey = ${SECRET}`,
+  "innodb-encrypt-log = 1",
+]);
+
+const KINDS = (outside: string): Record<string, string> => ({
+  secret: "ENCRYPTED = YES",
+  packed: "PAGE_COMPRESSED = 1",
+  versioned: "WITH SYSTEM VERSIONING",
+  elsewhere: `DATA DIRECTORY = '${outside}'`,
+  parts: "PARTITION BY HASH (n) PARTITIONS 2",
+  myisam: "ENGINE = MyISAM",
+  myisam_elsewhere: `ENGINE = MyISAM DATA DIRECTORY = '${outside}'`,
+  aria: "ENGINE = Aria PARTITION BY HASH (n) PARTITIONS 2",
+  csv: "ENGINE = CSV",
+  archived: "ENGINE = ARCHIVE",
+});
+const TABLES = [...Object.keys(KINDS("")), "merged"];
+const WHOLE = Object.fromEntries(TABLES.map((name) => [name, ROWS]));
+
+/** Until the test ends. */
+function tellTool(option: string): void {
+  const path = optionFileOf(copies.source.member);
+  const before = readFileSync(path);
+  appendFileSync(path, `[mariadb-backup]\n${option}\n`);
+  onTestFinished(() => writeFileSync(path, before));
+}
+
+test("every kind of table is backed up and restored, compressed too, and the keys' password is in no backup", async () => {
+  for (const [name, how] of Object.entries(KINDS(copies.place("outside")))) await copies.fill(name, how);
+  await sql(
+    copies.source,
+    "CREATE TABLE app.merged (n INT NOT NULL, said CHAR(100) NOT NULL) ENGINE = MERGE UNION = (app.myisam)",
+  );
+  const plain = await copies.backUp();
+  for (const file of ["backup.json", "data/backup-my.cnf"]) {
+    expect(readFileSync(join(plain, file), "utf8")).toContain("file_key_management");
+    expect(readFileSync(join(plain, file), "utf8")).not.toContain(SECRET);
+  }
+  const packed = await copies.backUp({ backup_compression: "zstd" });
+  expect(copies.warnings).toEqual([]);
+  expect(readdirSync(packed)).not.toContain("data");
+  expect(await copies.restore()).toMatchObject({ ok: true, detail: expect.stringContaining(packed) });
+  expect(await copies.counts(TABLES)).toEqual(WHOLE);
+
+  await asReleased(copies, (data) => renameSync(join(plain, "data"), data));
+  expect(await copies.restore()).toMatchObject({ ok: true });
+  expect(await copies.counts(TABLES)).toEqual(WHOLE);
+});
+
+test("a copy is prepared with this host's keys, and with other keys it is refused", async () => {
+  expect(await copies.provision()).toMatchObject({ ok: true });
+  expect(await copies.counts(TABLES)).toEqual(WHOLE);
+  const path = join(copies.place("keys"), "db2");
+  writeKeys(path, "b");
+  onTestFinished(() => void writeKeys(path, "a"));
+  expect(await copies.refusal(() => copies.provision())).toMatch(/--prepare.*encryption keys/);
+});
+
+test("a MEMORY table is refused by its name, until its comment allows it", async () => {
+  await copies.fill("brief", "ENGINE = MEMORY");
+  await expect(copies.backUp()).rejects.toMatchObject({
+    code: "not-whole",
+    message: expect.stringContaining("app.brief (MEMORY)"),
+  });
+  expect(await copies.refusal(() => copies.provision())).toMatch(/'db1' is not copied.*app.brief \(MEMORY\)/);
+  await sql(copies.source, "ALTER TABLE app.brief COMMENT 'interrex: may be empty'");
+  expect(await copies.provision()).toMatchObject({ ok: true });
+});
+
+test("so is a table that an option of the tool leaves out", async () => {
+  tellTool("tables-exclude = app[.]csv");
+  await expect(copies.backUp()).rejects.toMatchObject({
+    code: "not-whole",
+    message: expect.stringContaining("leave out app.csv:"),
+  });
+  expect(await copies.refusal(() => copies.provision())).toContain("leave out app.csv:");
+});
+
+test("and a damaged page, also where the tool is told to continue", async () => {
+  await copies.fill("damaged", "");
+  await sql(copies.source, "FLUSH TABLES app.damaged FOR EXPORT", "UNLOCK TABLES");
+  const file = openSync(join(copies.source.member.dataDirectory, "app/damaged.ibd"), "r+");
+  writeSync(file, "rot", 4 * 16_384 + 500);
+  closeSync(file);
+  const failure = { code: "damaged-pages", message: expect.stringContaining("damaged pages in app.damaged:") };
+  await expect(copies.backUp()).rejects.toMatchObject(failure);
+  expect(await copies.refusal(() => copies.provision())).toContain("damaged pages in app.damaged:");
+  tellTool("log-innodb-page-corruption");
+  await expect(copies.backUp()).rejects.toMatchObject(failure);
+});
