@@ -327,7 +327,8 @@ const RECOVERY_REMEDIES: Record<string, string> = {
   "manager-stopped": "start its agent, then recover it again",
   "server-does-not-start": "its server's error log says why",
   "rebuild-failed": "its data directory is unusable now: provision it",
-  "provision-failed": "its data directory is as it was: try again, or provision it from another member",
+  "provision-failed":
+    "its data directory is as it was: remove the cause and repeat the command, or provision it from another member",
   "not-in-time": "recover it again",
 };
 

@@ -79,6 +79,8 @@ const SOUND = new Set([0, 2]);
 /** Those for a missing directory, and for missing files in it. */
 const NO_STANZA = new Set([1, 3]);
 const LOGGING = ["--log-level-console=off", "--log-level-stderr=warn", "--no-log-timestamp"];
+/** Newer versions write what they find in their configuration to stdout, whatever `LOGGING` says. */
+const EARLY_MESSAGES = /^(?:P\d+ +(?:WARN|ERROR): .*\n(?: .*\n)*)+/;
 /** What `restoreStored` has asked for. */
 const EXPECTED = /link '.*' will be restored (?:in a directory|as a file) at (?:the )?same location/;
 
@@ -95,21 +97,17 @@ export async function runPgbackrest(
   variables?: Record<string, string>,
 ): Promise<string> {
   const errors: string[] = [];
-  const read = ({ stderr }: ProgramEnd) => {
+  const read = ({ stdout, stderr }: ProgramEnd) => {
     // The further lines of a message are indented. Newer versions begin with the number of the process.
-    for (const message of stderr.split(/\n(?=\S)/)) {
-      const text = withoutPasswords(
-        message
-          .replace(/^P\d+ /, "")
-          .replaceAll(/\s+/g, " ")
-          .trim(),
-      );
+    for (const message of `${EARLY_MESSAGES.exec(stdout)?.[0] ?? ""}${stderr}`.split(/\n(?=\S)/)) {
+      const text = withoutPasswords(message.replaceAll(/\s+/g, " ").trim()).replace(/^P\d+ /, "");
       if (text.startsWith("ERROR: ")) errors.push(text);
       else if (text !== "" && !EXPECTED.test(text)) job.warn(`pgBackRest: ${text.replace(/^WARN: /, "")}`);
     }
   };
   try {
-    return await job.run([...programOf(repository), ...LOGGING, ...words], variables, read);
+    const stdout = await job.run([...programOf(repository), ...LOGGING, ...words], variables, read);
+    return stdout.replace(EARLY_MESSAGES, "");
   } catch (error) {
     throw errors.length === 0 ? error : new Error(`pgbackrest: ${errors.join(" | ")}`);
   }
