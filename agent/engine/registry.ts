@@ -84,6 +84,8 @@ export function optionsOf(server: ServerConfig, host: string, log: Logger): Post
     ...commonOptionsOf(server, host, log),
     socketDirectories: socketDirectoriesOf(server),
     database: server.database,
+    spoolDirectory: join(server.keep_directory, "unarchived"),
+    isArchiveListed: server.backup_tool === "pgbackrest",
     memberSlots: server.member_slots === "on",
     foreignSlots: server.foreign_slots,
     rebuild: rebuildOf(server),

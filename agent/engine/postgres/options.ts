@@ -23,6 +23,10 @@ export interface PostgresOptions {
   dataDirectory: string;
   /** Where the agent keeps its own state: the room on that disk is watched as well. */
   stateDirectory?: string | undefined;
+  /** Where WAL waits that the archive has not taken, and that would not last in `pg_wal`. */
+  spoolDirectory?: string;
+  /** Whether the backup tool lists the archive, which shows more than `restore_command` can. */
+  isArchiveListed?: boolean;
   /** Where `postgres` itself is located. The wrappers (`pg_ctl`) are not used. */
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */
