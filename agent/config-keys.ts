@@ -147,6 +147,9 @@ export const zServer = z.strictObject({
     .optional()
     .describe("pgBackRest makes differential backups until the last full one is this old; by default all are full"),
   backup_directory: zText.optional().describe("where the other tools' backups are stored; all members should share it"),
+  backup_archive: zBoolean
+    .optional()
+    .describe("MariaDB and MySQL: `false` if the binary log is not to be archived in `backup_directory`"),
   backup_compression: choice("none", "zstd")
     .optional()
     .describe("`zstd` compresses the backups and the archive in `backup_directory`; by default `none`"),

@@ -14,6 +14,7 @@ import {
   type RestorePlace,
   type ServerFacts,
 } from "../engine/backup-driver.ts";
+import { ArchiveWatch } from "../engine/binlog/archive/watch.ts";
 import { warning, well } from "../engine/check-result.ts";
 import type { EngineCheck } from "../engine/engine.ts";
 import { makeBackupDriver } from "../engine/registry.ts";
@@ -39,11 +40,13 @@ const CREATE_DIRECTORY = "mount or create it, and give it to that account";
 
 export class Backups {
   readonly #server: ServerConfig;
+  readonly #host: string;
   readonly #driver: BackupDriver;
   readonly #directory: BackupDirectory | null;
 
   private constructor(server: ServerConfig, host: string, driver: BackupDriver) {
     this.#server = server;
+    this.#host = host;
     this.#driver = driver;
     this.#directory = server.backup_directory === undefined ? null : new BackupDirectory(server.backup_directory, host);
   }
@@ -70,7 +73,16 @@ export class Backups {
   }
 
   watchArchive(host: Omit<ArchiveHost, "job">): ArchiveWatcher | undefined {
-    return this.#driver.watchArchive?.({ ...host, job: (signal) => this.#job(signal) });
+    const whole = { ...host, job: (signal: AbortSignal) => this.#job(signal) };
+    const { engine, data_directory: dataDirectory, backup_archive: isWanted = true } = this.#server;
+    const directory = this.#directory;
+    if (engine === "postgres" || directory === null) return this.#driver.watchArchive?.(whole);
+    if (!isWanted) return undefined;
+    return new ArchiveWatch({ dataDirectory, runAs: this.#driver.runAs, applicationName: this.#host }, whole, {
+      path: directory.path,
+      isCompressed: this.#server.backup_compression === "zstd",
+      list: (job) => directory.list(job),
+    });
   }
 
   endSessions(): Promise<void> {

@@ -10,7 +10,7 @@ type Key = keyof Server;
 
 const OWN_TOOL: Record<EngineName, BackupTool> = { postgres: "pgbackrest", mariadb: "mariadb-backup", mysql: "clone" };
 
-const OF_DIRECTORY: Key[] = ["backup_compression", "backup_retention_ms"];
+const OF_DIRECTORY: Key[] = ["backup_archive", "backup_compression", "backup_retention_ms"];
 
 /** The keys of each tool. It needs the first. */
 const KEYS: Record<BackupTool, [Key, ...Key[]]> = {

@@ -32,6 +32,7 @@ export function watchInReigns(
       const isOfReign = reign !== null && performance.now() - report.ageMs + ROUNDING_MS >= reign.sinceMs;
       return { ...boundedReport(report), epoch: isOfReign ? reign?.epoch : undefined };
     },
+    handOver: async () => watcher?.handOver?.(),
     close: () => watcher?.close(),
   };
 }

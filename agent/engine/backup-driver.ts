@@ -71,6 +71,8 @@ export interface ArchiveHost {
 export interface ArchiveWatcher {
   /** Read for every poll, so it waits for nothing. Undefined until there is something to report. */
   readonly report: ArchiveReport | undefined;
+  /** Awaited before other data takes the place of the server's. Never rejects. */
+  handOver?: (() => Promise<void>) | undefined;
   close: () => void | Promise<void>;
 }
 

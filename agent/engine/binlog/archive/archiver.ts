@@ -75,6 +75,8 @@ export class Archiver {
   readonly #scrub: Scrub;
   readonly #tip: Copier;
   readonly #filler: Copier;
+  /** Since when the archive has ended at this position. */
+  #end = { position: -1, sinceMs: 0 };
   /** When this member tries each hole next. */
   #holes = new Map<string, { dueMs: number; wasTried: boolean }>();
 
@@ -139,7 +141,12 @@ export class Archiver {
     const timelineAt = () => timeline;
     if (role.kind === "other") {
       const isPresent = timeline === newest || (timeline > newest && role.isStreaming);
-      if (!isPresent || sound.length === 0 || role.trustedTo <= after) return this.#tip.close();
+      const isOwn = this.#tip.state?.position === after;
+      if (this.#end.position !== after) this.#end = { position: after, sinceMs: performance.now() };
+      // Members that took turns would make a file each time.
+      const isLeft = isOwn || role.isUrgent || performance.now() - this.#end.sinceMs >= HOLE_MS.patience;
+      if (!isPresent || !isLeft || sound.length === 0) return this.#tip.close();
+      if (role.trustedTo <= after) return;
       const want = { after, last: role.trustedTo, timelineAt, digest: end?.lastDigest ?? UNKNOWN_DIGEST };
       result.hasMore = (await this.#tip.copy(await this.#sourceOf(round), want)) === "more";
       return;

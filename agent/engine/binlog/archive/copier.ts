@@ -67,7 +67,7 @@ export class Copier {
   }
 
   async copy(source: Source, want: Want): Promise<Outcome> {
-    if (this.#batch && this.#batch.next.last > want.after) {
+    if (this.#batch && this.#batch.next.last >= want.after) {
       await this.#write();
       return "more";
     }
