@@ -204,7 +204,8 @@ export class Agent {
       },
       aboutHost: () => ({
         connector: this.connector?.report ?? null,
-        ...(this.connector && {
+        ...(this.connector && { backup: BACKUP_TOOL }),
+        ...(this.#ports.scenario.hasArchive && {
           backup: { ...BACKUP_TOOL, ...checkers.archive.reportOf(newest.state, this.#ports.world.nowMs) },
         }),
         jobs: this.#host.jobs.runs,

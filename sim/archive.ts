@@ -15,6 +15,7 @@ import type { World } from "./world.ts";
 
 const NONSENSE = { windows: [{ fromWallMs: 1, toWallMs: Number.MAX_SAFE_INTEGER }], gap: { detail: "nonsense" } };
 const FIRST_WALL_MS = 2;
+const FIRST_LOOK_MS = 2_000;
 /** A new primary may see a gap, or fail, for so long without anything being wrong. */
 const SETTLING_MS = 8_000;
 /** A scheduled backup that gives way is begun again. */
@@ -31,7 +32,7 @@ export class Archive {
 
   constructor(world: World, random: Random) {
     this.#world = world;
-    this.#isBroken = random.chance(0.15);
+    this.#isBroken = random.chance(0.6);
     this.#hasTimers = random.chance(0.7);
   }
 
@@ -42,7 +43,7 @@ export class Archive {
     const forMs = Math.floor(this.#world.nowMs - (this.#openedMs.get(epoch) ?? this.#world.nowMs));
     if (!this.#openedMs.has(epoch)) this.#openedMs.set(epoch, this.#world.nowMs);
     // Its first polls carry what it saw as a replica.
-    if (forMs === 0) return { hasTimer, archive: { ...NONSENSE, failing: null, ageMs: 0 } };
+    if (forMs < FIRST_LOOK_MS) return { hasTimer, archive: { ...NONSENSE, failing: null, ageMs: 0 } };
     const toWallMs = Math.max(FIRST_WALL_MS, Math.floor(wallMs));
     this.#reached.set(durable.host, Math.max(toWallMs, this.#reached.get(durable.host) ?? 0));
     const isSettling = forMs < SETTLING_MS;

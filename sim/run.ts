@@ -72,7 +72,7 @@ export function runSeed(seed: number, { machines = REAL_MACHINES, scenario: alte
   world.runUntil(scenario.chaosFromMs, isBroken);
   world.chaos = true;
   new Freshness(stage).watch();
-  watchArchive(stage);
+  if (scenario.hasArchive) watchArchive(stage);
   unleash({ ...stage, random: seededRandom(seed).fork("faults") });
   attackTakeover({ ...stage, random: seededRandom(seed).fork("strikes") });
   world.runUntil(scenario.chaosUntilMs, isBroken);

@@ -171,6 +171,8 @@ export interface Scenario {
   hasLongTransactions?: true;
   /** Whether every host has a connector, and a tool that restores backups. */
   hasConnectors?: true;
+  /** Whether every host has a backup tool, and reports on an archive. */
+  hasArchive?: true;
   /** Whether agents can read the end of a dead server's log. */
   readsTails: boolean;
   /** The longest delay of log on its way to a replica. The longer it is, the more only the primary's disk holds. */

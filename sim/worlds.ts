@@ -258,6 +258,21 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   commands: { ...QUIET, ...COMMANDS },
   "commands-mysql": { ...QUIET, ...COMMANDS, engine: "mysql" },
   "commands-in-sites": { ...QUIET, ...COMMANDS_IN_SITES },
+  // A gap in the archive lasts through failovers, switches and restarts of the coordinator.
+  archive: {
+    ...QUIET,
+    hasArchive: true,
+    chaosUntilMs: 120_000,
+    faults: [
+      "server-crash",
+      "agent-crash",
+      "agent-partition",
+      "coordinator-crash",
+      "operator-switch",
+      "operator-recover",
+    ],
+    faultEveryMs: 12_000,
+  },
   force: {
     ...QUIET,
     faults: ["operator-force", "operator-datasource", "operator-fail", "operator-recover", "server-crash"],

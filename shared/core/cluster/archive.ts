@@ -58,7 +58,7 @@ function noteObservation(ctx: StepContext, member: MemberName, { windows, gap, f
   if (seenGap && !stored && at - seenGap.sinceAt >= GAP_MS)
     store(ctx, { gap: { detail: seenGap.detail, sinceWallMs: wallMs, isAnswered: false } });
   // Who cannot read the archive sees no gap in it.
-  else if (!seenGap && !failing && stored) store(ctx, { gap: undefined });
+  else if (!seenGap && !failing && stored) endGap(ctx);
 }
 
 /** The operator has turned archiving off. */
@@ -66,7 +66,12 @@ function forgetIfUnwatched(ctx: StepContext): void {
   const { at, phaseAt, archive } = ctx.live;
   if (at - Math.max(phaseAt, archive.seen?.observedAt ?? 0) <= STALE_MS) return;
   if (archive.seen) watch(ctx, { seen: null });
-  if (backupsOf(ctx).gap) store(ctx, { gap: undefined });
+  if (backupsOf(ctx).gap) endGap(ctx);
+}
+
+function endGap(ctx: StepContext): void {
+  const { gap: _, ...backups } = backupsOf(ctx);
+  ctx.durable = { ...ctx.durable, backups };
 }
 
 function watch(ctx: StepContext, change: Partial<ArchiveWatch>): void {
