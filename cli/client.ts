@@ -62,7 +62,15 @@ import { addressOf, wayTo, type Way } from "#shared/net/way.ts";
 import { Failure, failure, REMEDIES } from "./failure.ts";
 import { fetchDeciding } from "./reach.ts";
 import type { Settings } from "./settings.ts";
-import { type Backup, type BackupList, zBackup, zBackups } from "#shared/protocol/backups.ts";
+import type { ListedKind } from "#shared/domain/jobs.ts";
+import {
+  type Backup,
+  type BackupList,
+  JOB_LISTS,
+  zBackup,
+  zBackups,
+  zVerifications,
+} from "#shared/protocol/backups.ts";
 
 /** The settings that a request needs. */
 export type Access = Pick<Settings, "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs">;
@@ -97,7 +105,9 @@ export interface Client {
   /** The same, and what can be recovered. */
   backupList(service: string): Promise<BackupList>;
   beginBackup(service: string, spec: { member?: string }): Promise<Backup>;
-  cancelBackup(service: string): Promise<Backup>;
+  verifications(service: string): Promise<Backup[]>;
+  beginJob(service: string, kind: ListedKind, spec: { member?: string }): Promise<Backup>;
+  cancelJob(service: string, kind: ListedKind): Promise<Backup>;
   hosts(service: string): Promise<Hosts>;
   /** The token of the new host's agent is in this answer and nowhere else. */
   addMember(service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded>;
@@ -158,7 +168,9 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
     backups: async (name) => checked(zBackups, await get(`${service(name)}/backups`)).backups,
     backupList: async (name) => checked(zBackups, await get(`${service(name)}/backups`)),
     beginBackup: async (name, spec) => checked(zBackup, await post(`${service(name)}/backups`, spec)),
-    cancelBackup: async (name) => checked(zBackup, await post(`${service(name)}/backups/cancel`, {})),
+    verifications: async (name) => checked(zVerifications, await get(`${service(name)}/verifications`)).verifications,
+    beginJob: async (name, kind, spec) => checked(zBackup, await post(`${service(name)}/${JOB_LISTS[kind]}`, spec)),
+    cancelJob: async (name, kind) => checked(zBackup, await post(`${service(name)}/${JOB_LISTS[kind]}/cancel`, {})),
     hosts: async (name) => checked(zHosts, await get(`${service(name)}/hosts`)),
     addMember: async (name, member) => checked(zHostAdded, await post(`${service(name)}/members`, member)),
     changeMember: async (name, member, change) =>

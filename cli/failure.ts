@@ -21,6 +21,7 @@ export type LocalCode =
   | "not-carried"
   | "invalid-backup"
   | "backup-failed"
+  | "verify-failed"
   | "not-installed";
 
 export interface FailureParts {

@@ -1,5 +1,6 @@
-/** An operator's requests that are no operations: settings, orders for connectors, routers, sites and backups. */
+/** An operator's requests that are no operations: settings, orders for connectors, routers, sites and jobs. */
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
+import { LISTED_KINDS } from "#shared/domain/jobs.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 
@@ -16,7 +17,7 @@ const CHANGES: readonly ((ports: FaultPorts, host: Host) => void)[] = [
   ({ random, coordinator }) =>
     coordinator.changeHosts({ kind: random.pick(["add-router", "remove-router"]), name: "app1" }),
   changeSites,
-  backUp,
+  beginJob,
 ];
 
 export function typeAnyChange(ports: FaultPorts, host: Host): void {
@@ -30,8 +31,13 @@ function changeSites({ random, coordinator, hosts, scenario }: FaultPorts): void
   coordinator.changeHosts({ kind: "set-site", hosts: hosts.map(({ name }) => name), site });
 }
 
-function backUp({ world, random, coordinator }: FaultPorts, { name }: Host): void {
-  coordinator.requestJob({ kind: "begin", job: "backup", member: random.pick([name, null]) });
+function beginJob({ world, random, coordinator }: FaultPorts, { name }: Host): void {
+  const job = random.pick(LISTED_KINDS);
+  coordinator.requestJob({ kind: "begin", job, member: random.pick([name, null]) });
+  if (random.chance(0.5)) world.after(random.between(0, 4_000), () => coordinator.requestJob({ kind: "cancel", job }));
+  // By then the backup is complete.
   if (random.chance(0.5))
-    world.after(random.between(0, 4_000), () => coordinator.requestJob({ kind: "cancel", job: "backup" }));
+    world.after(9_000, () => coordinator.requestJob({ kind: "begin", job: "verify", member: name }));
+  if (random.chance(0.3)) coordinator.requestJob({ kind: "check", gapMs: 0 });
+  if (random.chance(0.3)) coordinator.changeSettings({ verifyBackupEveryMs: random.pick([0, 1_000]) });
 }

@@ -10,6 +10,7 @@ import { type Durability, isSetByOperator } from "#shared/domain/datasource.ts";
 import type { Command, Poll, Reply } from "#shared/domain/messages.ts";
 import { hasReached, isPageBorder, lsnDistance, type Position } from "#shared/domain/position.ts";
 import type { Host } from "./host.ts";
+import { wrongAboutJobs } from "./jobs.ts";
 import { ReportedGaps } from "./reported-gaps.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Server, Write } from "./server.ts";
@@ -463,6 +464,8 @@ export class Checkers {
       reply.commands.some((command) => command.epoch > durable.epoch || command.op > durable.op) ||
       (reply.lease !== null && (reply.lease.epoch > durable.epoch || lease?.epoch !== reply.lease.epoch));
     if (isAhead) this.fail("G3", `an answer tells of what is not stored: ${JSON.stringify(reply)}`);
+    const wrong = wrongAboutJobs(reply, durable);
+    if (wrong !== null) this.fail("command", wrong);
   }
 
   #boundOf(name: string): Bound {

@@ -1,4 +1,6 @@
 /** A host's jobs, as far as the coordinator concerns them. Each runs while the newest reply orders it. Spec: JOB-1 */
+import type { DurableState, ReplyBody } from "#shared/core/cluster/state.ts";
+import { isRestoring } from "#shared/core/cluster/voucher.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import { JOB_KINDS, type JobKind, type JobOrders, type JobRun, type JobRuns, newRun } from "#shared/domain/jobs.ts";
 import type { Random } from "./random.ts";
@@ -6,10 +8,15 @@ import type { World } from "./world.ts";
 
 export const BACKUP_TOOL: BackupReport = { tool: "command", needsPrimary: false, canRestore: true };
 
+/** Ends the label of a backup that its tool has called good, and that cannot be restored. */
+const DAMAGED = "-damaged";
+
 export class Jobs {
   /** When the last complete job of each kind was begun. */
   readonly doneFromMs = new Map<JobKind, number>();
   runs: JobRuns = {};
+  /** Of this host's newest backup; empty without one. */
+  #label = "";
   readonly #world: World;
   readonly #random: Random;
 
@@ -30,7 +37,7 @@ export class Jobs {
       if (running) this.#end(kind, this.#random.between(10, 1_500), { state: "failed", code: "cancelled" });
       else if (id !== undefined) {
         this.#set(kind, newRun(id));
-        this.#end(kind, this.#random.between(300, 8_000), this.#outcomeOf(kind));
+        this.#end(kind, this.#random.between(300, 8_000), this.#outcomeOf(kind, id));
       }
     }
   }
@@ -43,9 +50,16 @@ export class Jobs {
     }
   }
 
-  #outcomeOf(kind: JobKind): Partial<JobRun> {
+  #outcomeOf(kind: JobKind, id: string): Partial<JobRun> {
     if (kind === "check") return { state: "done", results: [] };
-    return this.#random.chance(0.2) ? { state: "failed", code: "tool-failed" } : { state: "done" };
+    if (kind === "backup") {
+      if (this.#random.chance(0.2)) return { state: "failed", code: "tool-failed" };
+      return { state: "done", label: `/backups/${id}${this.#random.chance(0.4) ? DAMAGED : ""}` };
+    }
+    const label = this.#label;
+    if (label === "") return { state: "failed", code: "no-backup" };
+    if (this.#random.chance(0.3)) return { state: "failed", code: "no-space", label };
+    return label.endsWith(DAMAGED) ? { state: "failed", code: "damaged", label } : { state: "done", label };
   }
 
   #end(kind: JobKind, afterMs: number, outcome: Partial<JobRun>): void {
@@ -53,11 +67,29 @@ export class Jobs {
     this.#world.after(afterMs, () => {
       if (!run || this.runs[kind] !== run) return;
       this.#set(kind, { ...run, ...outcome });
-      if (outcome.state === "done") this.doneFromMs.set(kind, fromMs);
+      if (outcome.state !== "done") return;
+      this.doneFromMs.set(kind, fromMs);
+      if (kind === "backup") this.#label = outcome.label ?? "";
     });
   }
 
   #set(kind: JobKind, run: JobRun): void {
     this.runs = { ...this.runs, [kind]: run };
   }
+}
+
+/** What is wrong with the jobs of a reply, or with the verdicts on backups; null if nothing. Spec: BACKUP-2, VERIFY-2 */
+export function wrongAboutJobs({ jobs, version, installation }: ReplyBody, durable: DurableState): string | null {
+  const { plan, phase, backups: { records = [], verifications = [] } = {} } = durable;
+  const isChanging = plan?.kind === "switch" || phase.kind === "deposing" || phase.kind === "collecting";
+  const isInForce = version === durable.version && installation?.decides !== false && !isRestoring({ durable });
+  if (jobs && isChanging && isInForce) return `${JSON.stringify(jobs)} is ordered during a switch or a failover`;
+  for (const { label, verified } of records) {
+    const isDamaged = label.endsWith(DAMAGED);
+    if (verified === (isDamaged ? "passed" : "failed")) return `the verification of ${label} counts as ${verified}`;
+  }
+  const [last] = verifications;
+  const isForgiven =
+    last?.code === "damaged" && records.some(({ label, verified }) => label === last.label && !verified);
+  return isForgiven ? `${last.label} has failed its verification, and counts as good` : null;
 }

@@ -166,6 +166,8 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
     }),
   "backup-made": (typed) => jobDone(typed, "backup"),
   "backup-ended": (typed) => jobEnded(typed, "backup", typed.after.backups?.records),
+  "restore-proved": (typed) => jobDone(typed, "verify"),
+  "verification-ended": (typed) => jobEnded(typed, "verify", typed.after.backups?.verifications),
   recorded: () => [],
 };
 

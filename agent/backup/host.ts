@@ -4,19 +4,21 @@ import { join } from "node:path";
 import type { Logger } from "pino";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import type { ListedKind } from "#shared/domain/jobs.ts";
-import type { AgentConfig } from "../config.ts";
+import type { AgentConfig, ServerConfig } from "../config.ts";
 import type { ArchiveHost, ArchiveWatcher, Restore } from "../engine/backup-driver.ts";
 import type { Rival, Work } from "../jobs/runner.ts";
 import { Backups } from "./backups.ts";
 import { type Abilities, abilitiesOf, DUE_FILE } from "./config.ts";
+import { verifyWork } from "./verify-job.ts";
 import { watchInReigns, watchTimer } from "./watches.ts";
 
 /** A timer's request outlasts an outage of the coordinator, and not the day. */
 const DUE_FOR_MS = 6 * 3_600_000;
-/** Every other task ends a backup. */
+/** Every other task ends a backup and a verification. */
 const HARMLESS: ReadonlySet<Rival> = new Set(["adopt", "ask-upstream", "sync", "reopen", "start"]);
 
 interface Parts {
+  server: ServerConfig;
   backups: Backups;
   abilities: Abilities;
   stateDirectory: string;
@@ -39,12 +41,12 @@ export class BackupHost {
     const { server, host, state_directory: stateDirectory } = config;
     const abilities = server && abilitiesOf(server);
     if (!abilities) return null;
-    return new BackupHost({ backups: await Backups.open(server, host, log), abilities, stateDirectory, log });
+    return new BackupHost({ server, backups: await Backups.open(server, host, log), abilities, stateDirectory, log });
   }
 
   /** Spec: BACKUP-1, BACKUP-2 */
   get works(): Record<ListedKind, Work> {
-    const { backups } = this.#parts;
+    const { backups, server } = this.#parts;
     return {
       backup: {
         run: async (task) => {
@@ -55,6 +57,8 @@ export class BackupHost {
         endSessions: () => backups.endSessions(),
         discard: () => backups.discard(),
       },
+      // It leaves the member's server alone, and only competes with it for the host.
+      verify: { ...verifyWork(server), yieldsTo: (rival) => rival !== "copy" && !HARMLESS.has(rival) },
     };
   }
 

@@ -1,3 +1,4 @@
+import { LISTED_KINDS } from "#shared/domain/jobs.ts";
 import { type CommandRow, type DatasourceCommand, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { carryOut, FORCE, forceOf } from "../order.ts";
@@ -9,24 +10,25 @@ import { ORDINARY, usageOf, type Call, type CommandSpec, type OptionSpec } from 
 import { parseName } from "./operands.ts";
 import { notCarried } from "./unsupported.ts";
 import { parseDuration } from "#shared/domain/values.ts";
-import { DETACH, makeBackup } from "./backups.ts";
+import { DETACH, runJob } from "./jobs.ts";
 
 const ROWS = Object.entries<CommandRow>(OPERATOR_COMMANDS).filter(([name]) => name.startsWith("datasource-"));
 const ACTIONS = new Map(ROWS.map(([name, row]) => [name.slice("datasource-".length), row]));
 
 /** What can be typed after a member. */
-const WORDS: readonly string[] = [...ACTIONS.keys(), "backup", "drain", "connections"];
+const WORDS: readonly string[] = [...ACTIONS.keys(), ...LISTED_KINDS, "drain", "connections"];
 const LONG: OptionSpec = { flags: "-l, --long", summary: "`connections`: by connector" };
 
 /** Changes the state of one datasource. */
 export const DATASOURCE: CommandSpec = {
   ...ORDINARY,
   name: "datasource",
-  operands: `MEMBER {${[...ACTIONS.keys()].join("|")} | backup | drain [SECONDS] | connections} [from MEMBER]`,
+  operands: `MEMBER {${[...ACTIONS.keys()].join("|")} | backup | verify | drain [SECONDS] | connections} [from MEMBER]`,
   summary: "change the state of one datasource, rebuild its data, or restart its server",
   details: [
     ...[...ACTIONS].map(([name, { summary, isExpert }]) => `${name}  ${summary}${isExpert ? ". Expert-level" : ""}`),
     "backup  runs the backup tool that its agent.toml names",
+    "verify  restores the newest backup in a scratch directory on its host, and reads every table",
     "drain  shuns a replica, and lets open sessions end by themselves, for SECONDS at most",
     "connections  counts the sessions through connectors; with -l for each connector",
   ],
@@ -39,10 +41,10 @@ export const DATASOURCE: CommandSpec = {
   },
   run: async (call, session) => {
     const [typed = "", word, ...rest] = call.operands;
-    if (word === "backup" && rest.length === 0)
-      return makeBackup(call, session, { member: parseName(typed, "the member") });
+    const job = LISTED_KINDS.find((kind) => kind === word);
+    if (job && rest.length === 0) return runJob(call, session, job, { member: parseName(typed, "the member") });
     if (call.options["detach"] === true)
-      throw usageFailure("--detach belongs to `datasource MEMBER backup`", usageOf(DATASOURCE));
+      throw usageFailure("--detach belongs to `datasource MEMBER backup` and `verify`", usageOf(DATASOURCE));
     if (word === "connections" && rest.length === 0)
       return showConnections(session, parseName(typed, "the member"), call.options["long"] === true);
     if (word === "drain" && rest.length <= 1) return drain(session, parseName(typed, "the member"), rest[0]);

@@ -5,13 +5,14 @@ import type { EngineName } from "#shared/domain/position.ts";
 import {
   momentText,
   RECOVERY_CODES,
+  RECOVERY_STEPS,
   type RecoveryFlags,
   type RecoveryTarget,
   type RecoveryTask,
 } from "#shared/domain/recovery.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { startProgress } from "../progress.ts";
-import { renderChosen, renderRestored, renderVerified, STEPS } from "../render/recovery.ts";
+import { renderChosen, renderRestored, renderVerified } from "../render/recovery.ts";
 import { plain } from "../render/text.ts";
 import { type Session, writeJson } from "../session.ts";
 import type { Call, CommandSpec, OptionSpec } from "./command.ts";
@@ -164,7 +165,7 @@ async function attended<T>(
     if (!session.json) session.screen.note(`${plain(line)}\n`);
   };
   const onProgress: RecoveryTask<AbortSignal>["onProgress"] = (now) => {
-    label = plain([STEPS[now.step], now.detail].filter(Boolean).join(": "));
+    label = plain([RECOVERY_STEPS[now.step], now.detail].filter(Boolean).join(": "));
     if (session.screen.isNoteTerminal || (now.step === step && performance.now() - loggedMs < LOG_EVERY_MS)) return;
     [step, loggedMs] = [now.step, performance.now()];
     note(label);

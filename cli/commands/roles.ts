@@ -1,10 +1,11 @@
 /** The operations on the whole dataservice: switch, failover, recover, restart, cancel. */
+import { LISTED_KINDS } from "#shared/domain/jobs.ts";
 import { carryOut, FORCE, forceOf } from "../order.ts";
 import { ORDINARY, type CommandSpec, usageOf, type Call } from "./command.ts";
 import { Failure, usageFailure } from "../failure.ts";
 import { parseName, expectNoOperands } from "./operands.ts";
 import { fetchStatus } from "../status.ts";
-import { cancelBackup } from "./backups.ts";
+import { cancelJob } from "./jobs.ts";
 import { failOver } from "../failover.ts";
 
 /** Moves the primary to another member as planned. */
@@ -119,25 +120,27 @@ export const RESTART: CommandSpec = {
 export const CANCEL: CommandSpec = {
   ...ORDINARY,
   name: "cancel",
-  operands: "[backup]",
+  operands: "[backup | verify]",
   summary: "end the operation under way, if it can still be undone",
   details: [
     "A switch is undone up to the moment at which the old primary is stopped.",
     "A provision ends its copy, and the old data directory stays as it is. A recovery or restart goes no further.",
-    "If there is no operation, or with `backup`, the backup under way is ended.",
+    "`backup` and `verify` end the backup or the verification under way. So does `cancel` alone if there is no operation.",
   ],
   example: "cancel",
-  next: (before) => (before.length === 0 ? ["backup"] : []),
+  next: (before) => (before.length === 0 ? LISTED_KINDS : []),
   run: async (call, session) => {
-    if (call.operands.join(" ") === "backup") return cancelBackup(session);
+    const job = LISTED_KINDS.find((kind) => kind === call.operands.join(" "));
+    if (job) return cancelJob(session, job);
     expectNoOperands(call, CANCEL);
     const command = { command: "cancel" } as const;
     try {
       await carryOut(session, { words: "cancel", command, wanted: "cancelled" });
     } catch (error) {
       const isIdle = error instanceof Failure && error.parts.code === "wrong-state";
-      if (!isIdle || !(await fetchStatus(session)).backups?.runningOn) throw error;
-      await cancelBackup(session);
+      const backups = isIdle ? (await fetchStatus(session)).backups : undefined;
+      if (!backups?.runningOn && !backups?.verification?.runningOn) throw error;
+      await cancelJob(session, backups.runningOn ? "backup" : "verify");
     }
   },
 };

@@ -3,21 +3,12 @@ import { copyText, timeText } from "#shared/domain/copy-progress.ts";
 import {
   type ChosenBackup,
   momentText,
-  type RecoveryProgress,
   type RecoveryResult,
   type RecoveryTarget,
   type Restored,
   type Verified,
 } from "#shared/domain/recovery.ts";
 import { plain } from "./text.ts";
-
-export const STEPS: Record<RecoveryProgress["step"], string> = {
-  planning: "checking backups and archive",
-  copying: "copying the backup",
-  replaying: "replaying the archive",
-  checking: "reading every table",
-  finishing: "finishing",
-};
 
 export function renderChosen({ label, consistentWallMs, bytes }: ChosenBackup): string {
   const facts = [

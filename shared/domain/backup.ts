@@ -30,6 +30,7 @@ export interface BackupReport {
 export interface Backups {
   /** Newest first. */
   records: JobRecord[];
+  verifications?: JobRecord[];
   /** The last request of each host's timer. */
   due: Record<MemberName, string>;
   /** The newest scheduled backup: whose timers have asked for it, and how often it was begun. `isByTimer`: not by cron. */
@@ -49,5 +50,15 @@ export interface BackupSummary {
   runningOn: string | null;
   /** Whether the last one has failed. One that an operator has cancelled is left out. */
   hasFailed: boolean;
+  /** Absent from a coordinator of version 0.3. */
+  verification?: VerificationSummary | undefined;
   archive?: ArchiveSummary | undefined;
+}
+
+export interface VerificationSummary {
+  /** The last one that has passed, and its backup; null if none has. `ageMs`: since it ended. */
+  proved: { label: string; member: MemberName; ageMs: number; tookMs: number } | null;
+  runningOn: MemberName | null;
+  /** Whether the last one has failed. One that was cancelled or gave way is left out. */
+  hasFailed: boolean;
 }

@@ -32,6 +32,8 @@ export const POSTCONDITIONS = {
   "connector-obeys": "The connector refuses new clients, or lets them in, as was ordered.",
   "backup-made": "When it is listed as done, the member has completed a backup that it began after the request.",
   "backup-ended": "The member's backup tool has ended.",
+  "restore-proved": "When it is listed as done, the member has restored and read a backup after the request.",
+  "verification-ended": "The member has ended the verification, and removed its scratch directory.",
   recorded: "The coordinator has stored it. What follows from it is an operation of its own.",
 } as const;
 
@@ -141,7 +143,7 @@ export const OPERATOR_COMMANDS = {
     takes: ["member", "force"],
     ensures: ["data-replaced", "member-serves"],
     summary:
-      "replaces a replica's data directory by the newest backup that its host finds; it then catches up. Force as with `provision`",
+      "replaces a replica's data directory by the newest backup that its host finds; it then catches up. Force as with `provision`, and also if that backup has failed its verification",
     listedAs: "datasource-recover",
   },
   "datasource-restart": {
@@ -204,6 +206,8 @@ export const OPERATOR_CHANGES = {
   "bar-host": { typed: "token revoke", ensures: ["host-barred"] },
   "begin-backup": { typed: "backup", ensures: ["backup-made"] },
   "cancel-backup": { typed: "cancel backup", ensures: ["backup-ended"] },
+  "begin-verify": { typed: "backup verify", ensures: ["restore-proved"] },
+  "cancel-verify": { typed: "cancel verify", ensures: ["verification-ended"] },
 } as const satisfies Record<string, Pick<CommandRow, "ensures"> & { typed: string }>;
 
 /** What hosts must confirm of a request. Spec: COMMAND-2 */

@@ -9,13 +9,13 @@ import type { HostName, MemberName } from "./names.ts";
 export const KNOWS_JOBS = 4;
 
 /** The kinds of which the dataservice runs one at a time, and keeps a list. */
-export const LISTED_KINDS = ["backup"] as const;
+export const LISTED_KINDS = ["backup", "verify"] as const;
 export const JOB_KINDS = ["check", ...LISTED_KINDS] as const;
 export type ListedKind = (typeof LISTED_KINDS)[number];
 export type JobKind = (typeof JOB_KINDS)[number];
 
 /** What people call a job of each kind. */
-export const JOB_NOUNS: Record<JobKind, string> = { check: "check", backup: "backup" };
+export const JOB_NOUNS: Record<JobKind, string> = { check: "check", backup: "backup", verify: "verification" };
 
 /** The longest texts of a run, in characters. */
 export const MAX_JOB_TEXT = { id: 64, label: 300, code: 64, detail: 1_000 } as const;
@@ -28,7 +28,7 @@ export interface JobRun {
   /** How much is copied, and how much is expected; null if that is unknown. */
   bytes: number | null;
   totalBytes: number | null;
-  /** The tool's name for the backup, or its path; empty if there is none. */
+  /** The tool's name for the backup that is made or verified, or its path; empty if there is none. */
   label: string;
   /** Why it has failed, as a stable code. Empty otherwise. */
   code: string;
@@ -61,6 +61,8 @@ export interface JobRecord extends Omit<JobRun, "id" | "totalBytes" | "results">
   by: string;
   startedWallMs: number;
   endedWallMs: number | null;
+  /** Of a backup: what its newest verification has found. */
+  verified?: "passed" | "failed";
 }
 
 /** `member` is null if the coordinator is to choose. */

@@ -31,6 +31,14 @@ export interface RecoveryProgress {
   backup?: string;
 }
 
+export const RECOVERY_STEPS: Record<RecoveryProgress["step"], string> = {
+  planning: "checking backups and archive",
+  copying: "copying the backup",
+  replaying: "replaying the archive",
+  checking: "reading every table",
+  finishing: "finishing",
+};
+
 export interface ChosenBackup {
   label: string;
   /** The first moment that it can be recovered to. An operator's command tells neither this nor the size. */

@@ -200,6 +200,13 @@ const ROWS = {
     anyTime: true,
     meaning: "how old the last good backup may be before `validate` and the alerts warn; 0: any age",
   },
+  verifyBackupEveryMs: {
+    type: "duration",
+    default: 0,
+    max: 366 * 86_400_000,
+    anyTime: true,
+    meaning: "how often a member restores the newest backup and reads its tables, as `backup verify` does; 0: never",
+  },
 } satisfies Record<string, SettingRow>;
 
 export type Settings = { [Key in keyof typeof ROWS]: ValueOf<(typeof ROWS)[Key]["type"]> };

@@ -26,7 +26,7 @@
  *   A reply names servers to connect to (`ReachOrder`) and hosts that are shut out (`barred`), and a poll what has answered (`Reach`).
  *   A poll names the highest timeline in the WAL archive (`archivedTimeline`).
  *   A poll says which moments can be recovered from the backups and the archive (`ArchiveReport`).
- *   A reply orders checks and backups as jobs (`JobOrders`), and a poll reports them, with their tools' warnings (`JobRuns`).
+ *   A reply orders checks, backups and verifications as jobs (`JobOrders`), and a poll reports them, with their tools' warnings (`JobRuns`).
  */
 export const PROTOCOL_VERSION = 4;
 export const OLDEST_PROTOCOL_VERSION = 1;

@@ -1,12 +1,17 @@
 /** The HTTP API's forms for backups. */
 import * as z from "zod";
+import type { ListedKind } from "../domain/jobs.ts";
 import { zName } from "./wire.ts";
 
-/** `POST /v1/dataservices/{s}/backups` */
+/** The last part of the path of each kind of job, and the field of its list. */
+export const JOB_LISTS = { backup: "backups", verify: "verifications" } as const satisfies Record<ListedKind, string>;
+
+/** `POST /v1/dataservices/{s}/backups`, and `/verifications` */
 export const zBackupSpec = z.strictObject({
   member: zName.optional().describe("without it a replica, or the primary where the tool needs that"),
 });
 
+/** A backup, or the verification of one. */
 export const zBackup = z.strictObject({
   id: z.int(),
   member: zName,
@@ -18,9 +23,10 @@ export const zBackup = z.strictObject({
   endedWallMs: z.number().nullable(),
   bytes: z.int().nullable(),
   totalBytes: z.int().nullable().describe("an estimate, while it runs"),
-  label: z.string().describe("the tool's name for it, or its path"),
+  label: z.string().describe("the tool's name for the backup, or its path"),
   code: z.string().describe("why it has failed"),
   detail: z.string(),
+  verified: z.enum(["passed", "failed"]).optional().describe("of a backup: what its newest verification has found"),
   warnings: z.array(z.string()).optional().describe("what its tool has warned of"),
 });
 
@@ -41,11 +47,23 @@ const zArchive = z
 /** Newest first. */
 export const zBackups = z.strictObject({ backups: z.array(zBackup), archive: zArchive });
 
+export const zVerifications = z.strictObject({ verifications: z.array(zBackup) });
+
 export const zBackupSummary = z.strictObject({
   ageMs: z.number().nullable().describe("since the last good backup began"),
   maxAgeMs: z.number(),
   runningOn: zName.nullable(),
   hasFailed: z.boolean(),
+  verification: z
+    .strictObject({
+      proved: z
+        .strictObject({ label: z.string(), member: zName, ageMs: z.number(), tookMs: z.number() })
+        .nullable()
+        .describe("the last verification that has passed, and its backup"),
+      runningOn: zName.nullable(),
+      hasFailed: z.boolean(),
+    })
+    .optional(),
   archive: zArchive,
 });
 

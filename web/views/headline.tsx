@@ -1,4 +1,5 @@
 /** Whether clients can write, also in the tab's title and icon. */
+import type { VerificationSummary } from "#shared/domain/backup.ts";
 import { type ArchiveSummary, windowText } from "#shared/domain/archive.ts";
 import { useEffect } from "hono/jsx/dom";
 import type { Status } from "#shared/protocol/api.ts";
@@ -52,6 +53,12 @@ function recoverable({ windows, isCurrent, ageMs }: ArchiveSummary): string {
   return (newest ? windowText(newest) : "no moment") + (isCurrent ? "" : `, as seen ${duration(ageMs)} ago`);
 }
 
+function provedText({ proved, hasFailed }: VerificationSummary): string {
+  const name = proved?.label.split("/").at(-1);
+  const text = proved ? `${duration(proved.ageMs)} ago, of ${name}, in ${duration(proved.tookMs)}` : "never";
+  return hasFailed ? `${text}; the last verification has failed` : text;
+}
+
 function factsOf({ policy, durability, epoch, coordinator, sites = [], backups }: Status): [string, string][] {
   const { mode, k, members, doubt } = durability;
   const synchronous = doubt ? DOUBT_WORDS[doubt.kind] : `synchronous: ${k} of ${members.join(", ")}`;
@@ -63,6 +70,7 @@ function factsOf({ policy, durability, epoch, coordinator, sites = [], backups }
       ? [["Last good backup", backups.ageMs === null ? "none" : `${duration(backups.ageMs)} old`] as [string, string]]
       : []),
     ...(backups?.archive ? [["Recoverable", recoverable(backups.archive)] as [string, string]] : []),
+    ...(backups?.verification ? [["Restore proved", provedText(backups.verification)] as [string, string]] : []),
     ["Epoch", String(epoch)],
     ["Coordinator", coordinator.standing ?? coordinator.state],
     ...(coordinator.standby ? [["Standby", coordinator.standby.state] as [string, string]] : []),

@@ -200,6 +200,16 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     ["running", "Whether a backup is under way.", ({ runningOn }) => runningOn !== null],
     ["failed", "Whether the last backup has failed.", ({ hasFailed }) => hasFailed],
     [
+      "verified_age_seconds",
+      "Since a verification last proved a restore; +Inf if none has.",
+      ({ verification }) => (verification?.proved?.ageMs ?? Infinity) / 1_000,
+    ],
+    [
+      "verification_failed",
+      "Whether a verification has failed since the last that passed.",
+      ({ verification }) => verification?.hasFailed === true,
+    ],
+    [
       "recoverable_from_timestamp_seconds",
       "The beginning of the newest window in which every moment can be recovered.",
       ({ archive }) => inSeconds(archive?.windows.at(-1)?.fromWallMs ?? null),
@@ -212,6 +222,14 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     ["recovery_windows", "How many such windows are known.", ({ archive }) => archive?.windows.length ?? null],
     ["archive_current", "Whether the primary has lately read them.", ({ archive }) => archive?.isCurrent ?? null],
   ]),
+  gauge(
+    "backup_verification_duration_seconds",
+    "How long the last verification that passed took, with its backup.",
+    ({ status }) => {
+      const proved = status.backups?.verification?.proved;
+      return proved ? [{ labels: { backup: proved.label }, value: proved.tookMs / 1_000 }] : [];
+    },
+  ),
   gauge("webhook_deliveries", "Events that wait for webhooks, and those that were given up.", ({ webhooks }) => [
     { labels: { state: "pending" }, value: webhooks.pending },
     { labels: { state: "dead" }, value: webhooks.dead },

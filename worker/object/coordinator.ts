@@ -378,18 +378,13 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return changeHosts(options, change);
   }
 
-  jobs(caller: Caller, kind: ListedKind): Answer<Backup[]> {
-    const found = this.#find(caller, "read");
-    const done = found.ok ? found.value.step({ kind: "tick" }) : found;
-    return done.ok ? { ok: true, value: listOf(done.value.state, kind) } : done;
-  }
-
-  backups(caller: Caller): Answer<BackupList> {
+  /** With the backups, what can be recovered. */
+  jobs(caller: Caller, kind: ListedKind): Answer<{ jobs: Backup[] } & Pick<BackupList, "archive">> {
     const found = this.#find(caller, "read");
     const done = found.ok ? found.value.step({ kind: "tick" }) : found;
     if (!done.ok) return done;
     const { state } = done.value;
-    return { ok: true, value: { backups: listOf(state, "backup"), ...archiveSummary(state) } };
+    return { ok: true, value: { jobs: listOf(state, kind), ...(kind === "backup" && archiveSummary(state)) } };
   }
 
   /** Begins a job, or cancels the one of its kind that is under way, and returns it. */

@@ -232,6 +232,15 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "backup-started": ["members", (e) => `${e.member} began backup ${e.backup}, asked for by ${who(e)}.`],
   "backup-completed": ["members", (e) => `${e.member} completed backup ${e.backup}${e.label && `: ${e.label}`}.`],
   "backup-failed": ["members", (e) => `Backup ${e.backup} of ${e.member} failed (${words(e.code)}): ${e.detail}.`],
+  "verify-started": ["members", (e) => `${e.member} began verification ${e.verify}, asked for by ${who(e)}.`],
+  "verify-completed": [
+    "members",
+    (e) => `${e.member} has restored and read backup ${e.label}, in verification ${e.verify}.`,
+  ],
+  "verify-failed": [
+    "members",
+    (e) => `Verification ${e.verify} on ${e.member} failed (${words(e.code)}): ${e.detail}.`,
+  ],
   "server-restarting": ["members", (e) => `The server of ${e.member} is being restarted.`],
   "restart-left-out": ["members", (e) => `${e.member} is not restarted, because it is ${e.state.toUpperCase()}.`],
   "system-accepted": ["members", (e) => `The upgraded cluster of ${e.member} was accepted.`],

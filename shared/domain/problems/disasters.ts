@@ -76,6 +76,7 @@ export const SITE_PROBLEMS = {
 };
 
 const BACKUP = rex("backup");
+const VERIFY = rex("backup verify");
 
 export const BACKUP_WARNINGS = {
   "archive-unavailable": rowsWith({ member: "db2", said: "No space left on device" })({
@@ -124,5 +125,29 @@ export const BACKUP_WARNINGS = {
     remedy: () => say`Fix the cause, and type ${BACKUP}.`,
     severity: "warning",
     note: "A warning, until a backup succeeds.",
+  }),
+  "verification-failed": rowsWith<{ member: string; said: string; backup: string | null }>({
+    member: "db2",
+    said: "table shop.orders is damaged",
+    backup: "20260314-020412F",
+  })({
+    detail: ({ member, said, backup }) =>
+      backup === null
+        ? `No backup could be verified on ${member}: ${said.replace(/\.$/, "")}.`
+        : `Backup ${backup} has failed its verification on ${member}, and does not count as good: ${said.replace(/\.$/, "")}.`,
+    remedy: ({ backup }) =>
+      backup === null ? say`Fix the cause, and type ${VERIFY}.` : say`Fix the cause, and type ${BACKUP} and ${VERIFY}.`,
+    severity: "warning",
+    note: "A warning, until a verification passes.",
+  }),
+  "verification-overdue": rowsWith<{ ageMs: number | null; everyMs: number }>({
+    ageMs: 93_600_000,
+    everyMs: 86_400_000,
+  })({
+    detail: ({ ageMs, everyMs }) =>
+      `${ageMs === null ? "No restore has been proved yet" : `A restore was last proved ${timeText(ageMs)} ago`}, and verify_backup_every is ${timeText(everyMs)}.`,
+    remedy: () => say`Type ${VERIFY}: it says why if no member can do it.`,
+    severity: "warning",
+    note: "A warning, from an hour after a verification was due, while none is under way.",
   }),
 };

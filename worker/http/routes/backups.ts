@@ -1,66 +1,104 @@
-/** `/v1/dataservices/{s}/backups`: the last ones, a new one, and its cancellation. */
-import { zBackup, zBackups, zBackupSpec } from "#shared/protocol/backups.ts";
-import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
+/** `/v1/dataservices/{s}/backups` and `/verifications`: the last ones, a new one, and its cancellation. */
+import { JOB_NOUNS, LISTED_KINDS, type ListedKind } from "#shared/domain/jobs.ts";
+import {
+  type Backup,
+  type BackupList,
+  JOB_LISTS,
+  zBackup,
+  zBackups,
+  zBackupSpec,
+  zVerifications,
+} from "#shared/protocol/backups.ts";
+import { createRoute, type OpenAPIHono, type z } from "@hono/zod-openapi";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { valueOf } from "../problems.ts";
 import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
 
-const path = "/v1/dataservices/{s}/backups";
-
-const listBackups = createRoute({
-  operationId: "listBackups",
-  method: "get",
-  path,
-  summary: "The last backups",
-  description:
-    "`backups` is what was made, not what the tool's repository still holds. `archive` is what can be recovered.",
-  security: SECURITY,
-  request: { params: zPath },
-  responses: { 200: json(zBackups, "Newest first"), ...refused },
-});
-
-const beginBackup = createRoute({
-  operationId: "beginBackup",
-  method: "post",
-  path,
-  summary: "Have a member make a backup",
-  description: "By the tool that its own configuration names. A backup is no operation, and holds none up.",
-  security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zBackupSpec) },
-  responses: { 202: json(zBackup, "Begun: the list shows its progress"), ...refused },
-});
-
-const cancelBackup = createRoute({
-  operationId: "cancelBackup",
-  method: "post",
-  path: `${path}/cancel`,
-  summary: "Cancel the backup under way",
-  description: WAITS_FOR_HOSTS,
-  security: SECURITY,
-  request: { headers: zRepeatable, params: zPath },
-  responses: { 202: json(zBackup, "Cancelled; `done` if it was complete before its agent heard of that"), ...refused },
-});
+const DESCRIBED = {
+  backup: {
+    name: "Backup",
+    zList: zBackups,
+    list: "`backups` is what was made, not what the tool's repository still holds. `archive` is what can be recovered.",
+    deed: "make a backup",
+    begin: "By the tool that its own configuration names. A backup is no operation, and holds none up.",
+  },
+  verify: {
+    name: "Verification",
+    zList: zVerifications,
+    list: "`label` names the backup. One that has failed its verification does not count as good.",
+    deed: "verify the newest backup",
+    begin:
+      "It restores the backup into a scratch directory, replays the archive, and reads every table. No operation waits for it.",
+  },
+} satisfies Record<ListedKind, object>;
 
 export function serveBackups(app: OpenAPIHono<App>): void {
-  app.openapi(listBackups, async (c) => {
+  for (const job of LISTED_KINDS) serveJobs(app, job);
+}
+
+function routesOf(job: ListedKind) {
+  const { name, zList, deed, ...descriptions } = DESCRIBED[job];
+  const path = `/v1/dataservices/{s}/${JOB_LISTS[job]}`;
+  const list = createRoute({
+    operationId: `list${name}s`,
+    method: "get",
+    path,
+    summary: `The last ${JOB_LISTS[job]}`,
+    description: descriptions.list,
+    security: SECURITY,
+    request: { params: zPath },
+    responses: {
+      200: json<z.ZodType<Partial<BackupList> & { verifications?: Backup[] }>>(zList, "Newest first"),
+      ...refused,
+    },
+  });
+  const begin = createRoute({
+    operationId: `begin${name}`,
+    method: "post",
+    path,
+    summary: `Have a member ${deed}`,
+    description: descriptions.begin,
+    security: SECURITY,
+    request: { headers: zRepeatable, params: zPath, body: body(zBackupSpec) },
+    responses: { 202: json(zBackup, "Begun: the list shows its progress"), ...refused },
+  });
+  const cancel = createRoute({
+    operationId: `cancel${name}`,
+    method: "post",
+    path: `${path}/cancel`,
+    summary: `Cancel the ${JOB_NOUNS[job]} under way`,
+    description: WAITS_FOR_HOSTS,
+    security: SECURITY,
+    request: { headers: zRepeatable, params: zPath },
+    responses: {
+      202: json(zBackup, "Cancelled; `done` if it was complete before its agent heard of that"),
+      ...refused,
+    },
+  });
+  return { list, begin, cancel };
+}
+
+function serveJobs(app: OpenAPIHono<App>, job: ListedKind): void {
+  const { list, begin, cancel } = routesOf(job);
+
+  app.openapi(list, async (c) => {
     const { s } = c.req.valid("param");
-    return c.json(valueOf(await coordinator(c, s).backups(c.var.caller)), 200);
+    const { jobs, ...more } = valueOf(await coordinator(c, s).jobs(c.var.caller, job));
+    return c.json({ [JOB_LISTS[job]]: jobs, ...more }, 200);
   });
 
-  app.openapi(beginBackup, async (c) => {
+  app.openapi(begin, async (c) => {
     const { s } = c.req.valid("param");
-    const request = { kind: "begin", job: "backup", member: c.req.valid("json").member ?? null } as const;
+    const request = { kind: "begin", job, member: c.req.valid("json").member ?? null } as const;
     return c.json(valueOf(await makeChange(c, coordinator(c, s), "requestJob", c.var.caller, request)), 202);
   });
 
-  app.openapi(cancelBackup, async (c) => {
+  app.openapi(cancel, async (c) => {
     const { s } = c.req.valid("param");
     const object = coordinator(c, s);
-    const cancelled = valueOf(
-      await makeChange(c, object, "requestJob", c.var.caller, { kind: "cancel", job: "backup" }),
-    );
-    const listed = await object.jobs(c.var.caller, "backup");
-    return c.json((listed.ok && listed.value.find(({ id }) => id === cancelled.id)) || cancelled, 202);
+    const cancelled = valueOf(await makeChange(c, object, "requestJob", c.var.caller, { kind: "cancel", job }));
+    const listed = await object.jobs(c.var.caller, job);
+    return c.json((listed.ok && listed.value.jobs.find(({ id }) => id === cancelled.id)) || cancelled, 202);
   });
 }

@@ -9,9 +9,10 @@ import { BACKUPS } from "./backups.ts";
 import { CHECKS, recordCheck, requestChecks } from "./checks.ts";
 import type { Kind } from "./kind.ts";
 import { listedKind, requestListed } from "./records.ts";
+import { VERIFICATIONS } from "./verifications.ts";
 
-const LISTED = { backup: BACKUPS };
-const KINDS: Record<JobKind, Kind> = { check: CHECKS, backup: listedKind(BACKUPS) };
+const LISTED = { backup: BACKUPS, verify: VERIFICATIONS };
+const KINDS: Record<JobKind, Kind> = { check: CHECKS, backup: listedKind(BACKUPS), verify: listedKind(VERIFICATIONS) };
 
 export function noteJobs(ctx: StepContext, poll: Poll): void {
   for (const kind of JOB_KINDS) KINDS[kind].take(ctx, poll);

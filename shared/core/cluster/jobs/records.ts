@@ -30,7 +30,7 @@ const SILENCE_TIMEOUT_MS = 120_000;
 export const SCHEDULE = "schedule";
 
 /** Where the records of each kind are stored. */
-const FIELDS = { backup: "records" } as const;
+const FIELDS = { backup: "records", verify: "verifications" } as const;
 
 /** What is special about one kind. */
 export interface Listed {
@@ -39,6 +39,10 @@ export interface Listed {
   deed: string;
   /** Why this member cannot do it, although it is heard, has a tool and is not busy. */
   obstacle: (state: ClusterState, name: MemberName, primary: MemberName) => string | null;
+  /** Whether the job would have failed in this way on any host. */
+  isNotOfHost?: (failed: JobRecord) => boolean;
+  /** Called when its agent has reported its end. */
+  onEnd?: (ctx: StepContext, record: JobRecord) => void;
   /** Takes in what else a member's poll says. */
   take?: (ctx: StepContext, poll: Poll) => void;
   /** Begins one if that is due. Called while none runs. */
@@ -62,7 +66,9 @@ export function running(state: ClusterState, kind: ListedKind): JobRecord | unde
 
 export function lastGood(state: ClusterState, kind: ListedKind): JobRecord | undefined {
   const { upgradedWallMs = -Infinity } = backupsOf(state);
-  return recordsOf(state, kind).find((record) => record.state === "done" && record.startedWallMs > upgradedWallMs);
+  return recordsOf(state, kind).find(
+    (record) => record.state === "done" && record.verified !== "failed" && record.startedWallMs > upgradedWallMs,
+  );
 }
 
 /** Newest first, with the progress of the one under way. */
@@ -166,7 +172,7 @@ export function bestMember(state: ClusterState, row: Listed, primary: MemberName
     name === primary || (dataAgeMs(state, name) ?? Infinity) <= settings.maxLatencyMs;
   const rank = (name: MemberName): number => {
     const last = recordsOf(state, row.kind).find((record) => record.member === name && !wasCalledOff(record));
-    if (last?.state === "failed") return last.id + 1;
+    if (last?.state === "failed" && !row.isNotOfHost?.(last)) return last.id + 1;
     return name === primary ? 1 : -(last?.id ?? 0);
   };
   return Object.keys(members)
@@ -175,14 +181,17 @@ export function bestMember(state: ClusterState, row: Listed, primary: MemberName
 }
 
 /** A job that was complete before its cancellation arrived is good. */
-function noteRuns(ctx: StepContext, { kind }: Listed, { host }: Poll): void {
+function noteRuns(ctx: StepContext, { kind, onEnd }: Listed, { host }: Poll): void {
   for (const record of recordsOf(ctx, kind)) {
     const run = record.member === host && record.state !== "done" ? runOf(ctx, kind, record) : null;
-    if (run?.state === "failed" && record.state === "running")
-      fail(ctx, kind, { ...reported(record, run), bytes: null });
-    if (run?.state !== "done") continue;
-    end(ctx, kind, reported(record, run));
-    tell(ctx, kind, record, { kind: `${kind}-completed`, label: run.label });
+    if (!run || run.state === "running" || (run.state === "failed" && record.state === "failed")) continue;
+    const ended = reported(record, run);
+    if (run.state === "failed") fail(ctx, kind, { ...ended, bytes: null });
+    else {
+      end(ctx, kind, ended);
+      tell(ctx, kind, record, { kind: `${kind}-completed`, label: run.label });
+    }
+    onEnd?.(ctx, ended);
   }
 }
 
@@ -228,7 +237,7 @@ function end(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
   replace(ctx, kind, { ...record, endedWallMs: ctx.live.wallMs });
 }
 
-function replace(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
+export function replace(ctx: StepContext, kind: ListedKind, record: JobRecord): void {
   store(ctx, { [FIELDS[kind]]: recordsOf(ctx, kind).map((each) => (each.id === record.id ? record : each)) });
 }
 

@@ -7,6 +7,7 @@ import { backupsOf, lastGood, running } from "../jobs/records.ts";
 import { archiveFailure, archiveGap, archiveSummary } from "../archive.ts";
 import { bringsBackup, isUnscheduled } from "../schedule.ts";
 import type { ClusterState } from "../state.ts";
+import { verificationSummary, verificationWarnings } from "./verifications.ts";
 
 /** Nothing for a dataservice whose hosts have no backup tool, and never made a backup. */
 export function backupSummary(state: ClusterState): { backups: BackupSummary } | undefined {
@@ -19,6 +20,7 @@ export function backupSummary(state: ClusterState): { backups: BackupSummary } |
       maxAgeMs: state.durable.settings.maxBackupAgeMs,
       runningOn: running(state, "backup")?.member ?? null,
       hasFailed: lastFailure(state) !== null,
+      verification: verificationSummary(state),
       ...archiveSummary(state),
     },
   };
@@ -61,5 +63,6 @@ export function backupWarnings(state: ClusterState): Problem[] {
     ...(maxAgeMs > 0 && (ageMs ?? Infinity) > maxAgeMs
       ? [problemOf(BACKUP_WARNINGS, "backup-old", { ageMs, maxAgeMs })]
       : []),
+    ...verificationWarnings(state),
   ];
 }

@@ -12,6 +12,7 @@ import { dataAgeMs } from "../replication.ts";
 import type { ClusterState, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
 import { areApart } from "../sites.ts";
+import { recordsOf } from "../jobs/records.ts";
 
 /** Spec: PROVISION-1, BACKUP-3 */
 export function provision(
@@ -41,6 +42,11 @@ export function provision(
   }
   if (restoring && isHeard(ctx, name) && !poll?.backup?.canRestore)
     return refused("wrong-state", `'${name}@${dataservice}' cannot do it: ${CANNOT_RESTORE}`);
+  const newest = recordsOf(ctx, "backup").find(({ state }) => state === "done");
+  if (restoring && !force && newest?.verified === "failed") {
+    const remedy = `type \`datasource ${name} provision\`, or make a new \`backup\` first`;
+    return refused("wrong-state", `the newest backup of '${dataservice}' has failed its verification: ${remedy}`);
+  }
   const copy = copyInto(ctx, name);
   if (copy !== null) {
     return refused(

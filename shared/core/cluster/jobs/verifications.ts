@@ -1,0 +1,75 @@
+/**
+ * When and where the newest backup is proved by restoring it, and what follows for that backup.
+ * Spec: VERIFY-1, VERIFY-2
+ */
+import { type JobRecord, KNOWS_JOBS } from "../../../domain/jobs.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import type { RecoveryCode } from "../../../domain/recovery.ts";
+import type { StepContext } from "../context.ts";
+import type { ClusterState } from "../state.ts";
+import { begin, bestMember, lastGood, type Listed, recordsOf, replace, running, SCHEDULE } from "./records.ts";
+
+/** The pause after a verification that came to no verdict. It is four times as long after each further one. */
+const RETRY_MS = 30_000;
+/** Any other failure, such as a lack of disk or memory, says nothing about the backup. */
+const VERDICTS: readonly string[] = [
+  "damaged",
+  "ended-early",
+  "not-recoverable",
+  "tool-failed",
+] satisfies RecoveryCode[];
+
+export const VERIFICATIONS: Listed = {
+  kind: "verify",
+  deed: "verify a backup",
+  obstacle: ownObstacle,
+  isNotOfHost: isVerdict,
+  onEnd: markBackup,
+  schedule,
+};
+
+function ownObstacle({ live }: ClusterState, name: MemberName): string | null {
+  const poll = live.hosts[name]?.poll;
+  if ((poll?.protocol ?? 0) < KNOWS_JOBS) return "its agent is too old: upgrade it";
+  return poll?.backup?.canRestore ? null : "it cannot restore its backups: set server.backup_restore_command there";
+}
+
+/** Whether it has shown that its backup cannot be restored. */
+export function isVerdict({ code, label }: JobRecord): boolean {
+  return label !== "" && VERDICTS.includes(code);
+}
+
+function markBackup(ctx: StepContext, verification: JobRecord): void {
+  const hasPassed = verification.state === "done";
+  if (!hasPassed && !isVerdict(verification)) return;
+  const [name = ""] = namesIn(verification.label);
+  const backup = recordsOf(ctx, "backup").find(({ label }) => name !== "" && namesIn(label).includes(name));
+  if (backup) replace(ctx, "backup", { ...backup, verified: hasPassed ? "passed" : "failed" });
+}
+
+/** A label is a path, whose directory hosts may mount in different places, or lists the backups of several repositories. */
+function namesIn(label: string): string[] {
+  const names = label.slice(label.lastIndexOf("/") + 1).split(", ");
+  return names.map((name) => name.replace(/ .*/, ""));
+}
+
+/** A backup that is being made is waited for, because it is the one to be proved. */
+function schedule(ctx: StepContext, primary: MemberName): void {
+  if (ctx.durable.settings.verifyBackupEveryMs === 0 || ctx.durable.plan !== null || running(ctx, "backup")) return;
+  const name = isDue(ctx) ? bestMember(ctx, VERIFICATIONS, primary) : undefined;
+  if (name !== undefined) begin(ctx, "verify", name, SCHEDULE);
+}
+
+function isDue(state: ClusterState): boolean {
+  const everyMs = state.durable.settings.verifyBackupEveryMs;
+  const records = recordsOf(state, "verify");
+  const [last] = records;
+  if (!recordsOf(state, "backup").some((backup) => backup.state === "done")) return false;
+  if (!last) return true;
+  const idleMs = state.live.wallMs - (last.endedWallMs ?? 0);
+  if (idleMs >= RETRY_MS && state.live.wallMs - last.startedWallMs >= everyMs) return true;
+  if (last.state === "done" || last.code === "cancelled") return false;
+  if (isVerdict(last)) return (lastGood(state, "backup")?.endedWallMs ?? -Infinity) > last.startedWallMs;
+  const settled = records.findIndex((record) => record.state === "done" || isVerdict(record));
+  return idleMs >= RETRY_MS * 4 ** ((settled < 0 ? records.length : settled) - 1);
+}

@@ -1,0 +1,179 @@
+/** Spec: VERIFY-1, VERIFY-2 */
+import { expect, test } from "vitest";
+import { lastGood, listOf } from "#shared/core/cluster/jobs/records.ts";
+import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
+import { step } from "#shared/core/cluster/step.ts";
+import { type JobRecord, type JobRequest, type JobRun, type ListedKind, newRun } from "#shared/domain/jobs.ts";
+import { ask, type Cluster, MEMBERS, poll, runningCluster, send } from "./builders.ts";
+import { killServer, live, restartCoordinator, say } from "./living.ts";
+
+const HOUR_MS = 3_600_000;
+
+function equipped(protocol = 4): Cluster {
+  const cluster = runningCluster();
+  const backup = { tool: "command", needsPrimary: false, canRestore: true } as const;
+  for (const host of MEMBERS) say(cluster, host, { protocol, backup });
+  live(cluster, 3_000);
+  return cluster;
+}
+
+function request(cluster: Cluster, asked: JobRequest): string {
+  const { at, wallMs } = cluster.state.live;
+  const { state, answer } = step(cluster.state, { kind: "job", at, wallMs, request: asked, by: "admin" });
+  cluster.state = state;
+  return answer.kind === "refused" ? answer.refusal.detail : "";
+}
+
+const begin = (cluster: Cluster, job: ListedKind, member: string | null = null) =>
+  request(cluster, { kind: "begin", job, member });
+
+function orderFor(cluster: Cluster, host: string, job: ListedKind): string | undefined {
+  const { answer } = poll(cluster, host);
+  return answer.kind === "reply" ? answer.reply.jobs?.[job] : undefined;
+}
+
+/** The agent reports the end of the job under way. */
+function end(cluster: Cluster, job: ListedKind, label: string, code = ""): void {
+  const host = listOf(cluster.state, job)[0]!.member;
+  const run: JobRun = { ...newRun(orderFor(cluster, host, job)!), state: code ? "failed" : "done", label, code };
+  say(cluster, host, { jobs: { ...cluster.polls[host]?.jobs, [job]: run } });
+  live(cluster, 100);
+}
+
+function carryOut(cluster: Cluster, job: ListedKind, label: string, code = ""): void {
+  expect(begin(cluster, job)).toBe("");
+  live(cluster, 1_000);
+  end(cluster, job, label, code);
+}
+
+/** As if all that is recorded had happened so much earlier. */
+function age(cluster: Cluster, ms: number): void {
+  const { durable } = cluster.state;
+  const earlier = (record: JobRecord): JobRecord => ({
+    ...record,
+    startedWallMs: record.startedWallMs - ms,
+    endedWallMs: record.endedWallMs! - ms,
+  });
+  const { records, verifications = [] } = durable.backups!;
+  const backups = { due: {}, records: records.map(earlier), verifications: verifications.map(earlier) };
+  cluster.state = { ...cluster.state, durable: { ...durable, backups } };
+  live(cluster, 100);
+}
+
+function schedule(cluster: Cluster, verifyBackupEveryMs: number): void {
+  send(cluster, { kind: "settings", change: { verifyBackupEveryMs }, by: "admin" });
+}
+
+const listed = ({ state }: Cluster) =>
+  listOf(state, "verify").map((each) => `${each.member} ${each.code || each.state}`);
+const good = ({ state }: Cluster) => lastGood(state, "backup")?.label;
+const warnings = ({ state }: Cluster) =>
+  backupWarnings(state).flatMap(({ code }) => (code.startsWith("verification") ? code : []));
+
+test("a replica proves a restore, and a restarted coordinator knows when, of what, and how long it took", () => {
+  const cluster = equipped();
+  carryOut(cluster, "backup", "/mnt/a/first");
+  carryOut(cluster, "verify", "/srv/a/first");
+  const { proved } = backupSummary(cluster.state)!.backups.verification!;
+  expect(proved).toMatchObject({ label: "/srv/a/first", member: "db2", tookMs: 1_050 });
+  restartCoordinator(cluster);
+  expect(lastGood(cluster.state, "backup")?.verified).toBe("passed");
+  expect(listed(cluster)).toEqual(["db2 done"]);
+});
+
+test("no agent before protocol 4 is asked", () => {
+  const cluster = equipped(3);
+  expect(begin(cluster, "verify")).toContain("too old");
+  say(cluster, "db3", { protocol: 4 });
+  live(cluster, 100);
+  expect([begin(cluster, "verify", "db2"), begin(cluster, "verify")]).toEqual([expect.stringContaining("too old"), ""]);
+  expect(listed(cluster)).toEqual(["db3 running"]);
+});
+
+test("a backup that fails is not good and restores no replica, until it passes", () => {
+  const cluster = equipped();
+  carryOut(cluster, "backup", "1F");
+  carryOut(cluster, "backup", "1F_2D in repo1, 1F_3D in repo2");
+  carryOut(cluster, "verify", "1F_3D", "damaged");
+  expect([good(cluster), warnings(cluster)]).toEqual(["1F", ["verification-failed"]]);
+  expect(ask(cluster, { kind: "datasource-restore", member: "db3" }).answer).toMatchObject({
+    refusal: { detail: expect.stringContaining("has failed its verification") },
+  });
+  carryOut(cluster, "verify", "1F_3D", "no-space");
+  expect(backupWarnings(cluster.state).at(-1)?.detail).toContain("does not count as good");
+  carryOut(cluster, "verify", "1F_3D");
+  expect([good(cluster), warnings(cluster)]).toEqual(["1F_2D in repo1, 1F_3D in repo2", []]);
+  carryOut(cluster, "verify", "1F", "damaged");
+  expect(good(cluster)).toContain("1F_2D");
+});
+
+test.each(["no-space", "no-memory", "interrupted"])(
+  "%s says nothing about the backup, and another host is next",
+  (code) => {
+    const cluster = equipped();
+    carryOut(cluster, "backup", "first");
+    carryOut(cluster, "verify", "first", code);
+    expect([good(cluster), warnings(cluster)]).toEqual(["first", ["verification-failed"]]);
+    begin(cluster, "verify");
+    expect(listed(cluster)[0]).toBe("db3 running");
+  },
+);
+
+test.each([
+  ["switch", (cluster: Cluster) => ask(cluster, { kind: "switch", to: "db3" })],
+  ["failover", (cluster: Cluster) => killServer(cluster, "db1")],
+])("a scheduled one gives way to a %s, which is no problem, and is begun again", (_, move) => {
+  const cluster = equipped();
+  carryOut(cluster, "backup", "first");
+  schedule(cluster, 24 * HOUR_MS);
+  expect(orderFor(cluster, "db2", "verify")).toBeDefined();
+  move(cluster);
+  poll(cluster, "db1");
+  expect(orderFor(cluster, "db2", "verify")).toBeUndefined();
+  live(cluster, 20_000);
+  expect([listed(cluster), warnings(cluster)]).toEqual([["db2 gave-way"], []]);
+  live(cluster, 11_000);
+  expect(listed(cluster)).toEqual([expect.stringContaining("running"), "db2 gave-way"]);
+});
+
+test("the schedule waits for a backup, keeps its interval, and after a verdict waits for a new backup", () => {
+  const cluster = equipped();
+  schedule(cluster, 24 * HOUR_MS);
+  begin(cluster, "backup");
+  live(cluster, 1_000);
+  expect(listed(cluster)).toEqual([]);
+  end(cluster, "backup", "first");
+  end(cluster, "verify", "first");
+  age(cluster, 23 * HOUR_MS);
+  expect(listed(cluster)).toEqual(["db2 done"]);
+  age(cluster, HOUR_MS);
+  end(cluster, "verify", "first", "damaged");
+  age(cluster, 5 * HOUR_MS);
+  expect(listed(cluster)).toEqual(["db2 damaged", "db2 done"]);
+  carryOut(cluster, "backup", "second");
+  expect(listed(cluster)[0]).toBe("db2 running");
+});
+
+test("the pause after a failure without a verdict grows", () => {
+  const cluster = equipped();
+  carryOut(cluster, "backup", "first");
+  schedule(cluster, 24 * HOUR_MS);
+  for (const pauseMs of [30_000, 120_000, 480_000]) {
+    end(cluster, "verify", "", "no-memory");
+    age(cluster, pauseMs - 1_000);
+    expect(listed(cluster)[0]).toContain("no-memory");
+    age(cluster, 1_000);
+  }
+  expect(listed(cluster)[0]).toContain("running");
+});
+
+test("one that no member can do is overdue after an hour", () => {
+  const cluster = equipped(3);
+  carryOut(cluster, "backup", "first");
+  schedule(cluster, 24 * HOUR_MS);
+  expect(warnings(cluster)).toEqual([]);
+  age(cluster, HOUR_MS + 1_000);
+  expect([listed(cluster), warnings(cluster)]).toEqual([[], ["verification-overdue"]]);
+  schedule(cluster, 0);
+  expect(warnings(cluster)).toEqual([]);
+});
