@@ -36,4 +36,4 @@ export interface HostCheck {
   timeouts: number;
 }
 
-export type HostChecks = ReadonlyMap<string, HostCheck>;
+export type HostChecks = Readonly<Record<string, HostCheck>>;

@@ -24,7 +24,7 @@ const UNLOGGED: CheckResult = { name: "unlogged tables", level: "warning", found
 /** A healthy dataservice, for whose checks hours can pass at once. */
 class Checked {
   readonly cluster = runningCluster();
-  checks: HostChecks = new Map();
+  checks: HostChecks = {};
   /** Time that has passed without any change. */
   #skippedMs = 0;
   /** The host whose agent is of version 2. */
@@ -59,7 +59,9 @@ class Checked {
   poll(afterMs = 0): string[] {
     this.#skippedMs += afterMs;
     for (const host of HOSTS) this.step((ctx) => CHECKS.order(ctx, this.cluster.polls[host]!));
-    return [...this.checks].filter(([, { running }]) => running !== null).map(([host]) => host);
+    return Object.entries(this.checks)
+      .filter(([, { running }]) => running !== null)
+      .map(([host]) => host);
   }
 
   request(gapMs = 0): void {
@@ -67,7 +69,7 @@ class Checked {
   }
 
   report(results: Record<string, CheckResult[]> = {}): void {
-    for (const [host, { running }] of this.checks) {
+    for (const [host, { running }] of Object.entries(this.checks)) {
       if (running) this.step((ctx) => recordCheck(ctx, host, { ...newRun(running.id), results: results[host] ?? [] }));
     }
   }
@@ -139,13 +141,13 @@ describe("a check", () => {
     const it = new Checked();
     it.request();
     expect(it.poll()).toContain("db3");
-    const id = it.checks.get("db3")?.running?.id ?? "";
+    const id = it.checks["db3"]?.running?.id ?? "";
     begin(it);
     liveUntil(it.cluster, () => it.cluster.state.durable.operation !== null);
     it.request();
     expect(it.poll()).toEqual([]);
     it.step((ctx) => recordCheck(ctx, "db3", { ...newRun(id), results: [] }));
-    expect(it.checks.get("db3")?.last).toBeNull();
+    expect(it.checks["db3"]?.last).toBeNull();
     expect(it.readiness.checks.filter(({ isPending }) => isPending)).toEqual([]);
     expect(it.readiness.warnings.at(-1)?.detail).toContain("no check runs during a failover");
   });
@@ -189,7 +191,7 @@ describe("readiness", () => {
     const it = new Checked();
     it.released = "db3";
     expect(it.validate()).toMatchObject({ ready: true, warnings: [{ member: "db3", code: "check-unsupported" }] });
-    expect(it.checks.get("db3")?.last ?? null).toBeNull();
+    expect(it.checks["db3"]?.last ?? null).toBeNull();
   });
 
   test("fails while an agent that was asked has not reported", () => {

@@ -25,7 +25,7 @@ const HBA: CheckResult = {
 /** A dataservice with what its coordinator keeps beside it. */
 class Watched implements Beside {
   readonly cluster = runningCluster();
-  checks: HostChecks = new Map();
+  checks: HostChecks = {};
   raised = NONE_RAISED;
   readonly coordinatorSite = null;
   /** What the checks of each host find. */
@@ -179,7 +179,7 @@ describe("the check of a host", () => {
     const it = new Watched();
     it.results = { db1: [HBA], db2: [HBA] };
     expect(it.after(2 * CHECK_SETTLE_MS + 40_000)).toEqual(["host-check warning"]);
-    it.checks = new Map();
+    it.checks = {};
     expect(it.after(2 * CHECK_SETTLE_MS + 10_000)).toEqual(["host-check warning"]);
     expect(it.story).toEqual(["raised host-check"]);
     it.results = {};

@@ -52,7 +52,7 @@ it("a backup is stored and measured, and a viewer only lists it", async () => {
   const backup = { tool: "command", needsPrimary: false, canRestore: false } as const;
   await members["db2"]?.speak((poll, token) => send({ ...poll, protocol: 3, backup }, token));
   const token = await viewer();
-  for (const path of ["backups", "backups/cancel"])
+  for (const path of ["backups", "backups/cancel", "verifications", "verifications/cancel"])
     expect((await ask(`${ALPHA}/${path}`, { body: {}, token })).status).toBe(403);
   expect((await ask(`${ALPHA}/backups`, { body: { member: "db2" } })).status).toBe(202);
   await evictDurableObject(stub());

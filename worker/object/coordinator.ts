@@ -342,7 +342,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   reportCheck(caller: Caller, host: string, run: JobRun): Answer<boolean> {
     const found = this.#find(caller, "poll");
     if (!found.ok) return found;
-    const isAwaited = found.value.state.live.checks.get(host)?.running?.id === run.id;
+    const isAwaited = found.value.state.live.checks[host]?.running?.id === run.id;
     const request = { kind: "checked", host, run } as const;
     const done = this.#rights.refuseHost(caller, host) ?? found.value.step({ kind: "job", request, by: host });
     return done.ok ? { ok: true, value: isAwaited } : done;

@@ -849,7 +849,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     rejoins: {},
     switchesBeforeStop: {},
     agentRestart: null,
-    checks: new Map(),
+    checks: {},
     handedOver: null,
     standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
     archive: { seen: null, failures: {} },

@@ -24,21 +24,21 @@ export const CHECKS: Kind = {
   take: (ctx, { host, jobs }) => jobs?.check && recordCheck(ctx, host, jobs.check),
   // Spec: VALIDATE-1
   order: (ctx, { host }) => {
-    if (!canCheck(ctx, host)) return undefined;
-    const check = scheduled(ctx, ctx.live.checks, host);
+    const check = canCheck(ctx, host) ? scheduled(ctx, ctx.live.checks, host) : undefined;
     setCheck(ctx, host, check);
-    return check.running?.id;
+    return check?.running?.id;
   },
 };
 
-function setCheck(ctx: StepContext, host: HostName, check: HostCheck): void {
-  if (ctx.live.checks.get(host) !== check)
-    ctx.live = { ...ctx.live, checks: new Map(ctx.live.checks).set(host, check) };
+function setCheck(ctx: StepContext, host: HostName, check: HostCheck | undefined): void {
+  if (ctx.live.checks[host] === check) return;
+  const { [host]: _, ...others } = ctx.live.checks;
+  ctx.live = { ...ctx.live, checks: check ? { ...ctx.live.checks, [host]: check } : others };
 }
 
 function scheduled(state: ClusterState, checks: HostChecks, host: HostName): HostCheck {
   const { at, generation } = state.live;
-  const known = checks.get(host) ?? firstCheck(state, host);
+  const known = checks[host] ?? firstCheck(state, host);
   if (isBusy(state, host)) return { ...known, busyAt: at, isRequested: false, running: null };
   const basis = basisOf(state, host);
   const check = known.basis === basis ? known : { ...known, basis, basisAt: at };
@@ -80,15 +80,15 @@ function isFailure({ level }: CheckResult): boolean {
 
 /** Checks that nobody waits for take turns, because each connects to the other members' servers. */
 function isAnyRunning(checks: HostChecks, at: number): boolean {
-  return [...checks.values()].some(({ running }) => running !== null && at - running.at < CHECK_TIMEOUT_MS);
+  return Object.values(checks).some(({ running }) => running !== null && at - running.at < CHECK_TIMEOUT_MS);
 }
 
 /** An operator asks every host that is heard for a check that begins after now, and at least `gapMs` after its last. */
 export function requestChecks(ctx: StepContext, gapMs: number): void {
   for (const host of Object.keys(ctx.durable.identities)) {
     if (!canCheck(ctx, host) || !isHeard(ctx, host) || isBusy(ctx, host)) continue;
-    const check = ctx.live.checks.get(host) ?? firstCheck(ctx, host);
-    const earliest = ((check.running ?? check.last)?.at ?? -Infinity) + gapMs;
+    const check = ctx.live.checks[host] ?? firstCheck(ctx, host);
+    const earliest = ((check.running ?? check.last)?.at ?? -gapMs) + gapMs;
     const notBeforeAt = check.isRequested ? Math.min(check.notBeforeAt, earliest) : earliest;
     setCheck(ctx, host, { ...check, isRequested: true, notBeforeAt });
   }
@@ -96,7 +96,7 @@ export function requestChecks(ctx: StepContext, gapMs: number): void {
 
 /** A check whose process has failed has found nothing, and times out. */
 export function recordCheck(ctx: StepContext, host: HostName, { id, results }: JobRun): void {
-  const check = ctx.live.checks.get(host);
+  const check = ctx.live.checks[host];
   if (check?.running?.id !== id || !results) return;
   const { at, basis } = check.running;
   const before = check.last?.results.filter(isFailure) ?? [];

@@ -24,9 +24,9 @@ type Result = CheckResult & { host: HostName };
 /** `problems`: what is said already, and not said again. Spec: VALIDATE-2 */
 export function checkedOf(state: ClusterState, checks: HostChecks, problems: readonly Problem[]): CheckedView {
   const hosts = Object.keys(state.durable.identities);
-  const all = hosts.flatMap((host) => (checks.get(host)?.last?.results ?? []).map((result) => onHost(host, result)));
+  const all = hosts.flatMap((host) => (checks[host]?.last?.results ?? []).map((result) => onHost(host, result)));
   const news = all.filter((result) => !isSaid(result, problems) && !isSeenFromTheOtherSide(result, all));
-  const gaps = hosts.flatMap((host) => gapOf(state, host, checks.get(host)));
+  const gaps = hosts.flatMap((host) => gapOf(state, host, checks[host]));
   const ofLevel = (level: Result["level"]): CheckedProblem[] => [
     ...merged(news.filter((result) => result.level === level).map(lineOf)),
     ...merged(gaps.filter((gap) => gap.level === level)),
@@ -35,7 +35,7 @@ export function checkedOf(state: ClusterState, checks: HostChecks, problems: rea
     failures: ofLevel("fail"),
     warnings: ofLevel("warning"),
     checks: hosts.map((host) => {
-      const { last = null, isRequested = false, running = null } = checks.get(host) ?? {};
+      const { last = null, isRequested = false, running = null } = checks[host] ?? {};
       const isServed = isHeard(state, host) && canCheck(state, host) && !isBusy(state, host);
       const isPending = isServed && (isRequested || running?.isRequested === true);
       return { host, ageMs: last && state.live.at - last.at, isPending };
@@ -51,13 +51,13 @@ export function confirmedIn(checks: HostChecks): HostChecks {
     last: last && { ...last, results: last.confirmed },
     timedOutAt: timeouts > 1 ? check.timedOutAt : null,
   });
-  return new Map(Array.from(checks, ([host, check]) => [host, confirmed(check)]));
+  return Object.fromEntries(Object.entries(checks).map(([host, check]) => [host, confirmed(check)]));
 }
 
 /** Whether it is unknown what a host's check would find, although it is to be checked. */
 export function awaitsCheck(state: ClusterState, host: HostName): boolean {
   if (!Object.hasOwn(state.durable.identities, host)) return false;
-  return !isHeard(state, host) || (canCheck(state, host) && !state.live.checks.get(host)?.last);
+  return !isHeard(state, host) || (canCheck(state, host) && !state.live.checks[host]?.last);
 }
 
 /** Something that is said of one host. */
