@@ -176,6 +176,10 @@ async function run(
   const means: Means = {
     ...during,
     restore: backups?.restore,
+    mayReplace: async () => {
+      await backups?.handOverLog();
+      return during.mayReplace();
+    },
     ...(peers?.fetchCopy && { fetchCopy: peers.fetchCopy.bind(peers) }),
     fetchTail: async ({ from: peer, epoch, until }, { from, bytes, offset, withinMs }) => {
       if (!peers) throw new Error("this agent speaks to no peers");

@@ -74,6 +74,11 @@ export class BackupHost {
 
   readonly restore: Restore = (place, task) => this.#parts.backups.restore(place, task);
 
+  /** Called before a rebuild gives up the server's log. */
+  async handOverLog(): Promise<void> {
+    await this.#archive?.handOver?.();
+  }
+
   async close(): Promise<void> {
     this.#closing.abort();
     await this.#archive?.close();

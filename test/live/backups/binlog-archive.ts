@@ -129,7 +129,7 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     const filler = join(archive(), "filler");
     expect(() => writeFileSync(filler, Buffer.alloc(41 * 1_048_576))).toThrow("ENOSPC");
     await write(3);
-    await untilListed("archive-failing");
+    await untilListed("archive-unavailable");
     const { epoch } = await story.cluster.status();
     await story.cluster.host("db1").kill();
     await story.cluster.untilPrimary({ afterEpoch: epoch });
@@ -138,7 +138,7 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     await story.untilWhole();
     await write(2);
     await expectAllRows();
-    await untilListed("archive-failing", false);
+    await untilListed("archive-unavailable", false);
   });
 
   test("a torn file is replaced by the last member that has its transactions, before that one is rebuilt", async () => {
