@@ -33,7 +33,7 @@ const LAYERS: [folder: string, layers: string][] = [
   ["agent/engine/", "postgres|mariadb|mysql"],
   [
     "agent/engine/postgres/",
-    "options.ts  files  host  connection  wal  archive  server  probe  replication  rebuild|backup  check  driver.ts|setup",
+    "options.ts  files  host  connection  wal  archive  server  probe  replication  rebuild|backup  recovery|check  driver.ts|setup",
   ],
 ];
 

@@ -1,4 +1,4 @@
-/** Takes a directory from a backup to a time, with any engine's driver, and spares the host's own server. Spec: BACKUP-3 */
+/** Takes a directory from a backup to a time, with any engine's driver, and spares the host's own server. Spec: BACKUP-6 */
 import { existsSync, realpathSync } from "node:fs";
 import { freemem } from "node:os";
 import { basename, dirname, join } from "node:path";
@@ -21,7 +21,7 @@ import {
   type RecoverySource,
   type RecoveryWork,
 } from "../../engine/recovery-driver.ts";
-import { recoveryDriverOf } from "../../engine/registry.ts";
+import { recoveryDriverOf } from "../../engine/recovery-drivers.ts";
 import { lowBytesOf } from "../../os/disks.ts";
 import { lastOutput } from "../../os/programs.ts";
 import { bytesIn } from "../directory.ts";

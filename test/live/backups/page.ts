@@ -1,8 +1,11 @@
 /** Types the commands of the manual's page on point-in-time recovery. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import type { Restored } from "#shared/domain/recovery.ts";
 import { jobOf } from "../../../agent/backup/job.ts";
+import { shellWord } from "../../../agent/os/shell-words.ts";
 import { demoAccount } from "../../../harness/postgres.ts";
+import { QUICK_REX, runToEnd } from "../../../harness/rex.ts";
 import { ROOT } from "../../runner/suites.ts";
 
 const TIMEOUT_MS = 180_000;
@@ -20,4 +23,21 @@ export function blocksOf(heading: string): string[] {
 export async function type(blocks: string[], variables: Record<string, string> = {}): Promise<string> {
   const job = jobOf(await demoAccount(), AbortSignal.timeout(TIMEOUT_MS));
   return job.run(["bash", "-euc", blocks.join("\n")], variables);
+}
+
+/** The same in a shell of this account, which has run the console. */
+export async function typeAsOperator(lines: string[], environment: Record<string, string> = {}): Promise<string> {
+  const script = ["cd /", ...lines].join("\n");
+  const { status, stdout, stderr } = await runToEnd("bash", ["-euc", script], { environment, timeoutMs: TIMEOUT_MS });
+  if (status !== 0) throw new Error(`exit status ${status}: ${stdout}${stderr}`);
+  return stdout;
+}
+
+/** The page's command, with the flags of a spare host. */
+export async function restoreByThePage(time: string, directory: string, flags: string[]): Promise<Restored> {
+  const words = ["--json", "--agent-config", "/dev/null", "--run-as", "nobody", ...flags].map(shellWord).join(" ");
+  const rex = `rex() { ${shellWord(process.execPath)} ${shellWord(QUICK_REX)} "$@" ${words}; }`;
+  return JSON.parse(
+    await typeAsOperator([rex, ...blocksOf("On a member's host")], { TIME: time, DIR: directory }),
+  ) as Restored;
 }

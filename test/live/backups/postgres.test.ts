@@ -6,12 +6,10 @@ import { POSTGRES, withClient } from "../../../harness/database.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
 import { startReadOnly } from "../../../harness/server.ts";
 import { oldest } from "../support/servers.ts";
-import { blocksOf, type } from "./page.ts";
+import { blocksOf, restoreByThePage, type, typeAsOperator } from "./page.ts";
 import { tellStory, untilSo } from "./story.ts";
 
 if (!isOnPath("pgbackrest")) throw new NotInstalled("pgbackrest is not installed: `sudo apt-get install pgbackrest`");
-
-const [ON_PRIMARY = "", ...ON_SPARE] = blocksOf("PostgreSQL");
 
 const fileOf = ({ dataDirectory }: RealMember, name: string) => join(dirname(dataDirectory), name);
 
@@ -93,18 +91,25 @@ tellStory({
       return !readdirSync(join(primary.dataDirectory, "pg_wal")).includes(String(row?.["name"]));
     });
   },
-  archive: (primary) => type([ON_PRIMARY], variablesOf(primary)),
+  archive: (primary) => type([...blocksOf("PostgreSQL"), "pgbackrest --stanza=alpha check"], variablesOf(primary)),
   recover: async (spare, { time, storage, pristine }) => {
     configureTool(spare, storage);
-    const variables = {
-      ...variablesOf(spare),
-      TIME: time,
-      DATA: spare.dataDirectory,
-      CONFIG: fileOf(spare, "postgresql.conf"),
-    };
-    const packaged = `cp ${pristine.members[0]?.dataDirectory}/postgresql.conf "$CONFIG"
-      echo "unix_socket_directories = '$PGHOST'" >>"$CONFIG"`;
-    const service = 'pg_ctl -D "$DATA" -o "-c config_file=$CONFIG" -l "$DATA.log" start';
-    await type([packaged, ...ON_SPARE, service], variables);
+    const flags = ["--stanza", "alpha", "--pgbackrest-config", fileOf(spare, "pgbackrest.conf")];
+    const { advice, dataDirectory } = await restoreByThePage(time, join(storage, "recovered"), [
+      ...flags,
+      "--bin-directory",
+      oldest.binDirectory,
+    ]);
+    await typeAsOperator(advice.newDataservice);
+    const program = `pgbackrest --config=${fileOf(spare, "pgbackrest.conf")} --stanza=beta`;
+    const ownArchive = `mv -T ${dataDirectory} ${spare.dataDirectory}; cd ${spare.dataDirectory}
+      cat ${pristine.members[0]?.dataDirectory}/postgresql.conf - >>postgresql.conf <<EOF
+unix_socket_directories = '$PGHOST'
+archive_mode = on
+archive_command = '${program} archive-push %p'
+restore_command = '${program} archive-get %f %p'
+EOF
+      ${program} --no-online stanza-create; pg_ctl -D ${spare.dataDirectory} -l ${spare.logFile} start`;
+    await type([ownArchive], variablesOf(spare));
   },
 });

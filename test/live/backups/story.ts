@@ -179,7 +179,9 @@ export function tellStory(plot: Plot): Story {
     const [code] = await Promise.all([ended(), story.rex(`switch to ${primary === "db2" ? "db3" : "db2"}`)]);
     expect(code).toMatch(/^(?:gave-way|cancelled)$/);
     expect(await story.newest()).toMatchObject({ id: 3, code: "gave-way" });
-    expect(readdirSync(join(story.storage, "alpha")).filter((name) => !backup.endsWith(name))).toEqual([]);
+    expect(
+      readdirSync(join(story.storage, "alpha")).filter((name) => name !== "archive" && !backup.endsWith(name)),
+    ).toEqual([]);
     await story.untilWhole();
     await story.write();
   });

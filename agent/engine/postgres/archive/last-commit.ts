@@ -12,6 +12,11 @@ const RECORD_HEADER_BYTES = 24;
 const TRANSACTION_MANAGER = 1;
 /** Commit and abort, each also of a prepared transaction. */
 const ENDS = new Set([0x00, 0x20, 0x30, 0x40]);
+const WAL_MANAGER = 0;
+const CHECKPOINTS = new Set([0x00, 0x10]);
+/** Where a checkpoint has the time of its beginning, in seconds from 1970. */
+const CHECKPOINT_TIME_AT = 64;
+const RESTORE_POINT = 0x70;
 /** The lengths of the headers that may precede a record's data, by their first byte. The last two announce the data. */
 const HEADER_BYTES = new Map([
   [252, 5],
@@ -25,9 +30,10 @@ const EPOCH_WALL_MS = Date.UTC(2000, 0, 1);
 
 /**
  * Null if no transaction ends in it. Reads from the end, and as little as it can. Throws if the file is not the segment
- * with this number, as one that the server has recycled.
+ * with this number, as one that the server has recycled. With `isAnyRecord` checkpoints and restore points count, too: no
+ * recovery stops at them, but they show that no commit before their time is still to come.
  */
-export async function lastCommitIn(path: string, number: number): Promise<number | null> {
+export async function lastCommitIn(path: string, number: number, isAnyRecord = false): Promise<number | null> {
   const file = await open(path, "r");
   try {
     const { buffer: first } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
@@ -43,7 +49,7 @@ export async function lastCommitIn(path: string, number: number): Promise<number
         // No page is written behind a log switch.
         if (buffer.readBigUInt64LE(at + 8) !== head.address + BigInt(offset + at)) continue;
         const bytes = buffer.subarray(at + (offset + at === 0 ? HEAD_BYTES : SHORT_HEADER_BYTES), at + pageBytes);
-        const wallMs = lastOnPage(bytes, buffer.readUInt32LE(at + 16), after);
+        const wallMs = lastOnPage(bytes, buffer.readUInt32LE(at + 16), after, isAnyRecord);
         if (wallMs !== null) return wallMs;
         after = { bytes, length: after.length + bytes.length };
       }
@@ -55,26 +61,38 @@ export async function lastCommitIn(path: string, number: number): Promise<number
 }
 
 /** Of the records that begin on the page. One that ends in the next segment is not whole here, and does not count. */
-function lastOnPage(page: Buffer, continuedBytes: number, after: { bytes: Buffer; length: number }): number | null {
+function lastOnPage(
+  page: Buffer,
+  continuedBytes: number,
+  after: { bytes: Buffer; length: number },
+  isAnyRecord: boolean,
+): number | null {
   const bytes = Buffer.concat([page, after.bytes]);
   const aligned = (length: number) => Math.ceil(length / 8) * 8;
   let wallMs: number | null = null;
   for (let at = aligned(continuedBytes); at < page.length;) {
     const length = bytes.readUInt32LE(at);
     if (length < RECORD_HEADER_BYTES || at + length > page.length + after.length) break;
-    wallMs = timeOf(bytes.subarray(at, at + length)) ?? wallMs;
+    wallMs = timeOf(bytes.subarray(at, at + length), isAnyRecord) ?? wallMs;
     at += aligned(length);
   }
   return wallMs;
 }
 
-function timeOf(record: Buffer): number | null {
-  if (record[17] !== TRANSACTION_MANAGER || !ENDS.has((record[16] ?? 0) & 0x70)) return null;
+function timeOf(record: Buffer, isAnyRecord: boolean): number | null {
+  const [info = 0, manager] = record.subarray(16, 18);
+  const isOwn = isAnyRecord && manager === WAL_MANAGER;
+  const isCheckpoint = isOwn && CHECKPOINTS.has(info & 0xf0);
+  const isEnd = manager === TRANSACTION_MANAGER && ENDS.has(info & 0x70);
+  if (!isEnd && !isCheckpoint && !(isOwn && (info & 0xf0) === RESTORE_POINT)) return null;
+  const timeAt = isCheckpoint ? CHECKPOINT_TIME_AT : 0;
   for (let at = RECORD_HEADER_BYTES; ;) {
     const kind = record[at] ?? 0;
     const bytes = HEADER_BYTES.get(kind);
-    if (bytes === undefined || at + bytes + 8 > record.length) return null;
+    if (bytes === undefined || at + bytes + timeAt + 8 > record.length) return null;
     at += bytes;
-    if (kind >= FIRST_OF_DATA) return EPOCH_WALL_MS + Number(record.readBigInt64LE(at) / 1_000n);
+    if (kind < FIRST_OF_DATA) continue;
+    const time = record.readBigInt64LE(at + timeAt);
+    return isCheckpoint ? Number(time) * 1_000 : EPOCH_WALL_MS + Number(time / 1_000n);
   }
 }

@@ -47,12 +47,18 @@ export interface Reaches {
 
 /**
  * `backups`: of one cluster, oldest first. `timeline`: the one to follow, if not the one that was archived to last. A
- * segment counts if any repository that can be read has it, as for `archive-get`. Rejects with a sentence for people.
+ * segment counts if any repository that can be read has it, as for `archive-get`. `isAnyRecord`: as for
+ * `lastCommitIn`. Rejects with a sentence for people.
  */
 export async function reachesOf(
   job: Job,
   repository: Repository,
-  { info, backups, timeline }: { info: Info; backups: readonly StoredBackup[]; timeline?: number | undefined },
+  {
+    info,
+    backups,
+    timeline,
+    isAnyRecord,
+  }: { info: Info; backups: readonly StoredBackup[]; timeline?: number | undefined; isAnyRecord?: boolean },
 ): Promise<Reaches> {
   const ranges = info.archives.filter(({ cluster }) => isSameCluster(cluster, backups.at(-1)?.cluster ?? null));
   const listings = ranges.map((range) => new Listing(repository, range));
@@ -78,7 +84,7 @@ export async function reachesOf(
     const commitIn = async (number: number): Promise<number | null> => {
       for (const listing of listings) {
         const listed = await listing.find(job, fileOn(line, number));
-        if (listed) return fetch(listing, listed).then(() => lastCommitIn(into, number));
+        if (listed) return fetch(listing, listed).then(() => lastCommitIn(into, number, isAnyRecord));
       }
       throw new Error(`${fileOn(line, number)} has just left the archive: try again`);
     };

@@ -1,0 +1,188 @@
+/** Plans a recovery from pgBackRest's repositories, whose archive can be listed beforehand. */
+import { join } from "node:path";
+import type { RecoveryWindow } from "#shared/domain/archive.ts";
+import { momentText } from "#shared/domain/recovery.ts";
+import { runScript } from "../../../backup/job.ts";
+import { shellWord } from "../../../os/shell-words.ts";
+import type { Job } from "../../backup-driver.ts";
+import { type RecoveryDriver, RecoveryFailure, type RecoveryRequest } from "../../recovery-driver.ts";
+import { type Reach, type Reaches, reachesOf } from "../backup/reach.ts";
+import {
+  type Info,
+  isSameCluster,
+  programOf,
+  readInfo,
+  type Repository,
+  restoreStored,
+  type StoredBackup,
+  usableBackups,
+} from "../backup/repository.ts";
+import { WORKSHOP } from "./fetch.ts";
+import { TABLESPACES } from "./prepare.ts";
+import { archiveNow } from "./primary.ts";
+import { memoryFor, recoverCopy } from "./recovered.ts";
+import { ARCHIVE_NOW } from "./replay.ts";
+import { findPrograms } from "./server.ts";
+
+/** The WAL that is kept after it was replayed. More is needed between distant checkpoints: the disk is watched meanwhile. */
+export const WAL_BYTES = 256 * 1_024 * 1_024;
+const MAX_NAMED_WINDOWS = 5;
+
+export const planWithPgbackrest: RecoveryDriver = async (source, job, request) => {
+  const { target } = request;
+  const repository = { stanza: source.stanza ?? "", configFile: source.toolConfig };
+  await runScript(job, "command -v pgbackrest", []).catch(() => {
+    throw new RecoveryFailure("not-installed", "pgbackrest is not installed", "install the package of that name");
+  });
+  if (target === "latest") await archiveNow(source, job, request);
+  const find = () => choose(job, repository, request);
+  const { reach, timeline } = await find().catch(async (error: unknown) => {
+    if (error instanceof NotArchivedYet && (await archiveNow(source, job, request))) return find();
+    throw error;
+  });
+  const { backup, lastSegment } = reach;
+  const programs = await findPrograms(job, Number.parseInt(backup.cluster.version, 10), source.binDirectory);
+  return {
+    backup: { label: backup.label, consistentWallMs: backup.stopWallMs, bytes: backup.sizeBytes },
+    diskBytes: backup.sizeBytes + WAL_BYTES,
+    memoryBytes: memoryFor(request.isScratch),
+    recover: async (work) => {
+      const { directory, dataDirectory } = work.place;
+      // A restore empties the spool, and an asynchronous archive-get shares it. Both would be the member's.
+      const apart = ["spool", "lock"].map((name) => `--${name}-path=${join(directory, WORKSHOP, name)}`);
+      const words = [
+        "--type=none",
+        `--tablespace-map-all=${join(directory, TABLESPACES)}`,
+        "--log-level-file=off",
+        ...apart,
+      ];
+      await restoreStored(work.job, repository, { backup, directory: dataDirectory, words });
+      const get = [...programOf(repository), `--pg1-path=${dataDirectory}`, "--reset-pg1-host", "--no-archive-async"];
+      const command = `${get.map(shellWord).join(" ").replaceAll("%", "%%")} --log-level-console=warn archive-get %f %p`;
+      return recoverCopy(source, work, { programs, routeOf: () => ({ target, command, timeline, lastSegment }) });
+    },
+  };
+};
+
+class NotArchivedYet extends RecoveryFailure {}
+
+async function choose(
+  job: Job,
+  repository: Repository,
+  request: RecoveryRequest,
+): Promise<{ reach: Reach; timeline: number }> {
+  const { target, backup: label, timeline } = request;
+  const info = await readInfo(job, repository).catch((error: Error) => {
+    throw new RecoveryFailure("invalid-configuration", error.message, "check pgBackRest's configuration, and --stanza");
+  });
+  const backups = candidates(job, info, repository, request);
+  const survey = (isAnyRecord: boolean) =>
+    reachesOf(job, repository, { info, backups, timeline, isAnyRecord }).catch((error: Error) => {
+      if (/: install \w+, which|\| install \w+, which/.test(error.message))
+        throw new RecoveryFailure("not-installed", error.message, "");
+      throw error;
+    });
+  const found = await survey(false);
+  if (found.doubt !== null)
+    throw new RecoveryFailure("not-recoverable", found.doubt, "name the dataservice's by --timeline");
+  const isWanted = ({ backup }: Reach) => (label ?? backup.label) === backup.label;
+  if (target === "latest") return { reach: toTheEnd(job, found, backups, request), timeline: found.timeline };
+  const leads = (reach: Reach) =>
+    isWanted(reach) && isSpan(reach.window) && reach.window.fromWallMs <= target && target <= reach.window.toWallMs;
+  // On a quiet server a checkpoint or a restore point shows that the archive is complete.
+  const reach = found.reaches.findLast(leads) ?? (await survey(true)).reaches.findLast(leads);
+  if (reach) return { reach, timeline: found.timeline };
+  const before = found.reaches.findLast((each) => isWanted(each) && each.backup.stopWallMs < target);
+  const unreached = `${momentText(target)} cannot be recovered`;
+  if (!before)
+    throw new RecoveryFailure(
+      "not-recoverable",
+      `${unreached}: no usable backup has ended before it`,
+      windowsText(found),
+    );
+  if (before.missing !== null)
+    throw new RecoveryFailure(
+      "not-recoverable",
+      `${unreached}: the archive lacks ${before.missing}`,
+      windowsText(found),
+    );
+  throw new NotArchivedYet(
+    "not-recoverable",
+    `${unreached}: the archive ends before it, with ${before.lastSegment}`,
+    `${windowsText(found)}. \`--to latest\` takes all that is archived. To have the rest archived, ${ARCHIVE_NOW}`,
+  );
+}
+
+/** The backups of one cluster: a time before a major upgrade needs those of the old one. */
+function candidates(
+  job: Job,
+  info: Info,
+  { stanza }: Repository,
+  { target, backup: label }: RecoveryRequest,
+): StoredBackup[] {
+  const faults = info.repos.flatMap(({ repo, fault }) => (fault === null ? [] : [`repo${repo}: ${fault}`]));
+  for (const fault of faults) job.warn(`pgBackRest cannot use ${fault}`);
+  const named = info.backups.find((backup) => backup.label === label);
+  if (label !== undefined && !named)
+    throw new RecoveryFailure("no-backup", `stanza ${stanza} has no backup ${label}`, "`pgbackrest info` lists them");
+  const earlier = info.backups.filter(({ stopWallMs }) => target === "latest" || stopWallMs < target);
+  const last = named ?? earlier.at(-1);
+  if (last?.isDamaged)
+    job.warn(`backup ${last.label} holds pages with wrong checksums${named ? "" : ", and was passed over"}`);
+  const cluster = named?.cluster ?? (target === "latest" ? null : (last?.cluster ?? null));
+  const usable = usableBackups(info, cluster);
+  const backups = info.backups.filter(
+    (backup) => usable.includes(backup) || (backup.label === label && isSameCluster(backup.cluster, cluster)),
+  );
+  if (backups.length > 0) return backups;
+  const why = info.backups.length > 0 ? ["each is damaged, or from before an upgrade"] : faults;
+  const remedy =
+    info.backups.length > 0
+      ? "make one, or name one by --backup"
+      : "make one, or check the stanza's name and pgBackRest's configuration";
+  throw new RecoveryFailure(
+    "no-backup",
+    `stanza ${stanza} holds no usable backup${why.length > 0 ? ` (${why.join("; ")})` : ""}`,
+    remedy,
+  );
+}
+
+function toTheEnd(
+  job: Job,
+  found: Reaches,
+  backups: StoredBackup[],
+  { backup: label, onBackup }: RecoveryRequest,
+): Reach {
+  const reach = found.reaches.findLast(({ backup }) => (label ?? backup.label) === backup.label);
+  const newest = backups.findLast((backup) => (label ?? backup.label) === backup.label);
+  const refuse = (backup: StoredBackup | undefined, why: string) => {
+    if (backup) onBackup?.(backup.label);
+    return new RecoveryFailure(
+      "not-recoverable",
+      `the end of the archive cannot be recovered: ${why}`,
+      windowsText(found),
+    );
+  };
+  if (!reach) throw refuse(newest, `the archive lacks WAL that backup ${newest?.label} needs`);
+  if (reach.missing !== null)
+    throw refuse(reach.backup, `after backup ${reach.backup.label} it lacks ${reach.missing}, and then continues`);
+  // A backup is a witness of WAL that the archive should have, unless a failover has left its timeline.
+  const isBeyond = ({ wal }: StoredBackup) =>
+    wal !== null && Number.parseInt(wal.stop.slice(0, 8), 16) === found.timeline && wal.stop > reach.lastSegment;
+  const witness = backups.findLast(isBeyond);
+  if (witness)
+    throw refuse(witness, `it ends with ${reach.lastSegment}, and backup ${witness.label} needs ${witness.wal?.stop}`);
+  if (newest && newest.label !== reach.backup.label)
+    job.warn(`backup ${newest.label} was passed over: its WAL is not that of timeline ${found.timeline}`);
+  return reach;
+}
+
+function isSpan({ fromWallMs, toWallMs }: RecoveryWindow): boolean {
+  return fromWallMs !== toWallMs || fromWallMs % 1_000 !== 0;
+}
+
+function windowsText({ windows }: Reaches): string {
+  const spans = windows.filter(isSpan).slice(-MAX_NAMED_WINDOWS);
+  if (spans.length === 0) return "no span of time can be recovered from this archive";
+  return `give a time ${spans.map(({ fromWallMs, toWallMs }) => `from ${momentText(fromWallMs)} to ${momentText(toWallMs)}`).join(", or ")}`;
+}
