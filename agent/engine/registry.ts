@@ -32,10 +32,11 @@ const FACTORIES: Readonly<Record<EngineName, Factory>> = {
 /** `host`: the name of this member on its upstream. */
 export const makeEngine: Factory = (server, host, log) => FACTORIES[server.engine](server, host, log);
 
-/** Null for an engine whose servers send copies by themselves. */
+/** Null for PostgreSQL, whose servers send copies and describe them by themselves. */
 export async function makeCopySource(server: ServerConfig, host: string, log: Logger): Promise<CopySource | null> {
-  if (server.engine !== "mariadb") return null;
-  return (await binlogEngines()).mariadbCopySource(binlogOptionsOf(server, host, log));
+  if (server.engine === "postgres") return null;
+  const { mariadbCopySource, mysqlCopySource } = await binlogEngines();
+  return (server.engine === "mariadb" ? mariadbCopySource : mysqlCopySource)(binlogOptionsOf(server, host, log));
 }
 
 export async function makeBackupDriver(server: ServerConfig, host: string, log: Logger): Promise<BackupDriver> {

@@ -52,7 +52,7 @@ export function copyObstacle(options: BinlogOptions, engine: Dialect["engine"]):
   return withSession(options, (connection) => whyNotWhole((sql) => connection.ask(sql, TABLES_TIMEOUT_MS), engine));
 }
 
-/** Throws a Refusal that names the tables whose rows the engine's own tool leaves out. Spec: PROVISION-1 */
+/** Throws a Refusal that names the tables whose rows the engine's own tool leaves out. Spec: PROVISION-3 */
 export async function assertCopiesAll(job: Job, options: BinlogOptions, engine: Dialect["engine"]): Promise<void> {
   const why = await asking(options, job.signal, (ask) => whyNotWhole(ask, engine));
   if (why !== null) throw new Refusal("not-whole", why);

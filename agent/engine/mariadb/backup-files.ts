@@ -36,7 +36,7 @@ export async function forgetSecrets(job: Job, directory: string): Promise<void> 
 
 /**
  * Options in a group `[mariadb-backup]` make the tool leave tables out, or continue after a damaged page, and end well. Throws a
- * Refusal for such a copy. `model`: a data directory whose tables it must have. Spec: PROVISION-1
+ * Refusal for such a copy. `model`: a data directory whose tables it must have. Spec: PROVISION-3
  */
 export async function assertComplete(job: Job, directory: string, model: string): Promise<void> {
   const lines = async (script: string) =>

@@ -1,6 +1,6 @@
 /**
  * Backups and copies of a MariaDB server with every kind of table, and with encryption.
- * Spec: PROVISION-1
+ * Spec: PROVISION-3
  */
 import { execFileSync } from "node:child_process";
 import {

@@ -1,4 +1,4 @@
-/** Which tables a copy of a server does not hold. Spec: PROVISION-1 */
+/** Which tables a copy of a server does not hold. Spec: PROVISION-3 */
 import type { Ask } from "../conditions/table.ts";
 import { codeOf, isServerRefusal, textOf } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
