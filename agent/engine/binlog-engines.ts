@@ -4,3 +4,5 @@ export { mariadbCopySource } from "./mariadb/copy-source.ts";
 export { mysqlEngine } from "./mysql/engine.ts";
 export { mariadbBackups } from "./mariadb/backup-driver.ts";
 export { mysqlBackups, mysqlCopySource } from "./mysql/backup-driver.ts";
+export { mariadbRecovery } from "./mariadb/recovery.ts";
+export { mysqlRecovery } from "./mysql/recovery.ts";

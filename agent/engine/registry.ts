@@ -15,7 +15,6 @@ import { postgresEngine } from "./postgres/driver.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
 import { partsOfOld } from "./postgres/rebuild/parts.ts";
 import type { Rebuilds } from "./carry-out.ts";
-import { type RecoveryDriver, RecoveryFailure } from "./recovery-driver.ts";
 import { Retention } from "./retention.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 
@@ -48,10 +47,6 @@ export async function makeBackupDriver(server: ServerConfig, host: string, log: 
     configFile,
     fullEveryMs: server.backup_full_every_ms,
   });
-}
-
-export async function recoveryDriverOf(engine: EngineName): Promise<RecoveryDriver> {
-  throw new RecoveryFailure("not-installed", `${engine} cannot be recovered to a time`, "upgrade Interrex");
 }
 
 export function rebuildsOf(server: ServerConfig, log: Logger): Rebuilds {

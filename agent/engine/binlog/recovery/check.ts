@@ -1,0 +1,83 @@
+/** Reads every table of a recovered server, one at a time. */
+import type { Checked } from "../../recovery-driver.ts";
+import { isServerRefusal, quoted, type Row, textOf } from "../connection/connection.ts";
+import { nameOf, type RecoveryServer, ServerCrash } from "./server.ts";
+
+/** A damaged system tablespace would crash the server on every table. */
+const MAX_CRASHES = 10;
+/** Rows that cannot be longer than this have all their values in the index, whatever the page size is. */
+const MAX_INLINE_BYTES = 400;
+/** The server runs without the engines whose rows are elsewhere. */
+const ELSEWHERE = /Unknown storage engine '(?:FEDERATED|SPIDER|CONNECT|SPHINX|S3)'/i;
+
+const DATABASES_SQL = `SELECT schema_name AS name FROM information_schema.schemata
+  WHERE schema_name NOT IN ('information_schema', 'performance_schema') ORDER BY 1`;
+
+/** Spec: BACKUP-6 */
+export async function checkTables(server: RecoveryServer): Promise<Checked> {
+  const { job, onProgress } = server.work;
+  const databases = (await server.ask(DATABASES_SQL)).map(({ name }) => textOf(name));
+  const checked: Checked = { databases: databases.length, tables: 0, damaged: [] };
+  let crashes = 0;
+  for (const database of databases) {
+    for (const { table, isWide } of await tablesIn(server, database)) {
+      const name = `${database}.${table}`;
+      onProgress({ step: "checking", detail: name });
+      checked.tables += 1;
+      try {
+        const detail = await damageOf(server, `${nameOf(database)}.${nameOf(table)}`, isWide);
+        if (ELSEWHERE.test(detail)) job.warn(`${name} was not checked: its rows are not in this server`);
+        else if (detail !== "") checked.damaged.push({ name, detail });
+      } catch (error) {
+        if (!(error instanceof ServerCrash) && !isServerRefusal(error)) throw error;
+        checked.damaged.push({ name, detail: (error as Error).message });
+        if (!(error instanceof ServerCrash)) continue;
+        crashes += 1;
+        if (
+          crashes < MAX_CRASHES &&
+          (await server.start().then(
+            () => true,
+            () => false,
+          ))
+        )
+          continue;
+        job.signal.throwIfAborted();
+        job.warn(`the tables after ${name} were not checked, because the server does not keep running`);
+        return checked;
+      }
+    }
+  }
+  return checked;
+}
+
+async function tablesIn(server: RecoveryServer, database: string): Promise<{ table: string; isWide: boolean }[]> {
+  const tables = await server.ask(`SHOW FULL TABLES FROM ${nameOf(database)}`);
+  const narrow = await server.ask(
+    `SELECT MIN(table_name) AS name FROM information_schema.columns WHERE table_schema = ${quoted(database)}
+      GROUP BY CAST(table_name AS BINARY)
+      HAVING SUM(COALESCE(character_octet_length, IF(numeric_precision IS NULL AND data_type NOT REGEXP 'date|time|year', 1e9, 0)))
+        <= ${MAX_INLINE_BYTES}`,
+  );
+  const names = new Set(narrow.map(({ name }) => textOf(name)));
+  return tables
+    .map((row) => Object.values(row).map(textOf))
+    .filter(([, type]) => type !== "VIEW")
+    .map(([table = ""]) => ({ table, isWide: !names.has(table) }));
+}
+
+/** Empty if there is none. */
+async function damageOf(server: RecoveryServer, table: string, isWide: boolean): Promise<string> {
+  const lines = await server.ask(`CHECK TABLE ${table}`);
+  const isFault = (line: Row) =>
+    /^error$/i.test(textOf(line["Msg_type"])) || (line["Msg_type"] === "status" && line["Msg_text"] !== "OK");
+  if (lines.some(isFault)) return textsOf(lines, "Msg_text");
+  // InnoDB's check does not read the pages of long values, and some engines have no check.
+  if (!isWide && lines.some((line) => line["Msg_type"] === "status")) return "";
+  const [sum] = await server.ask(`CHECKSUM TABLE ${table} EXTENDED`);
+  const errors = (await server.ask("SHOW WARNINGS")).filter(({ Level }) => Level === "Error");
+  return textsOf(errors, "Message") || (sum?.["Checksum"] === null ? "its rows cannot be read" : "");
+}
+
+function textsOf(rows: readonly Row[], column: string): string {
+  return [...new Set(rows.map((row) => textOf(row[column])))].slice(0, 3).join("; ");
+}
