@@ -117,8 +117,8 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     await runAsAgent(story.member("db1"), `USE ${String(name)}`, ...unusual(28, 29));
     story.acknowledged.push(28, 29);
     await expectAllRows();
-    // The newest file is renamed while it is current.
-    const stored = files().filter((path) => !path.includes("/000003-"));
+    // The files of the present timeline, 4, may be renamed at any moment.
+    const stored = files().filter((path) => /\/00000[23]-/.test(path));
     expect(stored.flatMap((path) => rowsIn(execFileSync("zstd", ["-dcf", path])))).toEqual(
       expect.arrayContaining(story.acknowledged.slice(0, 20)),
     );
@@ -148,7 +148,7 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     story.cluster.host(primary).killAgent();
     await story.cluster.host(primary).startAgent();
     await story.untilWhole();
-    truncateSync(files().findLast((path) => path.includes("/000002-")) ?? "", 300);
+    truncateSync(files().findLast((path) => path.includes("/000002-")) ?? "", 100);
     expect((await planned()).plan.gap).toContain("the archive lacks");
     await story.rex(`datasource ${keeper} provision`);
     await story.untilWhole();
