@@ -1,5 +1,5 @@
 /** The driver for one PostgreSQL server, version 13 to 18. */
-import { MAX_TROUBLES, type Endpoint, type LogNeed, type SyncSet } from "#shared/domain/messages.ts";
+import { MAX_TROUBLES, type Endpoint, type LogNeed, type LogPoint, type SyncSet } from "#shared/domain/messages.ts";
 import { lsnBytes } from "#shared/domain/position.ts";
 import type {
   Engine,
@@ -21,6 +21,9 @@ import { type Means, POSTGRES_CONDITIONS } from "./conditions.ts";
 import type { Facts } from "./probe/facts.ts";
 import { neededOf } from "./probe/foreign-standbys.ts";
 import { despiteCleanup } from "./server/cleanup-command.ts";
+import { withoutCommands } from "./archive/command.ts";
+import { ArchiveKeeper } from "./archive/keeper.ts";
+import { saveWhatIsLeft } from "./archive/ready.ts";
 import { holdLog, archiveReceived } from "./archive/received.ts";
 import { checkServer } from "./check/check.ts";
 import {
@@ -111,6 +114,7 @@ class PostgresDriver implements Driver {
   readonly #streamCheck: StreamCheck;
   readonly #startWatch: StartWatch;
   readonly #slots: SlotKeeper;
+  readonly #archive: ArchiveKeeper;
   readonly #formerSlots: FormerSlots;
   readonly #sessionBlock: SessionBlock;
   readonly #conditions = this.#watchConditions();
@@ -156,6 +160,7 @@ class PostgresDriver implements Driver {
       isReplayDelayed: () => this.#probe.isReplayDelayed,
       onSlotLacking: () => void this.#exclusively(SLOTS_MS, leaveSlot),
     });
+    this.#archive = new ArchiveKeeper(options);
     this.#startWatch = new StartWatch(options);
     this.#slots = new SlotKeeper({ options, withServer: (work) => this.#withSlots(work) });
     this.#formerSlots = new FormerSlots({
@@ -176,8 +181,9 @@ class PostgresDriver implements Driver {
 
   observe({ mayRestart, orders }: Rights = { mayRestart: false }): Promise<Observation> {
     this.#probe.strangers.know(orders?.()?.sync?.members ?? []);
-    if (this.#isAtRest && (orders?.()?.role ?? "unfounded") !== "unfounded") this.#separateSettings();
-    return this.#conditions.observe(() => this.#observe(mayRestart), orders);
+    const isMember = (orders?.()?.role ?? "unfounded") !== "unfounded";
+    if (this.#isAtRest && isMember) this.#separateSettings();
+    return this.#conditions.observe(() => this.#observe(mayRestart, isMember), orders);
   }
 
   #separateSettings(): void {
@@ -202,7 +208,7 @@ class PostgresDriver implements Driver {
     return new Conditions({ table: POSTGRES_CONDITIONS, means, look, survey, isAtRest });
   }
 
-  async #observe(mayRestart: boolean): Promise<Observation> {
+  async #observe(mayRestart: boolean, isMember: boolean): Promise<Observation> {
     const { nextFence, isFencing } = this.#supervisor;
     const probed = isFencing ? this.#probe.glance() : await this.#probe.observe();
     const observation = this.#space.after(
@@ -216,8 +222,10 @@ class PostgresDriver implements Driver {
     else if (report.state === "stopped") this.#watchUpstream(null);
     if (this.#options.memberSlots === true && this.#isAtRest) this.#slots.watch();
     const trouble = this.#streamCheck.after(observation, this.#probe.slot) ?? this.#startWatch.after(report);
-    const troubles = [...health.troubles, ...(trouble ? [trouble] : []), ...this.#slots.troubles];
-    return { ...observation, health: { ...health, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
+    const archive = this.#archive.after(observation, isMember && this.#supervisor.isAtRest);
+    const troubles = [...health.troubles, ...(trouble ? [trouble] : []), ...this.#slots.troubles, ...archive.troubles];
+    const archived = archive.archivedTimeline > 0 && { archivedTimeline: archive.archivedTimeline };
+    return { ...observation, health: { ...health, ...archived, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
   }
 
   keepLog(needs: readonly LogNeed[]): void {
@@ -396,18 +404,29 @@ class PostgresDriver implements Driver {
   }
 
   rebuild(task: CopyTask, log: Parameters<Driver["rebuild"]>[1]): Promise<string> {
-    return this.#replaceData(task, (control) => rebuild({ ...control, ...log }));
+    return this.#replaceData(task, log.fork, (control) => rebuild({ ...control, ...log }));
   }
 
   provision(task: CopyTask): Promise<string> {
-    return this.#replaceData(task, provision);
+    return this.#replaceData(task, null, provision);
   }
 
-  async #replaceData(task: CopyTask, work: (control: Provisioning) => Promise<string>): Promise<string> {
+  async #replaceData(
+    task: CopyTask,
+    fork: LogPoint | null,
+    work: (control: Provisioning) => Promise<string>,
+  ): Promise<string> {
     this.#watchUpstream(null);
     await this.#prepareLogin(task.upstream);
     const options = { ...this.#options, ...sourceLogin(task.upstream, this.#options) };
-    const how = await work({ ...task, options, connection: this.#control, onExit: this.#onExit });
+    await saveWhatIsLeft({ ...task, options }, fork).catch(({ message }: Error) => {
+      const found = `WAL that the archive lacks cannot be kept (${message})`;
+      // A clone leaves the old directory.
+      if (!fork || options.rebuild?.kind !== "rewind") return options.log.warn(`${found}: it stays in the old pg_wal`);
+      throw new Refusal("log-not-kept", `${found}: repair the archive or make room, then recover the member again`);
+    });
+    const control = { ...task, options, connection: this.#control, onExit: this.#onExit };
+    const how = await withoutCommands(options.dataDirectory, () => work(control));
     this.#probe.forget();
     return how;
   }
@@ -463,6 +482,7 @@ class PostgresDriver implements Driver {
     this.#abandon();
     this.#watch.close();
     this.#streamCheck.close();
+    this.#archive.close();
     this.#formerSlots.close();
     this.#probe.close();
     this.#control.discard();

@@ -3,7 +3,8 @@ import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, wr
 import { join } from "node:path";
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { archiveWhatIsLeft, isReady, leaveArchiving } from "../../../agent/engine/postgres/archive/ready.ts";
+import { archiveWhatIsLeft, leaveArchiving } from "../../../agent/engine/postgres/archive/ready.ts";
+import { isReady } from "../../../agent/engine/postgres/archive/status.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server as newest, newestOnly } from "../support/servers.ts";
 
@@ -121,6 +122,20 @@ describe("an archive that has the older segments", () => {
     const file = await endSegment(primary);
     await failOver();
     await untilArchived(file);
+  });
+
+  // Spec: OPEN-10
+  test("and a timeline that does not continue a standby's WAL lets it start", async () => {
+    await cluster.sql(primary, "CHECKPOINT");
+    await cluster.untilSame(primary, successor);
+    mustBeOk(await cluster.fence(successor));
+    // The standby has fetched it while it did not stream.
+    const first = readFileSync(inLog(successor, "00000002.history"), "utf8");
+    const history = `${first}2\t${first.split("\t")[1]}\tno recovery target specified\n`;
+    writeFileSync(inLog(successor, "00000003.history"), history, { mode: 0o644 });
+    expect(await successor.engine.start(STEP_MS)).toEqual({ ok: true });
+    await endSegment(primary);
+    await cluster.untilSame(primary, successor);
   });
 
   test("and a full disk is waited for: no segment is given up without a copy", async () => {

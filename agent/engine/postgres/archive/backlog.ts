@@ -6,8 +6,8 @@ import { utcSecond } from "#shared/domain/utc.ts";
 import { problemReport } from "../../engine.ts";
 
 const LOOK_EVERY_MS = 5_000;
-/** The archiver tries three times, and then pauses for a minute. */
-const STUCK_MS = 60_000;
+/** So that it is a problem within a minute. */
+const STUCK_MS = 45_000;
 const READY = ".ready";
 
 export class ArchiveBacklog {

@@ -1,80 +1,169 @@
-/** Runs the operator's own archive commands as the server would run them. */
-import { readFileSync, rmSync } from "node:fs";
-import { join } from "node:path";
-import { configuredSetting, KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
+/**
+ * Runs the operator's own archive commands as the server would run them, but on a copy of one file in a directory of its
+ * own. Tools such as pgBackRest and WAL-G also archive whatever else is marked as ready beside that file, which may be WAL
+ * from beyond a fork, and `archive-push-queue-max` drops the file if too much is.
+ */
+import { lchown, mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
+import { basename, join } from "node:path";
+import { KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
+import { operatorValues } from "../files/operator-arguments.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { PostgresOptions } from "../options.ts";
-import { runProgram, configured } from "../host/programs.ts";
-import type { ProgramEnd } from "../../../os/programs.ts";
+import { runProgram } from "../host/programs.ts";
+import { copyUnrecycled, headOf } from "./segment-file.ts";
+import { lastOutput } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
 
-const QUESTION_MS = 5_000;
 const FILE_MS = 60_000;
-const FETCHED = "interrex.fetched";
 /** A file in the archive that has not changed for this long is no longer being copied. */
 const STEADY_MS = 1_000;
+/** Base backups skip such a name. */
+const WORKPLACE = "pgsql_tmp.interrex.archive-";
+const ON = /^(?:on|true|yes|1)$/i;
 
 /**
- * What the archive has under a file's name. `different` is usually the piece that a crash in mid-copy has left. A file
- * that is gone from this disk cannot be compared, and counts as the same.
+ * What the archive has under a file's name. A `piece` is shorter than the file, as after a crash in mid-copy. A file that
+ * is gone from this disk cannot be compared, and counts as the same.
  */
-export type Stored = "same" | "different" | "absent";
+export type Stored = "same" | "piece" | "different" | "absent";
 
+/** `path` is that of a file on this host, under the name that it has in the archive. */
 export interface Archive {
-  store: (file: string) => Promise<ProgramEnd>;
-  /** Null without a `restore_command`. */
-  find: ((file: string) => Promise<Stored>) | null;
+  /** Returns why the command has failed, or null. */
+  store: (path: string) => Promise<string | null>;
+  /** Both are null without a `restore_command`. An archive that does not answer seems to lack everything. */
+  fetch: ((file: string) => Promise<Buffer | null>) | null;
+  find: ((path: string) => Promise<Stored>) | null;
 }
 
-/** Null where the server archives nothing, or archives by a library, which only the server itself can run. */
-export async function archiveOf(options: PostgresOptions): Promise<Archive | null> {
+/**
+ * Null where the server archives nothing, archives as a standby too, or by a library, which only the server itself can run.
+ * It reads the files: `postgres -C` would look like a process of the server to a fence or a start.
+ */
+export function archiveOf(options: PostgresOptions, signal?: AbortSignal): Archive | null {
+  const names = ["archive_mode", "archive_command", "archive_library", "restore_command", KEPT_RESTORE_COMMAND];
+  const values = operatorValues(options, names);
+  const [mode = "", command, library, own, kept] = names.map(
+    (name) => values.find((each) => each.name === name)?.value,
+  );
+  if (!ON.test(mode) || !command || library) return null;
+  const restore = own || kept;
   const { dataDirectory } = options;
-  const ask = (name: string) => configured(options, name, new Deadline(QUESTION_MS));
-  if ((await ask("archive_mode")) !== "on") return null;
-  const [command, library] = [await ask("archive_command"), await ask("archive_library")];
-  if (!command || library) return null;
-  const restore = (await ask("restore_command")) || configuredSetting(dataDirectory, KEPT_RESTORE_COMMAND);
-  const run = (text: string, values: Record<string, string>) =>
-    runProgram({
+  const run = async (
+    text: string,
+    { directory, ending }: Workplace,
+    file: string,
+    given: Record<string, string> = {},
+  ) => {
+    const words: Record<string, string> = { "%p": join(basename(directory), file), "%f": file, "%%": "%", ...given };
+    await giveToServer(dataDirectory, [directory]);
+    return runProgram({
       path: "/bin/sh",
-      args: ["-c", text.replaceAll(/%[pfr%]/g, (placeholder) => values[placeholder] ?? placeholder)],
+      args: ["-c", text.replaceAll(/%[pfr%]/g, (placeholder) => words[placeholder] ?? placeholder)],
       owner: options,
       workingDirectory: dataDirectory,
+      // Its spool belongs to the server, and remembers a segment that was dropped as archived.
+      environment: { PGBACKREST_ARCHIVE_ASYNC: "n" },
+      signal: signal ? AbortSignal.any([signal, ending]) : ending,
       deadline: new Deadline(FILE_MS),
     });
-  const fetch = async (file: string): Promise<Buffer | null> => {
-    const fetched = join(dataDirectory, FETCHED);
-    rmSync(fetched, { force: true });
-    try {
-      // A command may delete all segments older than `%r`. This value is the oldest of all, so nothing is deleted.
-      const values = { "%p": FETCHED, "%f": file, "%r": "0".repeat(24), "%%": "%" };
-      const { ok } = await run(String(restore), values);
-      return ok ? bytesIfThere(fetched) : null;
-    } finally {
-      rmSync(fetched, { force: true });
-    }
   };
-  const find = (file: string): Promise<Stored> => {
+  const store = (path: string) =>
+    inWorkplace(dataDirectory, async (place) => {
+      const file = basename(path);
+      const [copy, statuses] = [join(place.directory, file), join(place.directory, "archive_status")];
+      await copyUnrecycled(path, copy);
+      if (/^[0-9A-F]{24}$/.test(file) && !(await headOf(copy)))
+        return `${path} does not hold the WAL that its name says`;
+      await mkdir(statuses, { mode: 0o700 });
+      await writeFile(join(statuses, `${file}.ready`), "");
+      await giveToServer(dataDirectory, [copy, statuses]);
+      const ended = await run(command, place, file);
+      return ended.ok ? null : lastOutput(ended);
+    });
+  if (!restore) return { store, fetch: null, find: null };
+  const fetch = (file: string) =>
+    inWorkplace(dataDirectory, async (place) => {
+      // A command may delete all segments older than `%r`. This value is the oldest of all, so nothing is deleted.
+      const { ok } = await run(restore, place, file, { "%r": "0".repeat(24) });
+      signal?.throwIfAborted();
+      place.ending.throwIfAborted();
+      return ok ? bytesIfThere(join(place.directory, file)) : null;
+    });
+  const find = (path: string): Promise<Stored> => {
     const deadline = new Deadline(FILE_MS);
     let before: Buffer | null = null;
     return until<Stored>({ everyMs: STEADY_MS, ref: false }, async () => {
-      const stored = await fetch(file);
+      const stored = await fetch(basename(path));
       if (stored === null) return "absent";
-      if (stored.equals(bytesIfThere(join(dataDirectory, "pg_wal", file)) ?? stored)) return "same";
-      if ((before !== null && stored.equals(before)) || deadline.isOver) return "different";
+      const here = (await bytesIfThere(path)) ?? stored;
+      if (stored.equals(here)) return "same";
+      if ((before !== null && stored.equals(before)) || deadline.isOver)
+        return stored.length < here.length ? "piece" : "different";
       before = stored;
       return null;
     });
   };
-  return {
-    store: (file) => run(command, { "%p": `pg_wal/${file}`, "%f": file, "%%": "%" }),
-    find: restore ? find : null,
-  };
+  return { store, fetch, find };
 }
 
-function bytesIfThere(path: string): Buffer | null {
+interface Workplace {
+  directory: string;
+  ending: AbortSignal;
+}
+
+/** The commands under way for each data directory, and what ends them. */
+const uses = new Map<string, { ending: AbortController; running: Set<Promise<unknown>> }>();
+
+function usesOf(dataDirectory: string) {
+  const found = uses.get(dataDirectory) ?? { ending: new AbortController(), running: new Set<Promise<unknown>>() };
+  uses.set(dataDirectory, found);
+  return found;
+}
+
+/** Ends all commands, and begins none until `work` has settled: pg_rewind fails if a file vanishes under it. */
+export async function withoutCommands<T>(dataDirectory: string, work: () => Promise<T>): Promise<T> {
+  const { ending, running } = usesOf(dataDirectory);
+  ending.abort(new Error("the data directory is being replaced"));
   try {
-    return readFileSync(path);
+    await Promise.allSettled(running);
+    return await work();
+  } finally {
+    uses.delete(dataDirectory);
+  }
+}
+
+async function inWorkplace<T>(dataDirectory: string, use: (place: Workplace) => Promise<T>): Promise<T> {
+  const { ending, running } = usesOf(dataDirectory);
+  ending.signal.throwIfAborted();
+  const done = (async () => {
+    const directory = await mkdtemp(join(dataDirectory, WORKPLACE));
+    try {
+      return await use({ directory, ending: ending.signal });
+    } finally {
+      await rm(directory, { recursive: true, force: true, maxRetries: 3 });
+    }
+  })();
+  running.add(done);
+  return done.finally(() => running.delete(done));
+}
+
+/** Removes what an agent that was killed has left. */
+export async function removeWorkplaces(dataDirectory: string): Promise<void> {
+  const left = (await readdir(dataDirectory)).filter((name) => name.startsWith(WORKPLACE));
+  if (usesOf(dataDirectory).running.size > 0) return;
+  for (const name of left) await rm(join(dataDirectory, name), { recursive: true, force: true });
+}
+
+async function giveToServer(dataDirectory: string, paths: string[]): Promise<void> {
+  if (process.getuid?.() !== 0) return;
+  const { uid, gid } = await stat(dataDirectory);
+  for (const path of paths) await lchown(path, uid, gid);
+}
+
+async function bytesIfThere(path: string): Promise<Buffer | null> {
+  try {
+    return await readFile(path);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw error;

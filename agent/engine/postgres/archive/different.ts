@@ -3,45 +3,59 @@
  * it for ever: nothing would be archived after it, and the log would fill its disk. So it is left out.
  */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
-import type { Archive, Stored } from "./command.ts";
+import type { Archive } from "./command.ts";
 
 const PREFIX = "interrex.unarchived.";
 /** A crash leaves one piece. An archive whose disk is full leaves one of every segment, and archiving must wait for room. */
 const MAX_LEFT_OUT = 3;
 
 /**
- * What the archive has of a segment. Another file is replaced, if the operator's command does such a thing. It is only
- * called `different` once there is a copy for the operator, because the server deletes a segment that counts as archived.
+ * What the archive has of a file. A piece is replaced, if the operator's command does such a thing; a whole file never is.
+ * Another file is `dealt-with` only once there is a copy for the operator, because the server deletes a segment that counts
+ * as archived. Until then it is `in-the-way`.
  * Spec: SLOT-2
  */
-export async function findOrLeaveOut(options: PostgresOptions, archive: Archive, file: string): Promise<Stored> {
-  const stored = (await archive.find?.(file)) ?? "absent";
-  if (stored !== "different") return stored;
-  if ((await archive.store(file)).ok && (await archive.find?.(file)) === "same") return "different";
+export async function findOrLeaveOut(
+  options: PostgresOptions,
+  archive: Archive,
+  path: string,
+): Promise<"same" | "absent" | "dealt-with" | "in-the-way"> {
+  const stored = (await archive.find?.(path)) ?? "absent";
+  if (stored === "same" || stored === "absent") return stored;
+  if (stored === "piece" && (await archive.store(path)) === null && (await archive.find?.(path)) === "same")
+    return "dealt-with";
+  const file = basename(path);
   const found = `the archive has another file than this server under the name ${file}`;
   try {
-    const copy = keepCopy(options, file);
+    const copy = keepCopy(options, path);
     const remedy = `replace it with ${copy} and delete that copy, or take a new base backup`;
     options.log.warn({ file }, `${found}, and a restore may end there: ${remedy}`);
-    return "different";
+    return "dealt-with";
   } catch (error) {
     options.log.warn(
       { file, error: String(error) },
       `${found}, and archiving waits: see to its room, and delete that file`,
     );
-    return "absent";
+    return "in-the-way";
   }
 }
 
+/** Archives a file unless its name is taken. Returns why that has failed, or null. */
+export async function storeOnce(options: PostgresOptions, archive: Archive, path: string): Promise<string | null> {
+  const stored = await findOrLeaveOut(options, archive, path);
+  if (stored === "in-the-way") return "the archive has another file under this name";
+  return stored === "absent" ? archive.store(path) : null;
+}
+
 /** In the state directory, which outlives a rebuild. Returns the path. */
-function keepCopy({ dataDirectory, stateDirectory = dataDirectory }: PostgresOptions, file: string): string {
-  const copy = join(stateDirectory, PREFIX + file);
+function keepCopy({ dataDirectory, stateDirectory = dataDirectory }: PostgresOptions, path: string): string {
+  const copy = join(stateDirectory, PREFIX + basename(path));
   const kept = readdirSync(stateDirectory).filter((name) => name.startsWith(PREFIX));
   if (kept.length >= MAX_LEFT_OUT && !existsSync(copy))
     throw new Error(`${kept.length} segments in ${stateDirectory} were left out already`);
-  writeDurably(copy, readFileSync(join(dataDirectory, "pg_wal", file)));
+  writeDurably(copy, readFileSync(path));
   return copy;
 }

@@ -2,97 +2,130 @@
  * Archives what a former primary has left. A standby with `archive_mode = on` archives nothing, and removes segments
  * that were never archived: the archive would have a hole where the reign ended.
  *
- * The agent runs the server's own command, file by file in the server's order, while the server already streams from
- * its successor. When the server is promoted again, its own archiver continues.
+ * The agent runs the server's own command, file by file in the server's order, beside whatever else the server does. When
+ * the server is promoted again, its own archiver continues.
  */
-import { existsSync, readdirSync, renameSync } from "node:fs";
-import { join } from "node:path";
-import { archiveOf } from "./command.ts";
-import { findOrLeaveOut } from "./different.ts";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import type { LogPoint } from "#shared/domain/messages.ts";
+import { type Archive, archiveOf } from "./command.ts";
+import { storeOnce } from "./different.ts";
+import { isOn } from "./line.ts";
+import { spool } from "./spool.ts";
+import { inLog, markDone, readyFiles } from "./status.ts";
 import type { Control } from "../connection/control.ts";
-import { Deadline } from "../../../os/deadline.ts";
-import { writeDurably } from "../../../os/files.ts";
-import { lastOutput } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
+import type { PostgresOptions } from "../options.ts";
+import { segmentBytesOf } from "../wal/extent.ts";
+import { TimelineHistories } from "../wal/history.ts";
 
 const RETRY_MS = 10_000;
-const ALL_MS = 600_000;
-const READY = ".ready";
-const DONE = ".done";
+/** A rebuild waits no longer than this for one file. */
+const REBUILD_FILE_MS = 10_000;
 
 type Archiving = Pick<Control, "options" | "signal">;
+/** Whether a file of this server's `pg_wal` is of the history that has survived. */
+export type Survives = (file: string) => boolean;
 
 /** The archiving under way for each data directory. A newer one replaces an older one. */
-const current = new Map<string, symbol>();
+const current = new Map<string, AbortController>();
 
-/** Begins in the background; never waits, and never throws. Spec: FENCE-1, SLOT-2 */
-export function archiveWhatIsLeft(archiving: Archiving): void {
+/**
+ * Begins in the background; never waits, and never throws. All WAL of a server that may follow the primary has survived.
+ * Spec: FENCE-1, SLOT-2
+ */
+export function archiveWhatIsLeft(archiving: Archiving, survives: Survives = () => true): void {
   const { dataDirectory, log } = archiving.options;
-  const own = Symbol(dataDirectory);
+  const own = new AbortController();
+  leaveArchiving(dataDirectory);
   current.set(dataDirectory, own);
-  const isWanted = () => !archiving.signal.aborted && current.get(dataDirectory) === own;
-  archiveAll(archiving, isWanted)
+  archiveAll({ ...archiving, signal: AbortSignal.any([archiving.signal, own.signal]) }, survives)
     .catch((error: unknown) => log.warn({ error: String(error) }, "what the former primary has left is not archived"))
     .finally(() => current.get(dataDirectory) === own && current.delete(dataDirectory));
 }
 
-/** From now on the server archives by itself. A command under way is not interrupted. */
+export function isArchivingWhatIsLeft(dataDirectory: string): boolean {
+  return current.has(dataDirectory);
+}
+
+/** From now on the server archives by itself. A command under way is not interrupted: it would leave a piece. */
 export function leaveArchiving(dataDirectory: string): void {
+  current.get(dataDirectory)?.abort();
   current.delete(dataDirectory);
 }
 
-async function archiveAll({ options }: Archiving, isWanted: () => boolean): Promise<void> {
+async function archiveAll({ options, signal }: Archiving, survives: Survives): Promise<void> {
   const { dataDirectory, log } = options;
-  if (readyFiles(dataDirectory).length === 0) return;
-  const archive = await archiveOf(options);
-  if (!archive) return;
-  const deadline = new Deadline(ALL_MS);
-  let hasFailed = false;
-  await until({ everyMs: () => (hasFailed ? RETRY_MS : 0), ref: false }, async () => {
-    const [file] = readyFiles(dataDirectory);
-    if (!isWanted() || deadline.isOver || file === undefined) return true;
-    const ended = await archive.store(file);
-    // The successor may have archived the file. A command that never overwrites a file would then fail for ever.
-    const stored = ended.ok ? "same" : await findOrLeaveOut(options, archive, file);
-    hasFailed = stored === "absent";
-    if (!hasFailed) return markDone(dataDirectory, file);
-    return log.warn({ file, said: lastOutput(ended) }, "archive_command fails for what the former primary has left");
+  const left = () => readyFiles(dataDirectory).filter(survives);
+  await until({ everyMs: RETRY_MS, signal, ref: false }, async () => {
+    const archive = left().length === 0 ? null : archiveOf(options);
+    if (!archive) return true;
+    // An archive that hangs would outlast the server's next restartpoint.
+    const keep = () => spool(options, left()).catch((error: unknown) => log.warn(String(error)));
+    const slow = setTimeout(() => void keep(), RETRY_MS).unref();
+    const failure = await archiveEach(options, archive, left(), { signal, onStored: () => slow.refresh() }).finally(
+      () => clearTimeout(slow),
+    );
+    if (failure === null) return true;
+    log.warn(failure, "archive_command fails for what the former primary has left");
+    await keep();
+    return false;
   });
 }
 
-/** Timeline histories first, then segments in the order of the log. Skips files that the server has removed. */
-function readyFiles(dataDirectory: string): string[] {
-  const wal = join(dataDirectory, "pg_wal");
-  const files = readdirSync(join(wal, "archive_status"))
-    .filter((name) => name.endsWith(READY))
-    .map((name) => name.slice(0, -READY.length))
-    .filter((name) => existsSync(join(wal, name)));
-  const rank = (name: string) => (name.endsWith(".history") ? 0 : 1);
-  return files.toSorted((a, b) => rank(a) - rank(b) || (a < b ? -1 : 1));
+async function archiveEach(
+  options: PostgresOptions,
+  archive: Archive,
+  files: string[],
+  { signal, onStored }: { signal: AbortSignal; onStored: () => void },
+): Promise<{ file: string; said: string } | null> {
+  for (const file of files) {
+    if (signal.aborted) break;
+    const path = inLog(options.dataDirectory, file);
+    const said = existsSync(path) ? await storeOnce(options, archive, path) : null;
+    if (said !== null) return { file, said };
+    markDone(options.dataDirectory, file);
+    onStored();
+  }
+  return null;
 }
 
-/** Whether the file waits for the archiver. */
-export function isReady(dataDirectory: string, file: string): boolean {
-  return existsSync(statusOf(dataDirectory, file) + READY);
-}
-
-export function markDone(dataDirectory: string, file: string): void {
-  const status = statusOf(dataDirectory, file);
-  if (existsSync(status + READY)) renameSync(status + READY, status + DONE);
+/** The segments that end at or before `fork`, where the surviving history has left this server's. */
+export function before(dataDirectory: string, { timeline, lsn }: LogPoint): Survives {
+  const segmentBytes = segmentBytesOf(dataDirectory, timeline);
+  const history = [...new TimelineHistories(dataDirectory).before(timeline), { timeline, endLsn: lsn }];
+  // No file is of the timeline that this line continues on.
+  return (file) => segmentBytes !== null && isOn({ timeline: 0, history, segmentBytes }, file);
 }
 
 /**
- * Has the server's own archiver copy a file. False if it waits for that already, or is gone. The last segment that a
- * standby has received may have no status, and would get one only from a later checkpoint.
+ * To be called before the data directory is replaced. Archives what is left for as long as that goes quickly, and spools
+ * the rest. Without a `fork` it is not known yet what has survived, and all is spooled. Rejects if that fails.
+ * Spec: SLOT-2
  */
-export function markReady(dataDirectory: string, file: string): boolean {
-  const status = statusOf(dataDirectory, file);
-  if (isReady(dataDirectory, file) || !existsSync(join(dataDirectory, "pg_wal", file))) return false;
-  if (existsSync(status + DONE)) renameSync(status + DONE, status + READY);
-  else writeDurably(status + READY, "");
-  return true;
-}
-
-function statusOf(dataDirectory: string, file: string): string {
-  return join(dataDirectory, "pg_wal", "archive_status", file);
+export async function saveWhatIsLeft(
+  { options, signal, deadline }: Pick<Control, "options" | "signal" | "deadline">,
+  fork: LogPoint | null,
+): Promise<void> {
+  const { dataDirectory } = options;
+  leaveArchiving(dataDirectory);
+  if (!existsSync(inLog(dataDirectory, "archive_status")) || readyFiles(dataDirectory).length === 0) return;
+  const archive = archiveOf(options);
+  if (!archive) return;
+  const survives = fork ? before(dataDirectory, fork) : () => true;
+  const left = () => readyFiles(dataDirectory).filter(survives);
+  if (fork && !signal.aborted) {
+    const late = new AbortController();
+    const slow = setTimeout(() => late.abort(), REBUILD_FILE_MS);
+    const onStored = () => {
+      slow.refresh();
+      deadline.beginAgain();
+    };
+    const patience = AbortSignal.any([signal, late.signal]);
+    const archived = archiveEach(options, archive, left(), { signal: patience, onStored }).catch(() => null);
+    await Promise.race([archived, once(patience, "abort")]);
+    clearTimeout(slow);
+    late.abort();
+  }
+  if (!signal.aborted) await spool(options, left(), () => deadline.beginAgain());
 }

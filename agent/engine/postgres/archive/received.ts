@@ -9,16 +9,14 @@
  * server itself has archived by now: the history of its timeline, which is always the first.
  */
 import { existsSync } from "node:fs";
-import { join } from "node:path";
 import { lsnBytes } from "#shared/domain/position.ts";
-import { archiveOf, type Archive, type Stored } from "./command.ts";
+import { archiveOf, type Archive } from "./command.ts";
 import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
+import { archiveReservedTimelines, historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
 import { fileOf, segmentBytesOf } from "../wal/extent.ts";
-import { serverProcesses, signal, titleOf } from "../../../os/processes.ts";
-import { isReady, markDone, markReady } from "./ready.ts";
+import { inLog, isReady, markDone, markReady, wakeArchiver } from "./status.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { pause, until } from "../../../os/wait.ts";
 
@@ -35,8 +33,9 @@ export async function archiveReceived(archiving: Archiving): Promise<void> {
   const warn = (error: unknown) =>
     log.warn({ error: String(error) }, "it is not known whether the archive has all WAL of the last primary");
   try {
-    const archive = await archiveOf(archiving.options);
-    if (!archive?.find) return;
+    const archive = archiveOf(archiving.options);
+    // Where the archive can be asked, that comes first (`timelines.ts`).
+    if (!archive?.find) return archiveReservedTimelines(archiving.options.dataDirectory);
     const files = await markMissing(archiving, archive);
     if (files.length > 0) log.info({ files }, "the server archives what the last primary had not");
     unmarkStored(archiving, files, archive).catch(warn);
@@ -47,8 +46,9 @@ export async function archiveReceived(archiving: Archiving): Promise<void> {
 }
 
 /** The server's archiver must not try a file whose name is taken in the archive. */
-async function unmarkIfStored({ options }: Archiving, archive: Archive, file: string): Promise<Stored> {
-  const stored = await findOrLeaveOut(options, archive, file);
+async function unmarkIfStored({ options }: Archiving, archive: Archive, file: string) {
+  const found = await findOrLeaveOut(options, archive, inLog(options.dataDirectory, file));
+  const stored = found === "in-the-way" ? "absent" : found;
   if (stored !== "absent" && isReady(options.dataDirectory, file)) {
     markDone(options.dataDirectory, file);
     wakeArchiver(options.dataDirectory);
@@ -75,7 +75,7 @@ async function markMissing(archiving: Archiving, archive: Archive): Promise<stri
     if (archiving.signal.aborted) return [];
     throw new Error("the server archives nothing");
   }
-  if ((await archive.find?.(history)) === "same") return mark();
+  if ((await archive.find?.(inLog(dataDirectory, history))) === "same") return mark();
   throw new Error("restore_command finds nothing there");
 }
 
@@ -91,12 +91,6 @@ async function unmarkStored(archiving: Archiving, marked: string[], archive: Arc
       if (!archiving.signal.aborted) await unmarkIfStored(archiving, archive, file);
     return left().length === 0;
   });
-}
-
-/** By itself it looks for files once a minute, or when the server has filled a segment. */
-function wakeArchiver(dataDirectory: string): void {
-  const archivers = serverProcesses(dataDirectory).filter((pid) => /^postgres: (?:.*: )?archiver\b/.test(titleOf(pid)));
-  for (const pid of archivers) signal(pid, "SIGUSR1");
 }
 
 interface Segment {
@@ -116,7 +110,7 @@ function receivedSegments(dataDirectory: string): Segment[] {
   const segments: Segment[] = [];
   for (let number = Math.floor(Number(lsnBytes(fork.endLsn)) / bytes) - 1; number >= 0; number -= 1) {
     const file = fileOf(end, number, bytes);
-    const isHere = existsSync(join(dataDirectory, "pg_wal", file));
+    const isHere = existsSync(inLog(dataDirectory, file));
     segments.push({ file, isHere });
     if (!isHere) break;
   }

@@ -1,5 +1,6 @@
 /** Backups of a PostgreSQL server. */
 import type { BackupDriver } from "../../backup-driver.ts";
+import { RepositoryWatch } from "./watch.ts";
 import { ServerConnection } from "../connection/connection.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
 import { separateSettings } from "../files/configuration.ts";
@@ -36,6 +37,9 @@ export function postgresBackups(options: PostgresOptions, repository: Repository
       PGAPPNAME: name,
       ...passwordVariables(options),
     },
+    ...(options.isArchiveListed === true && {
+      watchArchive: (agent) => new RepositoryWatch(agent, options, repository),
+    }),
     prepare: () => separateSettings(dataDirectory, 0),
     examine: async (job, said) => {
       const files = damagedFilesIn(said);

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import type { EngineCheck } from "../../engine.ts";
 import { failing, warning, well } from "../../check-result.ts";
 import type { Owner } from "../host/programs.ts";
+import type { PostgresOptions } from "../options.ts";
 import { findsProgram } from "./accounts.ts";
 import type { ServerFacts } from "./facts.ts";
 import { settingAtStart } from "./remedies.ts";
@@ -18,15 +19,32 @@ const TOOLS: { name: string; words: RegExp; files: string[] }[] = [
 const MANY_WAITING = 64;
 const LONG_MS = 60_000;
 
-export async function archiveChecks(facts: ServerFacts, owner: Owner): Promise<EngineCheck[]> {
+export async function archiveChecks(facts: ServerFacts, owner: PostgresOptions): Promise<EngineCheck[]> {
   const { archive_mode: mode, archive_command, restore_command } = facts.settings;
   const commands = { ...(mode !== "off" && { archive_command }), restore_command };
   const programs = Object.entries(commands).map(([name, command]) => checkProgram(owner, name, command ?? ""));
   return [
     checkArchiver(facts, owner.dataDirectory),
     ...(await Promise.all(programs)).flat(),
+    // The check of pgBackRest has its own.
+    ...(owner.isArchiveListed === true ? [] : checkSettings(facts)),
     ...checkBackups(facts, owner.dataDirectory),
   ];
+}
+
+function checkSettings({ settings }: ServerFacts): EngineCheck[] {
+  const { archive_mode: mode = "off", archive_timeout: timeout } = settings;
+  const checks: EngineCheck[] = [];
+  if (mode !== "off" && timeout === "0") {
+    const harm = "it is off, so the last hours of a quiet server are in no archive";
+    checks.push(warning("archive_timeout", harm, "in postgresql.conf: archive_timeout = '1min'"));
+  }
+  if (mode === "always") {
+    const harm =
+      "it is always: a former primary archives WAL that a failover has given up, and agents close no gap in this archive";
+    checks.push(warning("archive_mode", harm, "in postgresql.conf: archive_mode = 'on'"));
+  }
+  return checks;
 }
 
 /** Checks only a command that is a program with its arguments, as most are. */

@@ -9,7 +9,7 @@ import { leaveArchiving } from "../archive/ready.ts";
 import { assertNotCancelled, assertOk, Refusal, waitFor } from "../../refusal.ts";
 import { askOne, patienceOf, type Control } from "../connection/control.ts";
 import { repairFork } from "../wal/timeline-fork.ts";
-import { archiveReservedTimelines, reserveTimelines } from "../wal/history.ts";
+import { reserveTimelines } from "../wal/history.ts";
 import { goAhead } from "../../../os/priority.ts";
 import { isServerOf, signal } from "../../../os/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
@@ -101,9 +101,7 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   } finally {
     clearInterval(waking);
   }
-  const mayArchive = standby["archive_mode"] !== "off";
-  if (mayArchive) archiveReservedTimelines(dataDirectory);
-  return mayArchive;
+  return standby["archive_mode"] !== "off";
 }
 
 /** Asks the server. If it refuses the agent, and `isPaused` is known from before, its files answer. */

@@ -54,18 +54,31 @@ export function repairFork(dataDirectory: string, known: LogPoint): { unreached:
 }
 
 /**
- * The same for a server that is down. It also hides the histories of timelines whose forks are beyond the log's end.
+ * The same for a server that is down. It also hides the histories of timelines whose forks are beyond the log's end,
+ * and of those that do not continue the log.
  * Spec: OPEN-10
  */
 export function repairForksAtRest(dataDirectory: string): void {
   const known = reachedAtRest(dataDirectory);
   if (!known) return;
   const directory = join(dataDirectory, "pg_wal");
-  for (let left = repairFork(dataDirectory, known); left !== null; left = repairFork(dataDirectory, known)) {
-    const path = join(directory, historyFile(left.unreached));
+  const next = () => foreignTimeline(dataDirectory, known) ?? repairFork(dataDirectory, known)?.unreached;
+  for (let timeline = next(); timeline !== undefined; timeline = next()) {
+    const path = join(directory, historyFile(timeline));
     renameSync(path, path + SET_ASIDE);
     syncDirectory(directory);
   }
+}
+
+/**
+ * A standby keeps each history that it finds in its archive, also that of somebody's test restore. It would refuse to start
+ * with it: "requested timeline is not a child of this server's history".
+ */
+function foreignTimeline(dataDirectory: string, known: LogPoint): number | undefined {
+  const timeline = newestTimeline(dataDirectory);
+  if (timeline <= known.timeline) return undefined;
+  const left = new TimelineHistories(dataDirectory).before(timeline).find((entry) => entry.timeline === known.timeline);
+  return left && lsnBytes(known.lsn) <= lsnBytes(left.endLsn) ? undefined : timeline;
 }
 
 /** The later of the two positions in the control file. */

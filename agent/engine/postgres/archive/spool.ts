@@ -1,0 +1,68 @@
+/**
+ * Copies of the WAL that a former primary has not archived, for as long as the archive does not take it. The originals do
+ * not last: a standby removes them at a restartpoint, and a rebuild replaces them. Spec: SLOT-2
+ */
+import { existsSync, readdirSync } from "node:fs";
+import { mkdir, rename, rm, stat, statfs } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { lowBytesOf } from "../../../os/disks.ts";
+import { syncDirectory } from "../../../os/files.ts";
+import type { PostgresOptions } from "../options.ts";
+import type { Archive } from "./command.ts";
+import { storeOnce } from "./different.ts";
+import { copyUnrecycled, headOf, withFile } from "./segment-file.ts";
+import { inLog, isReady } from "./status.ts";
+
+const SEGMENT = /^[0-9A-F]{24}$/;
+
+/** Copies the segments among `files`. Rejects if the disk lacks room; those before that are kept. */
+export async function spool(options: PostgresOptions, files: readonly string[], onCopied?: () => void): Promise<void> {
+  const { dataDirectory, spoolDirectory: directory } = options;
+  const wanted = files.filter((file) => SEGMENT.test(file) && !existsSync(join(directory ?? "", file)));
+  if (directory === undefined || wanted.length === 0) return;
+  await mkdir(directory, { recursive: true, mode: 0o700 });
+  syncDirectory(dirname(directory));
+  for (const file of wanted) {
+    const source = inLog(dataDirectory, file);
+    const partial = join(directory, `${file}.${crypto.randomUUID()}`);
+    try {
+      const [{ bavail, blocks, bsize }, { size }] = [await statfs(directory), await stat(source)];
+      if (bavail * bsize - size < lowBytesOf(blocks * bsize)) throw new Error(`${directory} has no room for ${file}`);
+      await copyUnrecycled(source, partial);
+      await withFile(partial, (copy) => copy.sync());
+      await rename(partial, join(directory, file));
+      syncDirectory(directory);
+    } catch (error) {
+      await rm(partial, { force: true });
+      if (existsSync(source)) throw error;
+    }
+    onCopied?.();
+  }
+  options.log.warn({ directory, count: wanted.length }, "WAL that the archive has not taken is kept until it does");
+}
+
+export function spooled({ spoolDirectory: directory }: PostgresOptions): string[] {
+  const names = directory !== undefined && existsSync(directory) ? readdirSync(directory) : [];
+  return names.filter((name) => SEGMENT.test(name)).toSorted();
+}
+
+/**
+ * Archives the copies in order, and removes each after that. One that is not of the surviving history is only removed: the
+ * rebuild has kept it elsewhere. Returns why it has stopped, or null.
+ */
+export async function drainSpool(
+  options: PostgresOptions,
+  archive: Archive,
+  { systemId, survives }: { systemId: string; survives: (file: string) => boolean },
+): Promise<string | null> {
+  for (const file of spooled(options)) {
+    // Whoever archives the original is still at it.
+    if (isReady(options.dataDirectory, file)) continue;
+    const path = join(options.spoolDirectory ?? "", file);
+    const isWanted = survives(file) && (await headOf(path))?.systemId === systemId;
+    const fault = isWanted ? await storeOnce(options, archive, path) : null;
+    if (fault !== null) return `${path}: ${fault}`;
+    await rm(path, { force: true });
+  }
+  return null;
+}
