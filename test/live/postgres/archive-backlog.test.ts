@@ -3,7 +3,9 @@ import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, wr
 import { join } from "node:path";
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { archiveWhatIsLeft, leaveArchiving } from "../../../agent/engine/postgres/archive/ready.ts";
+import { archiveOf } from "../../../agent/engine/postgres/archive/command.ts";
+import { archiveWhatIsLeft, leaveArchiving, saveWhatIsLeft } from "../../../agent/engine/postgres/archive/ready.ts";
+import { drainSpool, spooled } from "../../../agent/engine/postgres/archive/spool.ts";
 import { isReady } from "../../../agent/engine/postgres/archive/status.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server as newest, newestOnly } from "../support/servers.ts";
@@ -136,6 +138,26 @@ describe("an archive that has the older segments", () => {
     expect(await successor.engine.start(STEP_MS)).toEqual({ ok: true });
     await endSegment(primary);
     await cluster.untilSame(primary, successor);
+  });
+
+  test("and refuses the newer ones gets them from a spool, and nothing from beyond the fork", async () => {
+    const file = await endSegment(primary);
+    await cluster.untilSame(primary, successor);
+    const [row] = await cluster.sql(primary, "SELECT pg_current_wal_lsn()::text AS lsn");
+    const lost = await endSegment(primary);
+    const systemId = (await primary.engine.observe()).systemId ?? "";
+    await cluster.kill(primary);
+    const control = cluster.controlOf(primary);
+    const options = { ...control.options, spoolDirectory: join(cluster.directory, "kept", "unarchived") };
+    await saveWhatIsLeft({ ...control, options }, { timeline: 2, lsn: String(row?.["lsn"]) });
+    expect(spooled(options)).toEqual([file]);
+    for (const name of [file, lost]) rmSync(inLog(primary, `archive_status/${name}.ready`));
+    const drain = () => drainSpool(options, archiveOf(options)!, { systemId, survives: () => true });
+    expect(await drain()).toContain(`${file} waits`);
+    rmSync(inArchive("down"));
+    expect(await drain()).toBeNull();
+    expect(readFileSync(inArchive(file)).equals(readFileSync(inLog(primary, file)))).toBe(true);
+    expect([spooled(options), existsSync(inArchive(lost))]).toEqual([[], false]);
   });
 
   test("and a full disk is waited for: no segment is given up without a copy", async () => {

@@ -50,6 +50,24 @@ export async function storeOnce(options: PostgresOptions, archive: Archive, path
   return stored === "absent" ? archive.store(path) : null;
 }
 
+/**
+ * Calls `store` for one file after the other, and returns the first failure. Without a `restore_command` a file may fail
+ * only because the archive has it, and must not hold up the rest.
+ */
+export async function storeEach(
+  { find }: Archive,
+  files: readonly string[],
+  store: (file: string) => Promise<string | null>,
+): Promise<{ file: string; said: string } | null> {
+  const failures: { file: string; said: string }[] = [];
+  for (const file of files) {
+    const said = await store(file);
+    if (said !== null) failures.push({ file, said });
+    if (failures.length > (find ? 0 : MAX_LEFT_OUT)) break;
+  }
+  return failures[0] ?? null;
+}
+
 /** In the state directory, which outlives a rebuild. Returns the path. */
 function keepCopy({ dataDirectory, stateDirectory = dataDirectory }: PostgresOptions, path: string): string {
   const copy = join(stateDirectory, PREFIX + basename(path));

@@ -9,7 +9,7 @@ import { once } from "node:events";
 import { existsSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { type Archive, archiveOf } from "./command.ts";
-import { storeOnce } from "./different.ts";
+import { storeEach, storeOnce } from "./different.ts";
 import { isOn } from "./line.ts";
 import { spool } from "./spool.ts";
 import { inLog, markDone, readyFiles } from "./status.ts";
@@ -73,25 +73,25 @@ async function archiveAll({ options, signal }: Archiving, survives: Survives): P
   });
 }
 
-async function archiveEach(
+function archiveEach(
   options: PostgresOptions,
   archive: Archive,
   files: string[],
   { signal, onStored }: { signal: AbortSignal; onStored: () => void },
 ): Promise<{ file: string; said: string } | null> {
-  for (const file of files) {
-    if (signal.aborted) break;
+  return storeEach(archive, files, async (file) => {
+    if (signal.aborted) return null;
     const path = inLog(options.dataDirectory, file);
     const said = existsSync(path) ? await storeOnce(options, archive, path) : null;
-    if (said !== null) return { file, said };
+    if (said !== null) return said;
     markDone(options.dataDirectory, file);
     onStored();
-  }
-  return null;
+    return null;
+  });
 }
 
 /** The segments that end at or before `fork`, where the surviving history has left this server's. */
-export function before(dataDirectory: string, { timeline, lsn }: LogPoint): Survives {
+function before(dataDirectory: string, { timeline, lsn }: LogPoint): Survives {
   const segmentBytes = segmentBytesOf(dataDirectory, timeline);
   const history = [...new TimelineHistories(dataDirectory).before(timeline), { timeline, endLsn: lsn }];
   // No file is of the timeline that this line continues on.

@@ -9,7 +9,7 @@ import { lowBytesOf } from "../../../os/disks.ts";
 import { syncDirectory } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { Archive } from "./command.ts";
-import { storeOnce } from "./different.ts";
+import { storeEach, storeOnce } from "./different.ts";
 import { copyUnrecycled, headOf, withFile } from "./segment-file.ts";
 import { inLog, isReady } from "./status.ts";
 
@@ -55,14 +55,15 @@ export async function drainSpool(
   archive: Archive,
   { systemId, survives }: { systemId: string; survives: (file: string) => boolean },
 ): Promise<string | null> {
-  for (const file of spooled(options)) {
-    // Whoever archives the original is still at it.
-    if (isReady(options.dataDirectory, file)) continue;
-    const path = join(options.spoolDirectory ?? "", file);
+  const pathOf = (file: string) => join(options.spoolDirectory ?? "", file);
+  // Whoever archives an original is still at it.
+  const files = spooled(options).filter((file) => !isReady(options.dataDirectory, file));
+  const failure = await storeEach(archive, files, async (file) => {
+    const path = pathOf(file);
     const isWanted = survives(file) && (await headOf(path))?.systemId === systemId;
     const fault = isWanted ? await storeOnce(options, archive, path) : null;
-    if (fault !== null) return `${path}: ${fault}`;
-    await rm(path, { force: true });
-  }
-  return null;
+    if (fault === null) await rm(path, { force: true });
+    return fault;
+  });
+  return failure && `${pathOf(failure.file)} waits, and may be deleted if the archive has it (${failure.said})`;
 }
