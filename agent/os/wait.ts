@@ -49,8 +49,8 @@ export async function until<T>(patience: Patience, attempt: Attempt<T>): Promise
 }
 
 /** Calls `work` at once, and again after each pause, until the patience ends. Rejects if `work` does. */
-export async function repeat(patience: Patience, work: () => unknown): Promise<void> {
-  if (isWanted(patience)) await until(patience, async () => void (await work()));
+export async function repeat(patience: Patience, work: (before: number) => unknown): Promise<void> {
+  if (isWanted(patience)) await until(patience, async (before) => void (await work(before)));
 }
 
 /** Calls `work` again after each error that `isPassing`. Rejects with the last error. */

@@ -6,11 +6,12 @@
  */
 import { existsSync } from "node:fs";
 import { basename } from "node:path";
-import { Refusal, waitFor } from "../refusal.ts";
+import { Refusal } from "../refusal.ts";
 import { type Applied, type Gtid, lastCurrentOf, lastOf, parseGtids } from "./gtid.ts";
 import { receivedAfter } from "./binlog.ts";
 import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
-import { ask, type Control, patienceOf } from "../binlog/control.ts";
+import { ask, type Control } from "../binlog/control.ts";
+import { awaitApplier } from "../binlog/replication/applied.ts";
 import { stopIfDelayed } from "../binlog/replication/delay.ts";
 import { findRelayIndex, relayLogOf, replicaStatus } from "../binlog/replication/status.ts";
 import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
@@ -111,15 +112,8 @@ async function appliedOf(control: Control): Promise<number> {
 }
 
 /** Waits until all up to `end` is applied. Fails with `not-applied` when replication has stopped at an error. */
-async function untilApplied(control: Control, end: number, onProgress: () => Promise<void>): Promise<void> {
-  await waitFor("what was received to be applied", patienceOf(control), async () => {
-    if ((await appliedOf(control)) >= end) return true;
-    const status = await replicaStatus((sql) => ask(control, sql));
-    const error = Number(status?.["Last_SQL_Errno"] ?? 0);
-    if (error !== 0) throw new Refusal("not-applied", `${error} ${String(status?.["Last_SQL_Error"])}`);
-    if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
-    return false;
-  });
+function untilApplied(control: Control, end: number, onProgress: () => Promise<void>): Promise<void> {
+  return awaitApplier(control, async () => (await appliedOf(control)) >= end, onProgress);
 }
 
 export const RECEIVING: Receiving = {

@@ -2,9 +2,9 @@
  * Has a replica apply what it has received. MySQL keeps that across a restart and a crash of the server, and continues where it was.
  */
 import { basename } from "node:path";
-import { Refusal, waitFor } from "../refusal.ts";
 import { isServerRefusal, quoted, type Row, textOf } from "../binlog/connection/connection.ts";
-import { ask, type Control, patienceOf } from "../binlog/control.ts";
+import { ask, type Control } from "../binlog/control.ts";
+import { awaitApplier } from "../binlog/replication/applied.ts";
 import { stopIfDelayed } from "../binlog/replication/delay.ts";
 import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
 import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
@@ -17,7 +17,7 @@ export async function applyReceived(control: Control, onProgress = async () => {
   const received = parseGtidSet(textOf(status?.["Retrieved_Gtid_Set"]));
   if (without(received, await executedOf(control)).size === 0) return;
   if (status?.["Slave_SQL_Running"] !== "Yes") await ask(control, "START REPLICA SQL_THREAD");
-  await until(control, (executed) => without(received, executed).size === 0, onProgress);
+  await untilExecuted(control, (executed) => without(received, executed).size === 0, onProgress);
 }
 
 /** As `applyReceived`, and without the replica's delay. The server skips what it has applied already. */
@@ -40,19 +40,12 @@ async function applyFrom(control: Control, { file, position }: RelayPlace): Prom
   await ask(control, "START REPLICA SQL_THREAD");
 }
 
-async function until(
+function untilExecuted(
   control: Control,
   isThere: (executed: GtidSet) => boolean,
   onProgress: () => Promise<void>,
 ): Promise<void> {
-  await waitFor("what was received to be applied", patienceOf(control), async () => {
-    if (isThere(await executedOf(control))) return true;
-    const status = await replicaStatus((sql) => ask(control, sql));
-    const error = Number(status?.["Last_SQL_Errno"] ?? 0);
-    if (error !== 0) throw new Refusal("not-applied", `${error} ${textOf(status?.["Last_SQL_Error"])}`);
-    if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
-    return false;
-  });
+  return awaitApplier(control, async () => isThere(await executedOf(control)), onProgress);
 }
 
 export async function hasApplied(control: Control, replica: Row | undefined): Promise<boolean> {
@@ -68,7 +61,8 @@ export const RECEIVING: Receiving = {
   applyAtOnce,
   stop: stopApplier,
   applyFrom,
-  untilApplied: (control, end, onProgress) => until(control, (executed) => countOf(executed) >= end, onProgress),
+  untilApplied: (control, end, onProgress) =>
+    untilExecuted(control, (executed) => countOf(executed) >= end, onProgress),
   // Without LOCAL the statement itself is written to the binary log.
   rotate: "FLUSH LOCAL RELAY LOGS",
 };

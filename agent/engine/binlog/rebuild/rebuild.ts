@@ -26,6 +26,7 @@ import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
 import { filesOutside, LogOutside } from "./outside.ts";
 import { emptiedTables, emptiedText, TABLES_TIMEOUT_MS, whyUnreadable } from "./tables.ts";
+import { repeat } from "../../../os/wait.ts";
 
 export const FAILED = "clone-failed";
 const OWN_CODES = new Set([FAILED, STUCK, "called-off"]);
@@ -281,23 +282,12 @@ const POLL_EVERY_MS = 5_000;
 export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress) => void): () => void {
   const beganMs = performance.now();
   let copiedBytes = 0;
-  let isOver = false;
-  let timer: NodeJS.Timeout;
-  const look = async (): Promise<void> => {
-    const bytes = await sizeOf(directory);
-    if (isOver) return;
-    if (bytes > copiedBytes) {
-      copiedBytes = bytes;
-      onGrowth({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
-    }
-    lookLater();
-  };
-  const lookLater = (): void => {
-    timer = setTimeout(() => void look(), POLL_EVERY_MS);
-  };
-  lookLater();
-  return () => {
-    isOver = true;
-    clearTimeout(timer);
-  };
+  const ending = new AbortController();
+  void repeat({ everyMs: POLL_EVERY_MS, signal: ending.signal }, async (before) => {
+    const bytes = before > 0 ? await sizeOf(directory) : 0;
+    if (ending.signal.aborted || bytes <= copiedBytes) return;
+    copiedBytes = bytes;
+    onGrowth({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
+  });
+  return () => ending.abort();
 }
