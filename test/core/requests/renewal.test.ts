@@ -2,6 +2,8 @@
 import { describe, expect, test } from "vitest";
 import { copyText, copyProgressValue, copyLeftMs, parseCopyProgress } from "#shared/domain/copy-progress.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import { newRun } from "#shared/domain/jobs.ts";
+import { backupSummary } from "#shared/core/cluster/problems/backups.ts";
 import { problemsOf } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep, Identity, OperatorRequest } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
@@ -446,6 +448,17 @@ describe("an upgraded cluster", () => {
     liveUntil(cluster, () => operationOf(cluster) === null, { silent: ["db3", "db4"] });
     expect(cluster.state.durable.members["db2"]).toMatchObject({ state: "online" });
     expect(serverOf(cluster, "db2").position).toMatchObject({ systemId: NEW_SYSTEM });
+  });
+
+  test("has no good backup, though the old one had", () => {
+    const cluster = upgraded();
+    const times = { startedWallMs: 1, endedWallMs: 2 };
+    const made = { ...newRun(""), ...times, id: 1, member: "db1", epoch: 1, tool: "pgbackrest", by: "admin" };
+    setDurable(cluster, { backups: { records: [{ ...made, state: "done" }], due: {} } });
+    send(cluster, { kind: "poll", poll: nextPoll(cluster, "db1") });
+    expect(backupSummary(cluster.state)?.backups.ageMs).toBeGreaterThan(0);
+    expect(codeOf(ask(cluster, UPGRADED).answer)).toBe("accepted");
+    expect(backupSummary(cluster.state)?.backups.ageMs).toBeNull();
   });
 
   // Spec: UPGRADE-1
