@@ -149,7 +149,7 @@ function isFreshClone(directory: string): boolean {
   return existsSync(join(directory, "#clone", "#status_fix"));
 }
 
-/** Asks the server that was started in the copy, which also has the tables that were created while it was made. Spec: PROVISION-1 */
+/** Asks the server that was started in the copy, which also has the tables that were created while it was made. Spec: PROVISION-3 */
 async function assertWhole(control: Rebuilding, engine: Dialect["engine"], isClone: boolean): Promise<void> {
   const askCopy = async (sql: string) => {
     assertNotCancelled(control);
