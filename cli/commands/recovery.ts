@@ -60,7 +60,7 @@ export const RESTORE_HELP: Pick<CommandSpec, "operands" | "summary" | "details" 
     "member   Type it as root, or as the server's account: agent.toml says the rest.",
     "spare host   Install the same server, and give --stanza (pgBackRest) or --from (any other tool).",
     "",
-    "After a failure or Ctrl-C there is no server, and DIR is as it was.",
+    "After a failure or Ctrl-C there is no server, and DIR is empty or gone.",
   ],
   example: "rex backup restore --to '2026-03-14 09:26 CET' --into /var/tmp/recovered",
 };
