@@ -36,8 +36,8 @@ function beginJob({ world, random, coordinator }: FaultPorts, { name }: Host): v
   coordinator.requestJob({ kind: "begin", job, member: random.pick([name, null]) });
   if (random.chance(0.5)) world.after(random.between(0, 4_000), () => coordinator.requestJob({ kind: "cancel", job }));
   // By then the backup is complete.
-  if (random.chance(0.5))
-    world.after(9_000, () => coordinator.requestJob({ kind: "begin", job: "verify", member: name }));
+  if (job === "backup")
+    world.after(9_000, () => coordinator.requestJob({ kind: "begin", job: "verify", member: null }));
   if (random.chance(0.3)) coordinator.requestJob({ kind: "check", gapMs: 0 });
   if (random.chance(0.3)) coordinator.changeSettings({ verifyBackupEveryMs: random.pick([0, 1_000]) });
 }

@@ -11,12 +11,13 @@ export const BACKUP_TOOL: BackupReport = { tool: "command", needsPrimary: false,
 /** Ends the label of a backup that its tool has called good, and that cannot be restored. */
 const DAMAGED = "-damaged";
 
+/** The label of the newest backup on the storage that a world's hosts share. */
+const NEWEST = new WeakMap<World, string>();
+
 export class Jobs {
   /** When the last complete job of each kind was begun. */
   readonly doneFromMs = new Map<JobKind, number>();
   runs: JobRuns = {};
-  /** Of this host's newest backup; empty without one. */
-  #label = "";
   readonly #world: World;
   readonly #random: Random;
 
@@ -56,8 +57,7 @@ export class Jobs {
       if (this.#random.chance(0.2)) return { state: "failed", code: "tool-failed" };
       return { state: "done", label: `/backups/${id}${this.#random.chance(0.4) ? DAMAGED : ""}` };
     }
-    const label = this.#label;
-    if (label === "") return { state: "failed", code: "no-backup" };
+    const label = NEWEST.get(this.#world) ?? "/backups/earlier";
     if (this.#random.chance(0.3)) return { state: "failed", code: "no-space", label };
     return label.endsWith(DAMAGED) ? { state: "failed", code: "damaged", label } : { state: "done", label };
   }
@@ -69,7 +69,7 @@ export class Jobs {
       this.#set(kind, { ...run, ...outcome });
       if (outcome.state !== "done") return;
       this.doneFromMs.set(kind, fromMs);
-      if (kind === "backup") this.#label = outcome.label ?? "";
+      if (kind === "backup") NEWEST.set(this.#world, outcome.label ?? "");
     });
   }
 

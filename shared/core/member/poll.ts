@@ -110,7 +110,8 @@ function headOf(
 }
 
 /** The results of a check can be many times larger than the rest. A poor link must not cost the lease because of them. */
-function withoutCheck({ check: _, ...others }: JobRuns): JobRuns {
+function withoutCheck(jobs: JobRuns): JobRuns {
+  const { check: _, ...others } = jobs;
   return others;
 }
 
