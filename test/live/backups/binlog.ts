@@ -1,18 +1,23 @@
 /** The story as MariaDB and MySQL share it. */
-import { existsSync, readdirSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Connection, createConnection, type RowDataPacket } from "mysql2/promise";
 import { pino } from "pino";
 import { expect, onTestFinished, test } from "vitest";
 import { Backups } from "../../../agent/backup/backups.ts";
+import { BackupDirectory } from "../../../agent/backup/directory.ts";
+import { jobOf } from "../../../agent/backup/job.ts";
 import { readConfig, type ServerConfig } from "../../../agent/config.ts";
+import { Archive, type Replay } from "../../../agent/engine/binlog/archive/read.ts";
 import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
 import { UNWATCHED } from "../../../agent/engine/engine.ts";
+import type { Database } from "../../../harness/database.ts";
 import { AGENT, optionFileOf } from "../../../harness/mariadb.ts";
 import type { RealMember } from "../../../harness/postgres.ts";
 import { anotherMember, emptyDirectory } from "../../../harness/pristine.ts";
+import { until } from "../../../harness/until.ts";
 import { runAsAgent } from "../contract/mysql-clients.ts";
-import { blocksOf, type } from "./page.ts";
+import { restoreByThePage, typeAsOperator } from "./page.ts";
 import { type Plot, type Story, tellStory, untilSo } from "./story.ts";
 
 const STEP_MS = 120_000;
@@ -43,27 +48,41 @@ export function backupsOf({ cluster }: Story, changed: Partial<ServerConfig> = {
   return Backups.open({ ...server!, ...changed }, "db1", pino({ level: "silent" }));
 }
 
+/** Waits until the archive leads from the newest backup to this moment. */
+export async function untilArchived({ engine }: Database, backupDirectory: string): Promise<Replay> {
+  const nowMs = Date.now();
+  const signal = AbortSignal.timeout(2 * STEP_MS);
+  const { gtids, systemId } = (await new BackupDirectory(backupDirectory, "").list(jobOf(null, signal))).at(-1)!;
+  const archive = new Archive(
+    { engine: engine === "mysql" ? engine : "mariadb", backupDirectory, runAs: null },
+    signal,
+  );
+  return until("the archive", { deadlineMs: STEP_MS, everyMs: 500 }, async () => {
+    const plan = await archive.plan({ gtids: gtids ?? "", systemId });
+    return (plan.completeToWallMs ?? 0) >= nowMs ? { found: plan } : { missing: JSON.stringify(plan) };
+  });
+}
+
+export function pathWith(directory: string | undefined): Record<string, string> {
+  return { PATH: [directory, process.env["PATH"]].filter(Boolean).join(":") };
+}
+
 export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: BinlogPlot): Story {
   const { database } = plot;
   const story = tellStory({
     ...plot,
     optionsOf: (name, storage) => ({ server: { backup_tool: tool, backup_directory: join(storage, name) } }),
     hasToolSession: (member) => hasSession(member, `info LIKE '${statement}%'`),
-    archive: ({ dataDirectory }, storage) =>
-      type(blocksOf("Archive the binary logs"), {
-        BINLOG: join(dataDirectory, "binlog"),
-        ARCHIVE: join(storage, "binlog"),
-      }),
-    recover: async (spare, { time, backup, storage, pristine }) => {
-      await type(blocksOf(database.title), {
-        PATH: [pristine.binDirectory, clientDirectory, process.env["PATH"]].filter(Boolean).join(":"),
-        TIME: time,
-        BACKUP: backup,
-        ARCHIVE: join(storage, "binlog"),
-        DATA: spare.dataDirectory,
-        CONFIG: optionFileOf(spare),
-        ADMIN: `--no-defaults --user=${AGENT}`,
-      });
+    archive: (_, storage) => untilArchived(database, join(storage, "alpha")),
+    recover: async (spare, { time, storage, pristine }) => {
+      const flags = ["--from", join(storage, "alpha"), "--bin-directory", pristine.binDirectory];
+      const { advice, dataDirectory } = await restoreByThePage(time, join(storage, "recovered"), [
+        ...flags,
+        "--server-config",
+        optionFileOf(spare),
+      ]);
+      await typeAsOperator(advice.newDataservice, pathWith(clientDirectory));
+      renameSync(dataDirectory, spare.dataDirectory);
       await database.launch(spare, pristine);
     },
   });

@@ -37,10 +37,7 @@ export interface Plot {
   dropOldLog?: (primary: RealMember) => Promise<void>;
   /** The manual's commands on the old primary, and those on the spare host, whose server runs afterwards. */
   archive: (primary: RealMember, storage: string) => Promise<unknown>;
-  recover: (
-    spare: RealMember,
-    from: { time: string; backup: string; storage: string; pristine: Pristine },
-  ) => Promise<void>;
+  recover: (spare: RealMember, from: { time: string; storage: string; pristine: Pristine }) => Promise<void>;
 }
 
 export function untilSo(what: string, isSo: () => Promise<boolean> | boolean): Promise<true> {
@@ -211,7 +208,7 @@ export function tellStory(plot: Plot): Story {
       count: 1,
       startServers: async ([spare], pristine) => {
         emptyDirectory(spare!.dataDirectory);
-        await plot.recover(spare!, { time, backup, storage, pristine });
+        await plot.recover(spare!, { time, storage, pristine });
       },
     });
     await story.untilWhole();

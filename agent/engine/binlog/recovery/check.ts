@@ -1,4 +1,6 @@
 /** Reads every table of a recovered server, one at a time. */
+import { stat } from "node:fs/promises";
+import { runScript } from "../../../backup/job.ts";
 import type { Checked } from "../../recovery-driver.ts";
 import { isServerRefusal, quoted, type Row, textOf } from "../connection/connection.ts";
 import { nameOf, type RecoveryServer, ServerCrash } from "./server.ts";
@@ -73,9 +75,16 @@ async function damageOf(server: RecoveryServer, table: string, isWide: boolean):
   if (lines.some(isFault)) return textsOf(lines, "Msg_text");
   // InnoDB's check does not read the pages of long values, and some engines have no check.
   if (!isWide && lines.some((line) => line["Msg_type"] === "status")) return "";
+  const { logFile } = server.work.place;
+  const loggedBytes = (await stat(logFile)).size;
   const [sum] = await server.ask(`CHECKSUM TABLE ${table} EXTENDED`);
   const errors = (await server.ask("SHOW WARNINGS")).filter(({ Level }) => Level === "Error");
-  return textsOf(errors, "Message") || (sum?.["Checksum"] === null ? "its rows cannot be read" : "");
+  if (errors.length > 0) return textsOf(errors, "Message");
+  if (sum?.["Checksum"] === null) return "its rows cannot be read";
+  if ((await stat(logFile)).size === loggedBytes) return "";
+  // MariaDB cuts a value short at a damaged page, and says so only in its log.
+  const script = String.raw`tail -c "+$2" "$1" | sed -n 's/^[^[]*\[ERROR\] *//p' | head -n 1`;
+  return (await runScript(server.work.job, script, [logFile, String(loggedBytes + 1)])).trim();
 }
 
 function textsOf(rows: readonly Row[], column: string): string {

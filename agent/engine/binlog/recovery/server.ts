@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { runScript } from "../../../backup/job.ts";
-import { Deadline } from "../../../os/deadline.ts";
+import { Deadline, within } from "../../../os/deadline.ts";
 import { processSeen } from "../../../os/processes.ts";
 import { until } from "../../../os/wait.ts";
 import { RecoveryFailure, type RecoveryWork } from "../../recovery-driver.ts";
@@ -17,6 +17,8 @@ export const ACCOUNT = `${ACCOUNT_NAME}@localhost`;
 const POLL_EVERY_MS = 50;
 /** A server can be found only once it has entered its data directory. */
 const LAUNCH_TIMEOUT_MS = 30_000;
+/** A server that crashes may write a core file first. */
+const CRASH_TIMEOUT_MS = 300_000;
 /** A check of one table may take hours. Whoever aborts the job's signal has the deadline. */
 const ENDLESS_MS = 2_000_000_000;
 /** Nobody writes under it: a server skips what has its own id. */
@@ -111,9 +113,11 @@ export class RecoveryServer {
 
   /** Stops it in good order, which writes all to disk, and starts one that outlives this process. */
   async leave(): Promise<void> {
-    await this.ask("SHUTDOWN");
+    await this.ask("SHUTDOWN").catch((error: unknown) => {
+      if (!(error instanceof ServerCrash)) throw error;
+    });
     this.close();
-    await this.#end;
+    if (!(await this.#end).startsWith("exit status 0")) throw new ServerCrash(await this.#lastErrors());
     await this.work.job.run(["rm", this.files.account]);
     await this.work.leaveServer(this.command);
     const launch = new Deadline(LAUNCH_TIMEOUT_MS);
@@ -129,8 +133,7 @@ export class RecoveryServer {
     } catch (error) {
       signal.throwIfAborted();
       if (isServerRefusal(error)) throw error;
-      // Only the server's end closes a session on a private socket.
-      await this.#end;
+      await within(this.#end, CRASH_TIMEOUT_MS, "the end of a server that has closed its session");
       throw new ServerCrash(await this.#lastErrors());
     }
   }
