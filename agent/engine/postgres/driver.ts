@@ -301,6 +301,7 @@ class PostgresDriver implements Driver {
     }
     endRestore(control.options.dataDirectory);
     this.#watchUpstream(null);
+    if (mayArchive) void this.#archive.promoted(task.signal);
     this.#checkpointSoon(task, mayArchive ? archiveReceived(control) : Promise.resolve());
   }
 

@@ -86,6 +86,8 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     const [last] = await cluster.sql(third, "SELECT pg_walfile_name(pg_switch_wal()) AS file");
     await cluster.eventually("the archive has the last", () => readdirSync(archive).includes(String(last?.["file"])));
     await cluster.eventually("the archive has what was behind", () => isWithoutHoles(readdirSync(archive)));
+    const histories = () => readdirSync(archive).filter((name) => name.endsWith(".history"));
+    await cluster.eventually("the archive has the histories from 2 to 9", () => histories().length === 8);
 
     const { dataDirectory } = backup.member;
     cluster.configure(backup, ["archive_mode = off"]);

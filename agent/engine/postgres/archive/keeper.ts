@@ -1,9 +1,12 @@
 /** What every member does for the operator's archive, by `archive_command` and `restore_command`, whatever the tool is. */
 import type { ProblemReport } from "#shared/domain/messages.ts";
+import { Deadline } from "../../../os/deadline.ts";
+import { until } from "../../../os/wait.ts";
 import { type Observation, problemReport } from "../../engine.ts";
 import { readControlFile } from "../files/control-file.ts";
 import type { PostgresOptions } from "../options.ts";
 import { segmentBytesOf } from "../wal/extent.ts";
+import { archiveReservedTimelines, newestTimeline, TimelineHistories } from "../wal/history.ts";
 import { type Archive, archiveOf, removeWorkplaces } from "./command.ts";
 import { isOn, type Line, numberAt, numberOf } from "./line.ts";
 import { archiveWhatIsLeft, isArchivingWhatIsLeft, leaveArchiving, type Survives } from "./ready.ts";
@@ -15,6 +18,7 @@ import { ArchivedTimelines } from "./timelines.ts";
 const LOOK_EVERY_MS = 15_000;
 /** After a promotion or a start, clients have the host for themselves. */
 const SETTLE_MS = 2_000;
+const HISTORY_EVERY_MS = 200;
 
 export class ArchiveKeeper {
   readonly #options: PostgresOptions;
@@ -52,6 +56,23 @@ export class ArchiveKeeper {
     const { trouble } = this.#samples;
     if (trouble && roleOf(seen) === "primary") troubles.push(trouble);
     return { troubles, archivedTimeline: this.#timelines.highest };
+  }
+
+  /** A restore cannot reach a new timeline until the numbers before it are archived. Never rejects. */
+  async promoted(fence: AbortSignal): Promise<void> {
+    const { dataDirectory, log } = this.#options;
+    const signal = AbortSignal.any([fence, this.#closing.signal]);
+    try {
+      const archive = archiveOf(this.#options, signal);
+      // An archive that cannot be asked gets them all.
+      if (!archive?.fetch) return archiveReservedTimelines(dataDirectory);
+      const timeline = newestTimeline(dataDirectory);
+      const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline) };
+      const patience = { everyMs: HISTORY_EVERY_MS, deadline: new Deadline(LOOK_EVERY_MS), signal, ref: false };
+      await until(patience, () => this.#timelines.complete(archive, dataDirectory, line));
+    } catch (error) {
+      log.debug({ error: String(error) }, "the timeline histories are left to the next look");
+    }
   }
 
   close(): void {

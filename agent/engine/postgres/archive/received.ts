@@ -14,7 +14,7 @@ import { archiveOf, type Archive } from "./command.ts";
 import { findOrLeaveOut } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { archiveReservedTimelines, historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
+import { historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
 import { fileOf, segmentBytesOf } from "../wal/extent.ts";
 import { inLog, isReady, markDone, markReady, wakeArchiver } from "./status.ts";
 import type { ServerConnection } from "../connection/connection.ts";
@@ -34,8 +34,7 @@ export async function archiveReceived(archiving: Archiving): Promise<void> {
     log.warn({ error: String(error) }, "it is not known whether the archive has all WAL of the last primary");
   try {
     const archive = archiveOf(archiving.options);
-    // Where the archive can be asked, that comes first (`timelines.ts`).
-    if (!archive?.find) return archiveReservedTimelines(archiving.options.dataDirectory);
+    if (!archive?.find) return;
     const files = await markMissing(archiving, archive);
     if (files.length > 0) log.info({ files }, "the server archives what the last primary had not");
     unmarkStored(archiving, files, archive).catch(warn);

@@ -4,11 +4,14 @@
  * and the coordinator gives out no number that one has found. Spec: OPEN-9
  */
 import { TIMELINE_LEEWAY } from "#shared/domain/reign.ts";
-import type { Position, TimelineEnd } from "#shared/domain/position.ts";
+import type { TimelineEnd } from "#shared/domain/position.ts";
 import { readIfThere } from "../../../os/files.ts";
 import { historyFile, parseHistory } from "../wal/history.ts";
 import type { Archive } from "./command.ts";
+import type { Line } from "./line.ts";
 import { inLog, isDone, isReady, markReady, wakeArchiver } from "./status.ts";
+
+const LAST_REIGNS = 4;
 
 export class ArchivedTimelines {
   /** The highest that was ever found. */
@@ -35,11 +38,19 @@ export class ArchivedTimelines {
    * Has a primary archive the histories below its own that the archive lacks: a restore of the latest timeline stops at
    * the first number without one. A number that was only reserved here may be a real timeline there, and pgBackRest would
    * overwrite its history. So this waits until the archive has taken the primary's own, and is known to answer.
+   * Returns whether it is done.
    */
-  async complete({ fetch }: Archive, dataDirectory: string, { timeline: own, history }: Position): Promise<void> {
-    if (!fetch || this.#completeBelow === own || isReady(dataDirectory, historyFile(own))) return;
+  async complete(
+    { fetch }: Archive,
+    dataDirectory: string,
+    { timeline: own, history }: Omit<Line, "segmentBytes">,
+  ): Promise<boolean> {
+    if (!fetch || this.#completeBelow === own) return true;
+    if (isReady(dataDirectory, historyFile(own))) return false;
     const isAnswering = own > 2 && (await fetch(historyFile(own))) !== null;
-    for (let timeline = own - 1; timeline > 1; timeline -= 1) {
+    // The last primaries may have died before they came to it.
+    const oldest = history.at(-LAST_REIGNS)?.timeline ?? 1;
+    for (let timeline = own - 1; timeline > oldest; timeline -= 1) {
       const file = historyFile(timeline);
       const text = readIfThere(inLog(dataDirectory, file));
       if (text === null) break;
@@ -47,9 +58,8 @@ export class ArchivedTimelines {
         ? (await fetch(file)) === null
         : text === "" && timeline > this.highest && !isDone(dataDirectory, file);
       if (isLacking && markReady(dataDirectory, file)) wakeArchiver(dataDirectory);
-      // The primary of that timeline has seen to those below it.
-      if (!isLacking && history.some((entry) => entry.timeline === timeline)) break;
     }
     this.#completeBelow = own;
+    return true;
   }
 }
