@@ -258,7 +258,13 @@ async function tryOut(
   try {
     await outside?.clear();
     const isClone = isFreshClone(places.data);
-    await startServer(control, copier.program);
+    await startServer(control, copier.program).catch((error: Error) => {
+      // All that MySQL says last when it lacks a master key.
+      if (!control.restore || !error.message.includes("Data Dictionary initialization failed")) throw error;
+      const remedy =
+        "a backup with encrypted data needs the keyring of the member that made it, and `provision` does not";
+      throw new Refusal(FAILED, `the server does not start in the backup (${error.message}): ${remedy}`);
+    });
     if (!(await isReadOnly(control))) throw new Refusal(FAILED, "the server accepts writes after the clone");
     await ask(control, "RESET REPLICA ALL");
     await assertWhole(control, copier.engine, isClone);
