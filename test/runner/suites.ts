@@ -35,6 +35,7 @@ const GATE = [
   "test/live/{connector/cancels,connector/client-tls-mysql,connector/tls,histories/*,stacks/common}.test.ts",
   "test/live/{mariadb,mysql}/{cluster,sync}.test.ts",
   "test/live/binlog/{elsewhere,locks}.test.ts",
+  "test/live/backups/whole-{copies,mysql}.test.ts",
   "test/live/released/{agents,peers}.test.ts",
   "test/live/stories/{by-hand,states,switch}.test.ts",
   "test/cli/rex.test.ts",
