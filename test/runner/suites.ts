@@ -50,6 +50,7 @@ const COMPUTING = ["test/{core,domain,trace}/**/*.test.ts", "test/sim/!(command)
  * time of all. They start in this order: the hosts when the short suite has left the cores, and the short files last.
  */
 const WAITING = [
+  "test/live/backups/{mariadb,mysql,wal}-archive.test.ts",
   "test/live/cluster/{alone,failed-operations,guardian,hooks,moved-coordinator,older-data,operations-end,ordinary-faults}.test.ts",
   "test/live/cluster/{problems,replicating,restarted-alone,standby-coordinator,upgrade,validate}.test.ts",
   "test/live/guarantees/{postgres,mariadb}.test.ts",
