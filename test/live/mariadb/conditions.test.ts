@@ -98,7 +98,9 @@ test.each([
 test("a commit whose wait was ended by KILL QUERY is reported until a replica has it", async () => {
   await freeze();
   const written = await write();
-  await untilStatus("wait_sessions", "1");
+  // The agent may add a commit of its own, so the count of waiting sessions does not tell.
+  const isWaiting = `SELECT state LIKE '%semi-sync ACK%' FROM information_schema.processlist WHERE id = ${written.id}`;
+  await untilValue(primary.member, isWaiting, "1");
   await primary.run(`KILL QUERY ${written.id}`);
   expect(await written.end).toBe("acknowledged");
   const [trouble] = await primary.untilTroubles("unacknowledged-commits");
