@@ -12,6 +12,7 @@
 import { basename, join } from "node:path";
 import { warningsIn } from "#shared/domain/warnings.ts";
 import type { Job } from "../engine/backup-driver.ts";
+import { RecoveryFailure } from "../engine/recovery-driver.ts";
 import { runScript } from "./job.ts";
 import { type Manifest, parseManifest } from "./manifest.ts";
 import type { Space } from "./space.ts";
@@ -213,9 +214,9 @@ export async function runRestoreCommand(
   await runScript(job, script, args, variables, ({ output }) => warningsIn(output).forEach((line) => job.warn(line)));
 }
 
-function damaged(path: string, which?: string): Error {
+function damaged(path: string, which?: string): RecoveryFailure {
   const found = `${path} is incomplete, or was changed${which === undefined ? "" : ` (${which})`}`;
-  return new Error(`${found}: move it away, or make a new backup`);
+  return new RecoveryFailure("damaged", found, "move it away, or make a new backup");
 }
 
 export async function assertZstd(job: Job): Promise<void> {

@@ -106,7 +106,7 @@ test("the schedule finds a damaged backup, which then is not good and restores n
     const { by, state } = (await newest()) ?? {};
     return by === "schedule" && state !== "running";
   });
-  expect(await newest()).toMatchObject({ state: "failed", label: backup.label });
+  expect(await newest()).toMatchObject({ state: "failed", code: "damaged", label: backup.label });
   await story.rex("set verify_backup_every 0s");
   const { backups, problems = [] } = await story.cluster.status();
   expect(backups?.ageMs).toBeNull();
