@@ -24,7 +24,7 @@ import { assertZstd, BackupDirectory, bytesIn, runRestoreCommand } from "./direc
 import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
 import { jobOf, runScript } from "./job.ts";
 import { deleteExpired } from "./retention.ts";
-import { assertRoom, watchDataDisk } from "./space.ts";
+import { assertRoom, spaceAt, watchDataDisk } from "./space.ts";
 
 /** Where a backup reports while it runs. */
 interface Reporting {
@@ -144,8 +144,9 @@ export class Backups {
     // A command may compress.
     const isPlain = this.#server.backup_command === undefined;
     const expected = isPlain ? await sizeOf(this.#server.data_directory, NOT_COPIED) : null;
-    assertRoom(directory.path, await directory.space(job), expected ?? 0);
-    const room: Guard = async (signal) => assertRoom(directory.path, await directory.space(this.#job(signal)), 0);
+    assertRoom(directory.path, await spaceAt(job, directory.path), expected ?? 0);
+    const room: Guard = async (signal) =>
+      assertRoom(directory.path, await spaceAt(this.#job(signal), directory.path), 0);
     const progress: Guard = async (signal) => {
       const bytes = await bytesIn(this.#job(signal), [directory.target]);
       if (!signal.aborted) onProgress({ bytes, totalBytes: expected === null ? null : Math.max(expected, bytes) });

@@ -15,7 +15,6 @@ import type { Job } from "../engine/backup-driver.ts";
 import { RecoveryFailure } from "../engine/recovery-driver.ts";
 import { runScript } from "./job.ts";
 import { type Manifest, parseManifest } from "./manifest.ts";
-import type { Space } from "./space.ts";
 
 export interface StoredBackup {
   /** Also its label. */
@@ -196,12 +195,6 @@ export class BackupDirectory {
   /** Also what an interrupted sweep has left. */
   async sweep(job: Job): Promise<void> {
     await runScript(job, `cd "$1" && rm -rf ${DELETED}[0-9]*T*Z-*`, [this.path]);
-  }
-
-  async space(job: Job): Promise<Space> {
-    const told = await job.run(["stat", "-f", "-c", "%a %b %S", this.path]);
-    const [free = 0, all = 0, block = 0] = told.split(" ").map(Number);
-    return { freeBytes: free * block, sizeBytes: all * block };
   }
 }
 

@@ -1,22 +1,35 @@
 /** Keeps a backup from filling a disk. */
 import { statfs } from "node:fs/promises";
+import type { Job } from "../engine/backup-driver.ts";
 import { Refusal } from "../engine/refusal.ts";
 import { lowBytesOf } from "../os/disks.ts";
 
-export interface Space {
+interface Space {
   freeBytes: number;
   sizeBytes: number;
 }
 
 const MIB = 1_024 * 1_024;
 
-/** Throws a Refusal `no-space` unless `bytes` more fit, without the disk running low. */
-export function assertRoom(path: string, { freeBytes, sizeBytes }: Space, bytes: number): void {
+/** Asked by a program, because that storage may hang. */
+export async function spaceAt(job: Job, path: string): Promise<Space> {
+  const told = await job.run(["stat", "-f", "-c", "%a %b %S", path]);
+  const [free = 0, all = 0, block = 0] = told.split(" ").map(Number);
+  return { freeBytes: free * block, sizeBytes: all * block };
+}
+
+/** Null if `bytes` more fit, without the disk running low. */
+export function lackOfRoom(path: string, { freeBytes, sizeBytes }: Space, bytes: number): string | null {
   const needed = bytes + lowBytesOf(sizeBytes);
   // Some file systems report no size at all.
-  if (sizeBytes === 0 || freeBytes >= needed) return;
-  const found = `${path} has ${Math.floor(freeBytes / MIB)} MiB free, and needs ${Math.ceil(needed / MIB)}`;
-  throw new Refusal("no-space", `${found}: delete old backups, or put them on another disk`);
+  if (sizeBytes === 0 || freeBytes >= needed) return null;
+  return `${path} has ${Math.floor(freeBytes / MIB)} MiB free, and needs ${Math.ceil(needed / MIB)}`;
+}
+
+/** Throws a Refusal `no-space` for such a lack. */
+export function assertRoom(path: string, space: Space, bytes: number): void {
+  const found = lackOfRoom(path, space, bytes);
+  if (found !== null) throw new Refusal("no-space", `${found}: delete old backups, or put them on another disk`);
 }
 
 /**

@@ -7,7 +7,6 @@ import { killAll } from "../../guardian/kill.ts";
 import type { RunAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { jobOf, runScript } from "../job.ts";
-import type { Space } from "../space.ts";
 
 const MARKER = "UNFINISHED";
 const MARKER_TEXT = "This recovery has not finished. The next one into this directory deletes everything in it.";
@@ -68,12 +67,6 @@ export class Place {
     const apart = 'set -e; made=$(mktemp -d /tmp/interrex-socket.XXXXXX); ln -s "$made" "$1/socket"; printf %s "$made"';
     const socketDirectory = isShort ? directory : await runScript(brief, apart, [directory]);
     return { directory, dataDirectory: this.#data, socketDirectory, logFile: join(directory, "server.log") };
-  }
-
-  async space(job: Job): Promise<Space> {
-    const told = await job.run(["stat", "-f", "-c", "%a %b %S", this.directory]);
-    const [free = 0, all = 0, block = 0] = told.split(" ").map(Number);
-    return { freeBytes: free * block, sizeBytes: all * block };
   }
 
   async finish(job: Job): Promise<void> {

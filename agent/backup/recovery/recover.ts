@@ -22,11 +22,11 @@ import {
   type RecoveryWork,
 } from "../../engine/recovery-driver.ts";
 import { recoveryDriverOf } from "../../engine/recovery-drivers.ts";
-import { lowBytesOf } from "../../os/disks.ts";
 import { lastOutput } from "../../os/programs.ts";
 import { bytesIn } from "../directory.ts";
 import { type Guard, guarded } from "../guards.ts";
 import { jobOf, runScript } from "../job.ts";
+import { lackOfRoom, spaceAt } from "../space.ts";
 import { Place } from "./place.ts";
 
 export interface Recovery extends Omit<RecoveryRequest, "isScratch" | "onBackup">, RecoveryTask<AbortSignal> {
@@ -163,12 +163,9 @@ function withoutLinks(path: string): string {
   return existsSync(path) ? realpathSync(path) : join(withoutLinks(dirname(path)), basename(path));
 }
 
-async function assertRoom(place: Place, job: Job, bytes: number): Promise<void> {
-  const { freeBytes, sizeBytes } = await place.space(job);
-  const needed = bytes + lowBytesOf(sizeBytes);
-  // Some file systems report no size at all.
-  if (sizeBytes === 0 || freeBytes >= needed) return;
-  const found = `${place.directory} has ${Math.floor(freeBytes / MIB)} MiB free, and needs ${Math.ceil(needed / MIB)}`;
+async function assertRoom({ directory }: Place, job: Job, bytes: number): Promise<void> {
+  const found = lackOfRoom(directory, await spaceAt(job, directory), bytes);
+  if (found === null) return;
   throw new RecoveryFailure("no-space", found, "choose a larger disk by --into, or by server.backup_verify_directory");
 }
 

@@ -1,8 +1,8 @@
 /** Takes a clone to a time. */
+import { identifier } from "../binlog/connection/connection.ts";
 import type { RecoveryDialect } from "../binlog/recovery/dialect.ts";
 import { binlogRecovery } from "../binlog/recovery/driver.ts";
 import { loose } from "../binlog/recovery/options.ts";
-import { nameOf } from "../binlog/recovery/server.ts";
 import { parseGtidSet, without } from "./gtid.ts";
 import { withOwnKeyring } from "./keyring.ts";
 import { persistedIn } from "./start.ts";
@@ -51,7 +51,7 @@ export const mysqlRecovery = binlogRecovery({
     const names = tables.map((table) =>
       table
         .split(/\.(.*)/s, 2)
-        .map(nameOf)
+        .map(identifier)
         .join("."),
     );
     return `CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (${names.join()})`;

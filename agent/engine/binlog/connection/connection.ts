@@ -244,6 +244,10 @@ export function quoted(text: string): string {
   return `'${text.replaceAll("\\", "\\\\").replaceAll("'", "''")}'`;
 }
 
+export function identifier(name: string): string {
+  return `\`${name.replaceAll("`", "``")}\``;
+}
+
 /** Whether a server's variable has the value `wanted`. "0" and "1" stand for a switch in any spelling. */
 export function hasValue(value: unknown, wanted: string): boolean {
   const isSwitch = /^[01]$/.test(wanted) && /^(?:on|off)$/i.test(textOf(value));

@@ -1,6 +1,6 @@
 /** Which tables a copy of a server does not hold. Spec: PROVISION-3 */
 import type { Ask } from "../conditions/table.ts";
-import { codeOf, isServerRefusal, textOf } from "../connection/connection.ts";
+import { codeOf, identifier, isServerRefusal, textOf } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 
 /** In a table's comment it says that a copy may lack the rows. The comment travels with every copy and backup. */
@@ -62,7 +62,7 @@ export async function whyUnreadable(ask: Ask): Promise<string | null> {
   for (const row of await ask(tablesWhere(`engine IS NULL OR ${isOf(IN_FILES)}`))) {
     const parts = [textOf(row["db"]), textOf(row["name"])];
     try {
-      await ask(`SELECT 1 FROM ${parts.map((part) => `\`${part.replaceAll("`", "``")}\``).join(".")} LIMIT 1`);
+      await ask(`SELECT 1 FROM ${parts.map(identifier).join(".")} LIMIT 1`);
     } catch (error) {
       const found = `${parts.join(".")} (${(error as Error).message})`;
       // The session is lost, perhaps because this table has ended the server.

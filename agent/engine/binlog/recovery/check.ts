@@ -2,8 +2,8 @@
 import { stat } from "node:fs/promises";
 import { runScript } from "../../../backup/job.ts";
 import type { Checked } from "../../recovery-driver.ts";
-import { isServerRefusal, quoted, type Row, textOf } from "../connection/connection.ts";
-import { nameOf, type RecoveryServer, ServerCrash } from "./server.ts";
+import { identifier, isServerRefusal, quoted, type Row, textOf } from "../connection/connection.ts";
+import { type RecoveryServer, ServerCrash } from "./server.ts";
 
 /** A damaged system tablespace would crash the server on every table. */
 const MAX_CRASHES = 10;
@@ -27,7 +27,7 @@ export async function checkTables(server: RecoveryServer): Promise<Checked> {
       onProgress({ step: "checking", detail: name });
       checked.tables += 1;
       try {
-        const detail = await damageOf(server, `${nameOf(database)}.${nameOf(table)}`, isWide);
+        const detail = await damageOf(server, `${identifier(database)}.${identifier(table)}`, isWide);
         if (ELSEWHERE.test(detail)) job.warn(`${name} was not checked: its rows are not in this server`);
         else if (detail !== "") checked.damaged.push({ name, detail });
       } catch (error) {
@@ -53,7 +53,7 @@ export async function checkTables(server: RecoveryServer): Promise<Checked> {
 }
 
 async function tablesIn(server: RecoveryServer, database: string): Promise<{ table: string; isWide: boolean }[]> {
-  const tables = await server.ask(`SHOW FULL TABLES FROM ${nameOf(database)}`);
+  const tables = await server.ask(`SHOW FULL TABLES FROM ${identifier(database)}`);
   const narrow = await server.ask(
     `SELECT MIN(table_name) AS name FROM information_schema.columns WHERE table_schema = ${quoted(database)}
       GROUP BY CAST(table_name AS BINARY)

@@ -182,7 +182,3 @@ export class ServerCrash extends Error {
     super(`the server has crashed: ${errors}`);
   }
 }
-
-export function nameOf(name: string): string {
-  return `\`${name.replaceAll("`", "``")}\``;
-}

@@ -8,7 +8,16 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { Ask } from "../conditions/table.ts";
-import { codeOf, isEnabled, isServerRefusal, quoted, type Row, SESSION_SQL, textOf } from "../connection/connection.ts";
+import {
+  codeOf,
+  identifier,
+  isEnabled,
+  isServerRefusal,
+  quoted,
+  type Row,
+  SESSION_SQL,
+  textOf,
+} from "../connection/connection.ts";
 import { ask, type Control } from "../control.ts";
 import type { Dialect } from "../dialect.ts";
 import type { BinlogOptions } from "../options.ts";
@@ -214,7 +223,7 @@ function keyOf({ db, name }: Row): string {
 }
 
 function nameOf(name: unknown): string {
-  return `\`${textOf(name).replaceAll("`", "``")}\``;
+  return identifier(textOf(name));
 }
 
 function valuesOf(events: readonly Row[]): string[] {
